@@ -2,7 +2,7 @@
 
 A legacy peer differs from a native one in four ways (PROTOCOL.md, section 1):
 
-- It can crash if a client sends first. So a request carries a line only if the peer is known to be native.
+- It can crash if a client sends first. So a request carries a line only if it cannot reach a legacy peer.
 - It can crash if many clients connect at once. So probes that may reach one are spread out and rationed.
 - It has no key and cannot ack. So it is dead after a number of failed probes, not after a timeout.
 - It reads only the start of a table, and believes any newer entry. So the table rotates, and this node
@@ -27,7 +27,7 @@ from gossip.core.wire.legacy_table import EntryRules
 from gossip.core.wire.record import Record
 
 _PARTITION_REASONS = ("timeout", "unreachable")  # these suggest a partition rather than a stopped process
-_REFUTATIONS_PER_PEER = 3  # within `attention.distrust_s`
+_REFUTATIONS_PER_PEER = 3  # until none was needed for `attention.distrust_s`
 _PREFIX_BYTES = 1448  # what every legacy peer is certain to read
 _USUAL_LINE_BYTES = 32
 _RECENT = 8
@@ -119,7 +119,7 @@ class RefutationLimit:
         return True
 
     def begin_round(self, mono: float) -> None:
-        """Allow one more refutation, and forget those older than `attention.distrust_s`."""
+        """Allow one more refutation, and forget the peers that caused none for `attention.distrust_s`."""
         self._is_round_used = False
         since = mono - self._settings.current.attention.distrust_s
         self._times = {peer: times for peer, times in self._times.items() if times[-1] > since}

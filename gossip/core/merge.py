@@ -65,22 +65,26 @@ class RecordMerger:
     # First-hand reports.
 
     def merge_first_hand(
-        self, member: Member, entry: Entry, record: Record | None, now: Instant
-    ) -> list[ev.Event] | None:
-        """Store a member's own entry and verified record, from a reply. Return None if they are not news."""
+        self, member: Member, entry: Entry, record: Record | None, merged: Merged, now: Instant
+    ) -> bool:
+        """Store a member's own entry and verified record, from a reply. Return whether they are news.
+
+        Without a record, the member loses its trusted key and becomes a legacy peer. The caller passes a new
+        record on.
+        """
         current = member.record
-        events: list[ev.Event] = []
         if record is not None:
             self._table.set_protocol(member, PeerProtocol.NATIVE)
         if record is not None and current is not None:
             if current.key != record.key:
-                events.append(ev.KeyChanged(member.address))
+                merged.events.append(ev.KeyChanged(member.address))
                 self._hearsay.throttle_key_changes(member.address, now)
             elif current.supersedes(record):
-                return None  # it lost its latest incarnation; its next pull from here will correct that
+                return False  # it lost its latest incarnation; its next pull from here will correct that
         if (entry, record) == (member.entry, current):
-            return None
-        return events + self._update_member(member, entry, record, None)
+            return False
+        merged.events += self._update_member(member, entry, record, None)
+        return True
 
     def handle_inbound_contact(self, client: Address, now: Instant, key: bytes = b"") -> list[ev.Event]:
         """Queue a probe of a node that opened a stream from its own IP, unless it is banned.
@@ -221,7 +225,7 @@ class RecordMerger:
         """Handle an unsigned entry about another node. A new or newer entry at most triggers a probe.
 
         Entries about a member that has a record are ignored. With `gossip.trust = "hearsay"`, a newer entry
-        about any member is accepted.
+        about any member is accepted, and that member becomes a legacy peer until its next first-hand record.
         """
         match self._membership.lookup(entry.address):
             case None:

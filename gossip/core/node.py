@@ -341,7 +341,9 @@ class Node:
 
     def _suspect(self, peer: Address, now: Instant) -> None:
         """Schedule a probe of `peer`, if it is a member: at once, unless this host is overloaded."""
-        self.membership.suspect(peer, now, within_s=self.membership.detector.congestion.allowance_s / 2)
+        self.membership.schedule_probe(
+            peer, now, within_s=self.membership.detector.congestion.allowance_s / 2
+        )
 
     def handle_request_failure(self, peer: Address, failure: RequestFailure, now: Instant) -> Output:
         """Handle a `SendRequest` that failed before a whole line was read."""
@@ -442,7 +444,7 @@ class Node:
         if evicted != stream_id:
             out.effects.append(SendLines(stream_id, self.table.encode_local_record() + self._leave_line))
         if not self.membership.detector.is_reachable(client):  # the link may have recovered
-            self.membership.suspect(client, now)
+            self.membership.schedule_probe(client, now)
         if not is_authenticated:
             out.events += self._merger.handle_inbound_contact(client, now, hello.key)
             if member is None and client in self.table:  # the hello revived a lost member

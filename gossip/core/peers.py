@@ -21,7 +21,12 @@ _ACKS_UNTIL_UNREACHABLE = 2  # each after a failed probe
 
 
 class PeerProtocol(StrEnum):
-    """What the process at an address understands. `legacy.py` has the rules that depend on it."""
+    """What the process at an address understands. `legacy.py` says how legacy peers are treated.
+
+    A first-hand record makes a member NATIVE, and an accepted entry without a record makes it LEGACY. A probe
+    that fails other than by a timeout turns NATIVE into UNCONFIRMED. A tombstone that has a record is NATIVE
+    if the node seems to be behind a partition, and otherwise UNCONFIRMED.
+    """
 
     NATIVE = auto()  # it presented a signed record first-hand, so it knows the messages that begin with `#`
     UNCONFIRMED = auto()  # it was native, but may have stopped, and a legacy peer may have taken its port
@@ -34,7 +39,7 @@ class Candidate(Struct):
     address: Address
     state: MemberState
     ignored_until: float = -inf
-    reported_ms: int = 0  # the highest incarnation reported so far; a higher one is not ignored
+    reported_ms: int = 0  # the highest incarnation that led to the last probe; a higher one is not ignored
 
 
 class Unreachability(Struct):
@@ -112,7 +117,9 @@ class Tombstone(Struct):
     # The earliest time at which a peer that still lists the node triggers an indirect probe.
     indirect_probe_from: float = -inf
     last_probe_at: float = inf  # when the last failed retry began; an ack needs a nonce drawn since then
-    reported_record: Record | None = None  # the last record that events described
+    # Events describe a rejoin relative to this record, and a leave record is passed on to peers. It is None
+    # after a restart, and for a blocked node.
+    record_at_removal: Record | None = None
 
     @property
     def is_banned(self) -> bool:

@@ -5,7 +5,8 @@ lines are relayed. An address does not identify a node, however: it may lead to 
 program, or a node of another cluster (`membership/address_reuse.py`). So `ReplyHandler._classify` first
 decides who has replied, as one of the `Outcome` types, and `handle_reply` has one branch for each.
 
-A branch changes the peer's state through `Membership`, and the records in the table through `RecordMerger`.
+The table changes in one of two places. `Membership.change_state` (`membership/lifecycle.py`) admits, clears,
+suspects and removes the peer. `RecordMerger` (`merge.py`) stores newer records, the peer's own and relayed.
 """
 
 from __future__ import annotations
@@ -63,21 +64,27 @@ _ACCEPTANCE_EVENTS = (
 
 
 class Answered(Struct, frozen=True):
-    """The peer is or becomes a member. `entry` is None for a reply such as `#same`, which omits it."""
+    """The peer is or becomes a member. `entry` is None if a member sent only `#same`, or garbage."""
 
     entry: Entry | None
     record: Record | None
 
 
-class Declined(Struct, frozen=True):
-    """The peer described itself, but is leaving or may not be admitted."""
+class Leaving(Struct, frozen=True):
+    """A member replied with its leave record."""
+
+    record: Record
+
+
+class NotAdmitted(Struct, frozen=True):
+    """A node that is no member described itself, but is leaving or may not join. It counts as a failure."""
 
     reason: str
     entry: Entry
     record: Record | None
 
 
-class Rejected(Struct, frozen=True):
+class Invalid(Struct, frozen=True):
     """The reply is not a valid description of the peer, or is from another node. It counts as a failure."""
 
     reason: str
@@ -98,7 +105,7 @@ class Obsolete(Struct, frozen=True):
     """The peer got a tombstone while the request was open."""
 
 
-Outcome = Answered | Declined | Rejected | OtherCluster | NeedsTable | Obsolete
+Outcome = Answered | Leaving | NotAdmitted | Invalid | OtherCluster | NeedsTable | Obsolete
 
 
 class _Reply(Struct, frozen=True):
@@ -157,10 +164,12 @@ class ReplyHandler:
         match self._classify(reply):
             case Answered(entry, record):
                 self._accept(reply, entry, record, out)
-            case Declined(reason, entry, record):
-                self._decline(reply, reason, entry, record, out)
-            case Rejected(reason, detail):
-                self._reject(reply, reason, detail, out)
+            case Leaving(record):
+                self._remove_leaver(reply, record, out)
+            case NotAdmitted(reason, entry, record):
+                self._refuse_admission(reply, reason, entry, record, out)
+            case Invalid(reason, detail):
+                self._refuse_reply(reply, reason, detail, out)
             case OtherCluster(name):
                 self._refuse_cluster(reply, name, out)
             case NeedsTable():
@@ -213,7 +222,7 @@ class ReplyHandler:
         limits = self._settings.current.pull
         rules = build_entry_rules(self._settings.current, peer, now)
         decoded = decode_reply(raw, self._table.lines, rules, limits.max_lines, limits.max_new_lines, peer)
-        # The cluster header and the peer's own record come first.
+        # Keep the first two, which may be the cluster header and the peer's own record.
         first = decoded.messages[:2]
         rest = decoded.messages[2:]
         limit = _MESSAGES_PER_ENTRY * limits.max_new_lines
@@ -235,18 +244,18 @@ class ReplyHandler:
             return OtherCluster(cluster)
         record_line = find_first_record(reply.raw.data)
         if self._is_from_another_node(reply, record_line):
-            return Rejected("no_own_entry")
+            return Invalid("no_own_entry")
 
         member = self._table.get(peer)
         record = self._read_own_record(reply, record_line)
         entry = record.entry if record else decoded.newest_entry(peer, member.entry if member else None)
         if member is None and (entry is None or decoded.mostly_rejected):
             reason = "no_own_entry" if entry is None else "rejected_lines"
-            return Rejected(reason, self._explain_rejection(reply, has_entry=entry is not None))
+            return Invalid(reason, self._explain_rejection(reply, has_entry=entry is not None))
         if entry is None:
-            # Garbage earns a member a strike, but proves that it is alive.
-            is_alive = decoded.mostly_rejected or _names_itself(peer, decoded)
-            return Answered(None, None) if is_alive else Rejected("no_own_entry")
+            # A member's `#same` proves that it is alive. So does garbage, although that earns a strike.
+            is_alive = SAME in decoded.messages or decoded.mostly_rejected or _names_itself(peer, decoded)
+            return Answered(None, None) if is_alive else Invalid("no_own_entry")
         if record is None and member is not None and member.line in decoded.seen:
             record = member.record  # a native peer's record line was truncated or dropped
 
@@ -256,11 +265,11 @@ class ReplyHandler:
                 return NeedsTable()
             rules = build_entry_rules(self._settings.current, peer, reply.now)
             if lists_only_strangers(self._membership, peer, decoded.seen, rules):
-                return Rejected(ADDRESS_REUSED)
+                return Invalid(ADDRESS_REUSED)
         if record is not None and record.is_leaving:
-            return Declined(LEFT, entry, record)
+            return NotAdmitted(LEFT, entry, record) if member is None else Leaving(record)
         problem = self._membership.admission_problem(peer) if member is None else None
-        return Answered(entry, record) if problem is None else Declined(problem, entry, record)
+        return Answered(entry, record) if problem is None else NotAdmitted(problem, entry, record)
 
     def _is_obsolete(self, peer: Address, request: OpenRequest) -> bool:
         """Return whether the peer got a tombstone during the request.
@@ -340,7 +349,7 @@ class ReplyHandler:
         if entry is not None:
             self._store_own_description(reply, entry, record, out)
             self._check_claims(reply, entry, record)
-        self._merge_relayed_lines(reply, is_from_member=peer in self._table)
+        self._merge_relayed_lines(reply, is_accepted=peer in self._table)
         self._observe_convergence(reply)
 
         member = self._table.get(peer)  # a strike may have banned it
@@ -364,23 +373,30 @@ class ReplyHandler:
         if key is not None and not was_healing and _has_found_restart(reply):
             self._dial_unless_connected(peer, out, now)
 
-    def _decline(self, reply: _Reply, reason: str, entry: Entry, record: Record | None, out: Output) -> None:
-        """Remove a member that is leaving. For any other node, count a failure."""
-        merged = reply.merged
-        member = self._table.get(reply.peer)
-        if member is not None and record is not None:
-            merged.events += self._membership.handle_probe_success(member, reply.now)
-            merged.events += self._membership.handle_leave_record(record, reply.now)
-            merged.records.append(record)
-        else:
-            merged.events += self._membership.handle_probe_failure(reply.peer, reason, reply.now)
+    def _remove_leaver(self, reply: _Reply, record: Record, out: Output) -> None:
+        """Replace the member with a tombstone, and pass its leave record on."""
+        reply.merged.events += self._membership.handle_probe_success(
+            self._table.members[reply.peer], reply.now
+        )
+        reply.merged.events += self._membership.handle_leave_record(record, reply.now)
+        reply.merged.records.append(record)
+        self._check_claims(reply, record.entry, record)
+        self._merge_relayed_lines(reply, is_accepted=False)
+        self._observe_convergence(reply)
+        self._close_reply(reply, out, answered=False, against=LEFT)
+
+    def _refuse_admission(
+        self, reply: _Reply, reason: str, entry: Entry, record: Record | None, out: Output
+    ) -> None:
+        """Count a failure against the candidate or tombstone."""
+        reply.merged.events += self._membership.handle_probe_failure(reply.peer, reason, reply.now)
         self._check_claims(reply, entry, record)
-        self._merge_relayed_lines(reply, is_from_member=False)
+        self._merge_relayed_lines(reply, is_accepted=False)
         self._observe_convergence(reply)
         self._close_reply(reply, out, answered=False, against=reason)
 
-    def _reject(self, reply: _Reply, reason: str, detail: str | None, out: Output) -> None:
-        """Count a failure. A member is first judged by the lines of the reply, which may get it banned."""
+    def _refuse_reply(self, reply: _Reply, reason: str, detail: str | None, out: Output) -> None:
+        """Count one failure: against a member after the lines are merged, against any other node before."""
         membership = self._membership
         peer = reply.peer
         request = reply.request
@@ -391,8 +407,8 @@ class ReplyHandler:
             merged.events.append(ev.AddressReused(peer))
         if peer not in self._table:
             merged.events += membership.handle_probe_failure(peer, reason, reply.now, request.probes)
-        self._merge_relayed_lines(reply, is_from_member=False)
-        if peer in self._table:
+        self._merge_relayed_lines(reply, is_accepted=False)
+        if peer in self._table:  # unless a strike for those lines has banned it
             merged.events += membership.handle_probe_failure(peer, reason, reply.now, began=request.began)
         self._observe_convergence(reply)
         self._close_reply(reply, out, answered=False, against=reason, detail=detail)
@@ -445,7 +461,9 @@ class ReplyHandler:
         is_new = peer not in membership.tombstones and membership.allows(peer)
         is_busy_member = failure.is_shed and peer in self._table
         if request.purpose is RequestPurpose.USER and is_new and not is_busy_member:
-            return membership.change_state(peer, Evidence.JOIN_FAILURE, now, Details(reason=failure.reason))
+            return membership.change_state(
+                peer, Evidence.CONNECT_FAILURE, now, Details(reason=failure.reason)
+            )
         if request.purpose is RequestPurpose.JOIN and peer not in self._table:
             return []
         return membership.handle_probe_failure(
@@ -465,9 +483,7 @@ class ReplyHandler:
             details = Details(source=source, entry=entry, record=record)
             reply.merged.events += self._membership.change_state(peer, Evidence.REPLY, reply.now, details)
             self._hearsay.handle_admission(peer, reply.now)
-        elif (events := self._merger.merge_first_hand(member, entry, record, reply.now)) is not None:
-            reply.merged.events += events
-        else:
+        elif not self._merger.merge_first_hand(member, entry, record, reply.merged, reply.now):
             return
         if record is not None and has_new_key:
             self._broadcaster.introduce(record, out, reply.now)
@@ -479,10 +495,10 @@ class ReplyHandler:
         self._membership.reused_addresses.discard(reply.peer)
         reply.merged.events += self._hearsay.check_claims(reply.request.probes, entry, record, reply.now)
 
-    def _merge_relayed_lines(self, reply: _Reply, *, is_from_member: bool) -> None:
+    def _merge_relayed_lines(self, reply: _Reply, *, is_accepted: bool) -> None:
         """Merge what a member, a seed or the target of `connect` relays. Strike a member for garbage."""
         peer = reply.peer
-        if is_from_member or (reply.request.purpose.is_operator_requested and self._membership.allows(peer)):
+        if is_accepted or (reply.request.purpose.is_operator_requested and self._membership.allows(peer)):
             self._merger.merge_reply_lines(peer, reply.decoded, reply.merged, reply.now)
         if reply.decoded.mostly_rejected:
             reply.merged.events += self._hearsay.strike(peer, "rejected_lines", reply.now)
@@ -562,12 +578,12 @@ def _record_prefix(peer: Address) -> bytes:
 
 
 def _names_itself(peer: Address, decoded: DecodedReply) -> bool:
-    """Return whether a reply is `#same` or has a line about the peer, even a rejected one.
+    """Return whether a reply has a line about the peer, even a rejected one.
 
     This distinguishes a peer with a wrong clock from another program, such as a proxy, at its address.
     """
     prefixes = (f"{peer},".encode("ascii"), _record_prefix(peer))
-    return SAME in decoded.messages or any(line.startswith(prefixes) for line in decoded.seen)
+    return any(line.startswith(prefixes) for line in decoded.seen)
 
 
 def _has_found_restart(reply: _Reply) -> bool:

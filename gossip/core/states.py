@@ -1,18 +1,20 @@
 """The member state machine: every state that an address can have at this node, and every transition.
 
-    candidates                members                    tombstones
+                         candidates              members                    tombstones
 
-    CANDIDATE  --- reply -->  ALIVE        -- removal -->  DEAD, REPLACED, FAILED,
-    REJECTED                  SUSPECT      <-- return ---  LEFT, BANNED, BLOCKED
-                              UNREACHABLE
+    UNKNOWN -- report -> CANDIDATE  -- reply ->  ALIVE        -- removal ->  DEAD, REPLACED, FAILED,
+                         REJECTED                SUSPECT      <- return ---  LEFT, BANNED, BLOCKED
+                                                 UNREACHABLE
 
-ALIVE, SUSPECT, DEAD and LEFT are SWIM's states. The others exist because a node takes no peer's word about a
-third node. An address that peers report is only a candidate until it replies, and a peer's suspicion is no
-evidence at all: it merely schedules a probe. So each node has its own view, and states are never gossiped.
+ALIVE, SUSPECT and DEAD are SWIM's states. Most others exist because a node takes no peer's word about a third
+node. An address that peers report is only a candidate until it replies. A missed heartbeat or a peer's
+suspicion is no evidence at all: it schedules a probe, and the member stays ALIVE until that probe fails. So
+each node has its own view, and states are never gossiped.
 
-`TRANSITIONS` is the whole machine, and evidence for which it has no row changes nothing. Only
-`Membership.change_state` (`membership/lifecycle.py`) applies a row. A node that restarts from its snapshot
-begins with its members ALIVE, and its tombstones as they were.
+`TRANSITIONS` is the whole machine, and evidence for which it has no row changes nothing. A row that leads
+back to the same state only emits its event. Only `Membership.change_state` (`membership/lifecycle.py`)
+applies a row. A node that restarts from its snapshot begins with its members ALIVE, and its tombstones as
+they were.
 
 Flapping and health are not states; they describe a member in any state. Nor is the digit that users call a
 node's "state", which is `entry.state`.
@@ -43,7 +45,7 @@ class MemberState(StrEnum):
     REPLACED = auto()  # dead, and a younger member has its name; users see "left"
     FAILED = auto()  # it never was a member, and the operator's `join` failed; users see "dead"
     LEFT = auto()
-    BANNED = auto()  # users see "misbehaving"
+    BANNED = auto()  # until it answers a retry; users see "misbehaving"
     BLOCKED = auto()  # by the operator; the only tombstone that is never retried and never expires
 
 
@@ -51,14 +53,14 @@ class Evidence(StrEnum):
     """What can change the state of an address."""
 
     REPORT = auto()  # a peer lists the address, or an unknown node dials this one
-    REPLY = auto()  # it answers a request with its own record or entry, and there is room for it
+    REPLY = auto()  # it answers a request; to be admitted, with its own record or entry
     HELLO = auto()  # it dials this node, and signs the hello with its trusted key
     ACK = auto()  # it signs a fresh nonce with its trusted key; any peer may relay the ack
     REPEATED_ACK = auto()  # for the second time in a row, a direct probe fails and an ack follows
     PROBE_FAILURE = auto()  # a request fails, or the reply does not qualify it as a member
     SUSPICION_TIMEOUT = auto()  # probes have failed for long enough (`detection/failure_detector.py`)
-    JOIN_FAILURE = auto()  # the request of the operator's `join` command fails
-    LEAVE_RECORD = auto()  # signed with its trusted key
+    CONNECT_FAILURE = auto()  # the operator's `join` command (`Node.connect`) fails; not a pull from a seed
+    LEAVE_RECORD = auto()  # first-hand from a member, or relayed and signed with its trusted key
     STRIKES = auto()  # it has sent too many forgeries or false reports (`membership/reputation.py`)
     NAME_TAKEN = auto()  # a member with its name started after its death
     BLOCK = auto()  # this and the next two are commands of the operator
@@ -104,7 +106,7 @@ TRANSITIONS = (
     Transition({UNKNOWN, CANDIDATE}, Evidence.PROBE_FAILURE, REJECTED, ev.CandidateRefused),
     Transition(CANDIDATES, Evidence.EXPIRY, UNKNOWN, None),
     Transition(_UNLISTED, Evidence.REPLY, ALIVE, ev.MemberAdded),
-    Transition(_UNLISTED, Evidence.JOIN_FAILURE, FAILED, ev.MemberBlacklisted),
+    Transition(_UNLISTED, Evidence.CONNECT_FAILURE, FAILED, ev.MemberBlacklisted),
     # Failure detection.
     Transition({ALIVE, SUSPECT}, Evidence.PROBE_FAILURE, SUSPECT, ev.MemberSuspected),
     Transition({SUSPECT, UNREACHABLE}, Evidence.REPLY, ALIVE, ev.SuspicionCleared),
@@ -112,7 +114,7 @@ TRANSITIONS = (
     Transition({ALIVE, SUSPECT}, Evidence.REPEATED_ACK, UNREACHABLE, ev.MemberUnreachable),
     # Removal.
     Transition(MEMBERS, Evidence.SUSPICION_TIMEOUT, DEAD, ev.MemberBlacklisted),
-    Transition(MEMBERS, Evidence.JOIN_FAILURE, DEAD, ev.MemberBlacklisted),
+    Transition(MEMBERS, Evidence.CONNECT_FAILURE, DEAD, ev.MemberBlacklisted),  # without a suspicion
     Transition(MEMBERS | {DEAD, REPLACED}, Evidence.LEAVE_RECORD, LEFT, ev.MemberBlacklisted),
     Transition(MEMBERS, Evidence.STRIKES, BANNED, ev.MemberBlacklisted),
     # Tombstones.

@@ -15,7 +15,7 @@ GROUPS = {
     "retried": TOMBSTONES - {MemberState.BLOCKED},
 }
 OPERATOR_EVIDENCE = {
-    Evidence.JOIN_FAILURE,
+    Evidence.CONNECT_FAILURE,
     Evidence.BLOCK,
     Evidence.UNBLOCK,
     Evidence.RETIRE,

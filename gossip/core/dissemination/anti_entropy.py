@@ -141,16 +141,21 @@ class AntiEntropy:
         """Return the stream on which to compare digests in this round, or None to use a request."""
         if self._settings.current.tls.mode == "off":
             return None
+        was_unanswered = self._expire_comparisons()
+        are_all_native = len(self._table.native_peers) == len(self._table)
+        if was_unanswered or not are_all_native or self._requests.rounds % _PULL_EVERY_ROUNDS == 0:
+            return None
+        eligible = [stream_id for stream_id in self._streams if self._may_compare(stream_id)]
+        return self._rng.choice(eligible) if eligible else None
+
+    def _expire_comparisons(self) -> bool:
+        """Give up on the streams and peers that owe a `#compared`. Return whether there were any."""
         unanswered = self._pending
         self._pending = set()
         self._unresponsive = (self._unresponsive | unanswered) & set(self._streams)
         silent_peers = {stream.peer for stream in map(self._streams.get, unanswered) if stream is not None}
         self._capable_peers &= self._table.native_peers - silent_peers
-        are_all_native = len(self._table.native_peers) == len(self._table)
-        if unanswered or not are_all_native or self._requests.rounds % _PULL_EVERY_ROUNDS == 0:
-            return None
-        eligible = [stream_id for stream_id in self._streams if self._may_compare(stream_id)]
-        return self._rng.choice(eligible) if eligible else None
+        return bool(unanswered)
 
     def _may_compare(self, stream_id: int) -> bool:
         """Return whether a stream is outbound, has ignored no comparison, and its peer may be pulled from."""
@@ -167,7 +172,8 @@ class AntiEntropy:
     def reply_to_pull(self, theirs: Digest, now: Instant) -> bytes | Iterator[ReplyStep]:
         """Return `#same`, or this node's record, the differing buckets, recent suspects and user events.
 
-        Digests do not cover tombstones, so a peer that missed a death or a leave learns of it here.
+        Digests do not cover tombstones. So recent deaths are sent as suspicions, which make a peer that
+        missed one probe the node itself, and recent leave records are sent too.
         """
         table = self._table
         membership = self._membership

@@ -138,7 +138,7 @@ class JoinSchedule:
     def _has_left_since_start(self, seed: Address) -> bool:
         """Return whether the seed has left since this node started, so that its silence is expected."""
         tombstone = self._membership.tombstones.get(seed)
-        record = tombstone.reported_record if tombstone is not None else None
+        record = tombstone.record_at_removal if tombstone is not None else None
         return record is not None and record.is_leaving
 
     def _back_off(self, seed: Address, mono: float) -> None:

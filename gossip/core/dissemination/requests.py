@@ -130,7 +130,7 @@ class RequestScheduler:
                 self._membership.queue_probe(probe)
         elif answered is None and peer in self._membership.detector:
             # The result was inconclusive, so probe the suspect again.
-            self._membership.suspect(peer, now, self._settings.current.suspicion.first_answer_s)
+            self._membership.schedule_probe(peer, now, self._settings.current.suspicion.first_answer_s)
         return request
 
     def observe_failure(self, peer: Address, failure: RequestFailure, now: Instant) -> None:

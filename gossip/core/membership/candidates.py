@@ -22,7 +22,7 @@ from gossip.core.wire.address import Address
 # Failed candidates allowed per member on a network before that network goes into back-off.
 _MISSES_PER_MEMBER = 8
 _NO_MISSES = (0, -inf)
-_BACKOFF_DIVISOR = 900  # back-off starts at `attention.candidate_retry_s` divided by this, and quadruples
+_BACKOFF_DIVISOR = 900
 
 
 class Candidates:
@@ -81,9 +81,8 @@ class Candidates:
     def count_miss(self, address: Address, now: float) -> None:
         """Count a failed candidate against its whole network."""
         attention = self._settings.current.attention
-        growth = 4.0 ** min(-self.miss_allowance(address), 60)
         misses, _ = self.network_misses.get(address.network, _NO_MISSES)
-        again_at = now + attention.candidate_retry_s * min(1.0, growth / _BACKOFF_DIVISOR)
+        again_at = now + attention.candidate_retry_s * _share_of_backoff(-self.miss_allowance(address))
         put_bounded(self.network_misses, address.network, (misses + 1, again_at), attention.queue_max)
 
     def back_off(
@@ -98,7 +97,7 @@ class Candidates:
         if may_be_busy:  # as when a whole cluster starts at once
             times = self._timeout_counts.get(address, 0)
             put_bounded(self._timeout_counts, address, times + 1, attention.queue_max)
-            retry_s *= min(1.0, 4.0 ** min(times, 60) / _BACKOFF_DIVISOR)
+            retry_s *= _share_of_backoff(times)
         latest_ms = max((probe.record.incarnation_ms for probe in reports if probe.record), default=0)
         candidate = self._rejected[address] = self._rejected.pop(address)  # moves it to the end
         candidate.ignored_until = now.mono + retry_s
@@ -109,28 +108,35 @@ class Candidates:
         self._timeout_counts.pop(address, None)
 
     def clear_network(self, network: str) -> list[Address]:
-        """End the back-off of a network, if it has misses, and return its rejected candidates."""
+        """End the back-off of a network, if it has misses, and return its rejected candidates for removal."""
         if self.network_misses.pop(network, None) is None:
             return []
         return [address for address in self._rejected if address.network == network]
 
     # Limits.
 
-    def find_surplus(self, probed: Container[Address]) -> list[Address]:
+    def find_surplus(self, queued: Container[Address]) -> list[Address]:
         """Return the candidates to drop so that a flood of reports or failures cannot fill the memory."""
         limit = self._settings.current.attention.queue_max
         oldest = list(islice(self._rejected, max(0, len(self._rejected) - limit)))
-        return oldest + self._find_unprobed(probed) if len(self._waiting) > 2 * limit else oldest
+        if len(self._waiting) > 2 * limit:  # the queue holds at most half of them
+            return oldest + self._find_dropped(queued)
+        return oldest
 
-    def expire(self, now: float, probed: Container[Address]) -> list[Address]:
-        """Forget networks' old misses. Return the candidates that need no probe and no back-off any more."""
+    def expire(self, now: float, queued: Container[Address]) -> list[Address]:
+        """Forget networks' old misses, and return the candidates without a probe or back-off for removal."""
         long_ago = now - self._settings.current.attention.candidate_retry_s
         self.network_misses = {
             network: each for network, each in self.network_misses.items() if each[1] > long_ago
         }
         ended = [address for address, each in self._rejected.items() if each.ignored_until <= now]
-        return ended + self._find_unprobed(probed)
+        return ended + self._find_dropped(queued)
 
-    def _find_unprobed(self, probed: Container[Address]) -> list[Address]:
+    def _find_dropped(self, queued: Container[Address]) -> list[Address]:
         """Return the candidates whose probes the queue has dropped."""
-        return [address for address in self._waiting if address not in probed]
+        return [address for address in self._waiting if address not in queued]
+
+
+def _share_of_backoff(failures: int) -> float:
+    """Return the share of `attention.candidate_retry_s` to wait: by default 4 s, 16 s, and up to an hour."""
+    return min(1.0, 4.0 ** min(failures, 60) / _BACKOFF_DIVISOR)

@@ -36,7 +36,8 @@ from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import encode_cluster_header
 from gossip.core.wire.record import Record
 
-_RETRY_SPREAD_S, _RETRIES_PER_SECOND = 0.5, 100  # pacing of early retries
+_RETRY_SPREAD_S = 0.5  # early retries are spread over at least this time
+_RETRIES_PER_SECOND = 100
 _HEALING_S = 5.0
 _MAX_DETECTION_S = 15.0  # the longest that detecting a death is assumed to take
 
@@ -60,7 +61,7 @@ class Membership:
     def __init__(self, settings: LiveSettings, local_record: Record, rng: Random) -> None:
         self._settings = settings
         self._rng = rng
-        self._healing_until = -inf
+        self._healing_since = -inf
         self.reused_addresses: set[Address] = set()  # where a node of another cluster has answered
         self.table = MemberTable(
             local_record,
@@ -138,36 +139,40 @@ class Membership:
         if not isinstance(before, Tombstone):
             return self.descriptions.compare(None, record, ev.FIRST_HAND)
         self._retry_lost_together(before, now)
-        events = self.descriptions.compare(before.reported_record or before.record, record, ev.FIRST_HAND)
+        events = self.descriptions.compare(before.record_at_removal or before.record, record, ev.FIRST_HAND)
         return events if before.state is MemberState.LEFT else events + self._count_flap(member.address, now)
 
     def _add_tombstone(
         self, address: Address, before: Peer | None, state: MemberState, details: Details, now: Instant
     ) -> list[ev.Event]:
         """Create a tombstone with the node's last record, and schedule its retry. Count a death as a flap."""
-        last = before if details.entry is None and isinstance(before, Member | Tombstone) else details
+        entry = details.entry
+        record = details.record
+        if entry is None and isinstance(before, Member | Tombstone):
+            entry = before.entry
+            record = before.record
         reason = details.reason or STATUS_BY_STATE[state]
         tombstone = Tombstone(
             address=address,
             state=state,
-            protocol=legacy.protocol_after_removal(last.record, reason),
+            protocol=legacy.protocol_after_removal(record, reason),
             reason=reason,
             since=now.mono,
-            entry=last.entry,
-            record=last.record,
+            entry=entry,
+            record=record,
         )
         self.tombstones.add(tombstone)
         if state is MemberState.BLOCKED:
             return []
         tombstone.last_probe_at = now.mono
-        tombstone.reported_record = last.record
+        tombstone.record_at_removal = record
         self.tombstones.schedule_retry(tombstone, now.mono, self._cycle_s)
-        self._link_successors(last.record, now)
+        self._link_successors(record, now)
         return self._count_flap(address, now) if state is MemberState.DEAD else []
 
     # Evidence from probes and acks.
 
-    def suspect(self, address: Address, now: Instant, within_s: float = 0.0) -> None:
+    def schedule_probe(self, address: Address, now: Instant, within_s: float = 0.0) -> None:
         """If the address is a member, schedule a probe within `within_s` seconds. No state changes yet."""
         member = self.table.get(address)
         if member is not None:
@@ -211,7 +216,7 @@ class Membership:
                 return [] if evidence is None else self.change_state(address, evidence, now, details)
             case Tombstone() as tombstone:
                 return self._reschedule_retry(tombstone, reason, began, now)
-            case None:
+            case None:  # a candidate, or an unknown address
                 return self._reject_candidate(address, reason, probes, now)
 
     def handle_ack(
@@ -241,7 +246,7 @@ class Membership:
         self.clear_backoff(address)
         details = Details(source="caller", entry=record.entry, record=record)
         events = self.change_state(address, proof, now, details)
-        self.suspect(address, now)
+        self.schedule_probe(address, now)
         return events
 
     def _reschedule_retry(
@@ -335,7 +340,7 @@ class Membership:
         # Fast path: this method runs for every inbound request.
         if not (self.tombstones or self.candidates.network_misses):
             return
-        client = Address(host, 1)
+        client = Address(host, 1)  # only its network matters
         if not self.table.count_on_network(client):
             self._retry_soon(self.tombstones.lost_on_network(client), now)
             self._expire_all(self.candidates.clear_network(client.network), now)
@@ -357,21 +362,21 @@ class Membership:
 
     def is_partition_healing(self, now: float) -> bool:
         """Return whether members that were lost together began to rejoin in the last few seconds."""
-        return now < self._healing_until
+        return now < self._healing_since + _HEALING_S
 
     def _retry_lost_together(self, rejoined: Tombstone, now: Instant) -> None:
         """Retry the members that were lost at the same time as one that has rejoined."""
-        if now.mono < self._healing_until - _HEALING_S + _RETRY_SPREAD_S:  # their retries are already queued
+        if now.mono < self._healing_since + _RETRY_SPREAD_S:  # their retries are already queued
             return
         together = self.tombstones.lost_with(rejoined) if rejoined.is_lost else []
         if together:
             self._retry_soon([each.address for each in together], now)
-            self._healing_until = now.mono + _HEALING_S
+            self._healing_since = now.mono
 
     # Lookups.
 
     def lookup(self, node: Address) -> Member | Tombstone | None:
-        """Return the table entry or tombstone of another node, or None."""
+        """Return the member or tombstone at an address. A candidate is unverified, and is not returned."""
         return self.table.get(node) or self.tombstones.get(node)
 
     def is_member(self, node: Address) -> bool:
@@ -460,6 +465,7 @@ class Membership:
     # Helpers.
 
     def _find(self, address: Address) -> Peer | None:
+        """Return the object of an address, which may also be a candidate."""
         return self.lookup(address) or self.candidates.get(address)
 
     @property
@@ -489,7 +495,9 @@ class Membership:
 
 def _stays_in_place(before: MemberState, after: MemberState) -> bool:
     """Return whether an address keeps its object. Otherwise it gets a new one, with new timers."""
-    return after in (before, MemberState.REPLACED) or (before in MEMBERS and after in MEMBERS)
+    is_still_member = before in MEMBERS and after in MEMBERS
+    is_still_dead = after is MemberState.REPLACED
+    return after is before or is_still_member or is_still_dead
 
 
 def _build_event(
@@ -516,4 +524,4 @@ def _build_event(
             return ev.MemberUnreachable(address, details.relay or address)
         case ev.MemberBlacklisted, _, Tombstone(reason=reason, retry_at=retry_at, record=record):
             return ev.MemberBlacklisted(address, reason, round(retry_at - now.mono, 3), record_name(record))
-    return kind(address)
+    return kind(address)  # all other events have no further field

@@ -161,7 +161,7 @@ class Tombstones:
 
         Records from the snapshot are left out, because they may be signed for a former cluster name.
         """
-        records = (tombstone.reported_record for tombstone in reversed(self._by_address.values()))
+        records = (tombstone.record_at_removal for tombstone in reversed(self._by_address.values()))
         return list(islice((record for record in records if record and record.is_leaving), limit))
 
     def due_retries(self, mono: float) -> list[Address]:

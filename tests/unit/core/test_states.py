@@ -84,7 +84,7 @@ class Subject:
             self.world.mono += 60.0
             self.probe_failure()
 
-    def join_failure(self):
+    def connect_failure(self):
         self.node.connect(A, self.world.now)
         self.world.fail(A)
 
@@ -131,7 +131,7 @@ PATHS = {
     MemberState.UNREACHABLE: "reply probe_failure repeated_ack",
     MemberState.DEAD: "reply probe_failure suspicion_timeout",
     MemberState.REPLACED: "reply probe_failure suspicion_timeout name_taken",
-    MemberState.FAILED: "join_failure",
+    MemberState.FAILED: "connect_failure",
     MemberState.LEFT: "reply leave_record",
     MemberState.BANNED: "reply strikes",
     MemberState.BLOCKED: "block",

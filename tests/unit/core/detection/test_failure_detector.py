@@ -278,7 +278,7 @@ def test_many_silent_members_neither_overload_the_node_nor_hide_a_death() -> Non
     world.failing = dict.fromkeys(crowd, TIMED_OUT)
     world.apply_output(world.node.handle_start(world.now))
     for peer in crowd:
-        world.node.membership.suspect(peer, world.now)
+        world.node.membership.schedule_probe(peer, world.now)
     world.apply_output(world.wake_after(0.0))
     world.run(1.0)
     assert world.wakes <= 20
@@ -299,7 +299,7 @@ def test_many_silent_members_lock_no_new_node_out() -> None:
     world.failing = dict.fromkeys(crowd, TIMED_OUT)
     world.apply_output(world.node.handle_start(world.now))
     for peer in crowd:
-        world.node.membership.suspect(peer, world.now)
+        world.node.membership.schedule_probe(peer, world.now)
     world.apply_output(world.wake_after(0.0))
     world.run(1.0)
     assert len(world.open_requests) >= 30
