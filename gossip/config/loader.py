@@ -31,6 +31,9 @@ from gossip.config.files import (
 from gossip.config.hooks import split_hooks
 from gossip.config.listen import Addresses, ListenRule, parse_listen_rule
 from gossip.config.setting_types import (
+    CHECK_KEYS,
+    CHECKS_PREFIX,
+    RUN_EXPECTED,
     TAGS_PREFIX,
     WILDCARD,
     SettingType,
@@ -41,7 +44,7 @@ from gossip.config.setting_types import (
 from gossip.config.sinks import file_identity, needs_spool, sink_identity
 from gossip.config.variables import ACCESS_LISTS, Expansion
 from gossip.core.adversary.controller import find_unmet_requirement
-from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings
+from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings, as_check_table
 from gossip.core.text import normalize_text, printable
 from gossip.core.wire.address import DEFAULT_PORT, Address, Networks, try_parse_address
 from gossip.core.wire.record import check_tags_size, merge_tags
@@ -227,7 +230,7 @@ class _MergedValues:
         self.values[key] = merge_value(earlier, value)
         self.where.pop(key, None)
         self.where[key] = given.where
-        if isinstance(value, Mapping):
+        if isinstance(value, Mapping) and not key.startswith(CHECKS_PREFIX):
             templates = given.template if isinstance(given.template, Mapping) else {}
             for name in value:
                 self._record(f"{key}.{name}", given.origin, templates.get(name))
@@ -248,10 +251,12 @@ def merge_value(earlier: object, later: object) -> object:
     """Return a setting's value when `later` overrides `earlier`.
 
     A table such as `log.fields` is merged name by name, and an empty string removes a name. Any other value
-    is replaced.
+    is replaced. A table that follows a health check in the short form keeps that string as its `run`.
     """
     if not isinstance(later, Mapping):
         return later
+    if earlier and isinstance(earlier, str):
+        earlier = as_check_table(earlier)
     merged = {**earlier, **later} if isinstance(earlier, Mapping) else later
     return {name: value for name, value in merged.items() if value != ""}
 
@@ -403,6 +408,9 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
             }
     if problem := check_tags_size(settings.tags, node.name):
         yield dict.fromkeys([*(TAGS_PREFIX + name for name in settings.tags), "node.name"], problem)
+    for name, check in settings.checks.items():
+        if "run" not in as_check_table(check):
+            yield {CHECKS_PREFIX + name: RUN_EXPECTED}
     if WILDCARD.match(node.listen) and not node.advertise:
         yield {"node.listen": "expected node.advertise too, the ip:port at which others reach this node"}
     networks = Networks(allow)
@@ -557,6 +565,10 @@ def _parse_assignment(text: str, command: str) -> _RawValue:
     table = SETTINGS.get(f"{section}.{table_name}")
     if entry and table is not None and get_origin(table.base) is Mapping:  # log.fields.env=prod
         return _RawValue(table, {entry: _parse_assigned_value(SettingType(key, str), raw)}, where, command)
+    check, _, check_key = key.rpartition(".")
+    if check.startswith(CHECKS_PREFIX) and check_key in CHECK_KEYS:  # checks.cache.every_s=2
+        value = {check_key: _parse_assigned_value(CHECK_KEYS[check_key], raw)}
+        return _RawValue(_require_setting_type(check, where), value, where, command)
     setting = _require_setting_type(key, where)
     return _RawValue(setting, _parse_assigned_value(setting, raw), where, command)
 
@@ -567,7 +579,8 @@ def _parse_assigned_value(setting: SettingType, raw: str) -> object:
         parsed = tomllib.loads(f"value = {raw}")
     except (ValueError, RecursionError):
         parsed = {}
-    is_text = setting.base is str  # needs no quotes, even if it looks like a number
+    is_check_table = setting.key.startswith(CHECKS_PREFIX) and isinstance(parsed.get("value"), dict)
+    is_text = setting.base is str and not is_check_table  # needs no quotes, even if it looks like a number
     if parsed.keys() == {"value"} and (not is_text or isinstance(parsed["value"], str)):
         return parsed["value"]  # more keys would come from a line break in the text
     return _split_list(setting.key, raw) if get_origin(setting.base) in (tuple, Mapping) else raw

@@ -29,7 +29,7 @@ from gossip.config.secret_file import SECRET_PREFIX
 from gossip.config.sinks import parse_sink, sink_identity
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.redaction import SecretUrls
-from gossip.core.settings import Range, Restart, parse_module_level
+from gossip.core.settings import CheckSettings, Range, Restart, parse_module_level
 from gossip.core.text import is_encodable, normalize_text
 from gossip.core.wire.address import (
     Address,
@@ -47,6 +47,7 @@ from gossip.util.program import install_extra_command
 
 TAGS_PREFIX, CHECKS_PREFIX = "tags.", "checks."  # sections whose keys the user chooses
 WILDCARD: Final = re.compile(r"^(?:0\.0\.0\.0|\[::\]):")
+RUN_EXPECTED: Final = 'expected the key run, such as run = "tcp://127.0.0.1:6379"'
 _OFF: Final = ("off", "none", "no", "false", "disabled", "null")
 _ON: Final = ("on", "yes", "true", "enabled")
 _SWITCH: Final = dict.fromkeys(_ON, True) | dict.fromkeys(_OFF, False)
@@ -137,6 +138,8 @@ class SettingType(Struct, frozen=True):
 
         Raises TypeError or ValueError, whose message states the expected form.
         """
+        if self.key.startswith(CHECKS_PREFIX) and isinstance(value, Mapping):
+            return _parse_check_table(value)
         if self.base is str:
             return self._parse_text(value)
         if get_origin(self.base) is Mapping:
@@ -232,6 +235,24 @@ class SettingType(Struct, frozen=True):
             except ValueError as error:
                 raise ValueError(f"{format_value(seen(item))}: {error}") from None
         return items
+
+
+def _parse_check_table(table: Mapping[str, object]) -> dict[str, object]:
+    """Validate the keys that a [checks.NAME] table gives. Raises ValueError.
+
+    `run` may be missing, because another source may give it.
+    """
+    parsed = {}
+    for name, value in table.items():
+        if name not in CHECK_KEYS:
+            raise ValueError(f"unknown key {format_value(name)}; expected one of {', '.join(CHECK_KEYS)}")
+        try:
+            parsed[name] = CHECK_KEYS[name].parse(value)
+        except (TypeError, ValueError) as error:
+            raise ValueError(f"{name}: {error}") from None
+    if not parsed:
+        raise ValueError(RUN_EXPECTED)
+    return parsed
 
 
 def _check_length(text: str) -> None:
@@ -566,4 +587,15 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
         unique_by=("sink", sink_identity),
     ),
     "log.spool_dir": _PATH,
+}
+_SCOPE: Final = TextRule(
+    check=_require(
+        re.compile(r"[^=]+(=.+)?").fullmatch, "expected a port tag such as redis, or a tag such as role=cache"
+    ),
+    normalize=lambda text: "=".join(map(normalize_text, text.split("=", 1))),
+    off_is_empty=False,
+)
+CHECK_KEYS: Final[Mapping[str, SettingType]] = setting_types_of(CheckSettings) | {  # of a [checks.NAME] table
+    "run": SettingType("run", str, rule=TextRule(check=parse_check, is_required=True)),
+    "affects": SettingType("affects", tuple[str, ...], rule=_SCOPE),
 }

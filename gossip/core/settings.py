@@ -9,7 +9,7 @@ Attribute names are the released TOML keys, so renaming an attribute breaks user
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Annotated, Final, Literal, NamedTuple, TypeVar, get_args
+from typing import Annotated, Any, Final, Literal, NamedTuple, TypeVar, get_args
 
 from msgspec import Struct, field
 
@@ -194,6 +194,25 @@ class HealthSettings(Struct, frozen=True):
     startup_s: Annotated[float, Range(0, 3600)] = 60.0
 
 
+# [checks] as it was given: by name, a string or a table with some keys of `CheckSettings`.
+CheckDefinitions = Mapping[str, str | Mapping[str, Any]]
+
+
+class CheckSettings(Struct, frozen=True):
+    """[checks.NAME]: one health check, as `resolve_checks` returns it. The attributes are the table's keys.
+
+    `affects` is as in `FailingCheck`. `failures` and `successes` are the numbers of consecutive results that
+    change the check's status.
+    """
+
+    run: str
+    every_s: Annotated[float, Range(0.5, 3600)]
+    timeout_s: Annotated[float, Range(0.1, 600)]
+    affects: tuple[str, ...] | None = None
+    failures: Annotated[int, Range(1, 100)] = 2
+    successes: Annotated[int, Range(1, 100)] = 1
+
+
 class HookSettings(Struct, frozen=True):
     """[hooks]: programs that run on membership events, user events and queries."""
 
@@ -254,7 +273,7 @@ class Settings(Struct, frozen=True):
     control: ControlSettings = field(default_factory=ControlSettings)
     http: HttpSettings = field(default_factory=HttpSettings)
     dns: DnsSettings = field(default_factory=DnsSettings)
-    checks: Mapping[str, str] = field(default_factory=dict)
+    checks: CheckDefinitions = field(default_factory=dict)
     health: HealthSettings = field(default_factory=HealthSettings)
     hooks: HookSettings = field(default_factory=HookSettings)
     notify: NotifySettings = field(default_factory=NotifySettings)
@@ -269,6 +288,17 @@ class LiveSettings(Struct):
 
 
 OPEN_TABLES = ("tags", "checks")  # the user chooses their keys; an empty string removes an entry
+
+
+def resolve_checks(checks: CheckDefinitions, health: HealthSettings) -> dict[str, CheckSettings]:
+    """Return the health checks by name, with defaults filled in. A string is short for `{run = STRING}`."""
+    defaults: dict[str, Any] = {"every_s": health.every_s, "timeout_s": health.timeout_s}
+    return {name: CheckSettings(**defaults | as_check_table(each)) for name, each in checks.items()}
+
+
+def as_check_table(check: str | Mapping[str, Any]) -> dict[str, Any]:
+    """Return an entry of [checks] as a table with only the keys that were given."""
+    return {"run": check} if isinstance(check, str) else dict(check)
 
 
 class SettingDifference(NamedTuple):

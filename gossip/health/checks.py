@@ -1,12 +1,13 @@
 """Schedule this host's health checks, and report the results to its node.
 
-Each check runs periodically in its own greenlet. A check is unhealthy after two consecutive failures, and
-healthy again after one success. When a check of the same name fails on another host, the local check is
-expedited, so that failures with a common cause are detected together and end up in one alert.
+Each check runs periodically in its own greenlet. Its status changes after `failures` consecutive failures, or
+after `successes` consecutive successes. When a check of the same name fails on another host, the local check
+is expedited, so that failures with a common cause are detected together and end up in one alert.
 
 Unknown is not healthy: from the node's start until its first success, a check is *starting*, which keeps the
 host out of service discovery. Like a Kubernetes startup probe, a starting check is retried quickly, and its
-failures are not reported for `health.startup_s`. Two cases differ, because the host is already in service:
+failures are not reported for `health.startup_s`. An advisory check is never starting. Two more cases differ,
+because the host is already in service:
 
 - After a restart of gossipd without a reboot, a check counts as starting only once it has failed.
 - A check that a reload adds is never starting, so that a bad reload cannot empty service discovery. Its first
@@ -26,13 +27,12 @@ import gevent
 from gevent import Greenlet
 from gevent.event import Event as Flag
 
-from gossip.config.checks import CheckSpec, parse_check
-from gossip.core.settings import HealthSettings
+from gossip.config.checks import parse_check
+from gossip.core.settings import CheckDefinitions, CheckSettings, HealthSettings, resolve_checks
 from gossip.health.boot import BootMarker
 from gossip.health.runner import run_check
 from gossip.util.child_process import SpawnResourceError
 
-_FAILURE_THRESHOLD = 2
 _QUICK_RETRY_S = 1.0
 _RETRY_MAX_S = 10.0  # a failure is confirmed within this time, whatever the interval
 _STALE_RESULT_S = 60.0  # how long a result stands while the check cannot run
@@ -45,8 +45,7 @@ StartingCallback = Callable[[Mapping[str, str]], None]  # all starting checks, w
 class _RunningCheck(NamedTuple):
     """A check's definition and its greenlet. Setting `expedited` makes the check run at once."""
 
-    definition: str
-    settings: HealthSettings
+    definition: CheckSettings
     expedited: Flag
     greenlet: Greenlet
 
@@ -54,10 +53,10 @@ class _RunningCheck(NamedTuple):
 class HealthChecker:
     """Run the configured health checks in the background.
 
-    `on_result(name, reason)` is called after each success, with None, and after each failure from the second
-    consecutive one on. `on_exhaustion(resource)` is called instead if a check could not run for lack of a
-    local resource. `on_crash` receives a greenlet that raised. `open_files` is the descriptor limit for
-    programs. `on_starting` is called whenever the starting checks change.
+    `on_result(name, reason)` is called after each result that agrees with the check's status, with None for a
+    success. `on_exhaustion(resource)` is called instead if a check could not run for lack of a local
+    resource. `on_crash` receives a greenlet that raised. `open_files` is the descriptor limit for programs.
+    `on_starting` is called whenever the starting checks change.
     """
 
     def __init__(
@@ -75,6 +74,8 @@ class HealthChecker:
         self._open_files = open_files
         self._running: dict[str, _RunningCheck] = {}
         self._started_at = monotonic()
+        self._startup_s = 0.0
+        self._successes_needed: dict[str, int] = {}  # for each failing check, until it counts as healthy
         self._unproven: dict[str, str] = {}  # no success since `start`; the latest failure reason, or ""
         self._all_proven = Flag()
         self._was_in_service = False
@@ -82,7 +83,7 @@ class HealthChecker:
 
     def start(
         self,
-        checks: Mapping[str, str],
+        checks: CheckDefinitions,
         settings: HealthSettings,
         marker: BootMarker,
         failing: Collection[str] = (),
@@ -93,7 +94,10 @@ class HealthChecker:
         Unless the host has rebooted, they simply keep failing.
         """
         self._was_in_service = marker.is_set()
-        self._unproven = {name: "" for name in checks if not (self._was_in_service and name in failing)}
+        resolved = resolve_checks(checks, settings)
+        still_failing = resolved.keys() & failing if self._was_in_service else set()
+        self._successes_needed = {name: resolved[name].successes for name in still_failing}
+        self._unproven = {name: "" for name in _list_required(resolved) if name not in still_failing}
         # Any report may make the node contact its peers, so results are held back during the wait.
         on_result = self._on_result
         held: dict[str, str | None] = {}
@@ -120,43 +124,59 @@ class HealthChecker:
             self._marker.set()
 
     def _report_success(self, name: str) -> None:
-        """Report that a check has passed or was removed, which also ends its start-up state."""
+        """Report that a check is healthy or was removed, which also ends its start-up state."""
+        self._successes_needed.pop(name, None)
         if self._unproven.pop(name, None) is not None:
             self._report_starting()
         self._on_result(name, None)
 
-    def _report_failure(self, name: str, reason: str, failures: int, settings: HealthSettings) -> bool:
+    def _count_success(self, name: str) -> None:
+        """Handle a success. A failing check becomes healthy only after enough of them in a row."""
+        if self._successes_needed.get(name, 1) > 1:
+            self._successes_needed[name] -= 1
+        else:
+            self._report_success(name)
+
+    def _count_failure(self, name: str, reason: str, failures: int, check: CheckSettings) -> bool:
         """Handle a check's latest of `failures` consecutive failures. Return whether it counts as failing."""
         is_starting = name in self._unproven
-        is_excused = is_starting and monotonic() < self._started_at + settings.startup_s
-        is_failing = failures >= _FAILURE_THRESHOLD and not is_excused
+        is_excused = is_starting and monotonic() < self._started_at + self._startup_s
+        is_failing = name in self._successes_needed or (failures >= check.failures and not is_excused)
         if is_failing:
+            self._successes_needed[name] = check.successes
             self._on_result(name, reason)
         if is_starting:
             self._unproven[name] = reason
             self._report_starting()
         return is_failing
 
-    def configure(self, checks: Mapping[str, str], settings: HealthSettings) -> None:
-        """Start, restart or stop checks to match `checks`, which maps names to definitions.
+    def configure(self, checks: CheckDefinitions, settings: HealthSettings) -> None:
+        """Start, restart or stop checks to match `checks`.
 
-        Unchanged checks keep running. A removed check is reported as healthy. Raises ValueError if a
-        definition is invalid.
+        Unchanged checks keep running, and changed ones keep their status. A removed check is reported as
+        healthy. The definitions must be valid.
         """
+        resolved = resolve_checks(checks, settings)
+        required = _list_required(resolved)
+        self._startup_s = settings.startup_s
         if self._unproven.keys() - checks.keys():  # a starting check may have been renamed
-            self._unproven |= {name: "" for name in checks if name not in self._running}
+            self._unproven |= {name: "" for name in required if name not in self._running}
         for name, running in list(self._running.items()):
-            if checks.get(name) != running.definition or settings != running.settings:
+            if resolved.get(name) != running.definition:
                 running.greenlet.kill()
                 del self._running[name]
                 if name not in checks:
                     self._report_success(name)
-        for name, text in checks.items():
+                elif name not in required and self._unproven.pop(name, None) is not None:
+                    self._report_starting()
+        for name, check in resolved.items():
             if name not in self._running:
+                if name in self._successes_needed:
+                    self._successes_needed[name] = check.successes
                 expedited = Flag()
-                greenlet = gevent.spawn(self._run_periodically, name, parse_check(text), settings, expedited)
+                greenlet = gevent.spawn(self._run_periodically, name, check, expedited)
                 greenlet.link_exception(self._on_crash)
-                self._running[name] = _RunningCheck(text, settings, expedited, greenlet)
+                self._running[name] = _RunningCheck(check, expedited, greenlet)
 
     def expedite(self, failing: Collection[str]) -> None:
         """Run the named checks now, because another host reports that they fail.
@@ -172,31 +192,28 @@ class HealthChecker:
         Blocks until all have finished. Successes are also passed to `on_result`; failures are not.
         """
         runs = {
-            name: gevent.spawn(
-                self._run_on_demand, name, parse_check(each.definition), each.settings.timeout_s
-            )
+            name: gevent.spawn(self._run_on_demand, name, each.definition)
             for name, each in self._running.items()
         }
         return {name: run.get() for name, run in runs.items()}
 
-    def _run_on_demand(self, name: str, check: CheckSpec, timeout_s: float) -> str | None:
-        """Run one check for `run_all`, report a success, and return the failure reason or None."""
+    def _run_on_demand(self, name: str, check: CheckSettings) -> str | None:
+        """Run one check for `run_all`, count a success, and return the failure reason or None."""
         try:
-            reason = run_check(check, timeout_s, self._open_files)
+            reason = run_check(parse_check(check.run), check.timeout_s, self._open_files)
         except SpawnResourceError as missing:
             return _describe_exhaustion(missing)
         if reason is None and name in self._running:
-            self._report_success(name)
+            self._count_success(name)
         return reason
 
     def close(self) -> None:
         """Stop all periodic checks."""
         gevent.killall([running.greenlet for running in self._running.values()])
 
-    def _run_periodically(
-        self, name: str, check: CheckSpec, settings: HealthSettings, expedited: Flag
-    ) -> None:
+    def _run_periodically(self, name: str, check: CheckSettings, expedited: Flag) -> None:
         """Run one check until the greenlet is killed. A first failure is retried early, to confirm it."""
+        spec = parse_check(check.run)
         failures = 0
         has_passed = is_failing = False
         expedited_at = -inf
@@ -204,35 +221,38 @@ class HealthChecker:
         while True:
             began = monotonic()
             try:
-                reason = run_check(check, settings.timeout_s, self._open_files)
+                reason = run_check(spec, check.timeout_s, self._open_files)
             except SpawnResourceError as missing:  # a local problem, not a failure of the service
                 self._on_exhaustion(missing.resource)
                 exhausted_since = min(exhausted_since, began)
                 if name in self._unproven or began >= exhausted_since + _STALE_RESULT_S:
                     failures += 1
-                    is_failing = self._report_failure(name, _describe_exhaustion(missing), failures, settings)
+                    is_failing = self._count_failure(name, _describe_exhaustion(missing), failures, check)
             else:
                 exhausted_since = inf
                 if reason is None:
                     failures = 0
                     has_passed = True
                     is_failing = False
-                    self._report_success(name)
+                    self._count_success(name)
                 else:
                     failures += 1
-                    is_failing = self._report_failure(name, reason, failures, settings)
+                    is_failing = self._count_failure(name, reason, failures, check)
             is_unconfirmed = failures > 0 and not is_failing
-            every_s = min(settings.every_s, _RETRY_MAX_S) if is_unconfirmed else settings.every_s
+            every_s = min(check.every_s, _RETRY_MAX_S) if is_unconfirmed else check.every_s
             if is_unconfirmed and (not has_passed or began < expedited_at + _QUICK_RETRY_S):
                 gevent.sleep(min(_QUICK_RETRY_S, every_s))
             elif expedited.wait(max(0.0, began + every_s - monotonic())):
                 expedited.clear()
-                if (
-                    monotonic() > expedited_at + settings.every_s
-                ):  # rate limit: peers must not keep it running
+                if monotonic() > expedited_at + check.every_s:  # rate limit: peers must not keep it running
                     expedited_at = monotonic()
                 else:
-                    gevent.sleep(max(0.0, began + settings.every_s - monotonic()))
+                    gevent.sleep(max(0.0, began + check.every_s - monotonic()))
+
+
+def _list_required(checks: Mapping[str, CheckSettings]) -> list[str]:
+    """Return the names of the checks that must pass before a host has started: all but the advisory ones."""
+    return [name for name, check in checks.items() if check.affects != ()]
 
 
 def _describe_exhaustion(error: SpawnResourceError) -> str:

@@ -214,6 +214,18 @@ def format_failing_checks(failing: Mapping[str, str], more: int = 0) -> str:
     return f"{join_with_and(named)} fail"
 
 
+def format_scope(affects: Sequence[str] | None) -> str:
+    """Say what a failing check affects: "affects only redis and role=cache". "" for the whole host."""
+    if affects is None:
+        return ""
+    return f"affects only {join_with_and(affects)}" if affects else "does not affect traffic"
+
+
+def add_scope(why: str, affects: Sequence[str] | None) -> str:
+    """Append a check's scope, if it has one, to its failure reason: "HTTP 503; affects only http"."""
+    return "; ".join(filter(None, [why, format_scope(affects)]))
+
+
 def _name_checks(failing: Mapping[str, str], more: int) -> str:
     """Return "health check web (HTTP 503)" or "health checks web, db and 3 more"."""
     if not failing:

@@ -540,9 +540,11 @@ class SimulatedStreams:
         world = self._world
         is_quiet = False
         cpus = world.cpus
-        starved = {
-            each.address for each in world.live_nodes() if not cpus.send_heartbeat(each.address)
-        } if cpus is not None else set()
+        starved = (
+            {each.address for each in world.live_nodes() if not cpus.send_heartbeat(each.address)}
+            if cpus is not None
+            else set()
+        )
         for end in list(self._ends.values()):
             sim_node = end.owner
             other = end.other

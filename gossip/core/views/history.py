@@ -49,7 +49,7 @@ class HistoryEntry(Struct, frozen=True):
         name: The member's name at that time.
         detail: The reason or the new value, depending on `kind`.
         after_s: How long the preceding condition lasted, such as an absence or flapping.
-        failing, more_failing, drained: Why the host is unhealthy, as in `MemberView`.
+        failing, more_failing, drained, affects: Why the host is unhealthy, as in `MemberUnhealthy`.
         is_renamed: Whether `detail` begins with the member's new name.
     """
 
@@ -63,6 +63,7 @@ class HistoryEntry(Struct, frozen=True):
     more_failing: int = 0
     drained: str | None = None
     is_renamed: bool = False
+    affects: Mapping[str, tuple[str, ...]] = {}
 
 
 class History:
@@ -207,6 +208,7 @@ class History:
                     failing=event.failing,
                     more_failing=event.more_failing,
                     drained=event.drained,
+                    affects=event.affects,
                 )
                 self._add(entry)
             case ev.MemberHealthy(member, after_s):
@@ -319,7 +321,7 @@ class History:
 
 def _failure_signature(each: HistoryEntry) -> tuple[object, ...]:
     """Return what identifies a health problem, ignoring the output of the checks."""
-    return each.failing.keys(), each.more_failing, each.drained
+    return each.failing.keys(), each.more_failing, each.drained, each.affects
 
 
 def _describe_changes(old_name: str, name: str, old: Mapping[str, str], new: Mapping[str, str]) -> str:

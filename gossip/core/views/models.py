@@ -52,11 +52,11 @@ class MemberView(Struct, frozen=True, dict=True):
     started: int | None = None  # its process start time, in Unix seconds by its own clock
     unreachable_s: float | None = None  # how long it has been alive but not directly reachable
     unsteady_s: float | None = None  # how long it has been flapping
-    ill: str | None = None  # why it reports its host as unhealthy
+    ill: str | None = None  # why it reports its host as unhealthy; None if only advisory checks fail
     ill_since: int | None = None  # in Unix seconds
     usable: bool = True  # whether service discovery should return it
     notifies: bool = False  # whether it has `notify.urls` and can send alerts
-    failing: tuple[FailingCheck, ...] = ()  # its failing health checks
+    failing: tuple[FailingCheck, ...] = ()  # its failing health checks, each with what it affects
     more_failing: int = 0  # further failing checks, whose names did not fit in the record
     drained: str | None = None  # the reason for draining it, possibly ""; None if not drained
     starting: tuple[FailingCheck, ...] = ()  # its health checks that have not passed since it started
@@ -71,6 +71,12 @@ class MemberView(Struct, frozen=True, dict=True):
     def is_only_starting(self) -> bool:
         """Whether the member is starting, and none of its checks has failed for longer than it may."""
         return bool(self.starting) and len(self.failing) == len(self.excused) and not self.more_failing
+
+    @property
+    def scopes(self) -> dict[str, tuple[str, ...]]:
+        """What each failing or starting check affects, by name, as in `MemberUnhealthy.affects`."""
+        checks = (*self.failing, *self.starting)
+        return {check.name: check.affects for check in checks if check.affects is not None}
 
     @property
     def tombstone_status(self) -> TombstoneStatus | None:

@@ -267,7 +267,7 @@ def _record_fields(record: Record | None) -> dict[str, Any]:
     if record.health_failure is None:
         return fields
     return fields | {
-        "ill": record.health_failure.why,
+        "ill": None if record.health_failure.is_advisory else record.health_failure.why,
         "ill_since": record.health_failure.since,
         "failing": record.health_failure.failing + record.health_failure.excused,
         "excused": tuple(check.name for check in record.health_failure.excused),

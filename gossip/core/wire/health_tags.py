@@ -7,6 +7,10 @@ name gives the drain reason, and a bare number counts checks that did not fit.
 A row with the fourth field `starting` names a check that has not passed since the node started; without a
 name, it stands for such checks that did not fit. Older versions skip these rows. If no other row remains,
 they read the summary, which then begins with `drained`, so they omit the host and send no alert.
+
+The row `,affects,redis,role=cache` limits the check in the preceding row to those services. Older versions
+skip it, and omit the whole host. If only advisory checks fail, which affect nothing, `gossipd.ill` is absent,
+so older versions keep the host in service.
 """
 
 from __future__ import annotations
@@ -14,10 +18,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 from itertools import product
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import quote, unquote_plus
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gossip.core.text import normalize_text, printable
 
@@ -27,21 +32,32 @@ MAX_REASON_CHARS: Final = 80  # characters
 _NAME_MAX: Final = 64
 _DRAINED: Final = "drained"
 _STARTING: Final = "starting"
+_SCOPE_ROW: Final = ("", "affects")  # the first two fields of such a row
 _DRAIN_ROW_NAME: Final = ""  # takes the place of a check's name in the row of a drained host
 _SECONDS = re.compile(r"[0-9]{1,12}", re.ASCII)
 _ESCAPES: Final = {ord(" "): "+"} | {ord(mark): quote(mark) for mark in "+%,;"}
 
 
 class FailingCheck(Struct, frozen=True):
-    """A failing health check: its name, when it began to fail (Unix seconds), and the reason."""
+    """A failing health check: its name, when it began to fail (Unix seconds), and the reason.
+
+    `affects` is its scope: the tags (`redis`, `role=cache`) whose queries omit the host. None means the whole
+    host. An empty scope makes the check *advisory*: it only causes alerts and shows in metrics.
+    """
 
     name: str
     since: int
     why: str = ""
+    affects: tuple[str, ...] | None = None
+
+    @property
+    def is_advisory(self) -> bool:
+        """Whether the check has no effect on service discovery, start-up and rolling deploys."""
+        return self.affects == ()
 
 
 class HealthFailure(Struct, frozen=True, array_like=True):
-    """Why a host should not be used: health checks fail or have not passed yet, or it was drained.
+    """A host's health problems: health checks fail or have not passed yet, or it was drained.
 
     Snapshots store this as a list that always has the first two fields.
     """
@@ -65,6 +81,33 @@ class HealthFailure(Struct, frozen=True, array_like=True):
     def is_only_starting(self) -> bool:
         """Whether the host is starting, and is neither failing a check nor drained."""
         return bool(self.starting) and not (self.failing or self.more_failing) and self.drained is None
+
+    @property
+    def is_advisory(self) -> bool:
+        """Whether only advisory checks fail, so that the host is fully in service."""
+        has_others = self.starting or self.more_failing or self.drained is not None
+        return bool(self.failing) and not has_others and all(check.is_advisory for check in self.failing)
+
+    @property
+    def scopes(self) -> dict[str, tuple[str, ...]]:
+        """The scope of each failing or starting check that does not affect the whole host, by name."""
+        checks = (*self.failing, *self.starting)
+        return {check.name: check.affects for check in checks if check.affects is not None}
+
+    def with_scopes(self, scopes: Mapping[str, tuple[str, ...] | None]) -> HealthFailure:
+        """Return a copy whose checks have these scopes, by name. The other checks affect the whole host."""
+        return replace(
+            self,
+            failing=tuple(replace(check, affects=scopes.get(check.name)) for check in self.failing),
+            starting=tuple(replace(check, affects=scopes.get(check.name)) for check in self.starting),
+        )
+
+
+class _Row(NamedTuple):
+    """A row of `gossipd.failing`, and the scope that the following row gives it, if any."""
+
+    fields: list[str]
+    scope: tuple[str, ...] | None = None
 
 
 def describe_starting(starting: Mapping[str, str]) -> str:
@@ -101,16 +144,21 @@ def build_health_failure(
 
 
 def minimal_health_tags(failure: HealthFailure) -> dict[str, str]:
-    """Return the shortest tag that still marks the host as unhealthy or drained."""
+    """Return the shortest tag that still marks the host as unhealthy or drained, if it needs one."""
+    if failure.is_advisory:
+        return {}
     is_drained = failure.drained is not None or failure.is_only_starting
     return {UNHEALTHY_TAG: f"{failure.since} {_DRAINED}" if is_drained else str(failure.since)}
 
 
 def encode_health_tags(failure: HealthFailure, fits: Callable[[Mapping[str, str]], bool]) -> dict[str, str]:
-    """Encode as much of `failure` as `fits` accepts, omitting reasons first and then check names.
+    """Encode as much of `failure` as `fits` accepts, omitting reasons, then scopes, then check names.
 
-    Return no tags if even the minimal tag does not fit.
+    Without its scope, a check affects the whole host. Return no tags if even the minimal tag does not fit.
     """
+    bare = _encode_failing_tag(failure, len(failure.failing) + len(failure.starting), set())
+    if not fits(minimal_health_tags(failure) | {FAILING_TAG: bare}):
+        failure = failure.with_scopes({})
     tags = minimal_health_tags(failure)
     if not fits(tags):
         return {}
@@ -122,7 +170,7 @@ def encode_health_tags(failure: HealthFailure, fits: Callable[[Mapping[str, str]
             break
     summary = f"{_DRAINED}: {failure.why}" if failure.is_only_starting else failure.why
     reason = printable(normalize_text(summary), MAX_REASON_CHARS)
-    for size in range(len(reason), 0, -8):
+    for size in range(len(reason), 0, -8) if UNHEALTHY_TAG in tags else ():
         text = {UNHEALTHY_TAG: f"{failure.since} {reason[:size].rstrip(':; ')}"}
         if len(text[UNHEALTHY_TAG]) > len(tags[UNHEALTHY_TAG]) and fits(tags | text):
             tags |= text
@@ -140,10 +188,14 @@ def _encode_failing_tag(failure: HealthFailure, named: int, explained: set[str])
 
     Only the names in `explained` get a reason.
     """
+    start = 0 if failure.is_advisory else failure.since
 
-    def encode_row(check: FailingCheck) -> str:
+    def encode_row(check: FailingCheck, *flags: str) -> str:
         reason = printable(normalize_text(check.why), MAX_REASON_CHARS) if check.name in explained else ""
-        return f"{_escape(check.name)},{check.since - failure.since},{_escape(reason)}"
+        row = ",".join([_escape(check.name), str(check.since - start), _escape(reason), *flags])
+        if check.affects is None:
+            return row
+        return f"{row};{','.join([*_SCOPE_ROW, *map(_escape, check.affects)])}"
 
     drained = (
         [] if failure.drained is None else [FailingCheck(_DRAIN_ROW_NAME, failure.since, failure.drained)]
@@ -153,7 +205,7 @@ def _encode_failing_tag(failure: HealthFailure, named: int, explained: set[str])
     if len(starting) < len(failure.starting):
         starting += (FailingCheck("", failure.since),)
     rows = [encode_row(check) for check in (*drained, *failing)]
-    rows += [f"{encode_row(check)},{_STARTING}" for check in starting]
+    rows += [encode_row(check, _STARTING) for check in starting]
     more = failure.more_failing + len(failure.failing) - len(failing)
     return ";".join([*rows, *([str(more)] if more else [])])
 
@@ -166,29 +218,25 @@ def _escape(text: str) -> str:
 def parse_health_tags(tags: Mapping[str, str]) -> HealthFailure | None:
     """Parse a record's untrusted health tags, skipping malformed rows. Return None if healthy."""
     timestamp, _, text = tags.get(UNHEALTHY_TAG, "").partition(" ")
+    rows = _split_rows(tags.get(FAILING_TAG, ""))
     if not _SECONDS.fullmatch(timestamp):
-        return None
+        return _parse_advisory_rows(rows)
     since = int(timestamp)
     reason = printable(normalize_text(text), MAX_REASON_CHARS)
-    if FAILING_TAG not in tags:
-        return parse_health_summary(since, reason)
     failing = list[FailingCheck]()
     starting = list[FailingCheck]()
     more = 0
     drained = None
-    for row in tags[FAILING_TAG].split(";"):
-        name, *rest = (
-            printable(normalize_text(unquote_plus(part)), MAX_REASON_CHARS) for part in row.split(",")
-        )
+    for (name, *rest), scope in rows:
         offset = rest[0] if rest else name
         if not _SECONDS.fullmatch(offset) or rest[2:] not in ([], [_STARTING]):
             continue
         if rest[2:]:
-            starting.append(FailingCheck(name[:_NAME_MAX], since + int(offset), rest[1]))
+            starting.append(FailingCheck(name[:_NAME_MAX], since + int(offset), rest[1], scope))
         elif not rest:
             more = int(offset)
         elif name:
-            failing.append(FailingCheck(name[:_NAME_MAX], since + int(offset), rest[-1] if rest[1:] else ""))
+            failing.append(FailingCheck(name[:_NAME_MAX], since + int(offset), "".join(rest[1:]), scope))
         else:
             drained = rest[-1] if rest[1:] else ""
     if not (failing or more or drained is not None):
@@ -196,6 +244,29 @@ def parse_health_tags(tags: Mapping[str, str]) -> HealthFailure | None:
             return parse_health_summary(since, reason)
         reason = reason.removeprefix(_DRAINED).lstrip(": ") or _STARTING  # the prefix is for older versions
     return HealthFailure(since, reason, tuple(failing), more, drained, tuple(starting))
+
+
+def _split_rows(text: str) -> list[_Row]:
+    """Split and unescape the `gossipd.failing` tag, attaching each scope to the row before it."""
+    rows: list[_Row] = []
+    for row in text.split(";"):
+        fields = [normalize_text(unquote_plus(part)) for part in row.split(",")]
+        if rows and tuple(fields[:2]) == _SCOPE_ROW:
+            rows[-1] = rows[-1]._replace(scope=tuple(map(printable, fields[2:])))
+        else:
+            rows.append(_Row([printable(field, MAX_REASON_CHARS) for field in fields]))
+    return rows
+
+
+def _parse_advisory_rows(rows: Sequence[_Row]) -> HealthFailure | None:
+    """Return the advisory checks of a record without `gossipd.ill`, whose rows hold Unix times."""
+    return build_health_failure(
+        [
+            FailingCheck(fields[0][:_NAME_MAX], int(fields[1]), fields[2], scope)
+            for fields, scope in rows
+            if scope == () and len(fields) == 3 and fields[0] and _SECONDS.fullmatch(fields[1])
+        ]
+    )
 
 
 def parse_health_summary(since: int, why: str) -> HealthFailure:
