@@ -12,17 +12,21 @@ from gossip.core.redaction import redact_secrets
 from gossip.util.formatting import format_value
 
 MEMBER_EVENTS: Final = ("member-join", "member-leave", "member-failed", "member-update", "member-reap")
+# A hook receives these only if it names them, because handlers written for Serf do not expect them.
+HEALTH_EVENTS: Final = ("member-healthy", "member-unhealthy", "member-starting", "member-drained")
 _NAMED_EVENTS: Final = ("user", "query")
+_SERF_EVENTS: Final = (*MEMBER_EVENTS, *_NAMED_EVENTS)
+_UNNAMED_EVENTS: Final = (*MEMBER_EVENTS, *HEALTH_EVENTS)
 # The events come before the first `=`, unless that belongs to the program: /opt/notify --to=me
 _EVENT_FILTER: Final = re.compile(r"\s*([^\s/=]+)\s*=")
-_EVENT: Final = rf"(?:{'|'.join(MEMBER_EVENTS)}|(?:{'|'.join(_NAMED_EVENTS)})(?::[^\s/=,]+)?|\*)"
+_EVENT: Final = rf"(?:{'|'.join(_UNNAMED_EVENTS)}|(?:{'|'.join(_NAMED_EVENTS)})(?::[^\s/=,]+)?|\*)"
 _ONLY_EVENTS: Final = re.compile(rf"\s*{_EVENT}(?:,{_EVENT})*")
 
 
 class Hook(Struct, frozen=True):
-    """One item of `hooks.run`: a program and the events that trigger it. No `events` means all events.
+    """One item of `hooks.run`: a program and the events that trigger it.
 
-    `text` is the item with secrets redacted, for the log.
+    No `events` means all but `HEALTH_EVENTS`. `text` is the item with secrets redacted, for the log.
     """
 
     text: str
@@ -31,7 +35,8 @@ class Hook(Struct, frozen=True):
 
     def matches(self, event: str, name: str = "") -> bool:
         """Return whether `event` triggers this hook. `name` is the name of a user event or query."""
-        return not self.events or event in self.events or f"{event}:{name}" in self.events
+        events = self.events or _SERF_EVENTS
+        return event in events or f"{event}:{name}" in events
 
 
 def split_hooks(text: str) -> list[str]:
@@ -45,17 +50,24 @@ def split_hooks(text: str) -> list[str]:
     return hooks
 
 
+def split_event_filter(text: str) -> tuple[tuple[str, ...], str]:
+    """Return the events that a hook names, which are not validated, and its command line."""
+    found = _EVENT_FILTER.match(text)
+    return (tuple(found[1].split(",")), text[found.end() :]) if found else ((), text)
+
+
 def parse_hook(text: str) -> Hook:
     """Parse `[EVENT[:NAME][,EVENT]=]PROGRAM [ARGUMENTS]`. Raises ValueError."""
-    found = _EVENT_FILTER.match(text)
-    events = tuple(found[1].split(",")) if found else ()
+    events, command = split_event_filter(text)
     for event in events:
         kind, _, name = event.partition(":")
-        if event not in (*MEMBER_EVENTS, *_NAMED_EVENTS, "*") and not (kind in _NAMED_EVENTS and name):
-            expected = f"{', '.join(MEMBER_EVENTS)}, user[:NAME] or query[:NAME]"
+        if event not in (*_UNNAMED_EVENTS, *_NAMED_EVENTS, "*") and not (kind in _NAMED_EVENTS and name):
+            expected = f"{', '.join(_UNNAMED_EVENTS)}, user[:NAME] or query[:NAME]"
             raise ValueError(f"{format_value(event)}: expected {expected}")
-    command = text[found.end() :] if found else text
     program = parse_command_line(command, "expected a program, as in member-failed=/etc/gossipd/notify")
-    if program[0] in (*MEMBER_EVENTS, *_NAMED_EVENTS):
+    if program[0] in (*_UNNAMED_EVENTS, *_NAMED_EVENTS):
         raise ValueError(f"expected {program[0]}=PROGRAM")
-    return Hook(redact_secrets(text), () if "*" in events else events, program)
+    if "*" in events:
+        health_events = [event for event in events if event in HEALTH_EVENTS]
+        events = (*_SERF_EVENTS, *health_events) if health_events else ()
+    return Hook(redact_secrets(text), events, program)

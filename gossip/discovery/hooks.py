@@ -5,7 +5,10 @@ runs one program at a time.
 
 Membership hooks fire when a member differs from what was last reported, so several core events about one
 change run a hook once. A death is deferred while this node is partitioned or the member is flapping, because
-it may be false or brief.
+it may be false or brief. Health hooks work in the same way.
+
+Members are identified by address, but Serf's handlers identify them by name. So when a member departs while
+another has its name, as after a replacement, the join of the remaining member is reported again.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ import os
 import re
 import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
@@ -24,13 +27,13 @@ from gevent.event import AsyncResult
 from gevent.queue import Queue
 
 from gossip.commands import as_json
-from gossip.config.hooks import MEMBER_EVENTS, parse_hook
+from gossip.config.hooks import HEALTH_EVENTS, MEMBER_EVENTS, parse_hook
 from gossip.core import events as ev
 from gossip.core.membership.tombstones import LEFT
 from gossip.core.settings import LiveSettings
 from gossip.core.text import printable
 from gossip.core.user_messages import MAX_ANSWER_BYTES
-from gossip.core.views.models import MemberView
+from gossip.core.views.models import MemberView, classify_health
 from gossip.core.wire.address import Address, is_in_networks
 from gossip.net.queries import QueryError
 from gossip.util.child_process import SpawnResourceError, run_program
@@ -42,6 +45,7 @@ _LOGGED_MAX = 200  # characters of what a program printed
 _KILL_TIMEOUT_S = 1.0  # how long `close` waits for programs to die
 _OPEN_FILES = 1024  # default limit on a program's file descriptors
 _NOT_IN_VARIABLES = re.compile(r"[^A-Z0-9_]")
+_MEMBER_OR_HEALTH_EVENTS = (*MEMBER_EVENTS, *HEALTH_EVENTS)
 
 
 def _display_name(member: MemberView) -> str:
@@ -55,10 +59,37 @@ def _member_fields(member: MemberView) -> as_json.JsonObject:
     return {"address": member.address, "name": member.name or "", "state": member.state or 0, "tags": tags}
 
 
+class _Health(NamedTuple):
+    """What health hooks report about a member. Advisory checks and the output of checks are left out.
+
+    `status` is a result of `classify_health`. `checks` names the checks that fail or are starting, and
+    `affects` the services in their scopes, or is None if the whole host is affected.
+    """
+
+    status: str = "healthy"
+    checks: tuple[str, ...] = ()
+    affects: tuple[str, ...] | None = ()
+
+
+def _read_health(member: MemberView) -> _Health:
+    """Return a live member's health."""
+    checks = [check for check in (*member.failing, *member.starting) if not check.is_advisory]
+    is_starting = bool(member.starting) and not member.more_failing
+    is_starting &= all(check.is_advisory or check.name in member.excused for check in member.failing)
+    status = classify_health(member.ill, member.drained, is_starting=is_starting)
+    if status == "healthy":
+        return _Health()
+    names = tuple(sorted({check.name for check in checks} - {""}))
+    if status == "drained" or member.more_failing or any(check.affects is None for check in checks):
+        return _Health(status, names, None)
+    return _Health(status, names, tuple(sorted({each for check in checks for each in check.affects or ()})))
+
+
 class _HookEvent(NamedTuple):
     """One event for a hook. `own` is this node, and `member` the event's subject or sender.
 
-    `reason` is set for a member that failed or left; `name`, `text` and `ltime` for a user event or query.
+    `reason` is set for a member that failed, left or is not healthy; `name`, `text` and `ltime` for a user
+    event or query.
     """
 
     own: MemberView
@@ -79,7 +110,7 @@ class _HookEvent(NamedTuple):
         """The program's input in Serf's format: the payload, or the tab-separated name, IP, role and tags."""
         text = self.text
         member = self.member
-        if self.event in MEMBER_EVENTS:
+        if self.event in _MEMBER_OR_HEALTH_EVENTS:
             tags = ",".join(_format_serf_tag(name, member.tags[name]) for name in sorted(member.tags))
             role = member.tags.get("role", "")
             text = "\t".join(map(printable, (_display_name(member), member.entry.address.host, role, tags)))
@@ -104,7 +135,11 @@ class _HookEvent(NamedTuple):
             "self": _member_fields(own),
             "member": _member_fields(member),
         }
-        if self.event in MEMBER_EVENTS:
+        if self.event in HEALTH_EVENTS:
+            _, checks, affects = _read_health(member)
+            values |= {"CHECKS": ",".join(checks), "AFFECTS": "*" if affects is None else ",".join(affects)}
+            document |= {"checks": [*checks], "affects": None if affects is None else [*affects]}
+        if self.event in _MEMBER_OR_HEALTH_EVENTS:
             values["REASON"] = self.reason
             document["reason"] = self.reason or None
         else:
@@ -150,7 +185,16 @@ class Hooks:
         self._settings = settings
         self._own = own
         self._find_member = find_member
-        self._members = {view.entry.address: view for view in members}
+        self._members: dict[Address, MemberView] = {}  # as last reported
+        self._by_name: dict[str, list[Address]] = {}  # an index of `_members`
+        for view in members:
+            self._put_member(view)
+        # The members that were last reported as not healthy, including those that have departed since.
+        self._problems = {
+            address: health
+            for address, view in self._members.items()
+            if (health := _read_health(view)) != _Health()
+        }
         self._tombstones = {view.entry.address: view for view in tombstones}
         self._runners = [
             _HookRunner(text, settings, emit, on_exhaustion, open_files)
@@ -195,14 +239,18 @@ class Hooks:
                 self._report_change(address, "member-leave", "blocked")
             case ev.MemberExcluded(address):
                 self._report_change(address, "member-leave", "not_allowed")
-                self._tombstones.pop(address, None)
+                self._forget(address)
             case ev.MemberForgotten(address):
                 self._report_deferred_death(address)
                 if address in self._tombstones:
-                    self._dispatch("member-reap", self._tombstones.pop(address))
+                    self._report_departure("member-reap", self._tombstones[address])
+                self._forget(address)
             case ev.MemberUnblocked(address):
                 self._report_deferred_death(address)
-                self._tombstones.pop(address, None)
+                self._forget(address)
+            case ev.MemberUnhealthy(address) | ev.MemberHealthy(address):
+                if address not in self._flapping:
+                    self._report_health(address)
             case ev.MemberAdded() | ev.MemberRejoined() | ev.MemberDescribed() | ev.StateChanged():
                 if event.member not in self._flapping:
                     self._deferred_deaths.pop(event.member, None)
@@ -250,12 +298,71 @@ class Hooks:
         if current is None and (before is None or not departure):
             return  # it was never a member, or the event with the reason is still to come
         if current is None:
-            self._tombstones[address] = self._members.pop(address)
-            self._dispatch(departure, self._tombstones[address], reason=reason)
-        elif before is None or _member_fields(current) != _member_fields(before):
-            self._members[address] = current
+            self._tombstones[address] = self._pop_member(address)
+            self._report_departure(departure, self._tombstones[address], reason)
+            return
+        if before is None or _member_fields(current) != _member_fields(before):
+            self._put_member(current)
             self._tombstones.pop(address, None)
             self._dispatch("member-join" if before is None else "member-update", current)
+        self._report_health(address, is_join=before is None)
+
+    def _report_departure(self, event: str, member: MemberView, reason: str = "") -> None:
+        """Queue the hooks for a departure, and then for the join of a live member with the same name, if any.
+
+        That join waits for all hooks of the departure, because different hooks may handle the two events.
+        """
+        departed = self._dispatch(event, member, reason=reason)
+        for address in reversed(self._by_name.get(member.name or "", ())):
+            if self._find_member(address) is not None:
+                self._dispatch("member-join", self._members[address], after=departed)
+                self._report_health(address, is_join=True, after=departed)
+                return
+
+    def _report_health(
+        self, address: Address, *, is_join: bool = False, after: Sequence[AsyncResult[_HookResult]] = ()
+    ) -> None:
+        """Queue the health hooks if a member's health differs from what was last reported.
+
+        A join implies a healthy member, so a problem is reported again after one. So is good health, if a
+        departed member with the same name had a problem.
+        """
+        member = self._find_member(address)
+        if member is None or address not in self._members:
+            return
+        health = _read_health(member)
+        reported = {self._problems.pop(address, _Health())}
+        if is_join:
+            departed = self._problems.keys() & self._tombstones.keys() if member.name else ()
+            replaced = [each for each in departed if self._tombstones[each].name == member.name]
+            reported |= {_Health(), *map(self._problems.pop, replaced)}
+        if health != _Health():
+            self._problems[address] = health
+        if reported != {health}:
+            self._dispatch(f"member-{health.status}", member, after=after, reason=member.ill or "")
+
+    def _put_member(self, member: MemberView) -> None:
+        """Store a member as it is reported to the hooks."""
+        address = member.entry.address
+        if address in self._members:
+            self._pop_member(address)
+        self._members[address] = member
+        if member.name:
+            self._by_name.setdefault(member.name, []).append(address)
+
+    def _pop_member(self, address: Address) -> MemberView:
+        """Remove and return a member as it was last reported."""
+        member = self._members.pop(address)
+        if member.name:
+            self._by_name[member.name].remove(address)
+            if not self._by_name[member.name]:
+                del self._by_name[member.name]
+        return member
+
+    def _forget(self, address: Address) -> None:
+        """Drop what is known about a departed member."""
+        if self._tombstones.pop(address, None) is not None:
+            self._problems.pop(address, None)
 
     def _dispatch_message(
         self, event: str, sender: Address, name: str, text: str
@@ -273,17 +380,23 @@ class Hooks:
         return self._dispatch(event, member, refused, name=name, text=text, ltime=self._ltime)
 
     def _dispatch(
-        self, event: str, member: MemberView, refused: str = "", **fields: Any
+        self,
+        event: str,
+        member: MemberView,
+        refused: str = "",
+        after: Sequence[AsyncResult[_HookResult]] = (),
+        **fields: Any,
     ) -> list[AsyncResult[_HookResult]]:
         """Queue a run of each hook that matches the event, and return the pending results.
 
-        A non-empty `refused` fails the runs with that message. `fields` are further fields of `_HookEvent`.
+        A non-empty `refused` fails the runs with that message. The runs wait for the results in `after`.
+        `fields` are further fields of `_HookEvent`.
         """
         wanted = [runner for runner in self._runners if runner.hook.matches(event, fields.get("name", ""))]
         own = self._find_member(self._own) if wanted else None
         if own is None:
             return []
-        return [runner.enqueue(_HookEvent(own, event, member, **fields), refused) for runner in wanted]
+        return [runner.enqueue(_HookEvent(own, event, member, **fields), refused, after) for runner in wanted]
 
 
 def _format_serf_tag(tag: str, value: str) -> str:
@@ -291,11 +404,17 @@ def _format_serf_tag(tag: str, value: str) -> str:
     return tag.replace(",", r"\x2c").replace("=", r"\x3d") + "=" + value.replace(",", r"\x2c")
 
 
-class _QueuedRun:
-    """A queued run of a hook; `done` receives its result."""
+def _supersedes(event: str, earlier: str) -> bool:
+    """Return whether `event` makes the `earlier` event about the same member obsolete."""
+    return event == earlier == "member-update" or (event in HEALTH_EVENTS and earlier in HEALTH_EVENTS)
 
-    def __init__(self, hook_event: _HookEvent) -> None:
+
+class _QueuedRun:
+    """A queued run of a hook; it starts once the results in `after` are ready, and sets `done`."""
+
+    def __init__(self, hook_event: _HookEvent, after: Sequence[AsyncResult[_HookResult]]) -> None:
         self.hook_event = hook_event
+        self.after = after
         self.done: AsyncResult[_HookResult] = AsyncResult()
 
 
@@ -319,18 +438,21 @@ class _HookRunner:
         self._last_queued: dict[Address, _QueuedRun] = {}  # the newest queued run for each member
         self.greenlet = gevent.spawn(self._run)
 
-    def enqueue(self, hook_event: _HookEvent, refused: str) -> AsyncResult[_HookResult]:
+    def enqueue(
+        self, hook_event: _HookEvent, refused: str, after: Sequence[AsyncResult[_HookResult]]
+    ) -> AsyncResult[_HookResult]:
         """Queue a run and return its pending result, which fails at once if `refused` or if the queue is
         full.
 
-        Consecutive updates of one member are coalesced, so that the program sees only the latest.
+        Consecutive updates, or changes of health, of one member are coalesced, so that the program sees only
+        the latest.
         """
         address = hook_event.member.entry.address
         last = self._last_queued.get(address)
-        if last is not None and hook_event.event == last.hook_event.event == "member-update":
+        if last is not None and not after and _supersedes(hook_event.event, last.hook_event.event):
             last.hook_event = hook_event
             return last.done
-        run = _QueuedRun(hook_event)
+        run = _QueuedRun(hook_event, after)
         if refused or self._queue.qsize() >= self._settings.current.hooks.queue_max:
             reason: Literal["not_accepted", "queue_full"] = "not_accepted" if refused else "queue_full"
             self._emit(ev.HookSkipped(self.hook.text, hook_event.trigger, address, reason))
@@ -346,6 +468,8 @@ class _HookRunner:
             address = run.hook_event.member.entry.address
             if self._last_queued.get(address) is run:
                 del self._last_queued[address]
+            for earlier in run.after:
+                earlier.wait()
             while not run.done.ready():
                 try:
                     run.done.set(self._execute(run.hook_event))

@@ -12,13 +12,15 @@ from types import MappingProxyType
 
 import gevent
 import pytest
+from msgspec.structs import replace
 
-from gossip.config.hooks import parse_hook
+from gossip.config.hooks import HEALTH_EVENTS, parse_hook, split_hooks
 from gossip.core import events as ev
 from gossip.core.settings import HookSettings, LiveSettings, Settings
 from gossip.core.user_messages import MAX_ANSWER_BYTES
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
+from gossip.core.wire.health_tags import FailingCheck
 from gossip.discovery.hooks import Hooks
 from gossip.net.queries import QueryError
 from tests.support.peers import until
@@ -78,6 +80,11 @@ class HookedNode:
     def lose(self, address: Address, reason: str = "refused") -> None:
         del self.members[address]
         self.take(ev.MemberBlacklisted(address, reason, 10.0))
+
+    def set_health(self, address: Address, ill: str | None = None, **fields: object) -> None:
+        healthy = {"failing": (), "starting": (), "drained": None}
+        self.members[address] = replace(self.members[address], ill=ill, **healthy | fields)
+        self.take(ev.MemberUnhealthy(address, ill, 1) if ill else ev.MemberHealthy(address, 1))
 
     def send(self, sender: Address, name: str, text: str = "") -> None:
         self.take(ev.UserEventReceived(sender, name, text))
@@ -448,3 +455,120 @@ def test_a_death_held_back_by_a_partition_is_reported_before_the_member_is_forgo
     node.wait(1)
     assert node.read() == "web\n"
     assert WEB not in {*hooks._members, *hooks._deferred_deaths, *hooks._tombstones}
+
+
+# Health.
+
+ON_HEALTH = ",".join(HEALTH_EVENTS)
+SHOP = FailingCheck("shop", 1, "HTTP 503")
+CACHE = FailingCheck("cache", 1, "refused", ("redis", "role=cache"))
+DISK = FailingCheck("disk", 1, "full", ())
+PRINT_MEMBER = "echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_ADDRESS >> out"
+
+
+@pytest.mark.parametrize(
+    ("events", "is_run"),
+    [("", False), ("*=", False), ("member-update=", False), ("*,member-unhealthy=", True)],
+)
+def test_only_a_hook_that_names_a_health_event_receives_it(events, is_run):
+    (text,) = split_hooks(f"{events}x")
+    hook = parse_hook(text)
+    assert hook.matches("member-update") and not hook.matches("member-healthy")
+    assert hook.matches("member-unhealthy") == is_run
+
+
+def test_health_hooks_report_what_is_affected(node):
+    node.set(WEB, name="web")
+    script = 'echo "$GOSSIPD_EVENT/$GOSSIPD_CHECKS/$GOSSIPD_AFFECTS/$GOSSIPD_REASON/$(cut -f1)" >> out'
+    node.run(f"{ON_HEALTH}={node.script(script)}")
+    node.set_health(WEB, failing=(DISK,))  # advisory
+    node.set_health(WEB, "a", failing=(DISK, CACHE))
+    node.wait(1)
+    node.set_health(WEB, "another reason", failing=(CACHE,))
+    node.set_health(OWN, "b", failing=(CACHE, SHOP))
+    node.set_health(WEB, "c", drained="")
+    node.wait(3)
+    node.set_health(WEB, "d", starting=(SHOP,), failing=(DISK,))
+    node.wait(4)
+    node.set_health(WEB, failing=(DISK,))
+    node.wait(5)
+    assert node.read().splitlines() == [
+        "member-unhealthy/cache/redis,role=cache/a/web",
+        "member-unhealthy/cache,shop/*/b/web-01",
+        "member-drained//*/c/web",
+        "member-starting/shop/*/d/web",
+        "member-healthy////web",
+    ]
+
+
+def test_a_flapping_check_does_not_fill_the_queue(node):
+    node.set(WEB)
+    node.run(f"{ON_HEALTH}={node.script(PRINT_MEMBER)}", queue_max=2)
+    for _ in range(20):
+        node.set_health(WEB, "a", failing=(SHOP,))
+        node.set_health(WEB)
+    node.wait(1)
+    assert node.read() == f"member-healthy {WEB}\n"
+
+
+def test_a_member_that_joins_unhealthy_is_reported_as_both(node):
+    node.run(f"member-join,{ON_HEALTH}={node.script(PRINT_MEMBER)}")
+    node.members[WEB] = MemberView(str(WEB), 0, ill="a", failing=(SHOP,))
+    node.take(ev.MemberAdded(WEB, 0, 1, "first-hand"))
+    node.take(ev.MemberUnhealthy(WEB, "a", 1))
+    node.wait(2)
+    assert node.read() == f"member-join {WEB}\nmember-unhealthy {WEB}\n"
+
+
+@pytest.mark.parametrize("story", ["rejoins", "is replaced", "is replaced before it is missed"])
+def test_an_unhealthy_host_that_comes_back_healthy_is_reported(node, story):
+    node.set(WEB, name="web")
+    node.run(f"{ON_HEALTH}={node.script(PRINT_MEMBER)}")
+    node.set_health(WEB, "a", failing=(SHOP,))
+    node.wait(1)
+    new = WEB if story == "rejoins" else OTHER
+    steps = [lambda: node.lose(WEB), lambda: node.join(new, "web")]
+    for step in reversed(steps) if story.endswith("missed") else steps:
+        step()
+    node.wait(2)
+    assert node.read().splitlines()[-1] == f"member-healthy {new}"
+
+
+# A name that moves to another address.
+
+
+@pytest.mark.parametrize(("reason", "event"), [("timeout", "member-failed"), ("left", "member-leave")])
+def test_the_last_hook_for_a_replaced_name_is_a_join(node, reason, event):
+    node.set(WEB, name="web")
+    node.run(node.script(PRINT_MEMBER))
+    node.join(OTHER, "web")
+    node.lose(WEB, reason)
+    node.take(ev.MemberForgotten(WEB))
+    node.lose(OTHER)
+    node.wait(6)
+    join = f"member-join {OTHER}"
+    expected = [join, f"{event} {WEB}", join, f"member-reap {WEB}", join, f"member-failed {OTHER}"]
+    assert node.read().splitlines() == expected
+
+
+def test_a_deferred_death_of_a_replaced_host_is_followed_by_a_join(node):
+    node.set(WEB, name="web")
+    node.run(node.script(PRINT_MEMBER))
+    node.take(ev.MemberFlapping(WEB, 3, "web"))
+    node.lose(WEB)
+    node.join(OTHER, "web")
+    node.take(ev.MemberStable(WEB, 60.0, "web"))
+    node.wait(3)
+    assert node.read().splitlines()[1:] == [f"member-failed {WEB}", f"member-join {OTHER}"]
+
+
+def test_the_repeated_join_waits_for_a_separate_failure_hook(node):
+    node.set(WEB, name="web")
+    node.set(OTHER, name="web")
+    slow = node.script(f"until [ -e go ]; do sleep 0.01; done; {PRINT_MEMBER}", "slow")
+    node.run(f"member-failed={slow}", f"member-join={node.script(PRINT_MEMBER)}", "query=true")
+    node.lose(WEB)
+    node.hooks.answer_query(OWN, "x", "")  # gives the join hook time to run too early
+    (node.folder / "go").touch()
+    node.wait(3)
+    assert node.read().splitlines() == [f"member-failed {WEB}", f"member-join {OTHER}"]
