@@ -36,7 +36,7 @@ from gossip.config.sinks import needs_spool, parse_sink
 from gossip.config.variables import has_reference
 from gossip.core.events import Event
 from gossip.core.redaction import format_setting, redact_setting
-from gossip.core.settings import Settings, diff_settings
+from gossip.core.settings import Settings, diff_settings, resolve_checks
 from gossip.core.text import describe_error
 from gossip.log.catalogue import check_event_names
 from gossip.log.daemon_events import KeyExposed
@@ -218,11 +218,11 @@ def _requirements(settings: Settings) -> Iterator[_Requirement]:
         yield _Requirement("hooks.run", text, _program_problem, parse_hook(text).program[0])
     for receiver in map(parse_receiver, settings.notify.urls):
         yield _Requirement("notify.urls", receiver.name, _program_problem, next(iter(receiver.program), ""))
-    for name, text in settings.checks.items():
-        program = parse_check(text).program if text else ()
-        if text and (ca_file := parse_check(text).ca_file):
-            yield _Requirement(f"checks.{name}, option ca", ca_file, _key_problem, ca_file)
-        yield _Requirement(f"checks.{name}", text, _program_problem, next(iter(program), ""))
+    for name, check in resolve_checks(settings.checks, settings.health).items():
+        spec = parse_check(check.run)
+        if spec.ca_file:
+            yield _Requirement(f"checks.{name}, option ca", spec.ca_file, _key_problem, spec.ca_file)
+        yield _Requirement(f"checks.{name}", check.run, _program_problem, next(iter(spec.program), ""))
     if (socket := settings.control.socket) not in ("", "auto"):  # the node can run without the default one
         yield _Requirement("control.socket", socket, _socket_problem, socket)
 

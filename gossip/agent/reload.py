@@ -6,7 +6,7 @@ are reported as pending.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 
 from gevent.lock import BoundedSemaphore
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from gossip.api import ConfigChange
 from gossip.config import loader
+from gossip.config.lint import find_setting_warnings
 from gossip.config.loader import (
     ConfigError,
     ConfigSource,
@@ -102,7 +103,9 @@ class ConfigReloader:
                 loader.check_relations(wanted, {key: f"set {key}={format_setting(value)}"})
             except ConfigError as error:
                 return ConfigChange(problem=str(error))
-            return self._apply(wanted)
+            known = {*find_setting_warnings(self.current)}
+            result = self._apply(wanted)
+        return self._warn(result, [each for each in find_setting_warnings(wanted) if each not in known])
 
     def reload(self) -> ConfigChange:
         """Read and apply the configuration again, undoing every `change`. Log and return the outcome."""
@@ -110,20 +113,26 @@ class ConfigReloader:
             for context in self._reload_contexts:
                 contexts.enter_context(context())
             try:
-                result = self._apply(self._reread(), is_reload=True)
+                wanted = self._reread()
+                result = self._apply(wanted, is_reload=True)
             except ConfigError as error:
                 result = ConfigChange(problem=str(error))
         if result.problem:
             self._log.emit(ReloadRefused(result.problem))
-        else:
-            changed = tuple(each.setting for each in result.changed)
-            needs_restart = tuple(each.setting for each in result.needs_restart)
-            self._log.emit(SettingsReloaded(changed, needs_restart))
-            if isinstance(self._reread, ConfigSource):
-                result = replace(result, warnings=tuple(self._reread.loaded.warnings))
-            for warning in result.warnings:
-                self._log.emit(ConfigWarning(warning))
-        return result
+            return result
+        changed = tuple(each.setting for each in result.changed)
+        needs_restart = tuple(each.setting for each in result.needs_restart)
+        self._log.emit(SettingsReloaded(changed, needs_restart))
+        about_files = self._reread.loaded.warnings if isinstance(self._reread, ConfigSource) else ()
+        return self._warn(result, [*about_files, *find_setting_warnings(wanted)])
+
+    def _warn(self, result: ConfigChange, warnings: Sequence[str]) -> ConfigChange:
+        """Log `warnings` and add them to `result`, unless the change was refused."""
+        if result.problem:
+            return result
+        for warning in warnings:
+            self._log.emit(ConfigWarning(warning))
+        return replace(result, warnings=tuple(warnings))
 
     def _apply(self, wanted: Settings, *, is_reload: bool = False) -> ConfigChange:
         """Switch to the `wanted` settings, except for those that need a restart, and notify subscribers."""

@@ -11,7 +11,8 @@ import gevent
 
 from gossip.alerts.delivery import NotDelivered, send_alert
 from gossip.alerts.formatting import AlertMessage, escape_for_chat
-from gossip.config.arguments import CommandLineParser
+from gossip.config.arguments import CommandLineParser, print_warnings
+from gossip.config.lint import find_setting_warnings
 from gossip.config.receivers import parse_receiver
 from gossip.core.redaction import redact_to_hosts
 from gossip.core.settings import Settings
@@ -40,6 +41,7 @@ def main(argv: Sequence[str], planned: Callable[[Sequence[str]], Settings]) -> i
     settings = planned(options)
     if not settings.notify.urls:
         parser.error(f"notify.urls is empty: use {_EXAMPLE}")
+    print_warnings(find_setting_warnings(settings))
     name = escape_for_chat(settings.node.name or socket.gethostname())
     text = f"Test alert from gossipd on {name}. No action is needed."
     requests = [

@@ -5,14 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
+from gossip.config.checks import parse_check
+from gossip.config.hooks import split_event_filter
 from gossip.config.loader import SETTINGS, ConfigError, get_setting_value, validate_setting
-from gossip.core.settings import Settings
+from gossip.config.shell_operators import find_shell_operator_warning
+from gossip.core.redaction import redact_to_hosts
+from gossip.core.settings import Settings, resolve_checks
+from gossip.core.text import printable
 from gossip.util.formatting import abbreviate, format_value
 from gossip.util.typos import find_quote_typo, find_tag_typo
 
 
 def find_setting_warnings(settings: Settings) -> Iterator[str]:
-    """Yield a warning for each likely typo in the tags, `node.name` and `hooks.run`."""
+    """Yield a warning for each likely mistake: a typo, a misleading command, or an unreachable deadline."""
     for name, value in settings.tags.items():
         if intended := _setting_mistaken_for_tag(name, value, settings):
             tag = f"{abbreviate(name)} = {format_value(value)}"
@@ -23,6 +28,25 @@ def find_setting_warnings(settings: Settings) -> Iterator[str]:
         for text in texts:
             if typo := find_quote_typo(text):
                 yield f"{key} = {format_value(text)}: {typo}"
+    yield from _find_command_warnings(settings)
+    if settings.notify.left_after_s >= settings.blacklist.forget_after_s:
+        yield "notify.left_after_s: no alert is sent unless this is less than blacklist.forget_after_s"
+
+
+def _find_command_warnings(settings: Settings) -> Iterator[str]:
+    """Yield a warning for each health check, hook and receiver whose command needs a shell."""
+    for name, check in resolve_checks(settings.checks, settings.health).items():
+        is_program = parse_check(check.run).kind == "exec"
+        if is_program and (warning := find_shell_operator_warning(check.run.partition(":")[2], "exec:")):
+            yield f"checks.{abbreviate(name)}: {warning}"
+    for number, text in enumerate(settings.hooks.run, 1):
+        _, command = split_event_filter(text)
+        if warning := find_shell_operator_warning(command, printable(text.removesuffix(command))):
+            yield f"hooks.run, item {number}: {warning}"
+    for number, text in enumerate(settings.notify.urls, 1):
+        kind, _, command = text.partition(":")
+        if kind == "exec" and (warning := find_shell_operator_warning(command, "exec:", redact_to_hosts)):
+            yield f"notify.urls, item {number}: {warning}"
 
 
 def _setting_mistaken_for_tag(name: str, value: str, settings: Settings) -> str:

@@ -17,6 +17,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from gossip.config.lint import find_setting_warnings
 from gossip.deploy import DeployError, layout, service
 from gossip.deploy.layout import COPY_DIR
 from gossip.deploy.program_files import dependency_files, program_fingerprint, source_files
@@ -92,6 +93,8 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
             print_lines(f"    {line}" for line in new_settings)
     if not (args.dry_run or location.is_copy):  # the service user cannot write bytecode there
         compileall.compile_dir(location.directory / "gossip", quiet=2)
+    for warning in find_setting_warnings(settings):
+        _print_line(f"warning: {warning}")
     if not (args.close or settings.tls.mode == "require" or settings.gossip.allow):
         option = "--set tls.mode=require" if settings.tls.secret else "--secret"
         _print_line(f"warning: anyone who can reach this node can join; secure the cluster with {option}")
