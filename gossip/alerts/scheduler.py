@@ -413,7 +413,9 @@ class AlertScheduler:
     def _charge(self, incidents: Iterable[Incident], sent: Delivery) -> None:
         """Count a failure alert about `incidents` against the budget."""
         for each in incidents:
-            charge = BudgetCharge(each.member, bool(each.service), sent.sender, sent.alert_id, sent.at)
+            charge = BudgetCharge(
+                each.member, bool(each.service), sent.sender, sent.alert_id, sent.at, each.service
+            )
             self._budget.charge(charge)
 
     def _schedule_poll(self, at: float) -> None:

@@ -186,7 +186,7 @@ def test_a_member_that_invents_failing_services_has_a_budget_and_the_rest_is_cou
             turns.record_sent(order, now, is_confirmed=True)
             messages.append((second, order.kind, {each.member for each in order.incidents}, order.suppressed))
     about_liar = [second for second, _, members, _ in messages if members == {LIAR}]
-    assert len(about_liar) == 4 and about_liar[2] < 30 and about_liar[3] > 300
+    assert len(about_liar) == 11 and about_liar[9] < 70 and about_liar[10] > 300
     (about_other,) = [message for message in messages if OTHER in message[2]]
     assert about_other[0] < 310 and about_other[3][LIAR] > 50 * (not restarts)
 
@@ -197,7 +197,7 @@ def test_a_death_is_reported_after_the_service_budget_is_exhausted() -> None:
     incidents.record_failure(LIAR, sent, "web")
     (web,) = incidents
     for number in range(9):
-        budget.charge(BudgetCharge(LIAR, True, OWN, number, 0.0))
+        budget.charge(BudgetCharge(LIAR, True, OWN, number, 0.0, "web"))
     incidents.record_failure(LIAR, sent)
     (death,) = (each for each in incidents if not each.service)
     assert budget.allowed_at(web) > 0.0 > budget.allowed_at(death)
@@ -376,10 +376,10 @@ def test_a_restarted_node_reports_a_service_only_if_all_peers_were_down_too(
 def test_the_alert_budget_remembers_only_as_many_alerts_as_affect_the_delay():
     budget = AlertBudget()
     for number in range(1000):
-        budget.charge(BudgetCharge(LIAR, True, LIAR, number, float(number)))
+        budget.charge(BudgetCharge(LIAR, True, LIAR, number, float(number), "web"))
     remembered = budget.snapshot(Instant(0.0, 0.0))
     assert [each.alert_id for each in remembered] == list(range(1000 - BUDGET_ALERTS_MAX, 1000))
-    assert budget.allowed_at(Incident(OTHER, "web", False, 1000.0, 1000.0, 1000.0)) == 999.0 + 1800.0
+    assert budget.allowed_at(Incident(LIAR, "web", False, 1000.0, 1000.0, 1000.0)) == 999.0 + 14_400.0
 
 
 @pytest.mark.parametrize("service", ["", "web"])
