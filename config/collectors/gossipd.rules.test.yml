@@ -62,6 +62,24 @@ tests:
               description: "2 nodes report this member as dead. If other nodes still reach it, check the network of the reporting nodes."
               do: "Check that host. If it is permanently gone, run `call retire NAME` on any node. Otherwise the alert resolves when the member rejoins, or after `blacklist.forget_after_s`."
 
+  - name: a host that stays away after a shutdown has one alert, and a reboot has none
+    interval: 1m
+    input_series:
+      - {series: 'gossipd_left_since_timestamp_seconds{job="gossipd",instance="a",address="10.0.0.7:5001",name="db-1"}', values: "_x5 300x20 stale"}
+      - {series: 'gossipd_left_since_timestamp_seconds{job="gossipd",instance="b",address="10.0.0.7:5001",name="db-1"}', values: "_x5 301x20 stale"}
+      - {series: 'gossipd_left_since_timestamp_seconds{job="gossipd",instance="a",address="10.0.0.8:5001",name="db-2"}', values: "_x5 300x7 stale"}
+    alert_rule_test:
+      - {alertname: GossipdMemberNotReturned, eval_time: 12m, exp_alerts: []}
+      - alertname: GossipdMemberNotReturned
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: gossipd, address: "10.0.0.7:5001", name: db-1}
+            exp_annotations:
+              summary: 10.0.0.7:5001 db-1 left and has not returned
+              description: "gossipd on this host stopped gracefully over ten minutes ago, as in a shutdown or reboot. The host was not drained."
+              do: "Check that host. If it is permanently gone, run `call retire NAME` on any node. Before planned downtime, run `gossipd drain` there."
+      - {alertname: GossipdMemberNotReturned, eval_time: 28m, exp_alerts: []}
+
   - name: a failing check has a host and a name, and one alert however many nodes see it
     interval: 1m
     input_series:
@@ -75,7 +93,7 @@ tests:
           - exp_labels: {severity: warning, job: gossipd, address: "10.0.0.7:5001", member: web-03, check: shop}
             exp_annotations:
               summary: "Health check shop is failing on web-03"
-              description: "The host at 10.0.0.7:5001 is out of service discovery until the check passes."
+              description: "The host at 10.0.0.7:5001 is out of service discovery until the check passes, unless `affects` limits the check."
               do: "Run `gossipd doctor` on that host for the reason. For planned work, run `gossipd drain` there first."
 
   - name: the node and its process

@@ -72,13 +72,21 @@ groups:
           summary: "{{ $labels.address }} {{ $labels.name }} is dead"
           description: "{{ $value }} nodes report this member as dead. If other nodes still reach it, check the network of the reporting nodes."
           do: "Check that host. If it is permanently gone, run `call retire NAME` on any node. Otherwise the alert resolves when the member rejoins, or after `blacklist.forget_after_s`."
+      - alert: GossipdMemberNotReturned
+        expr: count by (job, address, name) (gossipd_left_since_timestamp_seconds)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.address }} {{ $labels.name }} left and has not returned"
+          description: "gossipd on this host stopped gracefully over ten minutes ago, as in a shutdown or reboot. The host was not drained."
+          do: "Check that host. If it is permanently gone, run `call retire NAME` on any node. Before planned downtime, run `gossipd drain` there."
       - alert: GossipdCheckFailing
         expr: max by (job, address, member, check) (gossipd_member_check_failing)
         for: 30s
         labels: {severity: warning}
         annotations:
           summary: "Health check {{ $labels.check }} is failing on {{ $labels.member }}"
-          description: "The host at {{ $labels.address }} is out of service discovery until the check passes."
+          description: "The host at {{ $labels.address }} is out of service discovery until the check passes, unless `affects` limits the check."
           do: "Run `gossipd doctor` on that host for the reason. For planned work, run `gossipd drain` there first."
       - alert: GossipdManyBlacklisted
         expr: >-

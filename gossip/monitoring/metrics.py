@@ -1,16 +1,16 @@
 """A node's Prometheus metrics. `EventMetrics` counts events, and `StateMetrics` reads state at each scrape.
 
-The labels of event metrics have fixed sets of values, so peers cannot increase their cardinality. Only
-`gossipd_dead_since_timestamp_seconds` and the gauges in `check_metrics` name members, and they are capped.
+The labels of event metrics have fixed sets of values, so peers cannot increase their cardinality. Only the
+`*_since_timestamp_seconds` gauges and those in `check_metrics` name members, and they are capped.
 """
 
 from __future__ import annotations
 
 import time
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import accumulate, product
+from itertools import accumulate, islice, product
 from typing import TYPE_CHECKING, Any, Final, get_args
 
 import gevent
@@ -30,6 +30,7 @@ from gossip.core import events as ev
 from gossip.core.events import RequestPurpose
 from gossip.core.membership.tombstones import TOMBSTONE_STATUSES
 from gossip.core.settings import Settings
+from gossip.core.views.models import MemberView
 from gossip.core.views.node_views import MAX_DEAD_IN_METRICS
 from gossip.core.wire.legacy_table import RejectReason
 from gossip.monitoring.check_metrics import collect_local_checks, collect_out_of_service
@@ -390,7 +391,10 @@ class StateMetrics(Struct, frozen=True, eq=False):
             "members_unreachable", "Live members that this node cannot reach directly.", stats.unreachable
         )
         yield _gauge("members_unsteady", "Nodes that are flapping.", stats.flapping)
-        yield self._dead_since_metric()
+        yield _gone_since_gauge("dead", "When this node declared a member dead", self.node.dead())
+        yield _gone_since_gauge(
+            "left", "When an undrained member left that has not returned or been replaced", self.node.absent()
+        )
         yield _counter("rounds", "Gossip rounds started.", now.round)
         yield _gauge("round_seconds", "Configured length of a gossip round.", settings.gossip.interval_s)
         yield _gauge("state", "This node's state, one digit.", now.own.state)
@@ -412,17 +416,6 @@ class StateMetrics(Struct, frozen=True, eq=False):
             expiry.add_metric([], expires_at)
         yield expiry
         yield _counter("callers_accepted", "Client connections accepted.", stats.accepted)
-
-    def _dead_since_metric(self) -> Metric:
-        """Return a gauge with the time of death of each of the most recently failed members."""
-        since = GaugeMetricFamily(
-            "gossipd_dead_since_timestamp_seconds",
-            f"When this node declared a member dead, in Unix seconds (latest {MAX_DEAD_IN_METRICS} only).",
-            labels=["address", "name"],
-        )
-        for row in self.node.dead():
-            since.add_metric([row.address, row.name or ""], round(time.time() - (row.gone_s or 0.0)))
-        return since
 
     def _process_metrics(self) -> Iterator[Metric]:
         """Yield the metrics about readiness, crashes, persistence, the event loop and lost log lines."""
@@ -458,6 +451,18 @@ def build_registry(event_metrics: EventMetrics, state_metrics: StateMetrics) -> 
     registry.register(state_metrics)
     ProcessCollector(registry=registry)
     return registry
+
+
+def _gone_since_gauge(status: str, meaning: str, rows: Iterable[MemberView]) -> GaugeMetricFamily:
+    """Return a gauge with the time at which each of the first `rows` ceased to be a member."""
+    since = GaugeMetricFamily(
+        f"gossipd_{status}_since_timestamp_seconds",
+        f"{meaning}, in Unix seconds (latest {MAX_DEAD_IN_METRICS} only).",
+        labels=["address", "name"],
+    )
+    for row in islice(rows, MAX_DEAD_IN_METRICS):
+        since.add_metric([row.address, row.name or ""], round(time.time() - (row.gone_s or 0.0)))
+    return since
 
 
 def _gauge(name: str, help_text: str, value: float) -> GaugeMetricFamily:

@@ -20,7 +20,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from gossip.monitoring.metrics import EventMetrics, build_registry
 from tests.support.doc_samples import sample
-from tests.support.fake_node import FakeNodeApi
+from tests.support.fake_node import PEER, FakeNodeApi, tombstone_view
 from tests.support.metrics import FakeShipping, make_state_metrics
 from tests.support.processes import (
     DEADLINE_S,
@@ -48,9 +48,9 @@ needs_prometheus = pytest.mark.skipif(
 
 def exposed() -> set[str]:
     """Return the names that a node's samples have; a label's values make no difference."""
-    text = generate_latest(
-        build_registry(EventMetrics(), make_state_metrics(FakeNodeApi(), FakeShipping()))
-    ).decode()
+    node = FakeNodeApi()
+    node.blocked.append(tombstone_view(PEER, "left", 60.0, 7.5, status="left"))
+    text = generate_latest(build_registry(EventMetrics(), make_state_metrics(node, FakeShipping()))).decode()
     return {sample.name for family in text_string_to_metric_families(text) for sample in family.samples}
 
 

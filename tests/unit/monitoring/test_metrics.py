@@ -267,3 +267,16 @@ def test_names_are_unique_and_a_strict_parser_accepts_the_output() -> None:
     assert len({family.name for family in families}) == len(families)
     assert all(family.documentation.endswith(".") for family in families)
     assert len(text) < 40_000
+
+
+def test_members_that_left_are_named_up_to_a_limit():
+    node = FakeNodeApi()
+    for number in range(150):
+        address = Address("10.0.0.2", 5001 + number)
+        last = MemberView(str(address), 1, name=f"db-{number}")
+        node.blocked.append(tombstone_view(address, "left", 600.0, 7.5, 0, last, "left"))
+    began = time.time()
+    found = scrape(new(), make_state_metrics(node))
+    since = found['gossipd_left_since_timestamp_seconds{address="10.0.0.2:5001",name="db-0"}']
+    assert began - 600.5 <= since <= time.time() - 599.5
+    assert sum(series.startswith("gossipd_left_since") for series in found) == 100
