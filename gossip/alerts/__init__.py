@@ -2,5 +2,6 @@
 
 `notifier` feeds a node's events into `incidents`. `scheduler` decides which node sends an alert and when,
 using the delivery `claims` of other nodes and a rate limit (`budget`). `formatting` writes the alert, and
-`delivery` sends it to a receiver, whose answer `responses` interprets.
+`delivery` sends it to a receiver, whose answer `responses` interprets. `departures` adds the hosts that left
+gracefully and did not return.
 """

@@ -71,11 +71,19 @@ def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:
     concerned = {each.member for each in alert.incidents}
     others = [view for view in context.members if view.entry.address not in concerned]
     replacements = {view.name or "": view for view in others if is_back}
+    absent = {each.member for each in alert.incidents if each.is_departure and not is_back}
     views = {
-        address: replacements.get(view.name or "") if view.tombstone_status == "left" else view
+        address: view
+        if view.tombstone_status != "left" or address in absent
+        else replacements.get(view.name or "")
         for address, view in rows.items()
     }
-    known = [(each, view) for each in alert.incidents if (view := views.get(each.member))]
+    # A host that left may have just returned, before its incident was updated.
+    known = [
+        (each, view)
+        for each in alert.incidents
+        if (view := views.get(each.member)) and (each.member not in absent or view.tombstone_status == "left")
+    ]
     since = min((each.since for each, _ in known), default=context.wall)
     problems = [_host_problem(each, view, alert, context) for each, view in known]
     # In a partition, each side saw the other as lost, so neither side was simply down.
@@ -114,7 +122,7 @@ def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:
         "event": alert.kind,
         "since": datetime.fromtimestamp(since, UTC).isoformat(timespec="seconds"),
         "place": next(iter(outage.find_failure_domains([view for _, view in known], others)), None),
-        "machines": [_payload_row(each, view) for each, view in known[:_LISTED_MAX]],
+        "machines": [_payload_row(each, view, context) for each, view in known[:_LISTED_MAX]],
         "alive": len(others),
     }
     return AlertMessage(text, fields)
@@ -126,27 +134,32 @@ def _host_problem(
     """Convert one of `alert`'s incidents to the form in which `status` groups and describes problems."""
     if alert.kind == "back":
         return HostProblem(view, incident.since, incident.service, False)
-    history = context.history_of(incident.member)
+    if incident.is_departure:
+        return HostProblem(view, incident.since)
+    history = [*context.history_of(incident.member)]
     flapping_since = outage.find_check_flapping_start(history, incident.service, context.wall)
     if incident.service:
         # A check that passes at the moment is in a failure alert only because it is flapping.
         is_flapping = flapping_since is not None or incident.recovered_at is not None
     else:
         is_flapping = outage.is_host_flapping(view) or incident.is_flapping(alert.refreshed_at)
-    return HostProblem(view, flapping_since or incident.since, incident.service, is_flapping)
+    affects = outage.find_check_scope(view, history, incident.service)
+    return HostProblem(view, flapping_since or incident.since, incident.service, is_flapping, affects)
 
 
-def _payload_row(incident: Incident, view: MemberView) -> dict[str, str | None]:
+def _payload_row(incident: Incident, view: MemberView, context: AlertContext) -> dict[str, object]:
     """Return an incident's entry in the payload field "machines"."""
     if incident.service:
         reason = member_text.get_failure_reasons(view).get(incident.service, "")
     else:
         reason = member_text.describe_condition(view).note
+    affects = outage.find_check_scope(view, context.history_of(incident.member), incident.service)
     return {
         "address": view.address,
         "name": view.name or "",
         "service": incident.service or None,
         "why": reason,
+        **({} if affects is None else {"affects": [*affects]}),
     }
 
 

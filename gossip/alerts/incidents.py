@@ -75,6 +75,7 @@ class Incident(Struct, eq=False):
         previous_was_resolved: A recovery alert was sent for the previous incident.
         left_at: When the incident was suspended, if it is suspended now.
         deliveries: The alerts sent about this incident, by kind.
+        is_departure: The member did not die, but left gracefully and is overdue; see `departures`.
     """
 
     # The encoded names are part of the snapshot format.
@@ -95,6 +96,7 @@ class Incident(Struct, eq=False):
     previous_was_resolved: bool = field(default=False, name="is_over")
     left_at: float | None = field(default=None, name="left")
     deliveries: dict[AlertKind, Delivery] = field(default_factory=dict, name="sent")
+    is_departure: bool = field(default=False, name="is_departure")
 
     @property
     def fingerprint(self) -> str:
@@ -120,7 +122,7 @@ class Incident(Struct, eq=False):
             return self.detected_at
         if self.is_at_startup:
             return self.detected_at + _BOOT_S
-        return self.detected_at + (0.0 if self.is_silent else _RESTART_S)
+        return self.detected_at + (0.0 if self.is_silent or self.is_departure else _RESTART_S)
 
     def is_active(self, now: float) -> bool:
         """Return whether the member is failing or flapping, and the incident is not suspended."""
@@ -148,7 +150,7 @@ class Incident(Struct, eq=False):
         if self.previous_alert_at is not None and not self.previous_was_resolved:
             return "unreported"
         is_long = self.recovered_at is not None and self.recovered_at > self.began_at + _REPORTABLE_S
-        is_unknown = self.is_minority or self.is_suppressed or self.previous_was_resolved
+        is_unknown = self.is_minority or self.is_suppressed or self.previous_was_resolved or self.is_departure
         return "unreported" if is_long and not is_unknown else None
 
     @property
@@ -240,6 +242,7 @@ class IncidentTracker:
         is_at_startup: bool = False,
         is_stable: bool = False,
         is_additional: bool = False,
+        is_departure: bool = False,
     ) -> None:
         """Record that a member died, or that its check `service` has been failing for `since_s` seconds.
 
@@ -262,6 +265,7 @@ class IncidentTracker:
                 since=now.wall - since_s,
                 detected_at=now.mono,
                 is_at_startup=is_at_startup,
+                is_departure=is_departure,
             )
             if existing is not None:
                 if not is_additional:
@@ -376,7 +380,10 @@ class IncidentTracker:
         """Return whether `sender` could have sent this kind of alert before this node knew of the incident.
 
         That is so if this node was down or partitioned at the time. Such a claim is trusted even out of turn.
+        A departure can always have been missed, because the sender may have a shorter `notify.left_after_s`.
         """
+        if kind == "lost" and incident.is_departure:
+            return True
         if kind == "back":
             return self._absence[0] <= (incident.recovered_at or inf) < self._absence[1]
         # Were both the sender and the member partitioned from this node when the check failed?
@@ -390,7 +397,8 @@ class IncidentTracker:
 
         `witnesses` maps the peers that could have sent alerts to their start times, in Unix seconds. If a
         check failed before all of them started, the presumption is unconfirmed, and expires unless a claim
-        backs it. Unless there is no witness, incidents that have already recovered are dropped.
+        backs it. Unless there is no witness, incidents that have already recovered are dropped. No departure
+        is presumed reported, because the witnesses may have that alert turned off.
         """
         if len(witnesses) > 1:  # a single witness may be malicious
             self._absence = since, now.mono
@@ -400,6 +408,8 @@ class IncidentTracker:
                 continue
             if incident.recovered_at is not None:
                 del self._by_member[incident.member][incident.service]
+            if incident.is_departure:
+                continue
             is_confirmed = min(starts) < incident.since
             presumed = Delivery(now.mono, incident.member, _PRESUMED_ID, is_confirmed)
             incident.deliveries = {"lost": presumed, "again": presumed} | incident.deliveries

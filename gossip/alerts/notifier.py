@@ -1,15 +1,17 @@
 """Connect a running node to alerting: turn its events into incidents, and send the alerts that are due.
 
 Each receiver in `notify.urls` has an outbox with its own `AlertScheduler` and greenlet, so that a slow
-receiver does not delay the others. The decisions are made in `scheduler`; this module adds the clock and
-the I/O. The incidents are saved in the node's snapshot, so that a restart does not repeat alerts.
+receiver does not delay the others, and a second outbox for `departures`. The decisions are made in
+`scheduler`; this module adds the clock and the I/O. The incidents are saved in the node's snapshot, so that
+a restart does not repeat alerts.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from itertools import chain, repeat
 from math import inf
 from typing import Any, NamedTuple, Protocol
 
@@ -23,6 +25,7 @@ from gossip.alerts import claims
 from gossip.alerts.budget import BudgetCharge
 from gossip.alerts.claims import AlertKind, DeliveryClaim
 from gossip.alerts.delivery import MaybeDelivered, NotDelivered, send_alert
+from gossip.alerts.departures import derive_departure_fingerprint, filter_overdue, update_departures
 from gossip.alerts.formatting import AlertContext, AlertMessage, compose_alert
 from gossip.alerts.incidents import Delivery, Incident
 from gossip.alerts.scheduler import CLAIM_REPLAY_S, HEAL_S, SEND_S, AlertScheduler, PendingAlert, SenderView
@@ -42,18 +45,39 @@ _PAUSE_S = 0.1
 _RECONCILE_DELAY_S = 1.0  # after a member joins, because many may join at once
 _DAY_S = 86_400.0
 _STARTUP_S = 20.0  # how long a starting node needs to learn what happened while it was down
+# Besides a join, these events can change what becomes of a departure's incident.
+_MAY_END_ABSENCE = (
+    ev.MemberDescribed,
+    ev.MemberBlacklisted,
+    ev.MemberBlocked,
+    ev.MemberUnblocked,
+    ev.MemberExcluded,
+    ev.MemberForgotten,
+)
 
 
 class _SavedState(Struct):
     """The alerting part of the snapshot. The field names are part of the file format.
 
-    `incidents` and `spent` (the budget charges) are keyed by the receiver's fingerprint. `at` is the Unix
-    time up to which this node had received its peers' claims.
+    The tables are keyed by the outbox's fingerprint. `spent` has the budget charges, and `checks` the `check`
+    of each, which older versions could not read in `spent`. `at` is the Unix time up to which this node had
+    received its peers' claims.
     """
 
     at: float = 0.0
     incidents: dict[str, list[Incident]] = {}
-    spent: dict[str, list[BudgetCharge]] = {}
+    spent: dict[str, list[tuple[Address, bool, Address, int, float]]] = {}
+    checks: dict[str, list[str]] = {}
+
+    def put_charges(self, fingerprint: str, charges: Sequence[BudgetCharge]) -> None:
+        """Store an outbox's budget charges."""
+        self.spent[fingerprint] = [each[:-1] for each in charges]
+        self.checks[fingerprint] = [each.check for each in charges]
+
+    def pop_charges(self, fingerprint: str) -> list[BudgetCharge]:
+        """Remove and return an outbox's budget charges."""
+        checks = chain(self.checks.pop(fingerprint, ()), repeat(""))
+        return [BudgetCharge(*each, next(checks)) for each in self.spent.pop(fingerprint, ())]
 
 
 class AlertingNode(Protocol):
@@ -64,6 +88,7 @@ class AlertingNode(Protocol):
     def members(self) -> Sequence[MemberView]: ...
     def alert_senders(self, fingerprint: str) -> Sequence[Address]: ...
     def blacklist(self) -> Sequence[MemberView]: ...
+    def absent(self) -> Iterable[MemberView]: ...
     def explain(self, address: Address) -> MemberReport: ...
     def send_to_notifiers(self, name: str, text: str) -> None: ...
     def emit(self, event: ev.Event) -> None: ...
@@ -89,7 +114,11 @@ class Notifier:
         self._failing: dict[Address, Mapping[str, int]] = {
             view.entry.address: _read_checks(view).failing for view in members
         }
+        # Both are keyed by the receiver's fingerprint.
         self._outboxes: dict[str, _Outbox] = {}
+        self._departure_outboxes: dict[str, _Outbox] = {}
+        self._left_after_s = 0.0
+        self._departure_timer: Greenlet | None = None
         try:
             self._saved = convert(saved or {}, _SavedState)
         except ValidationError:  # written by a later version
@@ -97,36 +126,52 @@ class Notifier:
         self._startup_timer = gevent.spawn_later(_startup_remaining_s(members), self._finish_startup)
         self._reconcile_timer: Greenlet | None = None
 
-    def configure(self, urls: Sequence[str]) -> None:
-        """Start and stop outboxes to match the receivers in `urls`. Unchanged receivers keep their state."""
+    @property
+    def _all_outboxes(self) -> list[_Outbox]:
+        return [*self._outboxes.values(), *self._departure_outboxes.values()]
+
+    def configure(self, urls: Sequence[str], left_after_s: float = 0.0) -> None:
+        """Start and stop outboxes to match the [notify] settings. Unchanged receivers keep their state."""
         wanted = (
             dict(zip(fingerprint_receivers(tuple(urls)).split(FINGERPRINT_SEPARATOR), urls, strict=True))
             if urls
             else {}
         )
-        for fingerprint, outbox in list(self._outboxes.items()):
-            if wanted.get(fingerprint) != outbox.url:
-                outbox.greenlet.kill()
-                del self._outboxes[fingerprint]
-        for fingerprint, url in wanted.items():
-            if fingerprint not in self._outboxes:
-                self._outboxes[fingerprint] = outbox = _Outbox(self._node, fingerprint, url, self._open_files)
-                known = self._saved.incidents.pop(fingerprint, None)
-                known = self._incidents_from_tombstones() if known is None else known
-                outbox.scheduler.restore(known, self._saved.spent.pop(fingerprint, ()), _now())
-                outbox.greenlet.link_exception(self._on_crash)
+        self._left_after_s = left_after_s
+        self._update_outboxes(self._outboxes, wanted, is_departure=False)
+        self._update_outboxes(self._departure_outboxes, wanted if left_after_s else {}, is_departure=True)
         self._reconcile()
 
-    def _incidents_from_tombstones(self) -> list[Incident]:
-        """Return an already reported incident for each dead member, for a receiver with no saved state.
+    def _update_outboxes(
+        self, outboxes: dict[str, _Outbox], wanted: Mapping[str, str], *, is_departure: bool
+    ) -> None:
+        """Start and stop `outboxes` to match the `wanted` URLs, which are keyed by fingerprint."""
+        for receiver, outbox in list(outboxes.items()):
+            if wanted.get(receiver) != outbox.url:
+                outbox.greenlet.kill()
+                del outboxes[receiver]
+        for receiver, url in wanted.items():
+            if receiver not in outboxes:
+                outbox = _Outbox(self._node, receiver, url, self._open_files, is_departure=is_departure)
+                outboxes[receiver] = outbox
+                known = self._saved.incidents.pop(outbox.fingerprint, None)
+                if known is None:
+                    known = self._incidents_from_tombstones(is_departure=is_departure)
+                outbox.scheduler.restore(known, self._saved.pop_charges(outbox.fingerprint), _now())
+                outbox.greenlet.link_exception(self._on_crash)
 
-        The lowest dead address stands in for the sender. All nodes must name the same sender, to agree on
+    def _incidents_from_tombstones(self, *, is_departure: bool) -> list[Incident]:
+        """Return a reported incident for each dead or overdue member, for an outbox with no saved state.
+
+        The lowest such address stands in for the sender. All nodes must name the same sender, to agree on
         whose turn it is to report the recovery.
         """
         now = time.time()
-        rows = [
-            row for row in filter_former_members(self._node.blacklist()) if row.tombstone_status == "dead"
-        ]
+        if is_departure:
+            rows = filter_overdue(self._node.absent(), self._left_after_s)
+        else:
+            former = filter_former_members(self._node.blacklist())
+            rows = [row for row in former if row.tombstone_status == "dead"]
         dead = []
         for row in rows:
             since = now - (row.gone_s or 0.0)
@@ -141,6 +186,7 @@ class Notifier:
                 since=since,
                 detected_at=since,
                 deliveries=deliveries,
+                is_departure=is_departure,
             )
             dead.append(incident)
         return dead
@@ -149,31 +195,31 @@ class Notifier:
         """Return the state to pass as `saved` after a restart, as JSON-compatible values."""
         now = _now()
         state = _SavedState()
-        for fingerprint, outbox in self._outboxes.items():
-            state.incidents[fingerprint], state.spent[fingerprint] = outbox.scheduler.snapshot(now)
+        for outbox in self._all_outboxes:
+            state.incidents[outbox.fingerprint], charges = outbox.scheduler.snapshot(now)
+            state.put_charges(outbox.fingerprint, charges)
         informed_until = self._saved.at if now.wall < self._startup_ends else 0.0
         return {**to_builtins(state), "at": informed_until or now.wall}
 
     def failing_receivers(self) -> Mapping[str, str]:
         """Return why the latest alert was not delivered, by redacted name. Receivers may share that name."""
-        return {each.recipient.name: each.failure for each in self._outboxes.values() if each.failure}
+        return {each.recipient.name: each.failure for each in self._all_outboxes if each.failure}
 
     def clear_failures(self) -> None:
         """Forget all failed deliveries. The next alert may be months away, long after a repair."""
-        for outbox in self._outboxes.values():
+        for outbox in self._all_outboxes:
             outbox.failure = ""
 
     def finish(self, within_s: float) -> None:
         """Wait up to `within_s`, and at most `SEND_S`, for alerts in flight and their claims; then close."""
-        gevent.wait([outbox.is_idle for outbox in self._outboxes.values()], min(SEND_S, within_s))
+        gevent.wait([outbox.is_idle for outbox in self._all_outboxes], min(SEND_S, within_s))
         self.close()
 
     def close(self) -> None:
         """Stop all greenlets at once, abandoning any alert in flight."""
-        greenlets = [self._startup_timer]
-        if self._reconcile_timer is not None:
-            greenlets.append(self._reconcile_timer)
-        greenlets += [outbox.greenlet for outbox in self._outboxes.values()]
+        timers = (self._startup_timer, self._reconcile_timer, self._departure_timer)
+        greenlets = [timer for timer in timers if timer is not None]
+        greenlets += [outbox.greenlet for outbox in self._all_outboxes]
         gevent.killall(greenlets)
 
     def handle_event(self, event: ev.Event) -> None:
@@ -182,9 +228,10 @@ class Notifier:
         match event:
             case ev.AlertNoticeReceived(sender, name, text):
                 parsed = claims.parse_claim(name.removeprefix(INTERNAL_NAME_PREFIX), text)
-                if parsed is not None and (outbox := self._outboxes.get(parsed[0])):
-                    outbox.scheduler.incidents.record_claim(sender, parsed[1], now)
-                    outbox.wakeup.set()
+                for outbox in self._all_outboxes:
+                    if parsed is not None and parsed[0] == outbox.fingerprint:
+                        outbox.scheduler.incidents.record_claim(sender, parsed[1], now)
+                        outbox.wakeup.set()
             case ev.MemberBlacklisted(member, reason):
                 self._handle_death(member, reason, now)
             case ev.MemberSuspected(member):
@@ -209,12 +256,14 @@ class Notifier:
                 | ev.MemberForgotten(member)
             ):
                 self._suspend(member, now)
+        if self._departure_outboxes and isinstance(event, _MAY_END_ABSENCE):
+            self._schedule_reconcile()
 
     def _finish_startup(self) -> None:
         """Presume that peers that stayed up have reported what happened while this node was down."""
         was_long_away = self._started.wall > self._saved.at + CLAIM_REPLAY_S
         since = -inf if was_long_away else self._started.mono
-        for outbox in self._outboxes.values():
+        for outbox in self._all_outboxes:
             outbox.scheduler.incidents.presume_reported(outbox.witnesses(), since, _now())
             outbox.wakeup.set()
 
@@ -244,6 +293,27 @@ class Notifier:
                         undecided = _read_checks(by_name[row.name]).silence().undecided
                         incidents.update_checks(member, now, (), undecided)
             outbox.wakeup.set()
+        self._reconcile_departures()
+
+    def _reconcile_departures(self) -> None:
+        """Update the incidents of hosts that left, and set the timer for the next host to become overdue."""
+        if self._departure_timer is not None:
+            self._departure_timer.kill(block=False)
+        absent = [*self._node.absent()] if self._departure_outboxes else []
+        now = _now()
+        next_in_s = inf
+        for outbox in self._departure_outboxes.values():
+            next_in_s = update_departures(
+                outbox.scheduler.incidents,
+                absent,
+                find_row=lambda member: self._node.explain(member).row,
+                after_s=self._left_after_s,
+                now=now,
+                is_at_startup=now.wall < self._startup_ends,
+            )
+            outbox.wakeup.set()
+        if next_in_s < inf:
+            self._departure_timer = gevent.spawn_later(next_in_s, self._schedule_reconcile)
 
     def _suspend(self, member: Address, now: Instant) -> None:
         """Suspend the incidents of a member that is out of sight by an operator's choice, or by age."""
@@ -300,7 +370,7 @@ class Notifier:
         self._schedule_reconcile()  # the member may be the successor of a host with incidents
 
     def _update_schedulers(self, update: Callable[[AlertScheduler], None]) -> None:
-        """Apply `update` to the scheduler of every outbox, and wake the outbox."""
+        """Apply `update` to the scheduler for failures of every receiver, and wake the outbox."""
         for outbox in self._outboxes.values():
             update(outbox.scheduler)
             outbox.wakeup.set()
@@ -345,11 +415,15 @@ class _Outbox:
     """Schedule and send the alerts for one receiver, in a greenlet that starts at once.
 
     Set `wakeup` after changing the scheduler's incidents. `is_idle` is set while no alert is in flight.
+    `receiver` is the fingerprint that senders announce, and `fingerprint` the one in this outbox's claims.
     """
 
-    def __init__(self, node: AlertingNode, fingerprint: str, url: str, open_files: int) -> None:
+    def __init__(
+        self, node: AlertingNode, receiver: str, url: str, open_files: int, *, is_departure: bool
+    ) -> None:
         self._node = node
-        self._fingerprint = fingerprint
+        self._receiver = receiver
+        self.fingerprint = derive_departure_fingerprint(receiver) if is_departure else receiver
         self._open_files = open_files
         self.url = url
         self.recipient: ReceiverSpec = parse_receiver(url)
@@ -377,7 +451,7 @@ class _Outbox:
         """Return the peers with this receiver that were up well before this node, with their start times."""
         own, *others = self._node.members()
         before = (own.started or 0) - _STARTUP_S
-        senders = {*self._node.alert_senders(self._fingerprint)}
+        senders = {*self._node.alert_senders(self._receiver)}
         starts = {view.entry.address: view.started or inf for view in others}
         return {address: at for address, at in starts.items() if at < before and address in senders}
 
@@ -398,7 +472,7 @@ class _Outbox:
     def _cluster_view(self, members: Sequence[MemberView]) -> SenderView:
         """Summarise `members` for the scheduler."""
         suspected = sum(view.failures > 0 for view in members)
-        return SenderView(self._node.alert_senders(self._fingerprint), len(members), suspected)
+        return SenderView(self._node.alert_senders(self._receiver), len(members), suspected)
 
     def _send(self, alert: PendingAlert) -> None:
         """Deliver an alert, broadcast the claim, and emit an event with the outcome.
@@ -463,7 +537,7 @@ class _Outbox:
     def _broadcast_claim(self, claim: DeliveryClaim) -> None:
         """Send a delivery claim to the peers. It is dropped if this node's events are rate-limited."""
         with suppress(ValueError):  # rate-limited; a peer may then send a duplicate alert
-            for text in claims.encode_claim(self._fingerprint, claim):
+            for text in claims.encode_claim(self.fingerprint, claim):
                 self._node.send_to_notifiers(claim.kind, text)
 
 

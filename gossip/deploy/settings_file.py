@@ -45,7 +45,8 @@ from gossip.util.toml_file import parse_toml
 
 # A running cluster is secured in two phases. This is the `tls.mode` for each value of `--close`.
 TLS_MODE_BY_PHASE: Final = {"both": "prefer", "tls": "require"}
-_INITIAL_SETTINGS: Final = ("http.listen=:5101", "log.leave_out=pull_finished")  # in a new settings file
+# These go only into a new settings file.
+_INITIAL_SETTINGS: Final = ("http.listen=:5101", "log.leave_out=pull_finished", "notify.left_after_s=600")
 _PREFER: Final = re.compile(r"""^[^#\n]*\bmode["']?\s*=\s*(["'])prefer\1.*""", re.MULTILINE)
 
 

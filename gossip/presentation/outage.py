@@ -33,16 +33,20 @@ _MAY_RUN: Final = "The hosts may still be running."
 
 HostViews = Sequence[MemberView]
 HistoryLookup = Callable[[Address], Iterable[HistoryEntry]]  # returns a host's history, oldest first
-OutageKind = Literal["dead", "stopped", "cut off", "silent", "unsteady", "shut out", "failing"]
+OutageKind = Literal["dead", "stopped", "cut off", "silent", "unsteady", "shut out", "failing", "left"]
 
 
 class HostProblem(NamedTuple):
-    """One problem of a host since a Unix time: the failing check `service`, or if "" the host itself."""
+    """One problem of a host since a Unix time: the failing check `service`, or if "" the host itself.
+
+    `affects` is the check's scope, as in `FailingCheck`.
+    """
 
     host: MemberView
     since: float
     service: str = ""
     is_flapping: bool = False
+    affects: tuple[str, ...] | None = None
 
 
 class Outage(NamedTuple):
@@ -51,7 +55,8 @@ class Outage(NamedTuple):
     Attributes:
         kind: "stopped" if the hosts are up but gossipd is not, "cut off" if a whole failure domain does not
             respond, "silent" if the survivors may be the partitioned side, "unsteady" if the hosts are
-            flapping, "shut out" if they are banned, "failing" if a health check fails, and otherwise "dead".
+            flapping, "shut out" if they are banned, "failing" if a health check fails, "left" if they
+            stopped gracefully and are overdue, and otherwise "dead".
         hosts: The affected hosts, sorted by address.
         since: When the first problem began, in Unix seconds.
         failure_domains: The affected hosts by failure domain, the largest domain first.
@@ -62,6 +67,7 @@ class Outage(NamedTuple):
         ambiguous_names: Names that several hosts have or had.
         is_flapping: Whether all the affected hosts or checks are flapping.
         wall: When the outage was computed, in Unix seconds.
+        scopes: By address, what the check affects on each host where that is not the whole host.
     """
 
     kind: OutageKind
@@ -75,6 +81,14 @@ class Outage(NamedTuple):
     ambiguous_names: Collection[str] = ()
     is_flapping: bool = False
     wall: float = 0.0
+    scopes: Mapping[str, tuple[str, ...]] = {}
+
+    @property
+    def affects(self) -> tuple[str, ...] | None:
+        """What the check affects on any of the hosts, or None if that includes a whole host."""
+        if len(self.scopes) < len(self.hosts):
+            return None
+        return tuple(sorted({service for scope in self.scopes.values() for service in scope}))
 
     @property
     def failure_domain(self) -> str:
@@ -135,6 +149,7 @@ def group_outages(
             ambiguous_names=ambiguous_names,
             is_flapping=all(each.is_flapping for each in group),
             wall=wall,
+            scopes={each.host.address: each.affects for each in group if each.affects is not None},
         )
         reasons = [
             member_text.get_failure_reasons(view).get(first.service) for view in hosts if first.service
@@ -161,7 +176,9 @@ def find_ambiguous_names(named: Iterable[tuple[str | None, str]]) -> set[str]:
 def _is_same_outage(one: HostProblem, other: HostProblem) -> bool:
     """Return whether `other`, the later problem, began soon after `one` and has the same symptom."""
     views = [each.host for each in (one, other)]
-    kinds = {(view.tombstone_status == "misbehaving", view.blacklisted == _REFUSED) for view in views}
+    kinds = {
+        (view.status == "misbehaving", view.status == "left", view.blacklisted == _REFUSED) for view in views
+    }
     is_together = other.since - one.since < _GROUP_WINDOW_S and one.is_flapping == other.is_flapping
     return is_together and (one.is_flapping or len(kinds) == 1)
 
@@ -173,6 +190,8 @@ def _classify_outage(outage: Outage) -> OutageKind:
         return "unsteady"
     if hosts[0].tombstone_status == "misbehaving":
         return "shut out"
+    if hosts[0].tombstone_status == "left":
+        return "left"
     if all(view.blacklisted == _REFUSED for view in hosts):
         return "stopped"
     return "cut off" if outage.failure_domain and len(filter_unresponsive(hosts)) == len(hosts) else "dead"
@@ -206,7 +225,8 @@ def find_problems(
             for check in member_text.list_failing_checks(view):
                 began = find_check_flapping_start(get_history(view.entry.address), check.name, wall)
                 since = began or min(wall, check.since)
-                found.append(HostProblem(view, since, service=check.name, is_flapping=began is not None))
+                is_flapping = began is not None
+                found.append(HostProblem(view, since, check.name, is_flapping, check.affects))
         if is_host_flapping(view):
             found.append(HostProblem(view, wall - (view.unsteady_s or 0.0), "", is_flapping=True))
         elif view.tombstone_status:
@@ -227,6 +247,16 @@ def find_check_flapping_start(history: Iterable[HistoryEntry], service: str, wal
                 began.append(each.at)
             before = frozenset(each.failing)
     return find_flapping_start(began, wall)
+
+
+def find_check_scope(
+    view: MemberView, history: Iterable[HistoryEntry], service: str
+) -> tuple[str, ...] | None:
+    """Return what the check `service` affects; if it passes now, what its latest failure affected."""
+    if any(check.name == service for check in view.failing):
+        return view.scopes.get(service)
+    failures = [each for each in history if service in each.failing]
+    return failures[-1].affects.get(service) if failures else None
 
 
 def is_host_flapping(view: MemberView) -> bool:

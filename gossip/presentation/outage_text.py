@@ -6,9 +6,10 @@ the `escape` argument, with which a caller can also keep a chat from turning it 
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
+
+from msgspec.structs import replace
 
 from gossip.core.text import format_count, printable
 from gossip.core.views.models import MemberView
@@ -19,7 +20,7 @@ from gossip.presentation.outage import HostViews, Outage, find_covering_domain, 
 _MAX_NAMED_HOSTS: Final = 4  # in a headline or title
 _MAX_LISTED_HOSTS: Final = 10  # in a list of hosts
 _MAX_LIST_BYTES: Final = 450  # so that a sentence with two lists fits every receiver's size limit
-_ROLES_MAX: Final = 3
+_SERVICES_MAX: Final = 3  # roles or other services in one sentence
 Escaper = Callable[..., str]  # makes untrusted text safe to show; takes an optional maximum length
 
 
@@ -60,6 +61,7 @@ def describe_outage(
         why = escape(outage.reason, MAX_REASON_CHARS)
         state = "flapping" if outage.is_flapping else "failing"
         details = f"{names}. Reason: {why}" if names and why else names or why
+        details = member_text.add_scope(details, _escape_scope(outage.affects, escape))
         return f"{_format_check_subject(outage, escape)} been {state} on {who} {since}", details
     if kind == "silent":
         survivors, is_plural = _format_survivors(outage, escape)
@@ -69,6 +71,10 @@ def describe_outage(
         where = f"in {domain}" if domain else f"on {who}"
         details = "the host is still reachable" if is_one else f"the hosts are still reachable: {names}"
         return f"gossipd {where} has been down {since}", details
+    if kind == "left":
+        left = f"left the cluster at {member_text.format_time_with_age(outage.since, outage.wall)}"
+        subject = who if is_one else capitalize_first(domain or who)
+        return f"{subject} {left} and {'has' if is_one or domain else 'have'} not returned", names
     state = member_text.format_label(kind)
     if is_one:
         is_down_now = kind == "unsteady" and outage.reason
@@ -77,6 +83,14 @@ def describe_outage(
     if domain:
         return f"{capitalize_first(domain)} has been {state} {since}", names
     return f"{capitalize_first(who)} have been {state} {since}", names
+
+
+def _escape_scope(affects: Sequence[str] | None, escape: Escaper) -> list[str] | None:
+    """Return a check's scope with its first few services escaped, and a count of the rest."""
+    if affects is None:
+        return None
+    omitted = len(affects) - _SERVICES_MAX
+    return [*map(escape, affects[:_SERVICES_MAX]), *([f"{omitted} more"] if omitted > 0 else [])]
 
 
 def _format_check_subject(outage: Outage, escape: Escaper) -> str:
@@ -210,28 +224,50 @@ def format_host_details(outage: Outage, escape: Escaper = printable) -> str:
 def format_remaining_capacity(
     outages: Iterable[Outage], hosts: HostViews, escape: Escaper = printable
 ) -> list[str]:
-    """Return sentences on how many hosts with each affected `role` tag are still in service.
+    """Return sentences on how many hosts still provide each affected service.
 
-    An outage of gossipd alone affects no role, since the host may still be doing its job.
+    The loss of a whole host affects its `role` tag, and a check with a scope only the services in that scope.
+    An outage of gossipd alone affects nothing, since the host may still be doing its job.
     """
-    lost = {view.address for each in outages if each.kind != "stopped" for view in each.hosts}
-    out_of_service = lost | {
-        view.address
+    lost: dict[str, list[tuple[str, ...] | None]] = {}  # the scopes of each host's outages
+    for each in outages:
+        for view in each.hosts if each.kind != "stopped" else ():
+            lost.setdefault(view.address, []).append(each.scopes.get(view.address))
+    services = {
+        service
         for view in hosts
-        if member_text.describe_condition(view).label in member_text.OUT_OF_SERVICE_LABELS
+        for scope in lost.get(view.address, ())
+        for service in ([f"role={view.tags.get('role', '')}"] if scope is None else scope)
+        if _provides(view, service)
     }
-    total_by_role = Counter(view.tags.get("role", "") for view in hosts)
-    working_by_role = Counter(
-        view.tags.get("role", "") for view in hosts if view.address not in out_of_service
-    )
-    roles = sorted({view.tags.get("role", "") for view in hosts if view.address in lost} - {""})
-    exhausted = [escape(role) for role in roles if not working_by_role[role]][:_ROLES_MAX]
-    remaining = [
-        f"{escape(role)} {working_by_role[role]}/{total_by_role[role]}"
-        for role in roles
-        if working_by_role[role]
-    ]
-    sentences = [f"No healthy {role} hosts remain." for role in exhausted]
+    exhausted = []
+    remaining = []
+    for service in sorted(services):
+        providers = [view for view in hosts if _provides(view, service)]
+        working = sum(_is_serving(view, service, lost.get(view.address, ())) for view in providers)
+        label = escape(service.removeprefix("role="))
+        if working:
+            remaining.append(f"{label} {working}/{len(providers)}")
+        else:
+            exhausted.append(label)
+    sentences = [f"No healthy {label} hosts remain." for label in exhausted[:_SERVICES_MAX]]
     if remaining:
-        sentences.append(f"Still healthy: {', '.join(remaining[:_ROLES_MAX])}.")
+        sentences.append(f"Still healthy: {', '.join(remaining[:_SERVICES_MAX])}.")
     return sentences
+
+
+def _provides(view: MemberView, service: str) -> bool:
+    """Return whether a host has the tag that `service` names, as `redis` or as `role=cache`."""
+    tag, has_value, value = service.partition("=")
+    return tag in view.tags and (not has_value or view.tags[tag] == value)
+
+
+def _is_serving(view: MemberView, service: str, lost: Iterable[tuple[str, ...] | None]) -> bool:
+    """Return whether a host can be relied on for `service`. `lost` are the scopes of its outages."""
+    if view.failing or view.starting:
+        lost = [*lost, *(check.affects for check in (*view.failing, *view.starting))]
+        view = replace(view, ill=None, failing=(), starting=(), excused=())
+    names = {service, service.partition("=")[0]}
+    if any(scope is None or not names.isdisjoint(scope) for scope in lost):
+        return False
+    return member_text.describe_condition(view).label not in member_text.OUT_OF_SERVICE_LABELS

@@ -386,7 +386,7 @@ def test_no_alert_is_attempted_before_retry_after_has_passed(
         raise problem
 
     monkeypatch.setattr(notifier_module, "send_alert", refuse)
-    outbox = _Outbox(node, "1f2e3d", "http://127.0.0.1/", 1024)
+    outbox = _Outbox(node, "1f2e3d", "http://127.0.0.1/", 1024, is_departure=False)
     outbox.scheduler = Mock()
     outbox.scheduler.claims_to_repeat.return_value = []
     outbox.scheduler.poll.return_value = PendingAlert("lost", [Incident(WEB, "", False, 0.0, 0.0, 0.0)])

@@ -7,7 +7,7 @@ simulated.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
@@ -37,9 +37,20 @@ _CHAT = "exec:true"
 
 
 class AlertingCluster:
-    """Nodes named m1, m2 and so on, in racks of four. `posts` lists the alerts received, with their times."""
+    """Nodes named m1, m2 and so on, in racks of four. `posts` lists the alerts received, with their times.
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, size: int, seed: int = 1, **names: str) -> None:
+    `left_after_s` gives that setting by node number.
+    """
+
+    def __init__(
+        self,
+        monkeypatch: pytest.MonkeyPatch,
+        size: int,
+        seed: int = 1,
+        left_after_s: Mapping[int, float] | None = None,
+        **names: str,
+    ) -> None:
+        self.left_after_s = {self.address(number): each for number, each in (left_after_s or {}).items()}
         self.world = SimulatedWorld(seed)
         self.posts: list[tuple[float, str]] = []
         self.nodes: dict[Address, SimulatedNode] = {}
@@ -121,6 +132,12 @@ class AlertingCluster:
     def heal(self) -> None:
         self.world.network.heal(self.world.now)
 
+    def set_checks(self, number: int, **scopes: list[str]) -> None:
+        """Give a node checks that affect only these services. `fail` reports their results."""
+        live = self.world.nodes[self.address(number)].node.views._settings
+        checks = {name: {"run": "exec:true", "affects": (*scope,)} for name, scope in scopes.items()}
+        live.current = replace(live.current, checks=checks)
+
     def do(self, number: int, what: str, *args: Any) -> None:
         actor = self.world.nodes[self.address(number)]
         self.world.apply_output(actor, getattr(actor.node, what)(*args, self.world.read_clock(actor)))
@@ -165,8 +182,7 @@ class SimulatedNode(FakeNodeApi):
         self.history = History(actor.address, last_record_of, self.now.wall, [*entries], known)
         site._patch.setattr(notifier_module, "_Outbox", Outbox)
         self.notifier = Notifier(self, pytest.fail, 1024, saved)  # type: ignore[arg-type]
-        self.notifier.configure([_CHAT])
-        self.sending: tuple[float, Any] | None = None
+        self.notifier.configure([_CHAT], site.left_after_s.get(self.address, 0.0))
 
     @property
     def now(self) -> Instant:
@@ -184,6 +200,9 @@ class SimulatedNode(FakeNodeApi):
 
     def blacklist(self) -> Any:
         return self._views.tombstones(self.now)
+
+    def absent(self) -> Any:
+        return self._views.iter_absent(self.now)
 
     def alert_senders(self, fingerprint: str) -> Any:
         return self._views.alert_senders(fingerprint)
@@ -205,19 +224,21 @@ class SimulatedNode(FakeNodeApi):
         self.notifier.handle_event(event)
 
     def poll(self) -> None:
-        """Do the work of the outbox's greenlet, in simulated time."""
+        """Do the work of the outboxes' greenlets, in simulated time."""
         if not self._actor.alive or self._actor.generation != self._life:
             return
         self.saved = self.notifier.snapshot()
-        (outbox,) = self.notifier._outboxes.values()
-        if self.sending is None:
+        for outbox in self.notifier._all_outboxes:
+            self._poll_outbox(outbox)
+
+    def _poll_outbox(self, outbox: Any) -> None:
+        if outbox.sending is None:
             if outbox.scheduler.due_at > self.now.mono and not outbox.wakeup.is_set():
                 return
             outbox.wakeup.clear()
-            outbox._send = self._begin
             outbox._poll()
-        elif self.now.mono >= self.sending[0]:
-            (_, alert), self.sending = self.sending, None
+        elif self.now.mono >= outbox.sending[0]:
+            (_, alert), outbox.sending = outbox.sending, None
             members = self.members()
             alert = outbox.scheduler.refresh(alert, self.now, outbox._cluster_view(members))
             if alert is not None:
@@ -230,11 +251,12 @@ class SimulatedNode(FakeNodeApi):
                     self._site.post(self, alert, message.text)
                 outbox._broadcast_claim(outbox.scheduler.record_sent(alert, self.now, is_confirmed=True))
 
-    def _begin(self, alert: Any) -> None:
-        self.sending = self.now.mono + alert.wait_s, alert
-
 
 class Outbox(notifier_module._Outbox):
-    def __init__(self, node: Any, fingerprint: str, url: str, open_files: int) -> None:
-        super().__init__(node, fingerprint, url, open_files)
-        assert fingerprint == fingerprint_receivers((_CHAT,))
+    def __init__(self, node: Any, receiver: str, url: str, open_files: int, *, is_departure: bool) -> None:
+        super().__init__(node, receiver, url, open_files, is_departure=is_departure)
+        assert receiver == fingerprint_receivers((_CHAT,))
+        self.sending: tuple[float, Any] | None = None
+
+    def _send(self, alert: Any) -> None:
+        self.sending = self._node.now.mono + alert.wait_s, alert
