@@ -391,8 +391,8 @@ class StateMetrics(Struct, frozen=True, eq=False):
             "members_unreachable", "Live members that this node cannot reach directly.", stats.unreachable
         )
         yield _gauge("members_unsteady", "Nodes that are flapping.", stats.flapping)
-        yield _gone_since_gauge("dead", "When this node declared a member dead", self.node.dead())
-        yield _gone_since_gauge(
+        yield _tombstone_gauge("dead", "When this node declared a member dead", self.node.dead())
+        yield _tombstone_gauge(
             "left", "When an undrained member left that has not returned or been replaced", self.node.absent()
         )
         yield _counter("rounds", "Gossip rounds started.", now.round)
@@ -453,7 +453,7 @@ def build_registry(event_metrics: EventMetrics, state_metrics: StateMetrics) -> 
     return registry
 
 
-def _gone_since_gauge(status: str, meaning: str, rows: Iterable[MemberView]) -> GaugeMetricFamily:
+def _tombstone_gauge(status: str, meaning: str, rows: Iterable[MemberView]) -> GaugeMetricFamily:
     """Return a gauge with the time at which each of the first `rows` ceased to be a member."""
     since = GaugeMetricFamily(
         f"gossipd_{status}_since_timestamp_seconds",
