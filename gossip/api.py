@@ -48,6 +48,10 @@ class NodeApi(Protocol):
         """The node's settings."""
 
     @property
+    def redirected_checks(self) -> Mapping[str, str]:
+        """The health checks whose latest response was a redirect, each with its status and target."""
+
+    @property
     def failing_sinks(self) -> Mapping[str, str]:
         """The log sinks that are failing now, each with the reason."""
 

@@ -288,6 +288,10 @@ class Daemon:
         return [peer for peer in peers if not self.tls.peer_uses_tls(peer)]
 
     @property
+    def redirected_checks(self) -> Mapping[str, str]:
+        return self.features.redirected_checks()
+
+    @property
     def failing_sinks(self) -> Mapping[str, str]:
         return self.features.failing_sinks()
 

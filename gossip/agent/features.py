@@ -34,14 +34,15 @@ class Feature(Struct, frozen=True, kw_only=True):
     answer_query: maps a query's sender, name and text to the answer. May block, and raises QueryError to
         refuse. Returning None passes the query to the feature that was registered before this one.
     run_health_checks: runs all checks now, and maps each name to its failure, or to None if it passes.
+    redirected_checks: maps each health check whose latest response was a redirect to its description.
     failing_sinks: maps each log sink that is failing now to the reason.
     failing_receivers: maps each receiver to which the latest alert could not be delivered to the reason.
     alert_state: returns the state of alerting, which is saved in the snapshot.
     before_shutdown: finishes pending work within the given seconds, while the node is still connected.
     close: releases the feature's resources after the node has shut down, in reverse order of registration.
 
-    If several features provide `run_health_checks`, `failing_sinks`, `failing_receivers` or `alert_state`,
-    the last one is used.
+    If several features provide `run_health_checks`, `redirected_checks`, `failing_sinks`,
+    `failing_receivers` or `alert_state`, the last one is used.
     """
 
     on_event: Callable[[Event], None] | None = None
@@ -50,6 +51,7 @@ class Feature(Struct, frozen=True, kw_only=True):
     around_reload: ReloadContext | None = None
     answer_query: Callable[[Address, str, str], bytes | None] | None = None
     run_health_checks: Callable[[], Mapping[str, str | None]] | None = None
+    redirected_checks: Callable[[], Mapping[str, str]] | None = None
     failing_sinks: Callable[[], Mapping[str, str]] | None = None
     failing_receivers: Callable[[], Mapping[str, str]] | None = None
     alert_state: Callable[[], Mapping[str, Any]] | None = None
@@ -88,6 +90,13 @@ class FeatureSet:
         for feature in reversed(self._features):
             if feature.run_health_checks is not None:
                 return feature.run_health_checks()
+        return {}
+
+    def redirected_checks(self) -> Mapping[str, str]:
+        """Map each health check that saw only a redirect to its description."""
+        for feature in reversed(self._features):
+            if feature.redirected_checks is not None:
+                return feature.redirected_checks()
         return {}
 
     def failing_sinks(self) -> Mapping[str, str]:

@@ -241,7 +241,14 @@ def _register_checker(daemon: Daemon, open_files: int) -> HealthChecker:
         if isinstance(event, MemberUnhealthy) and event.member != daemon.address:
             checks.expedite(event.failing)
 
-    daemon.register(Feature(on_event=expedite, run_health_checks=checks.run_all, close=checks.close))
+    daemon.register(
+        Feature(
+            on_event=expedite,
+            run_health_checks=checks.run_all,
+            redirected_checks=checks.redirects.copy,
+            close=checks.close,
+        )
+    )
     return checks
 
 

@@ -258,7 +258,7 @@ def format_live_health(member: MemberView) -> str:
         return f"unreachable for {format_duration(member.unreachable_s)}"
     if member.unsteady_s is not None:
         return f"unsteady for {format_duration(member.unsteady_s)}"
-    if member.ill is not None:
+    if member.ill is not None or member.failing:
         at = member.ill_since or 0
         clock = "%H:%M" if time() - at < _DAY_S else "%Y-%m-%d %H:%M"
         reason = escape_invisible(member_text.format_unhealthy_reason(member))

@@ -20,9 +20,11 @@ from gossip.commands.registry import (
     command,
 )
 from gossip.commands.selection import has_tag, matches_pattern, select_members
+from gossip.core.settings import resolve_checks
 from gossip.core.text import normalize_text, printable
 from gossip.core.views.models import MemberView, filter_former_members, round_seconds
 from gossip.presentation import member_text
+from gossip.presentation.member_text import add_scope
 from gossip.presentation.outage_text import count_unnamed_checks, format_more_services, format_outage
 from gossip.util.slices import in_slices, yield_if_due
 from gossip.util.tables import align_columns
@@ -249,6 +251,7 @@ def _status(node: NodeApi, args: list[str], *, brief: bool = False, json: bool =
     outages = [] if brief else explain.read_cluster_state(node, time()).outages
     if json:
         plaintext = node.plaintext_members()
+        checks = resolve_checks(node.config.current.checks, node.config.current.health)
         fields = {
             **as_json.status_fields(status),
             "is_called": status.is_reachable,
@@ -256,7 +259,9 @@ def _status(node: NodeApi, args: list[str], *, brief: bool = False, json: bool =
             "clock_ahead_s": round_seconds(status.clock_ahead_s),
             "failing_sinks": node.failing_sinks,
             "failing_receivers": node.failing_receivers,
-            "checks": [*node.config.current.checks],
+            "checks": [*checks],
+            "advisory_checks": [name for name, check in checks.items() if check.affects == ()],
+            "redirected_checks": node.redirected_checks,
             "unsaved": node.save_error or None,
             "secrets": node.secrets,
             "refused": node.certificate_problem(),
@@ -297,9 +302,16 @@ def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandRes
     results = node.run_health_checks()
     if json:
         return CommandResult((as_json.encode_line(dict(results)),))
-    rows = [
-        (name, "ok" if why is None else f"fails: {as_text.escape_text(why)}") for name, why in results.items()
-    ]
+    checks = resolve_checks(node.config.current.checks, node.config.current.health)
+    rows = []
+    for name, why in results.items():
+        if why is not None:
+            verdict = f"fails: {add_scope(why, checks[name].affects if name in checks else None)}"
+        elif redirect := node.redirected_checks.get(name):
+            verdict = f"ok, but saw only a redirect ({redirect}); check its target instead"
+        else:
+            verdict = "ok"
+        rows.append((name, as_text.escape_text(verdict)))
     return CommandResult(
         tuple(align_columns(rows)) or ("this host has no health checks; define them under [checks]",)
     )

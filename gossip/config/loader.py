@@ -230,7 +230,11 @@ class _MergedValues:
         self.values[key] = merge_value(earlier, value)
         self.where.pop(key, None)
         self.where[key] = given.where
-        if isinstance(value, Mapping) and not key.startswith(CHECKS_PREFIX):
+        if isinstance(value, Mapping) and key.startswith(CHECKS_PREFIX):
+            hidden = self.origins[key].template if key in self.origins else None  # it may hide a secret
+            template = merge_value(hidden or earlier, given.template or value)
+            self._record(key, given.origin, template if hidden or given.template else None)
+        elif isinstance(value, Mapping):
             templates = given.template if isinstance(given.template, Mapping) else {}
             for name in value:
                 self._record(f"{key}.{name}", given.origin, templates.get(name))

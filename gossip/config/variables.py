@@ -57,7 +57,10 @@ class Expansion:
 
     def _expand(self, value: object) -> object:
         if isinstance(value, Mapping):
-            return {name: self._expand_item(item) for name, item in value.items()}
+            return {
+                name: [*map(self._expand_item, item)] if isinstance(item, list) else self._expand_item(item)
+                for name, item in value.items()
+            }
         if not isinstance(value, list):
             return self._expand_item(value)
         items = [self._expand_item(item) for item in value]

@@ -72,6 +72,7 @@ class HealthChecker:
         self._on_exhaustion = on_exhaustion
         self._on_crash = on_crash
         self._open_files = open_files
+        self.redirects: dict[str, str] = {}  # for each check whose latest response was a redirect
         self._running: dict[str, _RunningCheck] = {}
         self._started_at = monotonic()
         self._startup_s = 0.0
@@ -165,6 +166,7 @@ class HealthChecker:
             if resolved.get(name) != running.definition:
                 running.greenlet.kill()
                 del self._running[name]
+                self.redirects.pop(name, None)
                 if name not in checks:
                     self._report_success(name)
                 elif name not in required and self._unproven.pop(name, None) is not None:
@@ -189,7 +191,7 @@ class HealthChecker:
     def run_all(self) -> dict[str, str | None]:
         """Run all checks concurrently, and return each check's failure reason, or None for a success.
 
-        Blocks until all have finished. Successes are also passed to `on_result`; failures are not.
+        Blocks until all have finished. Successes count towards a check's recovery; failures make none fail.
         """
         runs = {
             name: gevent.spawn(self._run_on_demand, name, each.definition)
@@ -200,11 +202,22 @@ class HealthChecker:
     def _run_on_demand(self, name: str, check: CheckSettings) -> str | None:
         """Run one check for `run_all`, count a success, and return the failure reason or None."""
         try:
-            reason = run_check(parse_check(check.run), check.timeout_s, self._open_files)
+            reason = self._run_once(name, check)
         except SpawnResourceError as missing:
             return _describe_exhaustion(missing)
         if reason is None and name in self._running:
             self._count_success(name)
+        elif name in self._successes_needed:  # the successes must be consecutive
+            self._successes_needed[name] = check.successes
+        return reason
+
+    def _run_once(self, name: str, check: CheckSettings) -> str | None:
+        """Run a check as `run_check` does, and keep `redirects` up to date."""
+        redirects: list[str] = []
+        reason = run_check(parse_check(check.run), check.timeout_s, self._open_files, redirects.append)
+        self.redirects.pop(name, None)
+        if redirects and name in self._running:
+            self.redirects[name] = redirects[0]
         return reason
 
     def close(self) -> None:
@@ -213,7 +226,6 @@ class HealthChecker:
 
     def _run_periodically(self, name: str, check: CheckSettings, expedited: Flag) -> None:
         """Run one check until the greenlet is killed. A first failure is retried early, to confirm it."""
-        spec = parse_check(check.run)
         failures = 0
         has_passed = is_failing = False
         expedited_at = -inf
@@ -221,7 +233,7 @@ class HealthChecker:
         while True:
             began = monotonic()
             try:
-                reason = run_check(spec, check.timeout_s, self._open_files)
+                reason = self._run_once(name, check)
             except SpawnResourceError as missing:  # a local problem, not a failure of the service
                 self._on_exhaustion(missing.resource)
                 exhausted_since = min(exhausted_since, began)

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from time import monotonic
 from urllib.parse import urlsplit
 
 from gevent import Timeout
 
 from gossip.config.checks import CheckSpec
+from gossip.core.redaction import redact_secrets
 from gossip.core.text import printable
 from gossip.health.sandbox import explain_failure, read_sandbox
 from gossip.net.dial import open_socket
 from gossip.net.http_client import HttpClient
-from gossip.net.http_messages import Content, describe_error
+from gossip.net.http_messages import Content, Response, describe_error
 from gossip.net.https import TlsOptions
 from gossip.util.child_process import SpawnResourceError, run_program
 from gossip.util.exhaustion import exhausted_resource
@@ -23,7 +24,9 @@ from gossip.util.password_redaction import redact_passwords
 
 _REASON_CHARS_MAX = 60  # of a program's output
 _OUTPUT_BYTES = 4096
-_HTTPS_PORT = 443
+_DEFAULT_PORTS = {"http": 80, "https": 443}
+_BODY_BYTES = 256 * 1024  # closing with unread data resets the connection, which servers log as an error
+_BODY_TIME_SHARE = 0.9  # of the timeout: the status decides, so a slow body must not fail the check
 # By OpenSSL's verify code: 62 and 64 for a wrong name or IP, 18 to 21 for an unknown issuer.
 _CERTIFICATE_HINTS = {
     **dict.fromkeys((62, 64), "certificate: issued for another name; set #name=HOST in the URL"),
@@ -37,10 +40,15 @@ _NOISE = re.compile(
 )
 
 
-def run_check(check: CheckSpec, timeout_s: float, open_files: int) -> str | None:
+def run_check(
+    check: CheckSpec,
+    timeout_s: float,
+    open_files: int,
+    on_redirect: Callable[[str], object] = lambda text: None,
+) -> str | None:
     """Run a check, and return a short failure reason, or None if it passed.
 
-    `open_files` is the descriptor limit for a program.
+    `open_files` is the descriptor limit for a program. A redirect passes, and is described to `on_redirect`.
     Raises SpawnResourceError if a local resource, such as file descriptors, is exhausted.
     """
     if check.kind == "exec":
@@ -51,8 +59,11 @@ def run_check(check: CheckSpec, timeout_s: float, open_files: int) -> str | None
                 host, _, port = check.target.rpartition(":")
                 open_socket(host.strip("[]"), int(port)).close()
                 return None
-            status = _request_status(check)
-            return f"HTTP {status}" if status >= 400 else None
+            response = _send_request(check, monotonic() + _BODY_TIME_SHARE * timeout_s)
+            if 300 <= response.status < 400:
+                location = printable(redact_secrets(response.headers.get("Location", "")), _REASON_CHARS_MAX)
+                on_redirect(f"HTTP {response.status}{location and f' to {location}'}")
+            return f"HTTP {response.status}" if response.status >= 400 else None
     except Timeout:
         return f"no answer within {timeout_s:g} s"
     except OSError as error:
@@ -61,15 +72,22 @@ def run_check(check: CheckSpec, timeout_s: float, open_files: int) -> str | None
         return _CERTIFICATE_HINTS.get(getattr(error.__cause__, "verify_code", 0)) or describe_error(error)
 
 
-def _request_status(check: CheckSpec) -> int:
-    """Send a check's GET request, and return the status. Raises RequestError."""
+def _send_request(check: CheckSpec, body_deadline: float) -> Response:
+    """Send a check's GET request, and read a small response to its end. Raises RequestError."""
     headers = {}
     if check.server_name:  # the server chooses the virtual host by this header
         port = urlsplit(check.target).port
-        headers["Host"] = check.server_name if port in (None, _HTTPS_PORT) else f"{check.server_name}:{port}"
+        headers["Host"] = (
+            check.server_name if port in (None, _DEFAULT_PORTS[check.kind]) else f"{check.server_name}:{port}"
+        )
     tls = TlsOptions(server_name=check.server_name, ca_file=check.ca_file, verify=check.verify)
-    return (
-        HttpClient().request("GET", check.target, Content(headers=headers), tls=tls, body_bytes_max=0).status
+    return HttpClient().request(
+        "GET",
+        check.target,
+        Content(headers=headers),
+        tls=tls,
+        body_bytes_max=_BODY_BYTES,
+        body_deadline=body_deadline,
     )
 
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
+from math import inf
 from time import monotonic
 from typing import Any, Final, NamedTuple
 from urllib.parse import SplitResult, urljoin, urlsplit
@@ -97,6 +98,7 @@ class HttpClient:
         credentials: Mapping[str, str] = NO_HEADERS,
         follow: Collection[int] = (),
         body_bytes_max: int = BODY_BYTES_MAX,
+        body_deadline: float = inf,
     ) -> Response:
         """Send a request to a URL that `parse_url` has validated, and return the response of any status.
 
@@ -104,7 +106,8 @@ class HttpClient:
         Redirects with a status in `follow` repeat the method and the content; after too many, the last is
         returned. A user and password in the URL are sent as Basic authentication, and never to another host.
         The headers in `credentials` are never sent to another origin. With `body_bytes_max` 0, the client
-        does not wait for the body. Raises RequestError, also after `timeout_s`.
+        does not wait for the body, and it never waits beyond the monotonic time `body_deadline`. Raises
+        RequestError, also after `timeout_s`.
         """
         parts = urlsplit(url)
         has_left_origin = False
@@ -113,7 +116,9 @@ class HttpClient:
         try:
             with deadline:
                 for _ in range(_REQUESTS_MAX):
-                    response = self._request_once(method, parts, content, tls, credentials, body_bytes_max)
+                    response = self._request_once(
+                        method, parts, content, tls, credentials, body_bytes_max, body_deadline
+                    )
                     if response.status not in follow:
                         break
                     target = _redirect_target(parts, response.headers.get("Location", ""))
@@ -144,6 +149,7 @@ class HttpClient:
         tls: TlsOptions,
         credentials: Mapping[str, str],
         body_bytes_max: int,
+        body_deadline: float,
     ) -> Response:
         """Connect if necessary, and exchange one request for its response. Raises RequestError."""
         origin = _Origin.of(url)
@@ -163,7 +169,9 @@ class HttpClient:
         }
         target = f"{url.path or '/'}{url.query and f'?{url.query}'}"
         self._stage = Stage.RECEIVER
-        response, is_reusable = self._exchange(self._sock, method, target, headers, body, body_bytes_max)
+        response, is_reusable = self._exchange(
+            self._sock, method, target, headers, body, body_bytes_max, body_deadline
+        )
         if not (self._keep_alive and is_reusable):
             self.close()
         return response

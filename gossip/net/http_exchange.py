@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import closing, suppress
 from http.client import HTTPException, RemoteDisconnected
+from math import inf
+from time import monotonic
 from typing import Any, Final
 
 from gevent import Timeout, ssl
@@ -37,11 +39,18 @@ class _LentConnection(HTTPConnection):
 
 
 def exchange(
-    sock: Any, method: str, target: str, headers: Mapping[str, str], body: bytes, body_bytes_max: int
+    sock: Any,
+    method: str,
+    target: str,
+    headers: Mapping[str, str],
+    body: bytes,
+    body_bytes_max: int,
+    body_deadline: float = inf,
 ) -> tuple[Response, bool]:
     """Send a request; return the response, and whether `sock` can carry another request.
 
-    Of headers that differ only in case, the last counts. Raises RequestError. Never closes `sock`.
+    Of headers that differ only in case, the last counts. A body that is incomplete at the monotonic time
+    `body_deadline` is dropped. Raises RequestError. Never closes `sock`.
     """
     unique = HTTPHeaderDict(_TUNNEL_HEADERS if method == "CONNECT" else {})
     for name, value in headers.items():
@@ -66,16 +75,16 @@ def exchange(
         except (HTTPException, HTTPError, ValueError) as error:
             raise RequestError(Stage.RECEIVER, "sent a response that is not HTTP") from error
         with closing(raw):
-            response, is_read = _read_body(raw, body_bytes_max)
+            response, is_read = _read_body(raw, body_bytes_max, body_deadline)
             return response, is_read and not connection.is_closed
 
 
-def _read_body(raw: HTTPResponse, bytes_max: int) -> tuple[Response, bool]:
+def _read_body(raw: HTTPResponse, bytes_max: int, deadline: float) -> tuple[Response, bool]:
     """Return the response with the start of its body, and whether the body was read to its end."""
     response = Response(raw.status, raw.reason or "", raw.headers, b"")
     if bytes_max:
         try:
-            with Timeout(_BODY_WAIT_S, False):
+            with Timeout(max(0.0, min(_BODY_WAIT_S, deadline - monotonic())), False):
                 body = raw.read(bytes_max, decode_content=False)
                 return response._replace(body=body), raw.isclosed()
         except (HTTPError, ValueError):  # ValueError: a chunk has a negative size

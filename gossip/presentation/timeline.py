@@ -97,4 +97,5 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
 def _can_merge(one: HistoryEntry, other: HistoryEntry) -> bool:
     """Return whether two history entries have the same kind and cause, and are close in time."""
     is_same = one.detail == other.detail or {one.detail, other.detail} <= {*NO_RESPONSE_REASONS}
+    is_same = is_same and one.affects == other.affects
     return is_same and one.kind == other.kind and abs(other.at - one.at) < _MERGE_WINDOW_S

@@ -63,6 +63,7 @@ class FakeNodeApi:
         self.resolved: dict[str, Address] = {}
         self.reports: dict[Address, JoinReport] = {}
         self.strategy: str | None = None
+        self.redirected_checks: dict[str, str] = {}
         self.failing_sinks: dict[str, str] = {}
         self.failing_receivers: dict[str, str] = {}
         self.health_failure: HealthFailure | None = None

@@ -9,8 +9,8 @@ name, it stands for such checks that did not fit. Older versions skip these rows
 they read the summary, which then begins with `drained`, so they omit the host and send no alert.
 
 The row `,affects,redis,role=cache` limits the check in the preceding row to those services. Older versions
-skip it, and omit the whole host. If only advisory checks fail, which affect nothing, `gossipd.ill` is absent,
-so older versions keep the host in service.
+skip it, and omit the whole host. They also skip the row of a check that affects nothing, whose fourth field
+is `advisory`. If only such checks fail, `gossipd.ill` is absent, so older versions keep the host in service.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ MAX_REASON_CHARS: Final = 80  # characters
 _NAME_MAX: Final = 64
 _DRAINED: Final = "drained"
 _STARTING: Final = "starting"
+_ADVISORY: Final = "advisory"
 _SCOPE_ROW: Final = ("", "affects")  # the first two fields of such a row
 _DRAIN_ROW_NAME: Final = ""  # takes the place of a check's name in the row of a drained host
 _SECONDS = re.compile(r"[0-9]{1,12}", re.ASCII)
@@ -79,8 +80,9 @@ class HealthFailure(Struct, frozen=True, array_like=True):
 
     @property
     def is_only_starting(self) -> bool:
-        """Whether the host is starting, and is neither failing a check nor drained."""
-        return bool(self.starting) and not (self.failing or self.more_failing) and self.drained is None
+        """Whether the host is starting, and is neither drained nor failing any but advisory checks."""
+        is_failing = self.more_failing or not all(check.is_advisory for check in self.failing)
+        return bool(self.starting) and not is_failing and self.drained is None
 
     @property
     def is_advisory(self) -> bool:
@@ -104,7 +106,7 @@ class HealthFailure(Struct, frozen=True, array_like=True):
 
 
 class _Row(NamedTuple):
-    """A row of `gossipd.failing`, and the scope that the following row gives it, if any."""
+    """A row of `gossipd.failing`, and its check's scope, as in `FailingCheck.affects`."""
 
     fields: list[str]
     scope: tuple[str, ...] | None = None
@@ -195,6 +197,8 @@ def _encode_failing_tag(failure: HealthFailure, named: int, explained: set[str])
         row = ",".join([_escape(check.name), str(check.since - start), _escape(reason), *flags])
         if check.affects is None:
             return row
+        if check.is_advisory:
+            return row if flags else f"{row},{_ADVISORY}"
         return f"{row};{','.join([*_SCOPE_ROW, *map(_escape, check.affects)])}"
 
     drained = (
@@ -202,7 +206,8 @@ def _encode_failing_tag(failure: HealthFailure, named: int, explained: set[str])
     )
     failing = failure.failing[:named]
     starting = failure.starting[: named - len(failing)]
-    if len(starting) < len(failure.starting):
+    overdue = {check.name for check in failure.failing}  # these must not count as starting without a name
+    if any(check.name not in overdue for check in failure.starting[len(starting) :]):
         starting += (FailingCheck("", failure.since),)
     rows = [encode_row(check) for check in (*drained, *failing)]
     rows += [encode_row(check, _STARTING) for check in starting]
@@ -239,22 +244,24 @@ def parse_health_tags(tags: Mapping[str, str]) -> HealthFailure | None:
             failing.append(FailingCheck(name[:_NAME_MAX], since + int(offset), "".join(rest[1:]), scope))
         else:
             drained = rest[-1] if rest[1:] else ""
-    if not (failing or more or drained is not None):
-        if not starting:
-            return parse_health_summary(since, reason)
-        reason = reason.removeprefix(_DRAINED).lstrip(": ") or _STARTING  # the prefix is for older versions
-    return HealthFailure(since, reason, tuple(failing), more, drained, tuple(starting))
+    if not (failing or more or starting or drained is not None):
+        return parse_health_summary(since, reason)
+    failure = HealthFailure(since, reason, tuple(failing), more, drained, tuple(starting))
+    if failure.is_only_starting:  # the prefix is for older versions
+        return replace(failure, why=reason.removeprefix(_DRAINED).lstrip(": ") or _STARTING)
+    return failure
 
 
 def _split_rows(text: str) -> list[_Row]:
-    """Split and unescape the `gossipd.failing` tag, attaching each scope to the row before it."""
+    """Split and unescape the `gossipd.failing` tag, attaching each scope to its check's row."""
     rows: list[_Row] = []
     for row in text.split(";"):
         fields = [normalize_text(unquote_plus(part)) for part in row.split(",")]
-        if rows and tuple(fields[:2]) == _SCOPE_ROW:
+        texts = [printable(field, MAX_REASON_CHARS) for field in fields]
+        if rows and tuple(fields[:2]) == _SCOPE_ROW and fields[2:]:
             rows[-1] = rows[-1]._replace(scope=tuple(map(printable, fields[2:])))
         else:
-            rows.append(_Row([printable(field, MAX_REASON_CHARS) for field in fields]))
+            rows.append(_Row(texts[:3], ()) if fields[3:] == [_ADVISORY] else _Row(texts))
     return rows
 
 

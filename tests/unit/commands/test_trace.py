@@ -108,6 +108,7 @@ def test_unrelated_events_are_omitted_and_local_events_need_no_address() -> None
 
 def _examples() -> Iterator[events.Event]:
     values: dict[Any, Any] = {Address: PEER, str: "a\x1b", int: 3, float: 1.5, bool: True, object: (2, "b")}
+    values[tuple[str, ...]] = (values[str],)
     for kind in CATALOGUE.values():
         if kind.event.__module__ == events.__name__:  # watchers receive no other events
             fields = fields_of(kind.event)

@@ -64,7 +64,8 @@ def test_the_options_decide_which_certificate_passes(
     [
         *(f"https://a/#{bad}" for bad in ("nmae=b", "name=", "name", "name=a/b", "verify=no", "ca=a&ca=b")),
         "https://a/#ca=a&verify=false",
-        "http://a/#name=b",
+        "http://a/#name=b&ca=c",
+        "tcp://a:1#name=b",
         "tcp://a:1#verify=false",
     ],
 )
