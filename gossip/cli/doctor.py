@@ -32,7 +32,7 @@ from gossip.agent.check_config import (
 )
 from gossip.agent.start_error import listen_error
 from gossip.agent.tls_setup import load_tls
-from gossip.cli.doctor_health import check_alerts, check_receivers, check_service
+from gossip.cli.doctor_health import check_alerts, check_receivers, check_redirects, check_service
 from gossip.cli.findings import Finding, Severity
 from gossip.commands.as_text import format_clock_skew, format_duration
 from gossip.config.arguments import CommandLineParser
@@ -93,9 +93,10 @@ class RunningNodeStatus(NamedTuple):
     secrets: Sequence[str] | None = None  # names of the secrets it accepts; None for older versions
     in_plain_text: Sequence[str] = ()  # members not known to use TLS, if the node allows both
     certificate_rejection: str | None = None  # why peers reject its certificate
-    own: MemberView | None = None  # its own row in `members`
+    live: Sequence[MemberView] = ()  # its rows in `members`, including its own
     checks: Sequence[str] = ()  # the names of its health checks; empty for older versions
     failing_receivers: Mapping[str, str] = {}  # why the latest alert to each was not delivered
+    redirected_checks: Mapping[str, str] = {}  # the redirect that each of these checks saw last
 
 
 class PeerReport(NamedTuple):
@@ -201,8 +202,9 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         secrets=status.get("secrets"),
         in_plain_text=status.get("in_plain_text") or (),
         certificate_rejection=status.get("refused"),
-        own=next((msgspec.convert(row, MemberView) for row in live if row["is_own"]), None),
+        live=msgspec.convert(live, list[MemberView]),
         checks=status.get("checks", ()),
+        redirected_checks=status.get("redirected_checks", {}),
         failing_receivers=status.get("failing_receivers", {}),
     )
     # The environment of this process may name a secret, and that of the node another one, or none.
@@ -257,8 +259,9 @@ def examine(settings: Settings, running: RunningNodeStatus | None) -> Iterator[F
     yield from _check_secrets(certificates, running)
     yield from _check_security(settings, own, certificates, running)
     if running is not None:
-        if running.own is not None:
-            yield from check_service(running.checks, running.own)
+        if running.live:
+            yield from check_service(running.checks, running.live)
+        yield from check_redirects(running.redirected_checks)
         yield from check_alerts(
             settings,
             running.failing_receivers,

@@ -12,8 +12,10 @@ from gossip.config.receivers import ReceiverSpec, parse_receiver
 from gossip.core.settings import Settings
 from gossip.core.text import format_count
 from gossip.core.views.models import MemberView
+from gossip.core.wire.health_tags import FailingCheck
 from gossip.net.http_client import HttpClient
 from gossip.net.http_messages import Content, RequestError
+from gossip.presentation.member_text import describe_remaining_traffic, join_with_and
 from gossip.util.program import adapt_references, manual_page_reference
 
 _CONNECT_TIMEOUT_S = 3.0
@@ -23,31 +25,55 @@ class _Connected(Exception):
     """Cancels a request once its connection is established."""
 
 
-def check_service(checks: Sequence[str], own: MemberView) -> Iterator[Finding]:
-    """Report each reason why the running node's own record, `own`, keeps its host out of service."""
+def check_service(checks: Sequence[str], live: Sequence[MemberView]) -> Iterator[Finding]:
+    """Report each reason why a running node's host is out of service. `live` is its list of members."""
+    own = next(view for view in live if view.is_own)
     page = manual_page_reference("HEALTH.md")
     do = adapt_references(f"repair the service or the check; `gossipd.py call checks` reruns it: {page}")
     never_passed = {check.name for check in own.starting}
     for check in own.failing:
         verb = "has not passed since the start" if check.name in never_passed else "fails"
-        found = (
-            f"this host is out of service: health check {check.name} {verb}{check.why and ': '}{check.why}"
-        )
+        found = f"{_describe_effect(check)}: health check {check.name} {verb}{check.why and ': '}{check.why}"
         yield Finding("mend", "health", found, do)
     if own.more_failing:
         more = format_count(own.more_failing, "health check fails", "health checks fail")
         yield Finding("mend", "health", f"this host is out of service: {more}, unnamed for lack of room", do)
-    for name in sorted(never_passed - {check.name for check in own.failing}):
-        found = f"this host is out of service until {f'health check {name}' if name else 'each check'} passes"
-        yield Finding("note", "health", found, "wait, and run doctor again")
+    failing = {check.name for check in own.failing}
+    for check in sorted(own.starting, key=lambda check: check.name):
+        if check.name not in failing:
+            which = f"health check {check.name}" if check.name else "each check"
+            found = f"{_describe_effect(check)} until {which} passes"
+            yield Finding("note", "health", found, "wait, and run doctor again")
     if own.drained is not None:
         why = own.drained and f" ({own.drained})"
-        found = f"this host is drained{why}: it gets no traffic and causes no alerts"
-        yield Finding(
-            "note", "drain", found, adapt_references("when the work is done, run `gossipd.py undrain`")
+        traffic = describe_remaining_traffic(live)
+        effect = (
+            f" and causes no alerts, but {traffic}"
+            if traffic
+            else ": it gets no traffic and causes no alerts"
         )
+        do = adapt_references("when the work is done, run `gossipd.py undrain`")
+        yield Finding("note", "drain", f"this host is drained{why}{effect}", do)
     if checks and not (own.failing or own.more_failing or own.starting):
         yield Finding("ok", "health", format_count(len(checks), "check passes", "checks pass"))
+
+
+def _describe_effect(check: FailingCheck) -> str:
+    """Say which services a failing or starting check takes out of service."""
+    if check.affects is None:
+        return "this host is out of service"
+    return (
+        f"this host is out of service for {join_with_and(check.affects)}"
+        if check.affects
+        else "traffic is not affected"
+    )
+
+
+def check_redirects(redirects: Mapping[str, str]) -> Iterator[Finding]:
+    """Report the health checks that pass on a redirect, which a proxy may send for a dead application."""
+    for name, redirect in redirects.items():
+        found = f"health check {name} passes, but saw only a redirect ({redirect})"
+        yield Finding("note", "health", found, f"set checks.{name} to the URL that the application answers")
 
 
 def check_alerts(

@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from time import time
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
 
+from gossip.core.views.selection import AVAILABLE, Availability, Policy, read_availability, read_policy
+
 RESERVED_TAG_PREFIX = "gossipd."  # tags that gossipd sets itself; the library hides them
 _STARTED_TAG = "gossipd.since"  # the start time; older nodes forward it as an ordinary tag
 
@@ -31,6 +33,20 @@ class Tags(dict[str, str]):
 
 
 @dataclass(frozen=True, slots=True)
+class FailingCheck:
+    """A member's failing health check.
+
+    why: the reason, such as `HTTP 503`; "" if it did not fit in the member's record.
+    affects: the tags whose queries omit the member, such as `("redis", "role=cache")`. None means the whole
+        host, and an empty tuple that the failure has no effect on `discover`.
+    """
+
+    name: str
+    why: str = ""
+    affects: tuple[str, ...] | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class Member:
     """A snapshot of one member, as this node saw it. Two Members are equal if their addresses are.
 
@@ -44,6 +60,8 @@ class Member:
     unreachable_since: when it became unreachable from this node although alive, in Unix seconds; or None.
     unsteady_since: when it began flapping (dying and rejoining repeatedly), in Unix seconds; or None.
     ill: why it reports itself as unhealthy, such as a failing health check; "" if it does not.
+    failing: its failing health checks, including those that affect nothing and therefore leave `ill` empty.
+    availability, policy: the input of `discover`; not a stable interface.
 
     >>> Member("10.0.0.7:5001", tags=Tags(role="cache")).host
     '10.0.0.7'
@@ -59,6 +77,9 @@ class Member:
     unreachable_since: float | None = field(default=None, compare=False, repr=False)
     unsteady_since: float | None = field(default=None, compare=False, repr=False)
     ill: str = field(default="", compare=False, repr=False)
+    failing: tuple[FailingCheck, ...] = field(default=(), compare=False, repr=False)
+    availability: Availability = field(default=AVAILABLE, compare=False, repr=False)
+    policy: Policy = field(default=Policy(), compare=False, repr=False)
 
     @property
     def host(self) -> str:
@@ -108,8 +129,8 @@ class MemberJoined(_Base):
 class MemberUpdated(_Base):
     """A member changed; `before` is its previous value.
 
-    Reported are changes of `name`, `state`, `tags`, `health` and `ill`, and the start or end of being
-    unreachable or flapping.
+    Reported are changes of `name`, `state`, `tags`, `health`, `ill` and `failing`, and the start or end of
+    being unreachable or flapping.
     """
 
     member: Member
@@ -214,7 +235,15 @@ def member_from_row(row: Mapping[str, Any]) -> Member:
         unreachable_since=_age_to_timestamp(row.get("unreachable_s")),
         unsteady_since=_age_to_timestamp(row.get("unsteady_s")),
         ill=row.get("ill") or "",
+        failing=tuple(map(_read_check, row.get("failing", ()))),
+        availability=read_availability(row),
+        policy=read_policy(row),
     )
+
+
+def _read_check(check: Mapping[str, Any]) -> FailingCheck:
+    affects = check.get("affects")
+    return FailingCheck(check["name"], check["why"], None if affects is None else tuple(affects))
 
 
 def _age_to_timestamp(age_s: float | None) -> float | None:

@@ -33,6 +33,7 @@ from gossip.commands.registry import (
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import Address, normalize_host_port
 from gossip.core.wire.record import check_tags_size, merge_tags
+from gossip.presentation.member_text import describe_remaining_traffic
 from gossip.util.typos import find_tag_typo
 
 _HOST = re.compile(r"[a-z0-9_.-]*[a-z][a-z0-9_.-]*(:[0-9]+)?", re.ASCII | re.IGNORECASE)
@@ -186,12 +187,10 @@ def _drain(node: NodeApi, args: list[str]) -> CommandResult:
     if all(view.drained is None for view in node.members() if view.is_own):
         node.drain(None)
         raise CommandError("the tags leave no room to announce the drain; remove one with `tags KEY=`")
-    return _change_result(
-        False,
-        f"{local_display_name(node)} is drained; undrain returns it to service",
-        {},
-        unsaved=node.save(),
-    )
+    text = f"{local_display_name(node)} is drained; undrain returns it to service"
+    result = _change_result(False, text, {}, unsaved=node.save())
+    traffic = describe_remaining_traffic(node.members())
+    return replace(result, lines=(*result.lines, f"warning: {traffic}")) if traffic else result
 
 
 @_drain_command(name="undrain")

@@ -94,7 +94,7 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
             what = _member_label(event.member, event.name)
             return f"{what} is flapping: its status changed {event.changes} times in 5 minutes"
         case events.MemberUnhealthy():
-            why = member_text.format_health_change(event.failing, event.more_failing, event.drained)
+            why = member_text.format_health_change(event)
             return f"{_member_label(event.member, event.name)} {escape_text(why or f'is {event.why}')}"
         case events.MemberHealthy():
             member = _member_label(event.member, event.name)

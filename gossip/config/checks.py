@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final, Literal
 from urllib.parse import unquote
 
@@ -9,17 +10,20 @@ from msgspec import Struct
 
 from gossip.config.own_address import to_ascii_hostname
 from gossip.config.urls import parse_command_line, parse_url
+from gossip.core.settings import Settings, resolve_checks
+from gossip.core.views.selection import is_tag_in_scope
+from gossip.util.formatting import abbreviate, format_value
 
 _CHECK_EXPECTED: Final = "expected http://HOST/PATH, https://HOST/PATH, tcp://HOST:PORT or exec:PROGRAM"
-_TLS_OPTIONS: Final = ("name", "ca", "verify")
+_URL_OPTIONS: Final = ("name", "ca", "verify")
 _OPTIONS_EXPECTED: Final = "expected name=HOST, ca=FILE or verify=false after #, separated by &"
 
 
 class CheckSpec(Struct, frozen=True):
     """A parsed health check. `target` is a URL, `HOST:PORT` for tcp, or empty for exec.
 
-    The remaining fields are for https: the name to request and to expect in the certificate instead of the
-    URL's host, a file of CAs to trust instead of the system's, and whether to verify the certificate.
+    `server_name` is the name to request, and to expect in a certificate, instead of the URL's host. For
+    https, `ca_file` has the CAs to trust instead of the system's, and `verify` says whether to verify at all.
     """
 
     kind: Literal["http", "https", "tcp", "exec"]
@@ -54,21 +58,34 @@ def parse_check(text: str) -> CheckSpec:
 
 
 def _parse_options(kind: str, fragment: str) -> dict[str, str]:
-    """Parse the TLS options in a URL's fragment, `NAME=VALUE&…`. Raises ValueError.
+    """Parse the options in a URL's fragment, `NAME=VALUE&…`. Raises ValueError.
 
     Any other fragment, such as `#/status` in a URL copied from a browser, is not part of the request.
     """
     pairs = [item.partition("=") for item in fragment.split("&") if item]
     options = {name: unquote(value) for name, _, value in pairs}
-    if options.keys().isdisjoint(_TLS_OPTIONS) and not (
+    if options.keys().isdisjoint(_URL_OPTIONS) and not (
         kind == "https" and "=" in fragment and fragment[0] != "/"
     ):
         return {}
-    if kind != "https":
-        raise ValueError("expected https://, because name, ca and verify are options of TLS")
-    is_valid = all(name in _TLS_OPTIONS and value and value.isprintable() for name, value in options.items())
+    if kind != "https" and options.keys() & {"ca", "verify"}:
+        raise ValueError("expected https://, because ca and verify are options of TLS")
+    if kind == "tcp":
+        raise ValueError("expected http:// or https://, because name sets the Host header")
+    is_valid = all(name in _URL_OPTIONS and value and value.isprintable() for name, value in options.items())
     if not is_valid or len(options) < len(pairs) or options.get("verify", "true") not in ("true", "false"):
         raise ValueError(_OPTIONS_EXPECTED)
     if "ca" in options and options.get("verify") == "false":
         raise ValueError("expected either ca=FILE or verify=false, not both")
     return options
+
+
+def find_scope_warnings(settings: Settings) -> Iterator[str]:
+    """Yield a warning for each item of an `affects` list that matches no tag, and so has no effect."""
+    for name, check in resolve_checks(settings.checks, settings.health).items():
+        for item in check.affects or ():
+            if not any(is_tag_in_scope(tag, value, [item]) for tag, value in settings.tags.items()):
+                yield (
+                    f"checks.{abbreviate(name)}.affects: {format_value(item)} is not in [tags], so a failure "
+                    "would not stop any traffic for it; name a port tag, or a tag as KEY=VALUE"
+                )

@@ -191,6 +191,7 @@ class HealthSettings(Struct, frozen=True):
     every_s: Annotated[float, Range(0.5, 3600)] = 10.0
     timeout_s: Annotated[float, Range(0.1, 600)] = 5.0
     keep_ill: bool = False
+    fail_open: bool = True
     startup_s: Annotated[float, Range(0, 3600)] = 60.0
 
 

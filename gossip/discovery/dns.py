@@ -17,6 +17,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain
+from math import inf
 from random import shuffle
 from time import monotonic
 from typing import Any, NamedTuple
@@ -37,8 +38,9 @@ from gevent.server import DatagramServer
 from gossip.api import RunningNode
 from gossip.core.settings import DnsSettings
 from gossip.core.text import normalize_text
-from gossip.core.views.models import MemberView
-from gossip.core.wire.address import Address, is_loopback, parse_port
+from gossip.core.views.models import MemberView, find_policy
+from gossip.core.views.selection import DEPARTED_S, Availability, Policy, Query, Tier, select
+from gossip.core.wire.address import Address, is_loopback
 from gossip.net.server import BackoffServer, open_datagram_socket, open_listening_socket, parse_listen_address
 from gossip.util.slices import enable_time_slicing, in_slices
 
@@ -61,21 +63,18 @@ _ADDRESS_TAG = "addr"
 
 
 class IndexedMember(NamedTuple):
-    """A live member, prepared for DNS lookups.
+    """A live or recently departed member, prepared for DNS lookups.
 
     tags: lower-cased, plus the member's name as `node` and its address label as `addr`.
     record_type, record: its A or AAAA record, encoded without the owner name.
     target_name: its name under `addr`, in wire format.
-    is_usable: whether it is reachable from this node, healthy and not flapping.
-    is_starting: whether one of its health checks has not passed since it started.
     """
 
     tags: Mapping[str, str]
     record_type: RdataType
     record: bytes
     target_name: bytes
-    is_usable: bool
-    is_starting: bool
+    availability: Availability
 
 
 class NameIndex:
@@ -84,7 +83,8 @@ class NameIndex:
     Lookups take lower-case labels without the domain.
     """
 
-    def __init__(self, members: Iterable[MemberView], domain: bytes) -> None:
+    def __init__(self, members: Sequence[MemberView], domain: bytes) -> None:
+        self._policy = find_policy(members)
         suffix = _encode_label(_ADDRESS_TAG) + domain
         self._by_tag: dict[str, dict[str, list[IndexedMember]]] = defaultdict(dict)  # by tag and value
         for view in in_slices(members):
@@ -100,13 +100,17 @@ class NameIndex:
             labels = labels[2:]
         elif labels and labels[0] in _PROTOCOLS:
             return ({}, []) if self._match(labels[1:]) else None
-        members = self._select(labels)
-        if not members and self._match(labels):  # all are starting: the name exists, but has no records yet
-            return {}, []
+        found = self._match(labels)
+        if not found:
+            return ({}, []) if service is None and self._has_descendants(labels) else None
+        query = Query(((labels[-1], None),), () if service is None else (service,))
+        members = select(found, query, self._policy)
         if service is not None:
-            return _srv_records(members, service)
-        if not members and not self._has_descendants(labels):
-            return None
+            # The name exists while any member offers the service, even if none is selected now.
+            is_offered = members or any(query.matches(member.tags) for member in found)
+            return _srv_records(members, service) if is_offered else None
+        if labels[-1] in (_NAME_TAG, _ADDRESS_TAG):  # a host's own name always resolves, for logins
+            members = members or found
         records: dict[int, list[bytes]] = defaultdict(list)
         for member in members:
             records[member.record_type].append(_QNAME_POINTER + member.record)
@@ -119,17 +123,6 @@ class NameIndex:
         """
         *values, tag = labels or ("",)
         return self._by_tag.get(tag, {}).get(".".join(values), []) if values else []
-
-    def _select(self, labels: Sequence[str]) -> list[IndexedMember]:
-        """Return the usable members that match, or if there are none, all that are not starting.
-
-        A starting host still resolves by its own name or address, so that an operator can log in.
-        """
-        found = self._match(labels)
-        if usable := [member for member in found if member.is_usable]:
-            return usable
-        names_host = bool(labels) and labels[-1] in (_NAME_TAG, _ADDRESS_TAG)
-        return [member for member in found if names_host or not member.is_starting]
 
     def _has_descendants(self, labels: Sequence[str]) -> bool:
         """Return whether a longer name ends in `labels`, which makes this name an empty non-terminal."""
@@ -150,22 +143,20 @@ def _index_member(view: MemberView, suffix: bytes) -> IndexedMember:
         kind = RdataType.AAAA
         family = socket.AF_INET6
     record = _encode_record(kind, socket.inet_pton(family, address.host))
-    return IndexedMember(tags, kind, record, _encode_label(label) + suffix, view.usable, bool(view.starting))
+    return IndexedMember(tags, kind, record, _encode_label(label) + suffix, view.availability)
 
 
 def _srv_records(
     members: Sequence[IndexedMember], service: str
-) -> tuple[dict[int, list[bytes]], list[bytes]] | None:
-    """Return SRV records and their address records for members with a port in the tag `service`, or None."""
+) -> tuple[dict[int, list[bytes]], list[bytes]]:
+    """Return the SRV records and their address records, for members that have a port in the tag `service`."""
     found = []
     targets = []
     for member in members:
-        port = parse_port(member.tags.get(service, ""))
-        if port is not None:
-            data = struct.pack("!HHH", 0, 1, port) + member.target_name
-            found.append(_QNAME_POINTER + _encode_record(RdataType.SRV, data))
-            targets.append(member.target_name + member.record)
-    return ({RdataType.SRV: found}, targets) if found else None
+        data = struct.pack("!HHH", 0, 1, int(member.tags[service])) + member.target_name
+        found.append(_QNAME_POINTER + _encode_record(RdataType.SRV, data))
+        targets.append(member.target_name + member.record)
+    return {RdataType.SRV: found}, targets
 
 
 class DnsZone:
@@ -185,7 +176,8 @@ class DnsZone:
         self._why_not_discoverable = why_not_discoverable
         self.run_in_background: Callable[[Callable[[], None]], object] = lambda rebuild: rebuild()
         self._is_rebuilding = False
-        self._version = -1
+        self._version: tuple[int, Policy] | None = None
+        self._expires_at = inf  # when the first departed member must leave the index
         self._next_rebuild_at = 0.0
         own = f"{address_label(node.status().own.address)}.{_ADDRESS_TAG}.{self._domain}"
         soa = f"{own} hostmaster.{self._domain} 1 3600 600 86400 0"
@@ -238,12 +230,14 @@ class DnsZone:
         return _encode_response(request, max_bytes, Rcode.NOERROR, answer=records[kind], additional=targets)
 
     def _refresh_index(self) -> None:
-        """Rebuild the index if the membership has changed, unless a rebuild is running or was too recent."""
+        """Rebuild the index if it is out of date, unless a rebuild is running or was too recent."""
         status = self._node.status()
-        if status.version == self._version or self._is_rebuilding or monotonic() < self._next_rebuild_at:
+        now = monotonic()
+        is_current = self._version == (status.version, status.policy) and now < self._expires_at
+        if is_current or self._is_rebuilding or now < self._next_rebuild_at:
             return
         self._is_rebuilding = True
-        if status.members > _INLINE_REBUILD_MAX:
+        if status.members + status.blacklisted > _INLINE_REBUILD_MAX:
             self.run_in_background(self.rebuild_index)
         else:
             self.rebuild_index()
@@ -251,10 +245,17 @@ class DnsZone:
     def rebuild_index(self) -> None:
         """Index the current members, and delay the next rebuild in proportion to the time this took."""
         try:
-            version = self._node.status().version
+            status = self._node.status()
             began = monotonic()
-            self._index = NameIndex(self._node.members(), self._owner)
-            self._version = version
+            members = self._node.members()
+            departed = [
+                view for view in in_slices(self._node.blacklist()) if view.availability.base is Tier.DEPARTED
+            ]
+            self._index = NameIndex([*members, *departed], self._owner)
+            self._expires_at = min(
+                (began + DEPARTED_S - (view.gone_s or 0) for view in departed), default=inf
+            )
+            self._version = (status.version, status.policy)
             now = monotonic()
             self._next_rebuild_at = now + (now - began) / _REBUILD_TIME_SHARE
         finally:

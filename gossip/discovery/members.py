@@ -9,10 +9,22 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from math import inf
 from typing import Any
 
 from gossip.control.client import LIVE_STATUSES
 from gossip.core.text import normalize_text
+from gossip.core.views.selection import (
+    AVAILABLE,
+    Availability,
+    Policy,
+    Query,
+    Tier,
+    find_departure_left_s,
+    read_availability,
+    read_policy,
+    select,
+)
 from gossip.core.wire.address import Address, parse_port
 from gossip.discovery.host_names import hostname_for_address, list_aliases
 
@@ -33,6 +45,9 @@ class Member:
     unreachable, flapping or unhealthy. ill: why it reports itself as unhealthy, or "". drained: the reason
     for its drain, or None. is_starting: whether one of its health checks has not passed since it started.
     is_overdue: whether a failing check is no longer excused by the member's start.
+
+    The remaining fields are for the selection rule. A tombstone counts as available, so that filters can be
+    applied to `dead`. `selected_by` survives Jinja's own filters, such as `sort`, which return plain lists.
     """
 
     id: str
@@ -50,28 +65,53 @@ class Member:
     drained: str | None = None
     is_starting: bool = False
     is_overdue: bool = False
+    availability: Availability = field(default=AVAILABLE, repr=False)
+    policy: Policy = field(default=Policy(), repr=False)
+    selected_by: Query | None = field(default=None, repr=False, compare=False)
 
 
 class UsableMembers(list[Member]):
-    """A list of the usable members among `everyone`, or of all of them if none is usable (failing open).
+    """The members that the selection rule returns for `query`, out of `pool`.
 
-    Failing open never includes a starting member. `everyone` is kept so that a narrower selection can fail
-    open on its own.
+    The pool is kept, so that a further filter selects afresh. `everyone` holds its members that match the
+    query, whatever their health, except for those that have left.
     """
 
-    def __init__(self, everyone: Sequence[Member]) -> None:
-        usable = [member for member in everyone if member.is_usable]
-        super().__init__(usable or [member for member in everyone if not member.is_starting])
-        self.everyone = everyone
+    def __init__(self, pool: Sequence[Member], query: Query) -> None:
+        self.query = query
+        self.pool = [member for member in pool if query.matches(member.tags)]
+        self.everyone = [member for member in self.pool if member.availability.base is not Tier.DEPARTED]
+        chosen = select(self.pool, query, pool[0].policy) if pool else []
+        super().__init__(replace(member, selected_by=query) for member in chosen)
 
 
 def members_from_view(view: Mapping[str, Any]) -> tuple[list[Member], list[Member]]:
     """Return the live members and the tombstones in a node's `look` picture, each sorted by address."""
-    rows = sorted(view["rows"], key=lambda row: Address.parse(row["address"]).sort_key)
+    rows = _sort_rows(view["rows"])
+    policy = find_view_policy(view)
     live = [row for row in rows if row["status"] in LIVE_STATUSES]
-    return _members_from_rows(live), _members_from_rows(
-        [row for row in rows if row["status"] not in LIVE_STATUSES]
-    )
+    tombstones = _members_from_rows([row for row in rows if row["status"] not in LIVE_STATUSES], policy)
+    return _members_from_rows(live, policy), [replace(each, availability=AVAILABLE) for each in tombstones]
+
+
+def list_departed(view: Mapping[str, Any]) -> list[Member]:
+    """Return the members that left so recently that the selection rule may still return them."""
+    rows = _sort_rows(row for row in view["rows"] if find_departure_left_s(row))
+    return _members_from_rows(rows, find_view_policy(view))
+
+
+def find_view_lifetime_s(view: Mapping[str, Any]) -> float:
+    """Return after how long a selection from this view may change without any update from the node."""
+    return min(filter(None, map(find_departure_left_s, view["rows"])), default=inf)
+
+
+def find_view_policy(view: Mapping[str, Any]) -> Policy:
+    """Return the discovery policy of the node that sent this view."""
+    return next((read_policy(row) for row in view["rows"] if row.get("is_own")), Policy())
+
+
+def _sort_rows(rows: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    return sorted(rows, key=lambda row: Address.parse(row["address"]).sort_key)
 
 
 def may_be_undiscovered(view: Mapping[str, Any]) -> bool:
@@ -85,7 +125,7 @@ def may_be_undiscovered(view: Mapping[str, Any]) -> bool:
     return bool(own.get("started")) and own["timestamp"] + own["age_s"] - own["started"] < REDISCOVERY_S
 
 
-def _members_from_rows(rows: Sequence[Mapping[str, Any]]) -> list[Member]:
+def _members_from_rows(rows: Sequence[Mapping[str, Any]], policy: Policy) -> list[Member]:
     """Convert the rows of a cluster view to Members, giving each a hostname that is unique among them."""
     addresses = [Address.parse(row["address"]) for row in rows]
     fallbacks = [hostname_for_address(address) for address in addresses]
@@ -95,7 +135,7 @@ def _members_from_rows(rows: Sequence[Mapping[str, Any]]) -> list[Member]:
         name = (row["name"] or "").lower()
         is_unique = name_counts[name] == 1
         hostname = name if is_unique and _HOSTNAME.fullmatch(name) else fallback
-        failing = len(row.get("failing", ())) + row.get("more_failing", 0)
+        failing = sum(not is_advisory(check) for check in row.get("failing", ())) + row.get("more_failing", 0)
         members.append(
             Member(
                 id=str(address),
@@ -114,9 +154,16 @@ def _members_from_rows(rows: Sequence[Mapping[str, Any]]) -> list[Member]:
                 drained=row.get("drained"),
                 is_starting=bool(row.get("starting")),
                 is_overdue=failing > len(row.get("excused", ())),
+                availability=read_availability(row),
+                policy=policy,
             )
         )
     return members
+
+
+def is_advisory(check: Mapping[str, Any]) -> bool:
+    """Return whether a failing check in a member's row has no effect on discovery."""
+    return check.get("affects") in ([], ())
 
 
 def tagged(members: Iterable[Member], *tags: str, **values: object) -> UsableMembers:
@@ -124,31 +171,37 @@ def tagged(members: Iterable[Member], *tags: str, **values: object) -> UsableMem
 
     `"canary"` matches any value, `"role=web"` or `role="web"` one value, and `"zone="` the tag's absence.
     """
-    wanted = [[normalize_text(part) for part in tag.partition("=")] for tag in tags]
-    wanted += [[tag, "=", str(value)] for tag, value in values.items()]
-    return UsableMembers(
-        [
-            member
-            for member in (members.everyone if isinstance(members, UsableMembers) else members)
-            if all(
-                member.tags.get(tag, "") == value if sign else tag in member.tags
-                for tag, sign, value in wanted
-            )
-        ]
-    )
+    parts = [[normalize_text(part) for part in tag.partition("=")] for tag in tags]
+    wanted = [(tag, value if sign else None) for tag, sign, value in parts]
+    wanted += [(tag, str(value)) for tag, value in values.items()]
+    pool, query = _resume_selection(members)
+    query = query or Query()
+    return UsableMembers(pool, query._replace(tags=(*query.tags, *wanted)))
 
 
 def at_port(members: Iterable[Member], tag: str) -> list[Member]:
     """Template filter: return the members with `port` and `address` changed to the port in their tag `tag`.
 
-    Members without a valid port in that tag are omitted.
+    Members without a valid port in that tag are omitted. A selection is made again, now for that port. A list
+    that is no selection, such as `members.everyone`, keeps its unhealthy members.
     """
-    ports = ((member, parse_port(member.tags.get(tag, ""))) for member in members)
-    return [
+    pool, query = _resume_selection(members)
+    ports = ((member, parse_port(member.tags.get(tag, ""))) for member in pool)
+    moved = [
         replace(member, port=port, address=str(Address(member.host, port)))
         for member, port in ports
         if port is not None
     ]
+    return moved if query is None else UsableMembers(moved, query._replace(port_tags=(*query.port_tags, tag)))
+
+
+def _resume_selection(members: Iterable[Member]) -> tuple[Sequence[Member], Query | None]:
+    """Return the members among which a filter chooses, and the query that has selected them, if just one."""
+    if isinstance(members, UsableMembers):
+        return members.pool, members.query
+    pool = list(members)
+    queries = {member.selected_by for member in pool}
+    return pool, queries.pop() if len(queries) == 1 else None
 
 
 def labels(member: Member, with_health: bool = False) -> dict[str, str]:

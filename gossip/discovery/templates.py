@@ -19,7 +19,7 @@ from jinja2.loaders import split_template_path
 
 from gossip.core.text import printable
 from gossip.discovery import FollowError
-from gossip.discovery.members import at_port, labels, members_from_view, tagged
+from gossip.discovery.members import at_port, labels, list_departed, members_from_view, tagged
 from gossip.util.paths import expand_path
 from gossip.util.program import list_shipped_directory
 from gossip.util.text_file import TEMPLATE_MAX, UnreadableError, read_text
@@ -113,7 +113,7 @@ class Template:
         `other_lines`.
         """
         live, dead = members_from_view(view)
-        members = tagged(live, *tags)
+        members = tagged([*live, *list_departed(view)], *tags)
         if not members.everyone and (typo := next(filter(None, map(find_tag_typo, tags)), "")):
             raise TemplateError(f"no member has {printable(' and '.join(tags), 200)}: {typo}")
         others = strip_managed_blocks(previous)

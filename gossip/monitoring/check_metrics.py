@@ -46,16 +46,20 @@ def collect_out_of_service(found: OutOfService) -> Iterator[Metric]:
     )
     checks = GaugeMetricFamily(
         "gossipd_member_check_failing",
-        f"1 for a failing health check of an unhealthy member. {cap}",
+        f"1 for a failing health check of a member. Without `affects`, it affects the whole host. {cap}",
         labels=["address", "member", "check"],
     )
     for reason in get_args(OutOfServiceReason):
         counts.add_metric([reason], found.counts.get(reason, 0))
     for reason, view in found.members:
-        member = [view.address, view.name or view.address]
-        members.add_metric([*member, reason], 1)
-        for check in _check_labels(view) if reason == "unhealthy" else ():
-            checks.add_metric([*member, check], 1)
+        members.add_metric([view.address, view.name or view.address, reason], 1)
+    for view in (*(view for reason, view in found.members if reason != "drained"), *found.advisory):
+        scopes = view.scopes
+        for check in _check_labels(view):
+            labels = {"address": view.address, "member": view.name or view.address, "check": check}
+            if check in scopes:
+                labels["affects"] = ",".join(scopes[check]) or "nothing"
+            checks.add_sample(checks.name, labels, 1)
     yield from (counts, members, checks)
 
 

@@ -23,9 +23,10 @@ from gossip.core.views.models import (
     build_prometheus_labels,
     classify_health,
     filter_former_members,
-    filter_usable,
+    find_policy,
 )
-from gossip.core.wire.address import Address, parse_port
+from gossip.core.views.selection import build_query, select
+from gossip.core.wire.address import Address
 from gossip.core.wire.record import matches_tags
 from gossip.monitoring.health import NodeHealth
 from gossip.util.slices import in_slices
@@ -169,19 +170,23 @@ class HttpEndpoints:
             return _text_response(
                 "400 Bad Request", f"?keep_ill={_sanitize(keep_ill)}: expected true or false"
             )
-        chosen = [view for view in in_slices(self._node.members()) if matches_tags(view.tags, tags)]
-        if not chosen:
+        members = self._node.members()
+        wanted = build_query(tags, port_tag)
+        if keep_ill == "true":
+            chosen = [view for view in in_slices(members) if wanted.matches(view.tags)]
+        else:
+            chosen = select(in_slices([*members, *self._node.blacklist()]), wanted, find_policy(members))
+        if not chosen and not any(matches_tags(view.tags, tags) for view in in_slices(members)):
             for name, value in tags.items():
                 if two := split_at_second_tag(value):  # two filters joined by something other than &
                     both = f"?{_sanitize(name)}={_sanitize(two[0])}&{_sanitize(two[1])}"
                     problem = f"?{_sanitize(query)}: no member has this tag; for two tags, write {both}"
                     return _text_response("400 Bad Request", problem)
         groups = []
-        for view in in_slices(chosen if keep_ill == "true" else filter_usable(chosen)):
+        for view in in_slices(chosen):
             host, port = view.entry.address
-            served_at = port if port_tag is None else parse_port(view.tags.get(port_tag, ""))
-            if served_at is not None:
-                groups.append({"targets": [str(Address(host, served_at))], "labels": _labels(view)})
+            served_at = port if port_tag is None else int(view.tags[wanted.port_tags[0]])
+            groups.append({"targets": [str(Address(host, served_at))], "labels": _labels(view)})
         return HttpResponse("200 OK", msgspec.json.encode(groups), "application/json")
 
 

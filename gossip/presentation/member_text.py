@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from gossip.core.events import MemberUnhealthy
 from gossip.core.membership.tombstones import LEFT, TombstoneStatus
 from gossip.core.text import format_count, printable
 from gossip.core.views.history import DAY_S, HistoryEntry, HistoryKind
-from gossip.core.views.models import MemberReport, MemberView
+from gossip.core.views.models import MemberReport, MemberView, find_policy
+from gossip.core.views.selection import Policy, find_served
 from gossip.core.wire.health_tags import FailingCheck, describe_starting
 
 UNNAMED_SERVICE: Final = "a service"  # stands in for check names that did not fit in the record
@@ -155,13 +157,17 @@ def describe_condition(view: MemberView) -> Condition:
         return describe_tombstone(view.tombstone_status, view.blacklisted or "")
     is_failing = len(view.failing) > len(view.excused) or view.more_failing > 0
     if is_failing or (view.ill is not None and not view.starting):
-        checks = _name_checks({each.name: each.why for each in view.failing}, view.more_failing)
+        checks = _name_checks(_explain_checks(view.failing), view.more_failing)
         return Condition("failing", why, f"The host is up, but is failing {checks}.")
     if view.unsteady_s is not None:
         return Condition("unsteady", "keeps going down", _FLAPPING)
     if view.starting:
-        checks = _name_checks({each.name: each.why for each in view.starting if each.name}, 0)
-        return Condition("starting", f"waiting for {checks}", f"It gets no traffic until it passes {checks}.")
+        checks = _name_checks(_explain_checks(each for each in view.starting if each.name), 0)
+        is_partial = all(each.affects is not None for each in view.starting)
+        traffic = "Some of its services get" if is_partial else "It gets"
+        return Condition(
+            "starting", f"waiting for {checks}", f"{traffic} no traffic until it passes {checks}."
+        )
     if view.distrusted_s is not None or view.strikes or view.contradicts:
         return Condition("distrusted", "sent false information", _DISTRUSTED)
     if view.unreachable_s is not None:
@@ -181,12 +187,17 @@ def get_failure_reasons(view: MemberView) -> dict[str, str]:
     return {each.name: each.why for each in list_failing_checks(view)}
 
 
+def _explain_checks(checks: Iterable[FailingCheck]) -> dict[str, str]:
+    """Return each check's failure reason and scope, by check name."""
+    return {each.name: add_scope(each.why, each.affects) for each in checks}
+
+
 def _format_member_failures(view: MemberView) -> str:
     """Describe a member's failing checks, including the unnamed ones, or return ""."""
     unnamed = view.more_failing
     if not view.failing:
         unnamed = max(0, unnamed - 1)  # the placeholder stands for one of them
-    return format_failing_checks(get_failure_reasons(view), unnamed)
+    return format_failing_checks(_explain_checks(list_failing_checks(view)), unnamed)
 
 
 def format_unhealthy_reason(view: MemberView) -> str:
@@ -241,15 +252,30 @@ def join_with_and(names: Sequence[str]) -> str:
     return " and ".join(filter(None, [", ".join(names[:-1]), *names[-1:]]))
 
 
-def format_health_change(
-    failing: Mapping[str, str], more: int, drained: str | None, *, plural: bool = False
-) -> str:
+def format_health_change(change: MemberUnhealthy | HistoryEntry, *, plural: bool = False) -> str:
     """Return a predicate for a host: "is drained: new disk", "is failing health check web (HTTP 503)"."""
     verb = "are" if plural else "is"
+    drained = change.drained
     parts = [] if drained is None else [f"{verb} drained{drained and f': {drained}'}"]
-    if failing or more:
-        parts.append(f"{verb} failing {_name_checks(failing, more)}")
+    if change.failing or change.more_failing:
+        explained = {name: add_scope(why, change.affects.get(name)) for name, why in change.failing.items()}
+        parts.append(f"{verb} failing {_name_checks(explained, change.more_failing)}")
     return "; ".join(parts)
+
+
+def describe_remaining_traffic(members: Sequence[MemberView]) -> str:
+    """Say what happens to the services that no other host offers, or return "" if there are none.
+
+    `members` are the live members as a drained node lists them.
+    """
+    own = next(view for view in members if view.is_own)
+    services = join_with_and([printable(str(each)) for each in find_served(own, members, Policy())])
+    if not services:
+        return ""
+    policy = find_policy(members)
+    is_listed = policy.fail_open or policy.keep_ill
+    effect = "this host still gets that traffic" if is_listed else "service discovery returns no host"
+    return f"no other host can serve {services}, so {effect}"
 
 
 def find_condition_start(view: MemberView, healthy_since: float | None, wall: float) -> float | None:
@@ -318,7 +344,7 @@ def format_history_entry(entry: HistoryEntry, *, plural: bool = False) -> str:
     if kind == "dead":
         return f"{grammar['is']} down: {format_failure_cause(detail)}"
     if kind == "ill":
-        return format_health_change(entry.failing, entry.more_failing, entry.drained, plural=plural)
+        return format_health_change(entry, plural=plural)
     if kind == "restarted":
         return f"restarted (down for {lasted})" if lasted else "restarted"
     if kind == "unblocked" and detail:

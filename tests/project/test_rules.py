@@ -47,7 +47,8 @@ MAY_IMPORT = {
     "load": "core util config net control agent client",
     "demo": "core util config net log web agent sim",
     "testing": "core util config api commands client sim",
-    "cli": "core util config net log commands control shell discovery alerts web agent deploy sim load demo",
+    "cli": "core presentation util config net log commands control shell discovery alerts web agent deploy "
+    "sim load demo",
 }
 MAY_IMPORT_NODE = {"gossip.agent.daemon", "gossip.sim", "tools"}
 

@@ -12,11 +12,12 @@ from functools import cached_property, lru_cache
 from math import isfinite
 from typing import Literal, cast
 
-from msgspec import Struct
+from msgspec import Struct, to_builtins
 
 from gossip.core.membership.tombstones import TombstoneStatus
 from gossip.core.views.history import HistoryEntry
 from gossip.core.views.provenance import ProvenanceEntry
+from gossip.core.views.selection import AVAILABLE, Availability, Policy, read_availability, read_policy
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import FailingCheck
@@ -54,23 +55,32 @@ class MemberView(Struct, frozen=True, dict=True):
     unsteady_s: float | None = None  # how long it has been flapping
     ill: str | None = None  # why it reports its host as unhealthy; None if only advisory checks fail
     ill_since: int | None = None  # in Unix seconds
-    usable: bool = True  # whether service discovery should return it
+    usable: bool = True  # whether it is among the first choice of service discovery, for every query
     notifies: bool = False  # whether it has `notify.urls` and can send alerts
     failing: tuple[FailingCheck, ...] = ()  # its failing health checks, each with what it affects
     more_failing: int = 0  # further failing checks, whose names did not fit in the record
     drained: str | None = None  # the reason for draining it, possibly ""; None if not drained
     starting: tuple[FailingCheck, ...] = ()  # its health checks that have not passed since it started
     excused: tuple[str, ...] = ()  # the names in `failing` that cause no alert yet, because they are starting
+    discovery: Mapping[str, bool] | None = None  # the node's `Policy`; only in its own row
 
     @cached_property
     def entry(self) -> Entry:
         """The address, timestamp and state as an `Entry`, with 0 for unknown values."""
         return Entry(Address.parse(self.address), self.timestamp or 0, self.state or 0)
 
+    @cached_property
+    def availability(self) -> Availability:
+        """The member as the selection rule sees it."""
+        if self.usable and self.ill is None and self.status == "ok":  # skips the conversion for most members
+            return AVAILABLE
+        return read_availability(to_builtins(self))
+
     @property
     def is_only_starting(self) -> bool:
-        """Whether the member is starting, and none of its checks has failed for longer than it may."""
-        return bool(self.starting) and len(self.failing) == len(self.excused) and not self.more_failing
+        """Whether the member is starting, and only advisory checks have failed for longer than they may."""
+        is_overdue = any(not (check.is_advisory or check.name in self.excused) for check in self.failing)
+        return bool(self.starting) and not is_overdue and not self.more_failing
 
     @property
     def scopes(self) -> dict[str, tuple[str, ...]]:
@@ -100,6 +110,7 @@ class NodeStatus(Struct, frozen=True):
     is_bootstrap: bool = False  # whether the names in `node.join` lead only to this node
     unhealthy_reason: str | None = None  # why this host should not be used
     failed_candidates: int = 0  # tombstones of nodes that were never members
+    policy: Policy = Policy()  # of its service discovery
 
     @property
     def blacklisted(self) -> int:
@@ -138,6 +149,7 @@ class OutOfService(Struct, frozen=True):
 
     counts: Mapping[OutOfServiceReason, int]
     members: Sequence[tuple[OutOfServiceReason, MemberView]]  # a bounded number, the unhealthy ones first
+    advisory: Sequence[MemberView] = ()  # a bounded number of those in service on which advisory checks fail
 
 
 class MemberReport(Struct, frozen=True):
@@ -158,13 +170,9 @@ def round_seconds(value: float | None) -> float | None:
     return round(1000 * value) / 1000  # in half the time of round(value, 3)
 
 
-def filter_usable(members: Sequence[MemberView]) -> list[MemberView]:
-    """Return the members that are reachable, not flapping and healthy.
-
-    If there are none, fail open and return all: a host that may not answer is better than no host. A host
-    that is still starting is known not to answer, so it is never returned.
-    """
-    return [view for view in members if view.usable] or [view for view in members if not view.starting]
+def find_policy(members: Iterable[MemberView]) -> Policy:
+    """Return the discovery policy of the node that listed these members."""
+    return next((read_policy(to_builtins(view)) for view in members if view.is_own), Policy())
 
 
 def filter_former_members(rows: Iterable[MemberView]) -> list[MemberView]:

@@ -21,6 +21,7 @@ from gossip.core.views.models import (
     OutOfServiceReason,
     round_seconds,
 )
+from gossip.core.views.selection import Policy
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import FINGERPRINT_SEPARATOR, Record
@@ -69,6 +70,11 @@ class NodeViews:
         self._convergence = convergence
         self._provenance = provenance
 
+    @property
+    def _policy(self) -> Policy:
+        health = self._settings.current.health
+        return Policy(health.keep_ill, health.fail_open)
+
     def status(self) -> NodeStatus:
         """Return a summary of this node and its view of the cluster."""
         membership = self._membership
@@ -93,6 +99,7 @@ class NodeViews:
             is_bootstrap=self._join_schedule.leads_to_itself,
             unhealthy_reason=None if own.health_failure is None else own.health_failure.why,
             failed_candidates=len(membership.tombstones) - len(listed),
+            policy=self._policy,
         )
 
     def stats(self, clients: int, accepted: int) -> NodeStats:
@@ -129,8 +136,9 @@ class NodeViews:
         member = membership.table.get(address)
         keep_unhealthy = self._settings.current.health.keep_ill
         if address == own.address:
-            usable = own.health_failure is None or keep_unhealthy
+            usable = _is_in_service(own) or keep_unhealthy
             fields = {"learned_from": "self", "is_own": True, "usable": usable, **_record_fields(own)}
+            fields["discovery"] = self._policy._asdict()
             return _build_view(own.entry, now, own.incarnation_ms / 1000, **fields)
         if member is None:
             return None
@@ -138,7 +146,7 @@ class NodeViews:
         unreachable_since = membership.detector.unreachable_since(address)
         flapping_since = membership.flapping.flapping_since(address)
         failures = 0 if unreachable_since is not None else membership.detector.failed_probes(address)
-        is_healthy = member.record is None or member.record.health_failure is None or keep_unhealthy
+        is_healthy = _is_in_service(member.record) or keep_unhealthy
         return _build_view(
             member.entry,
             now,
@@ -207,6 +215,7 @@ class NodeViews:
             unsteady_s=_elapsed_s(self._membership.flapping.flapping_since(address), now),
             drained=None if health is None else health.drained,  # a drained host's death raises no alert
             ill_since=None if health is None or health.drained is None else health.since,
+            starting=health.starting if health and health.is_only_starting else (),  # for service discovery
             **fields,
         )
 
@@ -224,10 +233,13 @@ class NodeViews:
         """
         table = self._membership.table
         found: dict[OutOfServiceReason, list[Address]] = {"unhealthy": [], "starting": [], "drained": []}
+        advisory = []
         for record in (table.local_record, *(member.record for member in table.members.values())):
             if record is None or (failure := record.health_failure) is None:
                 continue
-            if failure.drained is not None:
+            if failure.is_advisory:
+                advisory.append(record.address)
+            elif failure.drained is not None:
                 found["drained"].append(record.address)
             else:
                 found["starting" if failure.is_only_starting else "unhealthy"].append(record.address)
@@ -237,7 +249,9 @@ class NodeViews:
             for reason, address in islice(ranked, MAX_OUT_OF_SERVICE_IN_METRICS)
             if (view := self.member(address, now)) is not None
         ]
-        return OutOfService({reason: len(addresses) for reason, addresses in found.items()}, members)
+        warned = (self.member(address, now) for address in advisory[:MAX_OUT_OF_SERVICE_IN_METRICS])
+        counts = {reason: len(addresses) for reason, addresses in found.items()}
+        return OutOfService(counts, members, [view for view in warned if view is not None])
 
     def convergence(self, now: Instant) -> ConvergenceView | None:
         """Return how far the latest state change has spread, or None if none is tracked."""
@@ -256,6 +270,11 @@ def _build_view(entry: Entry, now: Instant, since: float, **fields: Any) -> Memb
     view = MemberView(str(address), state, timestamp, age_s, **fields)
     view.__dict__["entry"] = entry  # prime the cache, to save parsing the address again
     return view
+
+
+def _is_in_service(record: Record | None) -> bool:
+    """Return whether a record reports no problem that affects service discovery."""
+    return record is None or record.health_failure is None or record.health_failure.is_advisory
 
 
 def _record_fields(record: Record | None) -> dict[str, Any]:

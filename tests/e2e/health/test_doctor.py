@@ -47,7 +47,7 @@ def test_doctor_names_the_check_the_drain_and_the_receiver(
     ],
 )
 def test_each_health_state_has_a_finding(fields: dict[str, object], severity: str, text: str) -> None:
-    (finding,) = check_service(["web"], MemberView("a:1", **fields))
+    (finding,) = check_service(["web"], [MemberView("a:1", is_own=True, **fields)])
     assert finding.severity == severity and text in finding.message
 
 

@@ -57,7 +57,7 @@ def test_a_starting_host_is_withheld_and_causes_an_alert_only_if_that_lasts(
     (alert,) = watcher.wait_event("people_told")
     assert "broken" in alert["text"]
     wait_until(lambda: targets(http, "role=web") is not None, "the member list")
-    assert targets(http, "role=web") == []
+    assert [group["targets"] for group in targets(http, "role=web") or ()] == [[f"{HOST}:{broken_port}"]]
 
     (tmp_path / "slow").touch()
     watcher.wait_event("member_well", member=f"{HOST}:{slow_port}")

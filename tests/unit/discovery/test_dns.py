@@ -56,11 +56,14 @@ class FakeNode:
         self.known, self.version, self.looks = list(members), 1, 0
 
     def status(self) -> NodeStatus:
-        return NodeStatus(self.known[0].entry, 1, len(self.known), 0, None, "verify", self.version)
+        return NodeStatus(self.known[0].entry, 1, len(self.known), {}, None, "verify", self.version)
 
     def members(self) -> list[MemberView]:
         self.looks += 1
         return self.known
+
+    def blacklist(self) -> list[MemberView]:
+        return []
 
 
 SMALL = (

@@ -13,7 +13,8 @@ import pytest
 from gossip.core import events as ev
 from gossip.core.settings import HealthSettings
 from gossip.core.views.history import History
-from gossip.core.views.models import MemberView, filter_usable
+from gossip.core.views.models import MemberView
+from gossip.core.views.selection import Policy, Query, select
 from gossip.core.wire.health_tags import (
     FAILING_TAG,
     UNHEALTHY_TAG,
@@ -190,7 +191,7 @@ def test_failing_open_never_returns_a_starting_host(others: int) -> None:
     starting = MemberView("10.0.0.1:5001", name="new", starting=(FailingCheck("web", 9),), **common)
     failing = [MemberView("10.0.0.2:5001", ill="web fails", **common)][:others]
     views = [starting, *failing]
-    assert filter_usable(views) == failing
+    assert select(views, Query(), Policy()) == failing
     live, _ = members_from_view({"rows": msgspec.to_builtins(views)})
     assert [member.id for member in tagged(live, role="web")] == [view.address for view in failing]
     index = NameIndex(views, b"\x06gossip\x00")

@@ -1,0 +1,205 @@
+"""The selection rule: which members service discovery returns for a query.
+
+DNS, `/sd`, templates, the library and `roll` all call `select`. It applies the query's filters, puts each
+remaining member into a `Tier`, and returns the best tier that is not empty, much like Envoy's priority
+levels. Returning any tier but the first is *failing open*: a host that may not answer is better than no host.
+
+The input is derived from a node's member rows (`MemberView` as JSON), which may come from an older node. The
+library imports this module, so it must stay light.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from enum import IntEnum
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
+
+from gossip.core.text import normalize_text
+from gossip.core.wire.address import parse_port
+
+DEPARTED_S: Final = 10.0  # how long a member that left may still be returned; enough to restart gossipd
+_ROLE_TAG: Final = "role"
+
+
+class Tier(IntEnum):
+    """How fit a member is to answer a query, the best first."""
+
+    HEALTHY = 1
+    DEGRADED = 2  # healthy, but flapping or unreachable from this node
+    UNHEALTHY = 3  # including a member that is still starting after `health.startup_s`
+    DEPARTED = 4  # it left within `DEPARTED_S`, and was not drained
+    DRAINED = 5
+    EXCLUDED = 6  # never returned: starting, dead, banned or long gone
+
+
+class Policy(NamedTuple):
+    """The `[health]` settings of the node that answers the query."""
+
+    keep_ill: bool = False
+    fail_open: bool = True
+
+
+class Problem(NamedTuple):
+    """A failing check, a starting check or a drain. `affects` is as in `FailingCheck`."""
+
+    tier: Tier
+    affects: tuple[str, ...] | None = None
+
+
+class Availability(NamedTuple):
+    """The facts that decide a member's tier: its connectivity (`base`), and the problems that it reports."""
+
+    base: Tier = Tier.HEALTHY
+    problems: tuple[Problem, ...] = ()
+
+    def with_drain(self) -> Availability:
+        """Return what the availability of a live member will be once it is drained."""
+        return Availability(self.base, (*self.problems, Problem(Tier.DRAINED)))
+
+
+AVAILABLE: Final = Availability()
+
+
+class Selectable(Protocol):
+    """What `select` needs to know about a member."""
+
+    @property
+    def tags(self) -> Mapping[str, str]: ...
+
+    @property
+    def availability(self) -> Availability: ...
+
+
+_Member = TypeVar("_Member", bound=Selectable)
+
+
+class Query(NamedTuple):
+    """The filters of a request for members. All must match.
+
+    tags: `(name, value)` pairs. The value "" requires that the tag is absent, and None accepts any value.
+    port_tags: the tags that must hold a port number.
+    """
+
+    tags: tuple[tuple[str, str | None], ...] = ()
+    port_tags: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        tags = [name if value is None else f"{name}={value}" for name, value in self.tags]
+        return " at ".join(filter(None, [" ".join(tags), *(f"port {tag}" for tag in self.port_tags)]))
+
+    def matches(self, tags: Mapping[str, str]) -> bool:
+        """Return whether a member with these tags passes every filter."""
+        for name, value in self.tags:
+            if not (tags.get(name) if value is None else tags.get(name, "") == value):
+                return False
+        return all(parse_port(tags.get(name, "")) is not None for name in self.port_tags)
+
+    def is_affected(self, affects: Iterable[str] | None, tags: Mapping[str, str]) -> bool:
+        """Return whether a problem with this scope counts, for a matching member that has these tags."""
+        if affects is None:
+            return True
+        names = [*self.port_tags, *(name for name, _ in self.tags)]
+        return any(is_tag_in_scope(name, tags.get(name, ""), affects) for name in names)
+
+
+def build_query(tags: Mapping[str, str], port_tag: str | None = None) -> Query:
+    """Return the query for a user's tag filters and optional port tag, normalised as tags are."""
+    pairs = tuple((normalize_text(name), normalize_text(value)) for name, value in tags.items())
+    return Query(pairs, (normalize_text(port_tag),) if port_tag else ())
+
+
+def is_tag_in_scope(name: str, value: str, affects: Iterable[str]) -> bool:
+    """Return whether a check's scope lists a tag, as `NAME` or `NAME=VALUE`. Case is ignored, as in DNS."""
+    forms = (name.lower(), f"{name}={value}".lower())
+    return bool(value) and any(item.lower() in forms for item in affects)
+
+
+def select(members: Iterable[_Member], query: Query, policy: Policy) -> list[_Member]:
+    """Return the members that discovery lists for `query`, in the given order. `members` may be any rows."""
+    tiers: dict[Tier, list[_Member]] = {}
+    for member in members:
+        if query.matches(member.tags):
+            tiers.setdefault(find_tier(member, query, policy), []).append(member)
+    best = min(tiers, default=Tier.EXCLUDED)
+    return tiers[best] if best <= (Tier.DRAINED if policy.fail_open else Tier.HEALTHY) else []
+
+
+def find_tier(member: Selectable, query: Query, policy: Policy) -> Tier:
+    """Return the tier of a member that matches `query`. Its worst problem that affects the query decides."""
+    base, problems = member.availability
+    if policy.keep_ill or not problems:
+        return base
+    return max([base, *(tier for tier, affects in problems if query.is_affected(affects, member.tags))])
+
+
+def list_services(tags: Mapping[str, str]) -> Iterator[Query]:
+    """Yield the queries that send traffic to a host with these tags: its role, each port, and both together.
+
+    Any tag whose value is a valid port number counts as a port tag.
+    """
+    role = ((_ROLE_TAG, tags[_ROLE_TAG]),) if tags.get(_ROLE_TAG) else ()
+    ports = [name for name, value in sorted(tags.items()) if parse_port(value) is not None]
+    if role:
+        yield Query(role)
+    yield from (Query((), (name,)) for name in ports)
+    yield from (Query(role, (name,)) for name in ports if role)
+
+
+def find_served(member: Selectable, members: Sequence[Selectable], policy: Policy) -> list[Query]:
+    """Return the services for which discovery lists `member`, which must be one of `members`.
+
+    A role at a port is omitted if the result has the role or the port alone.
+    """
+    served: list[Query] = []
+    for query in list_services(member.tags):
+        is_implied = Query(query.tags) in served or Query((), query.port_tags) in served
+        if not is_implied and any(each is member for each in select(members, query, policy)):
+            served.append(query)
+    return served
+
+
+# Reading a node's member rows.
+
+
+def read_policy(row: Mapping[str, Any]) -> Policy:
+    """Return the policy that a node's own row states, or the default for any other row."""
+    stated = row.get("discovery")
+    return Policy(stated["keep_ill"], stated["fail_open"]) if stated else Policy()
+
+
+def find_departure_left_s(row: Mapping[str, Any]) -> float:
+    """Return for how much longer a row belongs to `Tier.DEPARTED`, or 0 if it does not."""
+    has_left = row["status"] == row.get("blacklisted") == "left"  # and no other member has replaced it
+    if not has_left or row.get("drained") is not None or row.get("starting") or row.get("gone_s") is None:
+        return 0.0
+    return max(0.0, DEPARTED_S - float(row["gone_s"]))
+
+
+def read_availability(row: Mapping[str, Any]) -> Availability:
+    """Return the availability of a member or tombstone."""
+    if row["status"] not in ("ok", "suspect"):
+        return Availability(Tier.DEPARTED if find_departure_left_s(row) else Tier.EXCLUDED)
+    is_usable = row.get("usable", True)
+    if is_usable and not (row.get("ill") and "discovery" in row):  # `keep_ill` of an older node shows here
+        return AVAILABLE
+    problems = tuple(_read_problems(row))
+    is_unstable = row.get("unreachable_s") is not None or row.get("unsteady_s") is not None
+    return Availability(Tier.DEGRADED if is_unstable or not problems else Tier.HEALTHY, problems)
+
+
+def _read_problems(row: Mapping[str, Any]) -> Iterator[Problem]:
+    """Yield the problems that a live member reports. One without details affects the whole host."""
+
+    def read_scope(check: Mapping[str, Any]) -> tuple[str, ...] | None:
+        return None if check.get("affects") is None else tuple(check["affects"])
+
+    failing = [check for check in row.get("failing", ()) if check["name"] not in row.get("excused", ())]
+    overdue = {check["name"] for check in failing}
+    starting = [check for check in row.get("starting", ()) if check["name"] not in overdue]
+    yield from (Problem(Tier.UNHEALTHY, read_scope(check)) for check in failing)
+    yield from (Problem(Tier.EXCLUDED, read_scope(check)) for check in starting)
+    is_drained = row.get("drained") is not None
+    if is_drained:
+        yield Problem(Tier.DRAINED)
+    if row.get("more_failing") or (row.get("ill") and not (failing or starting or is_drained)):
+        yield Problem(Tier.UNHEALTHY)
