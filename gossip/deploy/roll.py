@@ -35,6 +35,8 @@ from gossip.deploy.roll_options import build_parser, parse_arguments
 from gossip.deploy.roll_plan import (
     describe_outage,
     find_blocker,
+    find_exposure,
+    is_named_alone,
     order_by_rack,
     plan_batches,
     read_members,
@@ -78,6 +80,7 @@ def roll(argv: Sequence[str]) -> int:
         print_note("warning: standard input is not passed to the command; copy a script to the hosts first")
     _allow_open_files(_FILES_PER_HOST * len(todo))
     control = RollControl(args, fleet, view)
+    control.may_update_in_service |= is_named_alone(group, args.group)
     updates = [HostUpdate(control, member, str(routes.get(member.id, ""))) for member in todo]
     deploy = _RollingDeploy(control, group, updates)
     try:
@@ -202,7 +205,7 @@ class _RollingDeploy:
         return True
 
     def _print_plan(self) -> None:
-        members = {member.id: member for member in self._group}
+        members = read_members(self._control.view)
         batches = self._plan_batches(members)
         if problem := self._fleet.capture_error(partial(self._require_safe, batches[0], members)):
             print_error(problem)
@@ -218,10 +221,16 @@ class _RollingDeploy:
     def _require_safe(self, batch: Sequence[HostUpdate], members: Mapping[str, Member]) -> None:
         """Raise DeployError if draining `batch` would endanger the service, unless `--force` was given."""
         group = {each.id: replace(members.get(each.id, each), name=each.name) for each in self._group}
-        why = find_blocker([*group.values()], [group[update.member.id] for update in batch])
-        if why and not self._args.force:
+        hosts = [group[update.member.id] for update in batch]
+        exposure = find_exposure(members.values(), hosts, self._control.policy)
+        why = "" if self._args.force else find_blocker([*group.values()], hosts)
+        if why or (exposure and not self._control.may_update_in_service):
             names = join_with_and([update.member.name for update in batch])
-            raise DeployError(f"{names} not started because {why}; use --force to override")
+            raise DeployError(f"{names} not started because {why or exposure}; use --force to override")
+        if exposure and self._args.json:
+            print_note(f"warning: {exposure}")
+        elif exposure:
+            self._fleet.board.announce(batch[0].member.name, f"warning: {exposure}")
 
     def _run_batches(self) -> None:
         """Update the batches in order until one fails or the roll is stopping. Raises DeployError."""

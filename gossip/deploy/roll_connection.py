@@ -125,8 +125,15 @@ class NodeConnection:
         raise DeployError(first_line)
 
     def run_health_checks(self) -> dict[str, str | None]:
-        """Run the host's health checks now, and return why each fails, or None if it passes."""
-        return dict(json.loads(self.run_command("checks", "--json")))
+        """Run the host's health checks now, and return why each fails, or None if it passes.
+
+        Advisory checks that fail are omitted.
+        """
+        results = json.loads(self.run_command("checks", "--json"))
+        advisory = ()
+        if any(why is not None for why in results.values()):
+            advisory = json.loads(self.run_command("status", "--brief", "--json")).get("advisory_checks", ())
+        return {name: why for name, why in results.items() if name not in advisory}
 
     def close(self) -> None:
         """Release the lock and disconnect."""

@@ -34,9 +34,9 @@ from gossip.deploy.roll_connection import (
     RollOwner,
     UnavailableError,
 )
-from gossip.deploy.roll_plan import DRAIN_REASON
+from gossip.deploy.roll_plan import DRAIN_REASON, find_exposure
 from gossip.deploy.ssh import UnansweredPromptError
-from gossip.discovery.members import Member
+from gossip.discovery.members import Member, find_view_policy, is_advisory, members_from_view
 
 _HOST_DOWN_TIMEOUT_S: Final = 600.0  # for a reboot or a network outage
 _PROPAGATION_TIMEOUT_S: Final = 30.0
@@ -54,14 +54,16 @@ class _NotYetError(DeployError):
 class RollControl:
     """What the hosts of one roll share.
 
-    `view` is the member list from which the hosts were selected. `is_stopping` is set when no further batch
-    may start, and `has_failed` if a finished host is the reason.
+    `view` is the member list from which the hosts were selected, and `policy` is that node's. `is_stopping`
+    is set when no further batch may start, and `has_failed` if a finished host is the reason.
     """
 
     def __init__(self, args: argparse.Namespace, fleet: Fleet, view: Mapping[str, Any]) -> None:
         self.args = args
         self.view = view
+        self.policy = find_view_policy(view)
         self.fleet = fleet
+        self.may_update_in_service = bool(args.force)  # even a host that discovery still returns
         self.owner = RollOwner.for_this_process()
         self.is_stopping = Event()
         self.has_failed = Event()
@@ -120,18 +122,21 @@ class HostUpdate:
     def update(self, watch_s: float) -> None:
         """Update the host, then watch its health for `watch_s`. Raises DeployError.
 
-        A manually drained host stays drained. If a finished host fails before the command has started, this
-        host is left as it was.
+        A manually drained host stays drained. If a finished host fails before the command has started, or
+        if discovery then still returns this host, it is left as it was.
         """
         before = self._wait_for(self._read_own_row)["drained"]
         if before in (None, DRAIN_REASON):
             self._drain()
             self._show_progress("waiting for open requests")
             self._pause(self._args.settle_s, self._control.has_failed)
-        if self._control.has_failed.is_set():
+        exposure = "" if self._control.has_failed.is_set() else self._wait_for(self._find_exposure)
+        if exposure or self._control.has_failed.is_set():
             if before is None:
                 self._undrain()
             self.steps_done = []
+            if exposure:
+                raise DeployError(f"not updated, because {exposure}; use --force to override")
             return
         if self._wait_for(self._read_own_row)["drained"] is None:
             self.is_drained = False
@@ -155,6 +160,13 @@ class HostUpdate:
         """Return the node's view of itself. Only the node knows for sure whether it is drained."""
         rows = self.node.request(do="look")["picture"]["rows"]
         return next(dict(row) for row in rows if row["is_own"])
+
+    def _find_exposure(self) -> str:
+        """Return why the drained host still gets traffic, or "". Others may have failed during the drain."""
+        if self._control.may_update_in_service:
+            return ""
+        live, _ = members_from_view(self.node.request(do="look")["picture"])
+        return find_exposure(live, [self.member], self._control.policy)
 
     def _drain(self) -> None:
         """Drain the node, and wait until the change has propagated."""
@@ -298,7 +310,7 @@ class HostUpdate:
     def _require_announced_health(self) -> None:
         """Raise _NotYetError while the node's record says that checks fail or have not passed yet."""
         row = self._read_own_row()
-        if row["failing"] or row["more_failing"] or row.get("starting"):
+        if not all(map(is_advisory, row["failing"])) or row["more_failing"] or row.get("starting"):
             raise _NotYetError(f"the node still reports: {row['ill']}")
 
     def _watch_in_service(self, watch_s: float) -> None:

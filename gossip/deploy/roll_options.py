@@ -57,7 +57,11 @@ def build_parser() -> CommandLineParser:
     add_seconds("--canary-s", "update the first host alone, and watch it in service this long", default=0.0)
     add_seconds("--timeout-s", "stop the command if it runs longer on a host (default: no limit)")
     add("--tty", action="store_true", help="run the command in a terminal, like ssh -t")
-    add("--force", action="store_true", help="proceed even if other hosts in the group are out of service")
+    add(
+        "--force",
+        action="store_true",
+        help="proceed even if other hosts are down or a host still gets traffic",
+    )
     add("--dry-run", action="store_true", help="only print the order of the hosts and check SSH access")
     add("--json", action="store_true", help="print one line of JSON per host")
     add_node_arguments(parser)

@@ -12,8 +12,10 @@ from typing import Any, Final
 
 from gossip.control.client import LIVE_STATUSES
 from gossip.core.text import normalize_text
+from gossip.core.views.selection import Policy, Query, Tier, find_served, find_tier, list_services, select
 from gossip.core.wire.record import matches_tags
 from gossip.discovery.members import Member, members_from_view
+from gossip.presentation.member_text import join_with_and
 
 DRAIN_REASON: Final = "gossipd roll"  # `roll` undrains only hosts drained with this reason
 _RACK_TAG: Final = "rack"  # the tag that names a failure domain
@@ -47,6 +49,11 @@ def select_members(members: Iterable[Member], selectors: Sequence[str]) -> list[
     found = list(filter(is_wanted, members))
     name_counts = Counter(member.name for member in found)
     return [member if name_counts[member.name] == 1 else replace(member, name=member.id) for member in found]
+
+
+def is_named_alone(group: Sequence[Member], selectors: Sequence[str]) -> bool:
+    """Return whether `group` is a single host that the user gave by its exact name or address."""
+    return len(group) == 1 and not {group[0].name, group[0].id, group[0].host}.isdisjoint(selectors)
 
 
 def order_by_rack(members: Iterable[Member]) -> list[Member]:
@@ -104,15 +111,48 @@ def find_blocker(group: Sequence[Member], batch: Sequence[Member]) -> str:
     """Return why it is unsafe to drain `batch` now, or "" if it is safe.
 
     It is unsafe if another member of `group` is down or broken, or if no member of a group of several would
-    remain in service. A batch of broken hosts is always safe, because it serves no traffic.
+    remain in service. A batch of broken hosts is safe, unless it has the last healthy host of a service.
     """
-    if all(map(is_broken, batch)):
-        return ""
     ids = {member.id for member in batch}
     others = [member for member in group if member.id not in ids]
+    if all(map(is_broken, batch)):
+        return _find_lost_service(batch, [member for member in others if member.health in LIVE_STATUSES])
     for member in others:
         if outage := describe_outage(member):
             return f"{member.name} is {outage}"
     if len(group) > 1 and all(member.ill for member in others):
         return "no other host in the group would remain in service"
+    return ""
+
+
+def _find_lost_service(batch: Sequence[Member], others: Sequence[Member]) -> str:
+    """Describe a service that is healthy in `batch` and unhealthy on all `others` that offer it, or ""."""
+
+    def is_healthy(member: Member, service: Query) -> bool:
+        return find_tier(member, service, Policy()) < Tier.UNHEALTHY
+
+    for member in batch:
+        for service in list_services(member.tags):
+            best = select(others, service, Policy())
+            if best and is_healthy(member, service) and not is_healthy(best[0], service):
+                return f"no other host in the group is healthy for {service}"
+    return ""
+
+
+def find_exposure(members: Iterable[Member], batch: Sequence[Member], policy: Policy) -> str:
+    """Return why service discovery would return a host of `batch` in spite of its drain, or "".
+
+    `members` is the whole cluster. Members that have just left do not count, because they soon drop out.
+    """
+    names = {member.id: member.name for member in batch}
+    after = [
+        replace(member, availability=member.availability.with_drain()) if member.id in names else member
+        for member in members
+        if member.health in LIVE_STATUSES
+    ]
+    for member in after:
+        if member.id in names and (served := find_served(member, after, policy)):
+            services = join_with_and([*map(str, served)])
+            why = "health.keep_ill is set" if policy.keep_ill else "no other host can take over"
+            return f"service discovery would still return {names[member.id]} for {services} ({why})"
     return ""

@@ -171,6 +171,36 @@ def test_broken_release_reaches_only_one_host(
     assert capfd.readouterr().err == "no member matches web-9\n"
 
 
+@pytest.mark.parametrize(
+    ("setting", "words", "refusal"),
+    [
+        (
+            "health.fail_open=true",
+            ["role=db"],
+            "would still return db-1 for role=db (no other host can take over)",
+        ),
+        ("health.keep_ill=true", ["db*"], "would still return db-1 for role=db (health.keep_ill is set)"),
+        ("health.fail_open=true", ["role=db", "--force"], ""),
+        ("health.fail_open=true", ["db-1"], ""),
+        ("health.fail_open=false", ["role=db"], ""),
+    ],
+)
+def test_the_only_host_of_a_role_is_updated_only_if_discovery_omits_it(
+    spawn, tmp_path, capfd, setting, words, refusal
+):
+    first, second = free_ports(2)
+    options = ["--name", "db-1", "--tag", "role=db", "--set", setting, "--join", f"127.0.0.1:{first}"]
+    spawn(HeadlessNode, first)
+    node = spawn(HeadlessNode, second, *options, "--set", 'checks.disk={run="exec:false", affects=[]}')
+    node.wait_event("member_added")
+    roll = ["roll", *words, "--socket", node.address, "--settle-s=0"]
+    assert main([*roll, "--", "touch", f"{tmp_path}/done"]) == (1 if refusal else 0)
+    out, err = capfd.readouterr()
+    assert refusal in err
+    assert ("warning: service discovery would still" in out) == (not refusal and "true" in setting)
+    assert (tmp_path / "done").exists() == (not refusal)
+
+
 def test_a_script_on_standard_input_causes_a_warning(webs: list[HeadlessNode], tmp_path: Path) -> None:
     (tmp_path / "script").write_text("true\n")
     roll = [*GOSSIPD, "roll", "web-1", "--socket", webs[0].address, "--dry-run", "--", "sh"]

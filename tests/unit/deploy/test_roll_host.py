@@ -86,3 +86,14 @@ def test_a_host_that_never_had_a_peer_is_updated(update: HostUpdate, node: FakeN
     node.peers = []
     update.update(0)
     assert update.is_updated
+
+
+def test_the_command_does_not_start_if_the_last_other_host_dies_during_the_drain(update, node, monkeypatch):
+    node.own["tags"] = {"role": "web"}
+    node.peers = [{**PEER, "tags": {"role": "web"}}]
+    monkeypatch.setattr(update, "_pause", lambda *_: node.peers[0].update(status="dead"))
+    monkeypatch.setattr(update, "_require_propagated", Mock())
+    with pytest.raises(DeployError, match="would still return web-1 for role=web"):
+        update.update(0)
+    assert node.own["drained"] is None
+    update._run_user_command.assert_not_called()
