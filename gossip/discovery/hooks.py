@@ -74,9 +74,7 @@ class _Health(NamedTuple):
 def _read_health(member: MemberView) -> _Health:
     """Return a live member's health."""
     checks = [check for check in (*member.failing, *member.starting) if not check.is_advisory]
-    is_starting = bool(member.starting) and not member.more_failing
-    is_starting &= all(check.is_advisory or check.name in member.excused for check in member.failing)
-    status = classify_health(member.ill, member.drained, is_starting=is_starting)
+    status = classify_health(member.ill, member.drained, is_starting=member.is_only_starting)
     if status == "healthy":
         return _Health()
     names = tuple(sorted({check.name for check in checks} - {""}))

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from gossip.core.text import format_count, printable
 from gossip.core.views.models import MemberView
+from gossip.core.views.selection import is_tag_in_scope
 from gossip.core.wire.health_tags import MAX_REASON_CHARS
 from gossip.presentation import member_text
 from gossip.presentation.outage import HostViews, Outage, find_covering_domain, find_failure_domains
@@ -258,8 +259,7 @@ def format_remaining_capacity(
 
 def _provides(view: MemberView, service: str) -> bool:
     """Return whether a host has the tag that `service` names, as `redis` or as `role=cache`."""
-    tag, has_value, value = service.partition("=")
-    return tag in view.tags and (not has_value or view.tags[tag] == value)
+    return any(is_tag_in_scope(name, value, [service]) for name, value in view.tags.items())
 
 
 def _is_serving(view: MemberView, service: str, lost: Iterable[tuple[str, ...] | None]) -> bool:
@@ -267,7 +267,7 @@ def _is_serving(view: MemberView, service: str, lost: Iterable[tuple[str, ...] |
     if view.failing or view.starting:
         lost = [*lost, *(check.affects for check in (*view.failing, *view.starting))]
         view = replace(view, ill=None, failing=(), starting=(), excused=())
-    names = {service, service.partition("=")[0]}
-    if any(scope is None or not names.isdisjoint(scope) for scope in lost):
+    tags = [tag for tag in view.tags.items() if is_tag_in_scope(*tag, [service])]
+    if any(scope is None or is_tag_in_scope(*tag, scope) for scope in lost for tag in tags):
         return False
     return member_text.describe_condition(view).label not in member_text.OUT_OF_SERVICE_LABELS
