@@ -6,7 +6,7 @@ implements both; the protocols let those layers work without importing it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct
@@ -189,6 +189,9 @@ class RunningNode(NodeApi, Protocol):
     def dead(self) -> Sequence[MemberView]:
         """Return a bounded number of the members most recently declared dead."""
 
+    def absent(self) -> Iterable[MemberView]:
+        """Return the members that left gracefully and are expected back, the most recent departure first."""
+
     def emit(self, event: Event) -> None:
         """Publish an event: log it, and pass it to all watchers."""
 
@@ -215,7 +218,7 @@ class ConfigChange(Struct, frozen=True):
     needs_restart: tuple[SettingDifference, ...] = ()  # not applied
     problem: str = ""  # if set, nothing was changed
     is_misuse: bool = False  # the request is malformed, and would fail on any node
-    warnings: tuple[str, ...] = ()  # about the reloaded files, such as an unset variable
+    warnings: tuple[str, ...] = ()  # about the new settings, such as an unset variable
 
 
 class TableReadResult(Struct, frozen=True):

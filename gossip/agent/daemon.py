@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import time
 import traceback
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from itertools import count
@@ -354,6 +354,9 @@ class Daemon:
 
     def dead(self) -> Sequence[MemberView]:
         return self._node.views.recently_dead(_now())
+
+    def absent(self) -> Iterable[MemberView]:
+        return in_slices(self._node.views.iter_absent(_now()))
 
     def convergence(self) -> ConvergenceView | None:
         return self._node.views.convergence(_now())

@@ -273,7 +273,7 @@ def _open_notifier(daemon: Daemon, open_files: int) -> Callable[[Settings], None
             failing_receivers=notifier.failing_receivers,
         )
     )
-    return lambda settings: notifier.configure(settings.notify.urls)
+    return lambda settings: notifier.configure(settings.notify.urls, settings.notify.left_after_s)
 
 
 def open_systemd_notifier(daemon: Daemon, log: NodeLog) -> None:

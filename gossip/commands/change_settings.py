@@ -19,7 +19,6 @@ from gossip.commands.registry import (
     UsageError,
     command,
 )
-from gossip.config.lint import find_setting_warnings
 from gossip.config.loader import SETTINGS, list_settings
 from gossip.core.redaction import format_setting, redact_setting
 
@@ -44,9 +43,11 @@ def _set(node: NodeApi, args: list[str], *, changed: bool = False, json: bool = 
     is_tag = key.startswith("tags.")  # tag keys are free-form
     if not is_tag and key not in SETTINGS:
         raise _unknown_setting_error(node, key)
-    return _settings_change_result(node.config.change(text), json) or CommandResult(
+    change = node.config.change(text)
+    result = _settings_change_result(change, json) or CommandResult(
         (f"{key} is already {escape_input(value)}",)
     )
+    return result if json else _add_warnings(result, change)
 
 
 @command("reload", "reload the settings file", group=CHANGE)
@@ -56,10 +57,12 @@ def _reload(node: NodeApi, args: list[str], *, json: bool = False) -> CommandRes
     result = _settings_change_result(change, json, "not reloaded: ") or CommandResult(
         ("nothing has changed",)
     )
-    if json:
-        return result
-    typos = find_setting_warnings(node.config.current) if change.changed else ()
-    warnings = [f"warning: {warning}" for warning in (*change.warnings, *typos)]
+    return result if json else _add_warnings(result, change)
+
+
+def _add_warnings(result: CommandResult, change: ConfigChange) -> CommandResult:
+    """Append the warnings about the new settings to a text result."""
+    warnings = [f"warning: {warning}" for warning in change.warnings]
     return replace(result, lines=(*result.lines, *warnings))
 
 

@@ -325,8 +325,9 @@ def validate_setting(key: str, value: object) -> Any:
 
 
 def format_assignment(key: str, value: object) -> str:
-    """Return `key = value` for an error message, or only the key for [notify], whose values hold secrets."""
-    return key if key.startswith(_PRIVATE_PREFIX) else f"{key} = {format_value(value)}"
+    """Return `key = value` for an error message, or only the key for [notify], whose texts hold secrets."""
+    is_private = key.startswith(_PRIVATE_PREFIX) and not isinstance(value, int | float)
+    return key if is_private else f"{key} = {format_value(value)}"
 
 
 def find_setting_type(key: str) -> SettingType | None:

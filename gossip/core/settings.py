@@ -227,6 +227,7 @@ class NotifySettings(Struct, frozen=True):
     """[notify]: the receivers of alerts."""
 
     urls: tuple[str, ...] = ()
+    left_after_s: Annotated[float, Range(0, 604_800)] = 0.0
 
 
 class LogSettings(Struct, frozen=True):

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from gossip.config.arguments import CommandLineParser
+from gossip.config.shell_operators import find_shell_operator_warning_in_words
 from gossip.deploy.member_list import add_node_arguments
 
 _DAY_S: Final = 86_400
@@ -95,6 +96,8 @@ def parse_arguments(parser: CommandLineParser, argv: Sequence[str]) -> argparse.
             f"--timeout-s must be above 0 and at most {_DAY_S} seconds, found {args.timeout_s:g}; "
             "omit it for no limit"
         )
+    if len(args.command) > 1 and (warning := find_shell_operator_warning_in_words(args.command, "-- ")):
+        parser.warn(warning)
     args.line = args.command[0] if len(args.command) == 1 else shlex.join(args.command)
     return args
 

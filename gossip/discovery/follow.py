@@ -27,6 +27,7 @@ from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
 from gossip.config.arguments import CommandLineParser
+from gossip.config.shell_operators import find_shell_operator_warning
 from gossip.control.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE
 from gossip.control.client import LIVE_STATUSES, ControlClient, open_client, require_subscription
 from gossip.control.finder import NodeFinder
@@ -151,6 +152,8 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
         parser.error(f"argument --exec: {error}")
     if args.command and shutil.which(args.command[0]) is None:
         parser.error(f"argument --exec: program not found: {args.command[0]}")
+    if warning := find_shell_operator_warning(args.exec):
+        parser.warn(f"--exec: {warning}")
     args.path = None if args.output == "-" else Path(expand_path(args.output)).resolve()
     if args.path is None:
         args.once = True

@@ -114,6 +114,9 @@ class FakeNodeApi:
     def dead(self) -> list[MemberView]:
         return [row for row in self.blocked if row.status in ("dead", "unreachable")]
 
+    def absent(self) -> list[MemberView]:
+        return [row for row in self.blocked if row.status == "left"]
+
     def out_of_service(self) -> OutOfService:
         view = MemberView("10.0.0.9:5001", name="web-9", failing=(FailingCheck("web", 9, "HTTP 503"),))
         return OutOfService({"unhealthy": 1}, [("unhealthy", view)])

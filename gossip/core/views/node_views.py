@@ -225,6 +225,28 @@ class NodeViews:
         views = (self.tombstone(address, now) for address in islice(dead, MAX_DEAD_IN_METRICS))
         return [view for view in views if view is not None]
 
+    def iter_absent(self, now: Instant) -> Iterator[MemberView]:
+        """Yield the members that left gracefully and are expected back, the most recent departure first.
+
+        A member is not expected if it was drained, or if it was replaced: a live member, or one that died or
+        left later, has its name or its key.
+        """
+        table = self._membership.table
+        tombstones = list(self._membership.tombstones)
+        if not any(each.state is MemberState.LEFT for each in tombstones):
+            return
+        live = (table.local_record, *(member.record for member in table.members.values()))
+        taken = {identity for record in live if record for identity in (record.name, record.key)}
+        for tombstone in reversed(tombstones):
+            if (record := tombstone.record) is None:
+                continue
+            identities = {record.name or record.key, record.key}
+            if tombstone.state is MemberState.LEFT and taken.isdisjoint(identities):
+                view = self.tombstone(tombstone.address, now)
+                if view is not None and view.drained is None:
+                    yield view
+            taken |= identities
+
     def out_of_service(self, now: Instant) -> OutOfService:
         """Count the unhealthy, starting and drained members, and list a bounded number of them.
 
