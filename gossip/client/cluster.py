@@ -20,6 +20,7 @@ from gossip.client.session import NodeSession, Session
 from gossip.client.snapshot import MemberSnapshot
 from gossip.client.timeouts import Deadline
 from gossip.control.client import ControlClient
+from gossip.core.views.selection import build_query, select
 
 _CHANGE_VISIBLE_TIMEOUT_S = 1.0
 _NO_WAIT_RESOLVE_TIMEOUT_S = 0.1  # the longest that DNS may block `Cluster(wait=False)`
@@ -61,6 +62,18 @@ class Members:
         (1, 0)
         """
         return [*self.session.snapshot.select(tags).members]
+
+    def discover(self, port_tag: str = "", **tags: str) -> list[Member]:
+        """Return the members that should get traffic, by the same rule as DNS, `/sd` and templates.
+
+        Unlike `members`, this omits unhealthy and drained members while better ones exist. With `port_tag`,
+        only members with a port number in that tag count. A member that has left is never returned.
+
+        >>> cluster.discover(role="cache") == [cluster.me]
+        True
+        """
+        query = build_query(normalize_tags(tags), port_tag)
+        return select(self.session.snapshot.members.values(), query, self.me.policy)
 
     def owner(self, key: object, /, **tags: str) -> Member:
         """Return the owner of `key` among the live members with these tags; raise NoMember if there are none.

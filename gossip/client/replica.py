@@ -189,9 +189,10 @@ class Replica:
 def _event_fields(member: Member) -> tuple[object, ...]:
     """Return the values whose change causes a MemberUpdated."""
     reachable_and_stable = member.unreachable_since is None, member.unsteady_since is None
-    return member.name, member.state, member.tags, member.health, reachable_and_stable, member.ill
+    reported = member.ill, member.failing, member.availability
+    return member.name, member.state, member.tags, member.health, reachable_and_stable, reported
 
 
 def _compared_fields(member: Member) -> tuple[object, ...]:
     """Return the values whose change updates the snapshot, with or without an event."""
-    return *_event_fields(member), member.since, member.started
+    return *_event_fields(member), member.since, member.started, member.policy

@@ -605,7 +605,9 @@ class Node:
             out.events += self.membership.exclude_disallowed(now)
         self._provenance.set_limits(settings.explain.history, 2 * settings.gossip.max_members)
         if self._local.apply_settings():
+            record = self.local_record
             self._broadcaster.announce(out, now)
+            out.events += health_events(record, self.local_record)
             out.events += self.membership.descriptions.report_name_conflict(self.local_record)
         return self._finish(out, now)
 

@@ -46,7 +46,10 @@ def redact_setting(value: object) -> object:
     A table becomes a tuple of `NAME=VALUE` strings, because programs expect no objects among the values.
     """
     if isinstance(value, dict):
-        value = tuple(f"{name}={text}" for name, text in value.items())
+        value = tuple(
+            f"{name}=[{','.join(item)}]" if isinstance(item, tuple) else f"{name}={item}"
+            for name, item in value.items()
+        )
     if isinstance(value, tuple):
         return tuple(map(redact_setting, value))
     if isinstance(value, SecretUrls):

@@ -36,7 +36,7 @@ from gossip.control.sockets import AmbiguousNodeError, SocketError
 from gossip.core.text import format_count, printable
 from gossip.discovery import FollowError
 from gossip.discovery.follow_command import ExecError, FollowCommand
-from gossip.discovery.members import may_be_undiscovered
+from gossip.discovery.members import find_view_lifetime_s, may_be_undiscovered
 from gossip.util.paths import expand_path
 from gossip.util.program import list_shipped_directory
 from gossip.util.terminal import print_error, redirect_to_null
@@ -60,7 +60,7 @@ Bundled templates: {}.
 
 Custom templates are written in Jinja; see docs/DISCOVERY.md. Template variables:
 
-  members                     the live members, sorted by address and filtered by --tag
+  members                     the members that service discovery selects for --tag, sorted by address
   dead                        the members that died or left
   node                        the node being queried
   other_lines                 the output file's text outside "# gossipd: begin" to "# gossipd: end"
@@ -230,7 +230,7 @@ class Follower:
                 while self._must_wait_for_peers(reply):
                     self._wait_for_update(node, _RETRY_S)
                     reply = self._fetch_when_quiet(node)
-            wait_s = _POLL_INTERVAL_S
+            wait_s = min(_POLL_INTERVAL_S, find_view_lifetime_s(reply["picture"]))
             try:
                 self._require_complete_view(node, reply)
                 if not self._update(reply["picture"]) and self._problem:

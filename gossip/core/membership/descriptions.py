@@ -73,6 +73,7 @@ def health_events(before: Record | None, record: Record) -> list[ev.Event]:
                 more_failing=failure.more_failing,
                 drained=failure.drained,
                 starting={check.name: check.why for check in failure.starting},
+                affects=failure.scopes,
             )
         ]
     assert previous is not None

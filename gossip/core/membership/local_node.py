@@ -17,7 +17,7 @@ from msgspec import Struct, field
 
 from gossip.core.effects import Instant
 from gossip.core.events import ClientRejection
-from gossip.core.settings import LiveSettings
+from gossip.core.settings import LiveSettings, resolve_checks
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import FailingCheck, HealthFailure, build_health_failure
@@ -65,6 +65,7 @@ class LocalNode:
         failing = saved.failing if saved else ()
         self._failing = {each.name: each for each in failing if each.name in settings.current.checks}
         self._starting: dict[str, str] = {}
+        self._announced_health: HealthFailure | None = None
         self._is_leaving = False
         self._started_at = int(now.wall)
         # Legacy entries have whole seconds. Of two states within one second, legacy peers keep the greater.
@@ -77,7 +78,8 @@ class LocalNode:
         record = self.record
         receivers = fingerprint_receivers(self._settings.current.notify.urls)
         wanted = (self._settings.current.node.name, self._state, self._tags, receivers)
-        return (record.name, record.state, record.tags, record.receivers) != wanted
+        has_new_scopes = self.health_failure != self._announced_health
+        return has_new_scopes or (record.name, record.state, record.tags, record.receivers) != wanted
 
     @property
     def identity(self) -> Identity:
@@ -188,7 +190,13 @@ class LocalNode:
             since, _, why = self._overrides[_DRAINED].value.partition(" ")
             drained = FailingCheck("", int(since), why)
         starting = [FailingCheck(name, self._started_at, why) for name, why in self._starting.items()]
-        return build_health_failure([*self._failing.values()], drained, starting)
+        failure = build_health_failure([*self._failing.values()], drained, starting)
+        if failure is None:
+            return None
+        checks = resolve_checks(self._settings.current.checks, self._settings.current.health)
+        # A check that a reload has removed keeps its scope until it is reported as healthy.
+        former = self._announced_health.scopes if self._announced_health else {}
+        return failure.with_scopes({**former, **{name: check.affects for name, check in checks.items()}})
 
     def _set_override(self, key: str, value: str) -> None:
         """Override a setting, or drop the override if `value` equals the configured value."""
@@ -220,12 +228,13 @@ class LocalNode:
             self.secret = self._signatures.new_secret()
             incarnation_ms = int(1000 * now.wall)
         self._incarnation_ms = incarnation_ms
+        self._announced_health = self.health_failure
         record = self._sign_record(
             self._address,
             incarnation_ms,
             is_leaving=self._is_leaving,
             started_at=self._started_at,
-            health_failure=self.health_failure,
+            health_failure=self._announced_health,
         )
         if (
             record.entry.supersedes(self._highest_entry)
