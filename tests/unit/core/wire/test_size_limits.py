@@ -13,6 +13,7 @@ from gossip.core.wire.record import (
     MAX_TAGS_BYTES,
     check_tags_size,
     describe_malformed_record,
+    find_first_record,
     parse_record,
 )
 from gossip.core.wire.reply import RawReply, ReplyEnd, ReplyReader
@@ -162,3 +163,19 @@ def test_reading_stops_exactly_at_max_bytes(last):
     reader = ReplyReader(max_bytes=4, max_lines=100)
     assert reader.feed(b"abc") is None
     assert reader.to_reply(reader.feed(last)) == RawReply(b"abcd", ReplyEnd.MAX_BYTES)
+
+
+@pytest.mark.parametrize("chunk_size", [1, 4, 100])
+@pytest.mark.parametrize("head", [b"", b"#word B first\n", b"a\n#wor\n"])
+def test_reading_stops_after_the_wanted_line_however_the_reply_is_chunked(head, chunk_size):
+    wanted = (head or b"\n") + b"#word B record\n"
+    data = wanted + b"rest\n"
+    reader = ReplyReader(max_bytes=100, max_lines=100, stop_prefix=b"#word B ")
+    ends = (reader.feed(data[at : at + chunk_size]) for at in range(0, len(data), chunk_size))
+    assert reader.to_reply(next(filter(None, ends))) == RawReply(wanted, ReplyEnd.ENOUGH)
+
+
+def test_a_record_that_was_cut_off_does_not_describe_the_sender():
+    line = NodeHarness().record(A).line
+    assert find_first_record(line + b"\r\n") == line
+    assert find_first_record(line) is None
