@@ -20,7 +20,7 @@ from hatch_build import for_pypi
 from tests.support.processes import HOST, ROOT, free_ports
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-NOT_EXTRAS = {"dev", "fuzz", "race"}  # for those who change gossipd
+NOT_EXTRAS = {"dev", "fuzz", "mutate", "race"}  # for those who change gossipd
 
 
 def pins(path: Path) -> dict[str, str]:
