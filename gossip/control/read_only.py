@@ -24,6 +24,7 @@ _READABLE = (
     "history",
     "members",
     "plaintext_members",
+    "redirected_checks",
     "save_error",
     "secrets",
     "status",

@@ -35,6 +35,7 @@ OTHER_VALUES = {
     "hooks.accept_from": ("10.0.0.0/24",),
     "log.levels": ("pull=debug",),
     "notify.urls": ("exec:true",),
+    "notify.left_after_s": 600.0,
 }
 
 
