@@ -79,3 +79,15 @@ def test_a_client_is_shed_while_a_handshake_is_young_and_keeps_no_place_in_the_q
     assert not young.dead
     young.kill()
     assert pass_through(gate, OTHER)
+
+
+def test_one_waiting_client_aborts_only_one_handshake(clock, monkeypatch):
+    monkeypatch.setattr(admission, "HANDSHAKES_MAX", 8)  # unknown networks may use seven slots
+    gate = HandshakeAdmission(WAIT_TIMEOUT_S)
+    gate.trust(HOST)
+    stalled = [stall(gate) for _ in range(8)]
+    clock[0] += 1
+    assert pass_through(gate, OTHER)
+    stalled[0].join()
+    assert not any(each.dead for each in stalled[1:])
+    gevent.killall(stalled)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 from datetime import timedelta
 
+import gevent
 import pytest
 from gevent.event import Event
 from msgspec.structs import replace
@@ -20,7 +21,6 @@ from gossip.net.tls.certificates import (
     is_newer_secret,
     wrong_name_error,
 )
-from tests.support.peers import until
 from tests.support.tls import FUTURE, NOW, PAST
 
 CERT = Certificate("CN=n1", "CN=Ours", frozenset(), (), False, PAST, FUTURE)
@@ -129,8 +129,9 @@ def test_every_name_is_checked_again_after_a_minute_and_then_loses_its_old_addre
     dns.answer = list
     dns.now += 60
     assert dns.covers("a", "b")  # the lookups run in the background
-    until(lambda: not dns.covers("a", "b"), "the new addresses")
-    assert sorted(dns.asked) == ["a", "a", "b", "b"]
+    gevent.idle()
+    assert dns.asked == ["a", "b", "a", "b"]
+    assert not dns.covers("a", "b")
 
 
 def test_the_cache_of_names_is_bounded(dns, monkeypatch):

@@ -58,8 +58,11 @@ def test_a_connection_is_aborted_at_the_second_when_the_peers_certificate_expire
         dialled.recv(100)
 
 
-def test_nothing_is_buffered_after_the_peers_close_notify(settings, sockets):
+@pytest.mark.parametrize("has_closed_first", [False, True])
+def test_nothing_is_buffered_after_the_peers_close_notify(settings, sockets, has_closed_first):
     dialled, accepted = shake_hands(TlsParty(settings), TlsParty(settings), sockets)
+    if has_closed_first:
+        dialled.close_notify()
     assert not dialled.has_peer_closed
     assert dialled.decrypt(accepted.encrypt(b"last") + accepted.close_notify()) == b"last"
     assert dialled.has_peer_closed
@@ -76,6 +79,16 @@ def test_a_handshake_may_take_exactly_its_limit_of_bytes(settings, monkeypatch):
             far.shutdown(socket.SHUT_WR)
             with pytest.raises(TlsError, match=problem):
                 client.tls.client_handshake(near, PEER, monotonic() + WAIT_TIMEOUT_S)
+
+
+@pytest.mark.parametrize(("size", "error"), [(10, ConnectionResetError), (11, TlsError)])
+def test_the_same_limit_applies_to_bytes_that_bring_no_data(settings, sockets, monkeypatch, size, error):
+    dialled, accepted = shake_hands(TlsParty(settings), TlsParty(settings), sockets)
+    monkeypatch.setattr(connection, "HANDSHAKE_BYTES_MAX", 10)
+    sockets[1].sendall(accepted.encrypt(b"a record that never arrives in full")[:size])
+    sockets[1].shutdown(socket.SHUT_WR)
+    with pytest.raises(error):
+        dialled.recv(100)
 
 
 def test_a_certificate_without_alternative_names_covers_no_address(settings, sockets, tmp_path):
