@@ -67,9 +67,13 @@ def test_a_member_is_dead_exactly_when_its_suspicion_times_out(failures, dead_af
     assert suspect.fail_at(dead_after_s - early_s, failures[-1][1]) == status
 
 
-def test_a_stopped_process_is_dead_after_two_refusals_in_a_row():
+@pytest.mark.parametrize(("early_s", "status"), [(STEP_S, "suspect"), (0, "dead")])
+def test_a_stopped_process_is_dead_after_two_refusals_that_are_two_seconds_apart(early_s, status):
     suspect = Suspect()
-    assert [suspect.fail_at(after_s, REFUSED) for after_s in (0, 2.5)] == ["suspect", "dead"]
+    assert suspect.fail_at(0, REFUSED) == "suspect"
+    suspect.world.node.handle_outbound_stream(99, A, suspect.world.now)  # its pull serves as the next probe
+    suspect.is_probing = True
+    assert suspect.fail_at(2 - early_s, REFUSED) == status
 
 
 def test_another_failure_between_two_refusals_restarts_their_count():

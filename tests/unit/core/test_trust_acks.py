@@ -127,6 +127,7 @@ def test_the_nonce_of_an_earlier_suspicion_does_not_clear_a_later_one():
     world.connect_and_reply(A, world.record(A))
     world.mono += 0.1
     world.node.handle_stream_end(world.open_outbound(A), world.now)
+    world.mono += 0.01
     world.receive(relay, held_back)  # the probe is in flight, so no newer nonce exists yet
     assert events_of_type(world.fail(A, TIMED_OUT), ev.MemberSuspected)
     assert status_of_a(world) == "suspect"
@@ -264,3 +265,14 @@ def test_a_relay_keeps_a_peers_nonce_for_ten_seconds(wait_s, is_relayed):
     world.receive(relay, encode_suspect(A, [b"17"]))
     world.tick(wait_s)
     assert (relay in sent_lines(world.receive(to_a, world.ack(A, nonces=[b"17"])))) is is_relayed
+
+
+@pytest.mark.parametrize("is_direct_probe", [True, False])
+def test_an_ack_in_a_reply_counts_only_if_a_direct_probe_asked_for_it(is_direct_probe):
+    world, relay = with_relay()
+    if not is_direct_probe:
+        world.node.connect(A, world.now)
+    world.receive(relay, encode_suspect(A, [b"17"]))
+    world.wake_after(0.1)
+    ack = world.ack(A, nonces=[b"17"])
+    assert (ack in sent_lines(world.reply(A, world.record(A), ack)).get(relay, [])) is is_direct_probe

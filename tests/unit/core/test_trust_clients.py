@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossip.core import events as ev
+from gossip.core.dissemination.streams import MAX_EXTRA_OUTBOUND
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import BUCKETS, encode_hello, encode_pull, encode_suspect
 from tests.support.core.harness import (
@@ -164,6 +165,14 @@ def test_inbound_streams_are_limited_and_the_newest_of_the_busiest_host_goes():
     assert closed_streams(world.open_inbound(C)[1]) == [crowd[1][0]]
     stream, out = world.open_inbound(nth_address(0))
     assert (closed_streams(out), sent_lines(out)) == ([stream], {})
+
+
+def test_outbound_streams_are_limited_too():
+    world = quiet_node()
+    members = [nth_address(number) for number in range(MAX_EXTRA_OUTBOUND + 1)]
+    world.admit(*members)
+    outs = [world.node.handle_outbound_stream(world.next_stream(), each, world.now) for each in members]
+    assert [len(closed_streams(out)) for out in outs] == [0] * MAX_EXTRA_OUTBOUND + [1]
 
 
 def test_a_dialled_stream_is_closed_if_its_peer_has_died_meanwhile():

@@ -155,7 +155,22 @@ def test_a_remote_peer_cannot_point_this_node_at_its_own_loopback(path):
     assert events_of_type(out, ev.CandidateDiscovered) == []
 
 
+def test_the_key_of_a_lost_member_stays_trusted_on_inbound_streams():
+    world, _, _ = with_relay()
+    lose(world, A)
+    world.receive(world.open_inbound(B)[0], world.record(A, age_s=0, leaving=True))
+    assert world.blacklisted() == {A: "left"}
+
+
 # Records of this node.
+
+
+def test_a_record_from_before_a_restart_is_superseded_although_the_clock_went_back():
+    world = NodeHarness()
+    before = world.node.local_record
+    restarted = NodeHarness(mono=world.mono - 10, saved=world.node.snapshot(world.now)).node.local_record
+    assert restarted.key == before.key
+    assert restarted.supersedes(before)
 
 
 def test_a_forged_record_of_this_node_does_not_move_its_incarnation():
@@ -172,6 +187,15 @@ def test_a_false_entry_of_this_node_is_refuted_only_within_half_the_clock_skew(a
     out = world.connect_and_reply(B, world.record(B), Entry(OWN, int(world.now.wall) + ahead_s, 9))
     assert bool(events_of_type(out, ev.OwnEntryRefuted)) is is_refuted
     assert world.node.local_record.key == key
+
+
+@pytest.mark.parametrize(("back_s", "keeps_key"), [(29.999, True), (30, False)])
+def test_this_node_changes_its_key_once_its_incarnation_is_ahead_by_over_half_the_skew(back_s, keeps_key):
+    world = NodeHarness()
+    key = world.node.local_record.key
+    world.wall_ahead = -back_s
+    world.node.set_state(1, world.now)
+    assert (world.node.local_record.key == key) is keeps_key
 
 
 # First-hand records.

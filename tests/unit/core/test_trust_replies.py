@@ -13,6 +13,7 @@ from tests.support.core.harness import (
     C,
     NodeHarness,
     events_of_type,
+    make_settings,
     nth_address,
     requests_by_peer,
 )
@@ -109,3 +110,38 @@ def test_every_line_of_a_batch_is_reported_also_beside_a_forgery():
     out = world.connect_and_reply(A, world.record(A), *lines)
     kinds = [ev.StateChanged, ev.StateChanged, ev.MemberBlacklisted, ev.MemberBlacklisted, ev.StrikeGiven]
     assert [type(event) for event in events_of_type(out, *kinds)] == kinds
+
+
+def test_a_member_that_replies_with_its_leave_record_introduces_nobody():
+    world = node_with(A)
+    probe(world, A)
+    out = world.reply(A, world.record(A, age_s=0, leaving=True), world.record(B))
+    assert (out.finished.against, world.blacklisted()) == ("left", {A: "left"})
+    assert events_of_type(out, ev.CandidateDiscovered) == []
+
+
+@pytest.mark.parametrize("outcome", ["admitted", "table_full", "left"])
+@pytest.mark.parametrize(("life", "is_believed"), [(0, True), (1, False)])
+def test_a_peer_is_believed_again_only_if_the_subject_confirmed_the_reported_key(outcome, life, is_believed):
+    world = node_with(B, gossip={"max_members": 1 if outcome == "table_full" else 9})
+    relay = world.open_outbound(B)
+    assert A in requests_by_peer(world.receive(relay, world.record(A)))
+    out = world.reply(A, world.record(A, life=life, leaving=outcome == "left"))
+    if A in requests_by_peer(out):  # another key makes the node fetch the whole table
+        world.reply(A, world.record(A, life=life, leaving=outcome == "left"))
+    world.node.apply_settings(make_settings(streams={"dialled": 0}), world.now)
+    world.connect_and_reply(A, world.record(A, life=life))
+    out = world.receive(relay, world.record(A, age_s=0, life=2))
+    assert bool(events_of_type(out, ev.HintIgnored)) is not is_believed
+
+
+def test_a_report_of_a_new_key_is_a_hint_for_a_member_and_a_discovery_for_any_other_node():
+    world = node_with(A, B)
+    out = world.receive(world.open_outbound(B), world.record(A, life=1), world.record(C))
+    assert [type(event) for event in out.events] == [ev.HintReceived, ev.CandidateDiscovered]
+
+
+def test_reports_of_other_clusters_stop_at_max_members():
+    world = node_with(gossip={"max_members": 2})
+    replies = [world.connect_and_reply(peer, b"#cluster other") for peer in (A, B, C)]
+    assert [len(events_of_type(out, ev.ClusterMismatch)) for out in replies] == [1, 1, 0]

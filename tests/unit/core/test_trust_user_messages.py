@@ -6,17 +6,22 @@ import pytest
 
 from gossip.core import events as ev
 from gossip.core import user_messages
+from gossip.core.effects import SaveSnapshot
 from gossip.core.wire.address import Address
 from gossip.core.wire.signing import encode_base64, sign_line
 from tests.support.core.harness import ED, OWN, SKEW_S, A, B, C, NodeHarness, secret_of
 
 
-def ask(world, sender=A, age_ms=0, name="uptime"):
-    """Deliver a member's query. Return why it was refused, or None."""
+def deliver_query(world, sender, age_ms, name):
     key = encode_base64(ED.public_key(secret_of(sender)))
     unsigned = f"#question {sender} {int(1000 * world.now.wall) - age_ms} {name} {OWN} - {key}"
     line = sign_line(unsigned.encode(), "", secret_of(sender), ED)
-    (event,) = world.node.handle_query(sender.host, line, world.now).events
+    return world.node.handle_query(sender.host, line, world.now)
+
+
+def ask(world, sender=A, age_ms=0, name="uptime"):
+    """Deliver a member's query. Return why it was refused, or None."""
+    (event,) = deliver_query(world, sender, age_ms, name).events
     return event.reason if isinstance(event, ev.ClientRefused) else None
 
 
@@ -81,6 +86,16 @@ def test_the_members_of_one_host_reduce_only_their_own_share(monkeypatch):
     monkeypatch.setattr(user_messages, "_SHARED_QUOTA", 13)
     crowd = [Address(A.host, port) for port in (1, 2, 3)]
     world = node_with(*crowd, B)
-    assert [count_accepted(world, sender) for sender in (*crowd, B)] == [13, 6, 4, 6]
-    world.tick(SKEW_S + 60)
-    assert [count_accepted(world, sender) for sender in (B, crowd[0])] == [13, 6]
+    for _ in range(2):
+        assert [count_accepted(world, sender) for sender in (*crowd, B)] == [13, 6, 4, 6]
+        world.tick(1)
+        assert ask(world, crowd[-1]) == "too_many"
+        world.tick(SKEW_S + 60)
+
+
+def test_every_accepted_message_is_saved_so_that_a_restart_permits_no_replay():
+    world = NodeHarness(node={"data_dir": "data"})
+    world.admit(A)
+    for name in ("first", "second"):
+        world.node.snapshot(world.now)
+        assert SaveSnapshot() in deliver_query(world, A, 0, name).effects

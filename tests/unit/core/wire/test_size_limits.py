@@ -17,7 +17,7 @@ from gossip.core.wire.record import (
     parse_record,
 )
 from gossip.core.wire.reply import RawReply, ReplyEnd, ReplyReader
-from tests.support.core.harness import RULES, WALL, A, B, NodeHarness, nth_address, reply_of
+from tests.support.core.harness import RULES, WALL, A, B, NodeHarness, make_settings, nth_address, reply_of
 
 
 def padded(line, size, last_fields):
@@ -179,3 +179,10 @@ def test_a_record_that_was_cut_off_does_not_describe_the_sender():
     line = NodeHarness().record(A).line
     assert find_first_record(line + b"\r\n") == line
     assert find_first_record(line) is None
+
+
+def test_tags_that_were_set_by_hand_are_dropped_if_a_longer_name_leaves_no_room():
+    world = NodeHarness()
+    world.node.set_tags({"a": "x" * (MAX_TAGS_BYTES - 2)}, world.now)
+    world.node.apply_settings(make_settings(node={"name": "é" * 11}), world.now)
+    assert parse_record(world.node.local_record.line)[4:6] == ("é" * 11, {})
