@@ -9,7 +9,7 @@
 # make search  search for invariant violations with randomised attacks, until Ctrl-C (ARGS="--seeds 80" takes a minute)
 # make model  check the Spin model of the security guarantees, and replay its runs against the core (needs spin and a C compiler)
 # make fuzz   coverage-guided fuzzing of the parsers (five minutes)
-# make mutate  mutation tests of the code that decides what to trust and who is dead (half an hour; ARGS=gossip/net/tls limits it)
+# make mutate  mutation tests of the code that decides what to trust and who is dead (long; ARGS=gossip/net/tls limits it)
 # make soak   ten minutes of mixed load on five nodes; fails on data loss, crashes or leaks (ARGS is passed on)
 # make docs   regenerate the reference pages in docs/ and config/events.schema.json
 # make bench  relative cost of the listener, core, library, log shipping and an idle node (four minutes; needs a C compiler)

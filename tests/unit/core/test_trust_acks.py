@@ -276,3 +276,16 @@ def test_an_ack_in_a_reply_counts_only_if_a_direct_probe_asked_for_it(is_direct_
     world.wake_after(0.1)
     ack = world.ack(A, nonces=[b"17"])
     assert (ack in sent_lines(world.reply(A, world.record(A), ack)).get(relay, [])) is is_direct_probe
+
+
+def test_a_cached_ack_is_not_reused_after_20_ms():
+    world = NodeHarness(mono=0.0)
+    first = world.node.reply_to(A.host, ASK, world.now)
+    world.mono = 0.02
+    assert world.node.reply_to(A.host, ASK, world.now) != first
+
+
+def test_a_relay_that_suspects_nothing_adds_no_nonce_of_its_own():
+    world, _ = with_relay()
+    to_a = world.open_outbound(A)
+    assert nonces_sent(world.receive(world.open_inbound(B)[0], encode_suspect(A, [b"17"])), to_a) == (b"17",)

@@ -284,3 +284,11 @@ def test_one_reply_brings_two_records_for_each_of_max_new_lines(relayed, discove
     out = world.connect_and_reply(A, world.record(A), *records)
     assert A in world.accepted_records()
     assert len(events_of_type(out, ev.CandidateDiscovered)) == discovered
+
+
+@pytest.mark.parametrize("age_s", [50, 60])
+def test_a_first_hand_record_that_is_not_newer_is_not_passed_on(age_s):
+    world, _, _ = with_relay()
+    record = world.record(A, age_s=age_s)
+    world.mono += 1
+    assert sent_lines(world.connect_and_reply(A, record)) == {}

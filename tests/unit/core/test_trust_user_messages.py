@@ -99,3 +99,13 @@ def test_every_accepted_message_is_saved_so_that_a_restart_permits_no_replay():
     for name in ("first", "second"):
         world.node.snapshot(world.now)
         assert SaveSnapshot() in deliver_query(world, A, 0, name).effects
+
+
+def test_a_restart_keeps_the_replay_cache():
+    here, there = NodeHarness(), NodeHarness(5, own=A)
+    here.connect_and_reply(A, there.node.local_record)
+    there.wall_ahead = 30  # so the query still looks newer than the restart
+    query = there.node.messages.create_query(OWN, "uptime", "", there.now)
+    assert here.node.handle_query(A.host, query, here.now).events == [ev.QueryReceived(A, "uptime", "")]
+    restarted = here.new_node(saved=here.node.snapshot(here.now))
+    assert restarted.handle_query(A.host, query, here.now).events == [ev.ClientRefused(A.host, "repeated")]
