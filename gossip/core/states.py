@@ -102,7 +102,7 @@ class Transition(NamedTuple):
 TRANSITIONS = (
     # Discovery and admission.
     Transition({UNKNOWN, CANDIDATE}, Evidence.REPORT, CANDIDATE, ev.CandidateDiscovered),
-    Transition({REJECTED}, Evidence.REPORT, REJECTED, ev.CandidateDiscovered),
+    Transition({REJECTED}, Evidence.REPORT, REJECTED, ev.CandidateDiscovered),  # a newer record is probed
     Transition({UNKNOWN, CANDIDATE}, Evidence.PROBE_FAILURE, REJECTED, ev.CandidateRefused),
     Transition(CANDIDATES, Evidence.EXPIRY, UNKNOWN, None),
     Transition(_UNLISTED, Evidence.REPLY, ALIVE, ev.MemberAdded),

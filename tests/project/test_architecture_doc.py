@@ -38,18 +38,9 @@ def test_the_drawing_has_every_change_of_state_that_needs_no_operator():
     assert drawn >= {row for row in ROWS if row[1] not in OPERATOR_EVIDENCE and row[0] is not row[2]}
 
 
-def test_the_drawing_puts_each_state_in_its_group():
-    boxes = {}
-    open_boxes = []
-    for words in map(str.split, DRAWING.splitlines()):
-        if words[:1] == ["subgraph"]:
-            open_boxes.append(boxes.setdefault(words[1], set()))
-        elif words == ["end"]:
-            open_boxes.pop()
-        else:
-            for box in open_boxes:
-                box.update(MemberState[name] for name in words if name.isupper())
-    assert boxes == GROUPS
+def test_the_groups_have_their_states():
+    listed = re.findall(r"^- (\w+): (.+)$", SECTION, re.MULTILINE)
+    assert {group: {MemberState[name] for name in names.split(", ")} for group, names in listed} == GROUPS
 
 
 def test_the_tables_have_every_state_and_every_transition_with_its_event():
