@@ -1,9 +1,9 @@
 """A pytest plugin that keeps the test run of one mutant short.
 
 mutmut passes the tests that call the mutated function, fastest first. Collecting hundreds of them takes
-longer than killing a typical mutant, so they are collected in two batches: the mutated module's own tests,
-and then the others. Each batch ends at a limit of CPU time, which leaves out the slow simulations. The limit
-can only add survivors; it never counts as a kill.
+longer than killing a typical mutant, so they are collected in batches: the mutated module's own tests, the
+core's tests of trust, and then the others. Each batch ends at a limit of CPU time, which leaves out the slow
+simulations. The limit can only add survivors; it never counts as a kill.
 """
 
 from __future__ import annotations
@@ -35,9 +35,10 @@ class _KillRun:
         return True
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
-        own = [test for test in session.config.args if test.startswith(self._own_prefix)]
-        others = [test for test in session.config.args if not test.startswith(self._own_prefix)]
-        for batch in filter(None, (own, others)):
+        batches: dict[str, list[str]] = {self._own_prefix: [], "tests/unit/core/test_trust_": [], "": []}
+        for test in session.config.args:
+            batches[next(filter(test.startswith, batches))].append(test)
+        for batch in filter(None, batches.values()):
             session.perform_collect(list(dict.fromkeys(test.partition("::")[0] for test in batch)))
             collected = {item.nodeid: item for item in session.items}
             items = [collected[test] for test in batch]
