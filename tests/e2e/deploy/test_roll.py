@@ -192,6 +192,7 @@ def test_the_only_host_of_a_role_is_updated_only_if_discovery_omits_it(
     options = ["--name", "db-1", "--tag", "role=db", "--set", setting, "--join", f"127.0.0.1:{first}"]
     spawn(HeadlessNode, first)
     node = spawn(HeadlessNode, second, *options, "--set", 'checks.disk={run="exec:false", affects=[]}')
+    node.wait_event("control_opened")
     node.wait_event("member_added")
     roll = ["roll", *words, "--socket", node.address, "--settle-s=0"]
     assert main([*roll, "--", "touch", f"{tmp_path}/done"]) == (1 if refusal else 0)
