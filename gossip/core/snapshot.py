@@ -157,19 +157,18 @@ def restore_snapshot(membership: Membership, snapshot: Snapshot, now: Instant, l
     back-off, since the clock may have been wrong. Only the first record's signature is verified; if it is
     invalid, the members are restored without their records.
     """
-
-    def is_new(address: Address) -> bool:  # this node may have taken over a former member's address
-        return address != local_node.record.address and membership.lookup(address) is None
-
-    for persisted in snapshot.tombstones:
-        if is_new(persisted.address):
+    # The last item for an address counts. This node may have taken over a former member's address.
+    tombstones = {each.address: each for each in snapshot.tombstones}
+    members = {each.entry.address: each for each in snapshot.members}
+    for address, persisted in tombstones.items():
+        if address != local_node.record.address:
             max_delay_s = membership.tombstones.max_retry_delay_s(persisted.retries)
             membership.tombstones.add(_from_persisted_tombstone(persisted, max_delay_s, now))
     # Records signed for a former cluster name would look forged to peers.
     first = next((member.record for member in snapshot.members if member.record is not None), None)
     is_same_cluster = first is not None and local_node.verify(first.line, first.key)
-    for member in snapshot.members:
-        if is_new(member.entry.address):
+    for address, member in members.items():
+        if address != local_node.record.address and address not in tombstones:
             record = _from_persisted_record(member.record) if is_same_cluster else None
             membership.table.add(member.entry, record, member.source)
             if record is not None:

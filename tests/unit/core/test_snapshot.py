@@ -290,3 +290,14 @@ def test_records_signed_for_a_former_cluster_name_are_dropped() -> None:
         after = NodeHarness(node={"cluster": name}, saved=snapshot)
         assert after.accepted_records().keys() == {A, B}
         assert sum(after.node.table.record_of(peer) is not None for peer in (A, B)) == records
+
+
+def test_the_last_of_two_stored_records_of_a_member_counts() -> None:
+    world = NodeHarness()
+    world.admit(A)
+    saved = world.node.snapshot(world.now)
+    newer = world.record(A, 7, age_s=0)
+    members = (*saved.members, PersistedMember(newer.entry, newer, "join"))
+    restarted = world.new_node(saved=Snapshot(saved.address, saved.identity, members, ()))
+    assert restarted.table.record_of(A) == newer
+    assert len(restarted.table) == 1
