@@ -32,11 +32,17 @@ def block_between(some: Container[Address], others: Container[Address]) -> LinkF
 
 
 class SimNetwork:
-    """The state of all links: the baseline `links`, plus injected faults. `rng` makes every random choice."""
+    """The state of all links: the baseline `links`, plus injected faults. `rng` makes every random choice.
+
+    `filters` drop packets. `firewall` returns the reason for which a client's new connections to a peer fail,
+    or None; it applies in `handshakes.py`. `distance_s` returns a link's one-way latency above the baseline.
+    """
 
     def __init__(self, links: Links, rng: Random) -> None:
         self.links = links
         self.filters: list[LinkFilter] = []
+        self.firewall: Callable[[Address, Address], str | None] = lambda client, peer: None
+        self.distance_s: Callable[[Address, Address], float] = lambda sender, receiver: 0.0
         self.extra_s: dict[Address, float] = {}  # by sender
         self.bytes_per_s: dict[Address, int] = {}  # of all connections to and from these nodes
         self.healed_at = float("-inf")  # the virtual time when the last partition ended
@@ -50,6 +56,7 @@ class SimNetwork:
         if links.delay == "long_tail":
             drawn *= drawn * drawn * drawn * drawn
         delay = links.delay_low_s + drawn * (links.delay_high_s - links.delay_low_s)
+        delay += self.distance_s(sender, receiver)
         return delay + self.extra_s.get(sender, 0.0) if self.extra_s else delay
 
     def draw_loss(self, probability: float) -> bool:

@@ -7,12 +7,14 @@ of random draws and of scheduled callbacks stays the same.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Container
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import count
+from math import ceil, inf
 from random import Random
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -27,6 +29,7 @@ from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.net.signatures import Ed25519
 from gossip.sim.clock import NodeClock, Scheduler
 from gossip.sim.cpu import CpuLimit, SharedCpus
+from gossip.sim.handshakes import Handshakes
 from gossip.sim.network import PullCallback, SimNetwork, start_pull
 from gossip.sim.node import Endpoint, SimNode
 from gossip.sim.scenario import Links
@@ -53,20 +56,22 @@ class SimulatedWorld(Scheduler):
 
     Add nodes with `add_node`, and advance time with `run_until`. After calling a node's handler directly,
     pass its `Output` to `apply_output`. Checkers and meters attach through `observe` and the `on_*` lists.
-    With a `cpu_limit`, the nodes share a few cores, and every connection begins with a TLS handshake.
+    With a `cpu_limit`, work takes CPU time (`cpu.py`), and connections begin with handshakes
+    (`handshakes.py`). Without one, a request takes one round trip and no CPU time.
     """
 
     def __init__(self, seed: int, links: Links | None = None, cpu_limit: CpuLimit | None = None) -> None:
         super().__init__()
         self.nodes: dict[Address, SimNode] = {}
         self.network = SimNetwork(links or Links(), Random(f"{seed} network"))
-        self.cpus = SharedCpus(self, self.network, cpu_limit) if cpu_limit is not None else None
+        self.cpus = SharedCpus(self, cpu_limit) if cpu_limit is not None else None
+        self.handshakes = Handshakes(self, self.network, self.cpus) if self.cpus is not None else None
         self.alive_count = 0
         self.connections = 0
         self.bytes_read = 0  # by all nodes, in replies and on streams
         self.pulls_outside: Counter[Address] = Counter()  # where no node of the cluster listens
         self.signatures = SeededSignatures(Random(f"{seed} keys"))
-        self.streams = SimulatedStreams(self)
+        self.streams = SimulatedStreams(self, Random(f"{seed} heartbeats"))
         self._rng = Random(f"{seed} nodes")
         self._routes: dict[Address, SimNode] = {}
         self._guests: dict[Address, Endpoint] = {}
@@ -138,6 +143,7 @@ class SimulatedWorld(Scheduler):
     def _start(self, sim_node: SimNode) -> None:
         """Count a node as running, notify the listeners, and schedule its start handler."""
         self.alive_count += 1
+        self.streams.add_process(sim_node)
         self._report_new_record(sim_node)
         for listener in self.on_start:
             listener(sim_node)
@@ -157,6 +163,13 @@ class SimulatedWorld(Scheduler):
         self._guests[guest.address] = guest
         for listener in self.on_aliases:
             listener((guest.address,))
+
+    def stop(self, address: Address) -> None:
+        """Stop a node gracefully: it announces its leave, closes its streams and saves its snapshot."""
+        sim_node = self.nodes[address]
+        self.apply_output(sim_node, sim_node.node.handle_stop(self.read_clock(sim_node)))
+        sim_node.snapshot = sim_node.node.snapshot(self.read_clock(sim_node))
+        self.kill(address)
 
     def kill(self, address: Address, *, silent: bool = False) -> None:
         """Stop a node without a leave. Connections to it are refused, or time out if `silent`."""
@@ -180,6 +193,8 @@ class SimulatedWorld(Scheduler):
         sim_node = self.nodes[address]
         sim_node.frozen_until = self.now + for_s
         sim_node.frozen_for_s = for_s
+        if self.cpus is not None:
+            self.cpus.pause(address)
         self.call_at(sim_node.frozen_until, lambda: self._wake(sim_node))
         self.streams.watch_for_silence()
 
@@ -196,6 +211,8 @@ class SimulatedWorld(Scheduler):
             sim_node.deferred = []
             for callback in deferred:
                 callback()
+            if self.cpus is not None:
+                self.cpus.resume(sim_node.address)
 
     def when_awake(
         self, sim_node: SimNode, generation: int, callback: Callable[[], None], lines: int = 0
@@ -291,7 +308,7 @@ class SimulatedWorld(Scheduler):
         target = self._routes.get(request.peer) or self._guests.get(request.peer)
         if target is None:
             self.pulls_outside[request.peer] += 1
-        if self.cpus is None or target is None or not target.alive:
+        if self.handshakes is None or target is None:
             start_pull(self, self.network, client, request, target, done)
             return
         deadline = self.now + request.timeout_s
@@ -303,7 +320,7 @@ class SimulatedWorld(Scheduler):
                 rest = replace(request, timeout_s=deadline - self.now)
                 start_pull(self, self.network, client, rest, target, done)
 
-        self.cpus.shake_hands(client.address, target.address, deadline, pull)
+        self.handshakes.connect(client, target, deadline, pull)
 
     def _deliver_result(self, sim_node: SimNode, peer: Address, result: RawReply | RequestFailure) -> None:
         """Pass the outcome of a request to the core of the node that sent it."""
@@ -358,8 +375,26 @@ class SimulatedWorld(Scheduler):
 
 # Streams.
 
-_POLL_EVERY_S = 0.5
-_QUIET_S = 1.5
+_WATCH_S = 2.0  # how often to check whether the tickers are still needed
+_FIRST_RETRANSMISSION_S = 0.2
+_MAX_RETRANSMISSION_S = 120.0
+
+
+class SilenceRule(NamedTuple):
+    """A node's heartbeat interval, and after how many ticks a silent stream is reported and closed."""
+
+    tick_s: float
+    quiet_ticks: int
+    closing_ticks: int
+
+
+def derive_silence_rule(settings: Settings) -> SilenceRule:
+    """Return the rule that `PeerStream` applies. Ticks count from the last one that found data, inclusive."""
+    silent_s = settings.streams.silent_s
+    tick_s = min(1.0, silent_s / 2.5)
+    return SilenceRule(
+        tick_s, quiet_ticks=round(0.6 * silent_s / tick_s + 0.5), closing_ticks=ceil(silent_s / tick_s) + 1
+    )
 
 
 @dataclass(slots=True, eq=False)
@@ -371,110 +406,183 @@ class StreamEnd:
     stream_id: int
     other: StreamEnd = field(init=False)
     is_open: bool = True
+    is_lost: bool = False  # its host lost power, so the other end was not notified
     last_arrival_s: float = 0.0  # when the bytes last sent from this end arrive
     last_batch: list[bytes] = field(default_factory=list)  # the data that arrives at that time
-    silent_s: float = 0.0
+    unacknowledged: list[bytes] | None = None  # the data to retransmit, while the link drops packets
+    has_data: bool = True  # whether anything has arrived since the owner's last tick
+    silent_ticks: int = 0
 
 
 class SimulatedStreams:
     """All streams of a world: ordered, reliable connections with the latency of their links.
 
-    Heartbeats are not sent. Instead, while a fault may silence a peer, all streams are polled, and an end
-    that has been silent for `streams.silent_s` is closed, as a real node would close it.
+    As in the daemon, each node has a ticker that sends heartbeats and counts the silence on its streams. To
+    save time, the tickers run only while a fault may silence a stream, and heartbeats have no latency. As in
+    TCP, data that a link drops is retransmitted with exponential back-off.
     """
 
-    def __init__(self, world: SimulatedWorld) -> None:
+    def __init__(self, world: SimulatedWorld, rng: Random) -> None:
         self._world = world
         self._network = world.network
+        self._rng = rng
         self._stream_ids = count(1)
         self._ends: dict[int, StreamEnd] = {}
-        self._is_polling = False
+        self._ends_by_owner: defaultdict[SimNode, dict[int, StreamEnd]] = defaultdict(dict)
+        self._watch_number = 0  # tickers of an earlier watch stop
+        self._is_watching = False
+
+    # Opening.
 
     def dial(self, client: SimNode, peer: Address, hello: bytes) -> None:
         """Start opening a stream. The client's core later learns of the stream or of the failure."""
         world = self._world
         network = self._network
-        target = self._world.find_node(peer)
+        target = world.find_node(peer)
         outbound_s = network.draw_delay_s(client.address, peer)
         back_s = network.draw_delay_s(target.address if target else peer, client.address)
         generation = client.generation
-        links = network.links
+        deadline = world.now + client.settings.pull.pull_timeout_s
+        is_pending = True
 
-        def fail() -> None:
-            if client.generation == generation:
-                world.apply_output(client, client.node.handle_dial_failure(peer, world.read_clock(client)))
+        def conclude(end: StreamEnd | None) -> None:
+            """Report the stream, or with None the failure. Close a stream that opens too late."""
+            nonlocal is_pending
+            if is_pending:
+                is_pending = False
+                world.when_awake(client, generation, lambda: self._report_dial(client, peer, end))
+            elif end is not None:
+                self.close(end.stream_id)
 
-        if (
-            target is None
-            or not target.alive
-            or network.draw_loss(links.loss)
-            or network.draw_loss(links.late_hello)
-            or network.is_blocked(client.address, target.address)
-        ):
-            waits = target is not None and (
-                target.silent or network.is_blocked(client.address, target.address)
-            )
-            wait_s = client.settings.pull.pull_timeout_s if waits else outbound_s + back_s
-            world.call_at(world.now + wait_s, fail)
-            return
-        target_generation = target.generation
+        def fail_at(when: float) -> None:
+            world.call_at(when, lambda: conclude(None))
 
-        def arrive() -> None:
-            if target.generation != target_generation or not target.alive:
-                fail()
-            else:
-                self._accept(client, generation, target, peer, hello, back_s)
+        def send_hello(target: SimNode, failure: RequestFailure | None = None) -> None:
+            target_generation = target.generation
 
-        def send_hello(failure: RequestFailure | None = None) -> None:
+            def arrive() -> None:
+                self._accept(client, generation, target, hello, back_s, conclude)
+
             if failure is not None:
-                world.when_awake(client, generation, fail)
-            else:
-                arrives = world.now + outbound_s
-                world.call_at(arrives, lambda: world.when_awake(target, target_generation, arrive))
+                conclude(None)
+            elif not target.silent and not network.is_blocked(client.address, target.address):
+                if target.alive:
+                    arrives = world.now + outbound_s
+                    world.call_at(arrives, lambda: world.when_awake(target, target_generation, arrive))
+                else:
+                    fail_at(world.now + outbound_s + back_s)
 
-        if world.cpus is None:
-            send_hello()
+        fail_at(deadline)
+        links = network.links
+        if target is None or (target.alive and any(map(network.draw_loss, (links.loss, links.late_hello)))):
+            fail_at(world.now + outbound_s + back_s)
+        elif world.handshakes is None:
+            send_hello(target)
         else:
-            deadline = world.now + client.settings.tls.handshake_timeout_s
-            world.cpus.shake_hands(client.address, target.address, deadline, send_hello)
+            world.handshakes.connect(client, target, deadline, partial(send_hello, target))
             self.watch_for_silence()
 
     def _accept(
-        self, client: SimNode, generation: int, target: SimNode, peer: Address, hello: bytes, back_s: float
+        self,
+        client: SimNode,
+        generation: int,
+        target: SimNode,
+        hello: bytes,
+        back_s: float,
+        conclude: Callable[[StreamEnd | None], None],
     ) -> None:
-        """Create both ends, pass `hello` to the target, and notify the client after `back_s`."""
+        """Create both ends and pass `hello` to the target.
+
+        After `back_s`, call `conclude` with the client's end, or with None if the target sent no greeting.
+        """
         world = self._world
         server_end = StreamEnd(target, target.generation, next(self._stream_ids))
         client_end = StreamEnd(client, generation, next(self._stream_ids))
         server_end.other = client_end
         client_end.other = server_end
-        self._ends |= {server_end.stream_id: server_end, client_end.stream_id: client_end}
+        for end in (server_end, client_end):
+            self._ends[end.stream_id] = self._ends_by_owner[end.owner][end.stream_id] = end
         server_end.last_arrival_s = world.now + back_s  # no data arrives before the stream is open
 
-        def opened() -> None:
-            if client.generation == generation and client_end.is_open:
-                world.apply_output(
-                    client,
-                    client.node.handle_outbound_stream(client_end.stream_id, peer, world.read_clock(client)),
-                )
+        def answer() -> None:
+            if server_end.last_batch and client.generation == generation:
+                conclude(client_end)
+            else:
+                self.close(client_end.stream_id)
+                conclude(None)
 
-        world.call_at(world.now + back_s, opened)
+        world.call_at(world.now + back_s, answer)
         out = target.node.handle_inbound_stream(
             server_end.stream_id, client.address.host, hello, world.read_clock(target)
         )
         world.apply_output(target, out)
 
+    def _report_dial(self, client: SimNode, peer: Address, end: StreamEnd | None) -> None:
+        """Pass the outcome of a dial to the client's core."""
+        now = self._world.read_clock(client)
+        if end is not None and end.is_open:
+            out = client.node.handle_outbound_stream(end.stream_id, peer, now)
+        else:
+            out = client.node.handle_dial_failure(peer, now)
+        self._world.apply_output(client, out)
+
+    def list_ids(self, sim_node: SimNode) -> list[int]:
+        """Return the ids of a node's open stream ends."""
+        return list(self._ends_by_owner[sim_node])
+
+    def list_neighbours(self, sim_node: SimNode) -> set[Address]:
+        """Return the nodes at the other ends of a node's open streams."""
+        return {end.other.owner.address for end in self._ends_by_owner[sim_node].values()}
+
+    # Sending.
+
     def send(self, stream_id: int, data: bytes) -> None:
-        """Deliver complete lines after the link's delay, in order. A partition drops them."""
+        """Deliver complete lines in order, after the link's delay or once the link works again."""
         end = self._ends.get(stream_id)
+        if end is not None and not self._hold_back(end, data):
+            self._deliver(end, data)
+
+    def _hold_back(self, end: StreamEnd, data: bytes = b"") -> bool:
+        """If the link drops packets or earlier data is waiting, keep `data` for later and return True."""
+        if end.unacknowledged is None:
+            if not self._is_blocked(end):
+                return False
+            end.unacknowledged = []
+            self._retransmit(end, _FIRST_RETRANSMISSION_S)
+        end.unacknowledged.append(data)
+        return True
+
+    def _is_blocked(self, end: StreamEnd) -> bool:
+        return self._network.is_blocked(end.owner.address, end.other.owner.address)
+
+    def _retransmit(self, end: StreamEnd, wait_s: float) -> None:
+        """After `wait_s`, try again to send an end's waiting data, and its close if it has closed."""
+
+        def retry() -> None:
+            if end.is_lost or not (end.is_open or end.other.is_open):
+                return
+            if not self._is_blocked(end):
+                data = b"".join(end.unacknowledged or ())
+                end.unacknowledged = None
+                self._deliver(end, data)
+                if not end.is_open:
+                    self._send_close(end)
+            elif (
+                end.is_open
+                and self._network.firewall(end.owner.address, end.other.owner.address) == "refused"
+            ):
+                self._world.when_awake(end.owner, end.generation, lambda: self._break(end))
+            else:
+                self._retransmit(end, min(2 * wait_s, _MAX_RETRANSMISSION_S))
+
+        self._world.call_at(self._world.now + wait_s, retry)
+
+    def _deliver(self, end: StreamEnd, data: bytes) -> None:
+        """Pass data to the core at the other end, after the link's delay and after all earlier data."""
         world = self._world
         network = self._network
-        if end is None:
-            return
         sender = end.owner.address
         receiver = end.other.owner.address
-        if network.is_blocked(sender, receiver):
-            return
         speed = network.get_bandwidth(sender, receiver)
         arrives = world.now + (network.draw_delay_s(sender, receiver) + (len(data) / speed if speed else 0.0))
         is_in_flight = bool(end.last_batch) and world.now < end.last_arrival_s
@@ -486,7 +594,8 @@ class SimulatedStreams:
         other = end.other
 
         def arrive() -> None:
-            if other.is_open and other.owner.generation == other.generation:
+            if other.is_open:
+                other.has_data = True
                 data = b"".join(arriving)
                 world.bytes_read += len(data)
                 lines = data.split(b"\n")[:-1]
@@ -497,77 +606,124 @@ class SimulatedStreams:
 
         world.call_at(end.last_arrival_s, lambda: world.when_awake(other.owner, other.generation, arrive))
 
-    def list_ids(self, sim_node: SimNode) -> list[int]:
-        """Return the ids of a node's open stream ends."""
-        return [stream_id for stream_id, end in self._ends.items() if end.owner is sim_node]
+    # Closing.
 
     def close(self, stream_id: int) -> None:
-        """Close one end of a stream. The other end's node is notified after the link's delay."""
-        end = self._ends.pop(stream_id, None)
-        world = self._world
-        if end is None:
-            return
-        end.is_open = False
-        other = end.other
-        delay_s = self._network.draw_delay_s(end.owner.address, other.owner.address)
-
-        def notify_other_end() -> None:
-            if other.is_open and self._ends.pop(other.stream_id, None) is not None:
-                other.is_open = False
-                self._notify_closed(other)
-
-        at = max(end.last_arrival_s, world.now + delay_s)
-        world.call_at(at, lambda: world.when_awake(other.owner, other.generation, notify_other_end))
+        """Close one end of a stream. The other end's node is notified after all data has arrived."""
+        end = self._ends.get(stream_id)
+        if end is not None:
+            self._remove(end)
+            if not self._hold_back(end):
+                self._send_close(end)
 
     def drop_all(self, sim_node: SimNode, *, silent: bool) -> None:
         """Close a stopping node's streams. If `silent`, its peers find out only by timeout."""
-        for stream_id in self.list_ids(sim_node):
+        for end in list(self._ends_by_owner[sim_node].values()):
             if silent:
-                self._ends.pop(stream_id).is_open = False
+                self._remove(end)
+                end.is_lost = True
             else:
-                self.close(stream_id)
+                self.close(end.stream_id)
         self.watch_for_silence()
 
-    def watch_for_silence(self) -> None:
-        """Start polling for silent streams. Call this after a fault may have silenced one."""
-        if not self._is_polling:
-            self._is_polling = True
-            self._world.call_at(self._world.now + _POLL_EVERY_S, self._poll_silence)
+    def _remove(self, end: StreamEnd) -> None:
+        end.is_open = False
+        del self._ends[end.stream_id]
+        del self._ends_by_owner[end.owner][end.stream_id]
 
-    def _poll_silence(self) -> None:
-        """Report quiet streams, close timed-out ones, and poll again while faults remain."""
-        self._is_polling = False
+    def _send_close(self, end: StreamEnd) -> None:
+        """End the stream at the other end, after the link's delay and after all data."""
         world = self._world
-        is_quiet = False
-        cpus = world.cpus
-        starved = (
-            {each.address for each in world.live_nodes() if not cpus.send_heartbeat(each.address)}
-            if cpus is not None
-            else set()
-        )
-        for end in list(self._ends.values()):
-            sim_node = end.owner
-            other = end.other
-            is_blocked = self._network.is_blocked(other.owner.address, sim_node.address)
-            is_audible = other.is_open and other.owner.frozen_until <= world.now and not is_blocked
-            is_audible = is_audible and other.owner.address not in starved
-            if is_audible or sim_node.frozen_until > world.now:
-                end.silent_s = 0.0
-                continue
-            is_quiet = True
-            end.silent_s += _POLL_EVERY_S
-            if end.silent_s == _QUIET_S:
-                world.apply_output(
-                    sim_node, sim_node.node.handle_missed_heartbeat(end.stream_id, world.read_clock(sim_node))
-                )
-            if end.silent_s >= sim_node.settings.streams.silent_s:
-                self.close(end.stream_id)
-                self._notify_closed(end)
-        if is_quiet or self._network.filters or cpus is not None:
-            self.watch_for_silence()
+        other = end.other
+        delay_s = self._network.draw_delay_s(end.owner.address, other.owner.address)
 
-    def _notify_closed(self, end: StreamEnd) -> None:
-        """Tell a stream end's node that the stream has closed, unless the node has stopped."""
-        if end.owner.generation == end.generation:
-            out = end.owner.node.handle_stream_end(end.stream_id, self._world.read_clock(end.owner))
+        def arrive() -> None:
+            if other.is_open:
+                self._remove(other)
+                self._report_end(other)
+
+        at = max(end.last_arrival_s, world.now + delay_s)
+        world.call_at(at, lambda: world.when_awake(other.owner, other.generation, arrive))
+
+    def _break(self, end: StreamEnd) -> None:
+        """Close an end that has timed out or was reset, and notify its core."""
+        if end.is_open:
+            self.close(end.stream_id)
+            self._report_end(end)
+
+    def _report_end(self, end: StreamEnd) -> None:
+        out = end.owner.node.handle_stream_end(end.stream_id, self._world.read_clock(end.owner))
+        self._world.apply_output(end.owner, out)
+
+    # Heartbeats.
+
+    def add_process(self, sim_node: SimNode) -> None:
+        """Start the ticker of a node that has just started, if the tickers are running."""
+        if self._is_watching:
+            self._start_ticker(sim_node)
+
+    def watch_for_silence(self) -> None:
+        """Start the tickers. Call this after a fault may have silenced a stream."""
+        if self._is_watching:
+            return
+        self._is_watching = True
+        first_ticks = {sim_node: self._start_ticker(sim_node) for sim_node in self._world.live_nodes()}
+        for end in self._ends.values():
+            # A heartbeat is waiting if the peer's previous tick came after the owner's.
+            end.has_data = first_ticks.get(end.other.owner, inf) > first_ticks[end.owner]
+            end.silent_ticks = 1
+        self._world.call_at(self._world.now + _WATCH_S, self._review_watch)
+
+    def _review_watch(self) -> None:
+        """Stop the tickers if nothing can silence a stream any more."""
+        world = self._world
+        if (
+            world.cpus is not None
+            or self._network.filters
+            or any(sim_node.frozen_until > world.now for sim_node in world.nodes.values())
+            or any(end.other.is_lost or end.unacknowledged is not None for end in self._ends.values())
+        ):
+            world.call_at(world.now + _WATCH_S, self._review_watch)
+        else:
+            self._is_watching = False
+            self._watch_number += 1
+
+    def _start_ticker(self, sim_node: SimNode) -> float:
+        """Start a node's ticker at a random phase, and return the virtual time of its first tick."""
+        world = self._world
+        generation = sim_node.generation
+        watch_number = self._watch_number
+        rule = derive_silence_rule(sim_node.settings)
+        due = world.now + self._rng.uniform(0, rule.tick_s)
+
+        def wake() -> None:
+            world.when_awake(sim_node, generation, tick)
+
+        def tick() -> None:
+            nonlocal due
+            if watch_number == self._watch_number:
+                due = due + rule.tick_s if due + rule.tick_s > world.now else world.now + rule.tick_s
+                world.call_at(due, wake)
+                for end in list(self._ends_by_owner[sim_node].values()):
+                    if end.is_open:
+                        self._tick(end, rule)
+
+        world.call_at(due, wake)
+        return due
+
+    def _tick(self, end: StreamEnd, rule: SilenceRule) -> None:
+        """Count the silence at one end of a stream, and send a heartbeat from it."""
+        end.silent_ticks = 1 if end.has_data else end.silent_ticks + 1
+        end.has_data = False
+        other = end.other
+        if end.silent_ticks >= rule.closing_ticks:
+            self._break(end)
+            return
+        if not self._hold_back(end):
+            other.has_data = True
+            if other.is_lost and not other.owner.silent:  # the host is back, and resets the connection
+                self._break(end)
+                return
+        if end.silent_ticks == rule.quiet_ticks:
+            out = end.owner.node.handle_missed_heartbeat(end.stream_id, self._world.read_clock(end.owner))
             self._world.apply_output(end.owner, out)
