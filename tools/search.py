@@ -1,24 +1,27 @@
 """Search for invariant violations by randomised simulation: `python -m tools.search`.
 
-Each seed generates a cluster and a sequence of steps: crashes, restarts, changes, broken links and fuzzed
-messages (see `search_cluster.py`). If a run violates an invariant, the search shrinks it by delta debugging,
-and prints the remaining steps with a command that reproduces them.
+Each seed is played by two searches. The attack search generates a small cluster and a sequence of steps:
+crashes, restarts, changes, broken links and fuzzed messages (see `search_cluster.py`). The honest search
+generates a cluster of up to 200 nodes with accidents but no attacks (see `search_honest/`). If a run violates
+an invariant, the search shrinks it, and prints the remaining steps with a command that reproduces them.
 
-With `--clusters`, each seed also generates a random `Scenario` with faults, settings and known attacks.
+With `--clusters`, each seed instead generates a random `Scenario` with faults, settings and known attacks.
 """
 
 from __future__ import annotations
 
 import sys
+from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
+from functools import partial
 from itertools import count, islice
 from random import Random
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from gossip.config.arguments import CommandLineParser
+from gossip.config.arguments import CommandLineParser, bounded_int
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.settings import Settings
 from gossip.sim import workers
@@ -28,6 +31,9 @@ from gossip.sim.simulation import reduced_gc, run_scenario
 from gossip.util.progress import ProgressLine
 from gossip.util.terminal import print_lines, print_note
 from tools.search_cluster import ATTACK_STEPS, STEP_HANDLERS, SearchCluster, SearchStep
+from tools.search_honest.generate import INCIDENTS, MAX_NODES, MIN_NODES
+from tools.search_honest.runner import HonestSearch
+from tools.search_shrink import remove_steps
 
 _STEPS = 60
 _PAUSES_S = (0.02, 0.3, 1.0, 3.0, 20.0)
@@ -84,50 +90,88 @@ def find_violation(seed: int, steps: Sequence[SearchStep]) -> Counterexample | N
 
 def shrink(found: Counterexample) -> Counterexample:
     """Remove ever smaller runs of steps while some invariant still breaks, for at most `_MAX_SHRINK_RUNS`."""
-    left = _MAX_SHRINK_RUNS
-    size = (len(found.steps) + 1) // 2
-    while size and left > 0:
-        start = 0
-        while start < len(found.steps) and left > 0:
-            fewer = find_violation(found.seed, (*found.steps[:start], *found.steps[start + size :]))
-            left -= 1
-            if fewer is None:
-                start += size
-            else:
-                found = fewer
-        size //= 2
-    return found
+    return remove_steps(found, partial(find_violation, found.seed), _MAX_SHRINK_RUNS)
 
 
-def main(argv: Sequence[str]) -> int:
-    """Search until the seeds run out or Ctrl-C, or replay `--steps`. Return 1 if an invariant broke."""
+def _parse_numbers(text: str) -> list[int]:
+    """Parse numbers that are separated by commas."""
+    if not all(number.isdecimal() for number in text.split(",")):
+        raise ArgumentTypeError(f"expected numbers such as 3,7, not {text!r}")
+    return [int(number) for number in text.split(",")]
+
+
+def _parse_sizes(text: str) -> range:
+    """Parse a cluster size, or a range of sizes."""
+    low, _, high = text.partition("-")
+    parse = bounded_int(MIN_NODES, MAX_NODES)
+    sizes = range(parse(low), parse(high or low) + 1)
+    if not sizes:
+        raise ArgumentTypeError(f"expected the smaller size first, as in {high}-{low}")
+    return sizes
+
+
+def _parse_incidents(text: str) -> tuple[str, ...]:
+    """Parse kinds of incident that are separated by commas."""
+    for name in text.split(","):
+        if name not in INCIDENTS:
+            raise ArgumentTypeError(f"unknown fault {name!r}; expected some of {','.join(INCIDENTS)}")
+    return tuple(text.split(","))
+
+
+def _parse_arguments(argv: Sequence[str]) -> Namespace:
+    """Parse the command line. The options of the honest search imply `--only honest`."""
     parser = CommandLineParser(
-        prog="python -m tools.search", description="Search for lies that are believed."
+        prog="python -m tools.search", description="Search for accepted lies, false deaths and slow recovery."
     )
     add = parser.add_argument
     clusters = "play random clusters, and search with every second seed only"
+    faults = f"honest clusters with only these faults: {','.join(INCIDENTS)}"
+    trace = "replay an honest cluster with the events of these nodes (default: those of its first violation)"
     add("--seed", type=int, default=1, metavar="N", help="the first seed (default 1)")
     add("--seeds", type=int, default=0, metavar="N", help="how many (default: until Ctrl-C)")
-    add("--steps", metavar="N,N", help="only these steps of the first seed, as a run prints them")
+    add("--only", choices=("attacks", "honest"), help="run only one of the two searches")
+    add("--steps", type=_parse_numbers, metavar="N,N", help="only these steps of the first seed")
+    add("--nodes", type=_parse_sizes, default=range(0), metavar="N-N", help="honest clusters of these sizes")
+    add("--faults", type=_parse_incidents, default=(), metavar="KIND,KIND", help=faults)
+    add("--trace", type=_parse_numbers, nargs="?", const=[], metavar="N,N", help=trace)
+    add(
+        "--no-shrink",
+        action="store_true",
+        help="report honest clusters with all their faults, which is faster",
+    )
     add("--clusters", action="store_true", help=clusters)
     workers.add_arguments(parser)
     args = parser.parse_args(argv)
+    if args.nodes or args.faults or args.trace is not None:
+        if args.only == "attacks" or args.clusters:
+            parser.error("--nodes, --faults and --trace apply only to the honest search")
+        args.only = "honest"
+    return args
+
+
+def main(argv: Sequence[str]) -> int:
+    """Search until the seeds run out or Ctrl-C, or replay one seed. Return 1 if an invariant broke."""
+    args = _parse_arguments(argv)
+    honest = HonestSearch(args.nodes, args.faults, shrinks=not args.no_shrink)
+    if args.only == "honest" and (args.steps is not None or args.trace is not None):
+        lines, is_broken = honest.replay(args.seed, args.steps, args.trace)
+        print_lines(lines)
+        return int(is_broken)
     if args.steps is not None:
-        numbers = {int(number) for number in args.steps.split(",")}
-        found = find_violation(
-            args.seed, [step for step in generate_steps(args.seed) if step.number in numbers]
-        )
+        steps = [step for step in generate_steps(args.seed) if step.number in args.steps]
+        found = find_violation(args.seed, steps)
         print_lines([found.text if found is not None else "no promise was broken"])
         return 0 if found is None else 1
+    searches = {"attacks": _search_seed, "honest": honest.search}
+    chosen = [search for name, search in searches.items() if args.only in (None, name)]
+    play = _check_cluster_and_search if args.clusters else partial(_run_searches, chosen)
     seeds = islice(count(args.seed), args.seeds or None)
     line = ProgressLine()
     runs = 0
     broke = 0
     try:
         with workers.create_executor(args.jobs, args.dask) as pool:
-            for problems in _map_seeds(
-                pool, _check_cluster_and_search if args.clusters else _search_seed, seeds
-            ):
+            for problems in _map_seeds(pool, play, seeds):
                 runs += 1
                 broke += bool(problems)
                 line.draw(f"{runs:,} runs, {broke} broke a promise")
@@ -146,6 +190,11 @@ def _map_seeds(pool: Executor, play: Callable[[int], list[str]], seeds: Iterator
         # Not `map`: after Ctrl-C it cancels runs that have ended already, and the pool complains.
         for played in [pool.submit(play, seed) for seed in some]:
             yield played.result()
+
+
+def _run_searches(searches: Sequence[Callable[[int], list[str]]], seed: int) -> list[str]:
+    """Return the findings of all searches for one seed."""
+    return [text for search in searches for text in search(seed)]
 
 
 def _search_seed(seed: int) -> list[str]:

@@ -1,0 +1,59 @@
+"""Accuracy, recovery and blame in situations that once went wrong. `make search` looks for more."""
+
+from __future__ import annotations
+
+import pytest
+
+from tools.search_honest.plan import (
+    CpuQuota,
+    Cut,
+    Distance,
+    Join,
+    LateStart,
+    Outage,
+    Pause,
+    Plan,
+    Restart,
+    WrongClock,
+)
+from tools.search_honest.properties import check_plan
+
+PLANS = {
+    # A quota of 1 % among 20 nodes stands for 10 % among 200.
+    "a slow member pauses": Plan(
+        nodes=20, faults=(CpuQuota((20,), 30, share=0.01), Pause((20,), 33, 3.5)), tail_s=15
+    ),
+    "single links are broken": Plan(
+        nodes=30,
+        faults=tuple(Cut((node,), 15, others=(node + 1,)) for node in range(2, 30, 2)),
+        has_secret=False,
+        tail_s=60,
+    ),
+    "a distant host reboots": Plan(
+        nodes=4,
+        faults=(
+            Distance((4,), 0, others=(1, 2, 3), round_trip_s=0.3),
+            Restart((4,), 40, 130, how="leave", keeps_data=True),
+        ),
+    ),
+    "two hosts reject each other at first": Plan(
+        nodes=3, faults=(LateStart((3,), 0, 10), Cut((3,), 10, 5, others=(2,), how="unreachable"))
+    ),
+    "the first node returns without data": Plan(nodes=3, faults=(Restart((1,), 10, 195, how="leave"),)),
+    "a site restarts without data": Plan(
+        nodes=4,
+        seeds={1: (1,), 2: (1,), 3: (3,), 4: (3,)},
+        cluster_name="shop",
+        faults=(Join((1,), 6, 0, target=3), Cut((3, 4), 20, 20, others=(1, 2)), Restart((3, 4), 20, 15)),
+    ),
+    "one clock is wrong": Plan(nodes=10, faults=(WrongClock((10,), 150, offset_s=300),), tail_s=90),
+    "join is run over a broken link": Plan(
+        nodes=5, faults=(Cut((2,), 10, 20, others=(3,)), Join((2,), 11, 0, target=3))
+    ),
+    "a node's own link fails twice": Plan(nodes=5, faults=(Outage((5,), 10, 15), Outage((5,), 50, 15))),
+}
+
+
+@pytest.mark.parametrize("situation", PLANS)
+def test_no_property_is_violated(situation):
+    assert [violation.text for violation in check_plan(PLANS[situation])] == []

@@ -1,0 +1,252 @@
+"""Draw a plan from a seed.
+
+As in swarm testing, each plan uses only a few kinds of incident, so that no kind always masks another. An
+incident is one or more faults that belong together, such as a CPU quota and a pause of the same node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+from itertools import combinations, pairwise
+from math import inf
+from random import Random
+from typing import get_args
+
+from tools.search_honest.plan import (
+    START_S,
+    CpuQuota,
+    Cut,
+    Distance,
+    Fault,
+    Join,
+    LateStart,
+    LinkFailure,
+    Nodes,
+    Outage,
+    Pause,
+    Plan,
+    Restart,
+    WrongClock,
+)
+
+MIN_NODES = 3
+MAX_NODES = 200
+# Ranges of cluster sizes, and their weights. The CPU time of a run grows with the square of its size.
+_SIZES = {(3, 6): 36, (7, 16): 32, (17, 49): 20, (50, 100): 9, (101, 200): 3}
+_ROUND_TRIPS_S = (0.002, 0.03, 0.08, 0.15, 0.3, 0.5)
+_FIRST_FAULT_S = 40.0  # after the first check of recovery
+_UNREPAIRED_SHARE = 0.15
+_HOURS_UP_TO_NODES = 6
+_MINUTES_UP_TO_NODES = 49
+
+
+class _Draw:
+    """The random choices of one plan. Each public method yields the faults of one incident at `at_s`."""
+
+    def __init__(self, rng: Random, nodes: int) -> None:
+        self._rng = rng
+        self._all = tuple(range(1, nodes + 1))
+        count = min(rng.choice((1, 1, 2, 2, 3, 4)), nodes - 1)
+        borders = [0, *sorted(rng.sample(range(1, nodes), count - 1)), nodes]
+        self.sites = [self._all[start:end] for start, end in pairwise(borders)]
+        # Faults cluster on a few nodes, which include a seed, so that they often overlap.
+        self._unlucky = (rng.choice(self.sites)[0], rng.choice(self._all), rng.choice(self._all))
+
+    def _node(self) -> int:
+        return self._rng.choice(self._unlucky if self._rng.random() < 0.6 else self._all)
+
+    def _peer_of(self, node: int) -> int:
+        return self._rng.choice(self._others((node,)))
+
+    def _others(self, nodes: Nodes) -> Nodes:
+        return tuple(each for each in self._all if each not in nodes)
+
+    def _group(self) -> Nodes:
+        """Return a whole site, or some nodes if there is only one site."""
+        if len(self.sites) > 1:
+            return self._rng.choice(self.sites)
+        return tuple(sorted(self._rng.sample(self._all, self._rng.randint(1, len(self._all) // 2))))
+
+    def _duration_s(self) -> float:
+        """Return seconds, or in smaller clusters also minutes or hours, or infinity for no repair."""
+        rng = self._rng
+        if rng.random() < _UNREPAIRED_SHARE:
+            return inf
+        ranges = [(0.5, 8.0), (8.0, 45.0), (8.0, 45.0)]
+        if len(self._all) <= _MINUTES_UP_TO_NODES:
+            ranges.append((60.0, 240.0))
+        if len(self._all) <= _HOURS_UP_TO_NODES and rng.random() < 0.25:
+            ranges.append((1800.0, 10_800.0))
+        return self._between(*rng.choice(ranges))
+
+    def _between(self, low: float, high: float) -> float:
+        return round(self._rng.uniform(low, high), 1)
+
+    def _link_failure(self) -> LinkFailure:
+        failure: LinkFailure = self._rng.choice(("timeout", *get_args(LinkFailure)))
+        return failure
+
+    def _restart(self, nodes: Nodes, at_s: float, for_s: float) -> Restart:
+        rng = self._rng
+        return Restart(
+            nodes, at_s, for_s, how=rng.choice(("leave", "crash", "power")), keeps_data=rng.random() < 0.5
+        )
+
+    # The cluster.
+
+    def draw_distances(self) -> Iterator[Fault]:
+        """Yield the round-trip times between the sites, and of a few single links."""
+        for one, other in combinations(self.sites, 2):
+            yield Distance(one, 0.0, others=other, round_trip_s=self._rng.choice(_ROUND_TRIPS_S))
+        for _ in range(self._rng.choice((0, 0, 1, 3))):
+            node = self._node()
+            others = (self._peer_of(node),)
+            yield Distance((node,), 0.0, others=others, round_trip_s=self._rng.choice(_ROUND_TRIPS_S))
+
+    def draw_seeds(self) -> tuple[dict[int, Nodes], list[Fault]]:
+        """Return the seeds of the nodes, and the commands that connect sites without a common seed."""
+        layout = self._rng.choice(("first", "first", "shared", "per site"))
+        if layout == "first":
+            return {}, []
+        if layout == "shared":
+            return dict.fromkeys(self._all, tuple(sorted(self._rng.sample(self._all, 2)))), []
+        seeds = {node: site[:1] for site in self.sites for node in site}
+        return seeds, [Join((1,), START_S + 1, 0.0, target=site[0]) for site in self.sites[1:]]
+
+    # Incidents.
+
+    def pause(self, at_s: float) -> Iterator[Fault]:
+        """Pause a node: briefly, or once or twice for longer than its peers wait."""
+        nodes = (self._node(),)
+        if self._rng.random() < 0.6:
+            yield Pause(nodes, at_s, self._between(0.5, 4.5))
+        else:
+            first = Pause(nodes, at_s, self._duration_s())
+            yield first
+            if first.until_s < inf and self._rng.random() < 0.5:
+                yield Pause(nodes, first.until_s + self._between(12, 40), self._between(6, 20))
+
+    def cpu(self, at_s: float) -> Iterator[Fault]:
+        """Limit a node's CPU, and usually pause it briefly. The smallest quota grows with the cluster."""
+        nodes = (self._node(),)
+        share = max(self._rng.choice((0.025, 0.025, 0.05, 0.1)), len(self._all) / 4000)
+        yield CpuQuota(nodes, at_s, self._rng.choice((30.0, inf)), share=share)
+        if self._rng.random() < 0.8:
+            yield Pause(nodes, at_s + 3, self._between(2.5, 4.5))
+
+    def links(self, at_s: float) -> Iterator[Fault]:
+        """Break single links, up to one for every four nodes."""
+        for_s = self._duration_s()
+        how = self._link_failure()
+        is_one_way = self._rng.random() < 0.2
+        ends = self._rng.sample(self._all, 2 * self._rng.randint(1, min(20, max(1, len(self._all) // 4))))
+        for node, peer in zip(ends[::2], ends[1::2], strict=True):
+            yield Cut((node,), at_s, for_s, others=(peer,), how=how, is_one_way=is_one_way)
+
+    def partition(self, at_s: float) -> Iterator[Fault]:
+        """Cut a group off from all other nodes, or only from some of them."""
+        group = self._group()
+        others = self._others(group)
+        if self._rng.random() < 0.3:
+            others = tuple(sorted(self._rng.sample(others, max(1, len(others) // 3))))
+        yield Cut(group, at_s, self._duration_s(), others=others, how=self._link_failure())
+
+    def outage(self, at_s: float) -> Iterator[Fault]:
+        """Take a node's own link down, up to three times."""
+        nodes = (self._node(),)
+        how: LinkFailure = self._rng.choice(("timeout", "unreachable"))
+        for number in range(self._rng.randint(1, 3)):
+            outage = Outage(nodes, at_s, self._between(3, 20) if number else self._duration_s(), how=how)
+            yield outage
+            at_s = outage.until_s + self._between(5, 35)
+            if at_s == inf:
+                return
+
+    def clock(self, at_s: float) -> Iterator[Fault]:
+        """Step a node's clock, or let the node start with a wrong one."""
+        offset_s = self._rng.choice((-1, 1)) * self._rng.choice((5, 20, 45, 90, 300, 300, 3600, 86_400))
+        for_s = self._duration_s()
+        if self._rng.random() < 0.2:
+            yield WrongClock((self._node(),), 0.0, at_s + for_s, offset_s=offset_s)
+        else:
+            yield WrongClock((self._node(),), at_s, for_s, offset_s=offset_s)
+
+    def restart(self, at_s: float) -> Iterator[Fault]:
+        """Restart one node."""
+        yield self._restart((self._node(),), at_s, self._duration_s())
+
+    def site(self, at_s: float) -> Iterator[Fault]:
+        """Restart a group or the whole cluster. The group's uplink may return later than its nodes."""
+        group = self._all if self._rng.random() < 0.15 else self._group()
+        restart = self._restart(group, at_s, self._duration_s())
+        yield restart
+        if group != self._all and self._rng.random() < 0.5:
+            yield Cut(group, at_s, restart.for_s + self._between(2, 20), others=self._others(group))
+
+    def newcomer(self, at_s: float) -> Iterator[Fault]:
+        """Start a node late. Its link to one member may come up later still."""
+        node = self._rng.choice(self._all[1:])
+        yield LateStart((node,), 0.0, at_s)
+        if self._rng.random() < 0.7:
+            others = (self._peer_of(node),)
+            yield Cut((node,), at_s, self._between(1, 20), others=others, how=self._link_failure())
+
+    def join(self, at_s: float) -> Iterator[Fault]:
+        """Run `join` with the address of a member, while the link is broken or the member is paused."""
+        node = self._node()
+        target = self._peer_of(node)
+        if self._rng.random() < 0.7:
+            yield Cut((node,), at_s, self._between(10, 30), others=(target,), how=self._link_failure())
+        else:
+            yield Pause((target,), at_s, self._between(2, 4.5))
+        yield Join((node,), at_s + self._between(0, 2), 0.0, target=target)
+
+    def reroute(self, at_s: float) -> Iterator[Fault]:
+        """Give a group a longer route to all other nodes."""
+        group = self._group()
+        round_trip_s = self._rng.choice(_ROUND_TRIPS_S[2:])
+        yield Distance(group, at_s, self._duration_s(), others=self._others(group), round_trip_s=round_trip_s)
+
+
+INCIDENTS: dict[str, Callable[[_Draw, float], Iterator[Fault]]] = {
+    incident.__name__: incident
+    for incident in (
+        _Draw.pause,
+        _Draw.cpu,
+        _Draw.links,
+        _Draw.partition,
+        _Draw.outage,
+        _Draw.clock,
+        _Draw.restart,
+        _Draw.site,
+        _Draw.newcomer,
+        _Draw.join,
+        _Draw.reroute,
+    )
+}
+
+
+def generate_plan(seed: int, sizes: Sequence[int] = (), incidents: Collection[str] = ()) -> Plan:
+    """Return a seed's plan. `sizes` and `incidents`, unless empty, are the only ones to choose from."""
+    rng = Random(f"{seed} honest")
+    low, high = rng.choices(list(_SIZES), list(_SIZES.values()))[0]
+    nodes = rng.choice(sizes or range(low, high + 1))
+    draw = _Draw(rng, nodes)
+    seeds, commands = draw.draw_seeds()
+    faults = [*draw.draw_distances(), *commands]
+    allowed = [name for name in INCIDENTS if name in incidents or not incidents]
+    kinds = rng.sample(allowed, min(len(allowed), rng.randint(1, 4)))
+    at_s = _FIRST_FAULT_S
+    for number in range(rng.randint(len(kinds), 6)):
+        faults += INCIDENTS[kinds[number % len(kinds)]](draw, at_s)
+        at_s = round(at_s + rng.choice((1, 5, 20, 45)) * rng.uniform(0.5, 1.5), 1)
+    return Plan(
+        nodes=nodes,
+        faults=tuple(faults),
+        seeds=seeds,
+        has_secret=rng.random() < 0.75,
+        cluster_name=rng.choice(("", "shop")),
+        clock_error_s=rng.choice((0.0, 0.05, 2.0)),
+        tail_s=rng.choice((30.0, 90.0)),
+        random_seed=seed,
+    )
