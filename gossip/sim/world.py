@@ -143,7 +143,6 @@ class SimulatedWorld(Scheduler):
     def _start(self, sim_node: SimNode) -> None:
         """Count a node as running, notify the listeners, and schedule its start handler."""
         self.alive_count += 1
-        self.streams.add_process(sim_node)
         self._report_new_record(sim_node)
         for listener in self.on_start:
             listener(sim_node)
@@ -429,7 +428,7 @@ class SimulatedStreams:
         self._stream_ids = count(1)
         self._ends: dict[int, StreamEnd] = {}
         self._ends_by_owner: defaultdict[SimNode, dict[int, StreamEnd]] = defaultdict(dict)
-        self._watch_number = 0  # tickers of an earlier watch stop
+        self._next_ticks: dict[SimNode, float] = {}  # of the running tickers, in virtual time
         self._is_watching = False
 
     # Opening.
@@ -461,7 +460,8 @@ class SimulatedStreams:
             target_generation = target.generation
 
             def arrive() -> None:
-                self._accept(client, generation, target, hello, back_s, conclude)
+                if client.generation == generation:
+                    self._accept(client, generation, target, hello, back_s, conclude)
 
             if failure is not None:
                 conclude(None)
@@ -502,10 +502,11 @@ class SimulatedStreams:
         client_end.other = server_end
         for end in (server_end, client_end):
             self._ends[end.stream_id] = self._ends_by_owner[end.owner][end.stream_id] = end
+            self._start_ticker(end.owner)
         server_end.last_arrival_s = world.now + back_s  # no data arrives before the stream is open
 
         def answer() -> None:
-            if server_end.last_batch and client.generation == generation:
+            if server_end.last_batch:
                 conclude(client_end)
             else:
                 self.close(client_end.stream_id)
@@ -624,6 +625,7 @@ class SimulatedStreams:
                 end.is_lost = True
             else:
                 self.close(end.stream_id)
+        self._next_ticks.pop(sim_node, None)
         self.watch_for_silence()
 
     def _remove(self, end: StreamEnd) -> None:
@@ -657,20 +659,16 @@ class SimulatedStreams:
 
     # Heartbeats.
 
-    def add_process(self, sim_node: SimNode) -> None:
-        """Start the ticker of a node that has just started, if the tickers are running."""
-        if self._is_watching:
-            self._start_ticker(sim_node)
-
     def watch_for_silence(self) -> None:
         """Start the tickers. Call this after a fault may have silenced a stream."""
         if self._is_watching:
             return
         self._is_watching = True
-        first_ticks = {sim_node: self._start_ticker(sim_node) for sim_node in self._world.live_nodes()}
+        for end in self._ends.values():
+            self._start_ticker(end.owner)
         for end in self._ends.values():
             # A heartbeat is waiting if the peer's previous tick came after the owner's.
-            end.has_data = first_ticks.get(end.other.owner, inf) > first_ticks[end.owner]
+            end.has_data = self._next_ticks.get(end.other.owner, inf) > self._next_ticks[end.owner]
             end.silent_ticks = 1
         self._world.call_at(self._world.now + _WATCH_S, self._review_watch)
 
@@ -686,30 +684,28 @@ class SimulatedStreams:
             world.call_at(world.now + _WATCH_S, self._review_watch)
         else:
             self._is_watching = False
-            self._watch_number += 1
+            self._next_ticks.clear()
 
-    def _start_ticker(self, sim_node: SimNode) -> float:
-        """Start a node's ticker at a random phase, and return the virtual time of its first tick."""
+    def _start_ticker(self, sim_node: SimNode) -> None:
+        """Start a node's ticker at a random phase, if it should run and does not."""
+        if not self._is_watching or sim_node in self._next_ticks or not sim_node.alive:
+            return
         world = self._world
-        generation = sim_node.generation
-        watch_number = self._watch_number
         rule = derive_silence_rule(sim_node.settings)
-        due = world.now + self._rng.uniform(0, rule.tick_s)
 
-        def wake() -> None:
-            world.when_awake(sim_node, generation, tick)
+        def schedule(due: float) -> None:
+            self._next_ticks[sim_node] = due
+            world.call_at(due, lambda: world.when_awake(sim_node, sim_node.generation, lambda: tick(due)))
 
-        def tick() -> None:
-            nonlocal due
-            if watch_number == self._watch_number:
-                due = due + rule.tick_s if due + rule.tick_s > world.now else world.now + rule.tick_s
-                world.call_at(due, wake)
+        def tick(due: float) -> None:
+            if self._next_ticks.get(sim_node) == due:
+                is_late = world.now - due >= rule.tick_s
+                schedule((world.now if is_late else due) + rule.tick_s)
                 for end in list(self._ends_by_owner[sim_node].values()):
                     if end.is_open:
                         self._tick(end, rule)
 
-        world.call_at(due, wake)
-        return due
+        schedule(world.now + self._rng.uniform(0, rule.tick_s))
 
     def _tick(self, end: StreamEnd, rule: SilenceRule) -> None:
         """Count the silence at one end of a stream, and send a heartbeat from it."""
