@@ -36,7 +36,8 @@ _SIZES = {(3, 6): 36, (7, 16): 32, (17, 49): 20, (50, 100): 9, (101, 200): 3}
 _ROUND_TRIPS_S = (0.002, 0.03, 0.08, 0.15, 0.3, 0.5)
 _FIRST_FAULT_S = 40.0  # after the first check of recovery
 _UNREPAIRED_SHARE = 0.15
-_HOURS_UP_TO_NODES = 6
+_HOURS_UP_TO_NODES = 5
+_OFTEN_MINUTES_UP_TO_NODES = 16
 _MINUTES_UP_TO_NODES = 49
 
 
@@ -74,9 +75,9 @@ class _Draw:
             return inf
         ranges = [(0.5, 8.0), (8.0, 45.0), (8.0, 45.0)]
         if len(self._all) <= _MINUTES_UP_TO_NODES:
-            ranges.append((60.0, 240.0))
+            ranges += [(60.0, 240.0)] * (2 if len(self._all) <= _OFTEN_MINUTES_UP_TO_NODES else 1)
         if len(self._all) <= _HOURS_UP_TO_NODES and rng.random() < 0.25:
-            ranges.append((1800.0, 10_800.0))
+            ranges.append((1800.0, 7500.0))
         return self._between(*rng.choice(ranges))
 
     def _between(self, low: float, high: float) -> float:
@@ -89,7 +90,7 @@ class _Draw:
     def _restart(self, nodes: Nodes, at_s: float, for_s: float) -> Restart:
         rng = self._rng
         return Restart(
-            nodes, at_s, for_s, how=rng.choice(("leave", "crash", "power")), keeps_data=rng.random() < 0.5
+            nodes, at_s, for_s, how=rng.choice(("leave", "crash", "power")), keeps_data=rng.random() < 0.4
         )
 
     # The cluster.
@@ -105,7 +106,7 @@ class _Draw:
 
     def draw_seeds(self) -> tuple[dict[int, Nodes], list[Fault]]:
         """Return the seeds of the nodes, and the commands that connect sites without a common seed."""
-        layout = self._rng.choice(("first", "first", "shared", "per site"))
+        layout = self._rng.choice(("first", "first", "shared", "per site", "per site"))
         if layout == "first":
             return {}, []
         if layout == "shared":
@@ -172,8 +173,9 @@ class _Draw:
             yield WrongClock((self._node(),), at_s, for_s, offset_s=offset_s)
 
     def restart(self, at_s: float) -> Iterator[Fault]:
-        """Restart one node."""
-        yield self._restart((self._node(),), at_s, self._duration_s())
+        """Restart one node, which is often the first."""
+        node = 1 if self._rng.random() < 0.4 else self._node()
+        yield self._restart((node,), at_s, self._duration_s())
 
     def site(self, at_s: float) -> Iterator[Fault]:
         """Restart a group or the whole cluster. The group's uplink may return later than its nodes."""

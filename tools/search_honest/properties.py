@@ -11,6 +11,7 @@ import gc
 from collections.abc import Iterator
 from functools import partial
 from itertools import pairwise
+from math import inf
 from typing import Literal, NamedTuple
 
 from gossip.core import events as ev
@@ -40,9 +41,9 @@ class Violation(NamedTuple):
     text: str
 
 
-def check_plan(plan: Plan) -> list[Violation]:
-    """Play a plan, and return all violations in order of time."""
-    return PropertyChecker(HonestCluster(plan)).run()
+def check_plan(plan: Plan, until_s: float = inf) -> list[Violation]:
+    """Play a plan to its end, or at most until `until_s`. Return all violations in order of time."""
+    return PropertyChecker(HonestCluster(plan)).run(until_s)
 
 
 class PropertyChecker:
@@ -63,11 +64,11 @@ class PropertyChecker:
             if change + RECOVERY_S < following:
                 self._world.call_at(change, partial(self._expect_recovery, change))
 
-    def run(self) -> list[Violation]:
-        """Play the plan to its end, and return all violations in order of time."""
+    def run(self, until_s: float = inf) -> list[Violation]:
+        """Play the plan, as `check_plan` does."""
         with reduced_gc():
             gc.enable()  # long runs leave many cycles behind
-            self._world.run_until(self._ends_at)
+            self._world.run_until(min(until_s, self._ends_at))
         return self._violations
 
     def _report(self, name: PropertyName, observer: int, subject: int, text: str) -> None:

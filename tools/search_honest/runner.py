@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tools.search_honest.generate import generate_plan
 from tools.search_honest.plan import Plan
-from tools.search_honest.properties import Violation, check_plan
+from tools.search_honest.properties import RECOVERY_S, Violation, check_plan
 from tools.search_honest.report import format_cluster, format_fault, summarise, trace
 from tools.search_shrink import remove_steps
 
@@ -37,21 +37,20 @@ class HonestSearch(NamedTuple):
         found = Finding(tuple(range(1, len(plan.faults) + 1)), check_plan(plan))
         if not found.violations:
             return []
-        violated = found.violations[0].property
+        first = found.violations[0]
 
         def replay(steps: tuple[int, ...]) -> Finding | None:
-            violations = check_plan(_keep_steps(plan, steps))
-            return (
-                Finding(steps, violations) if any(each.property == violated for each in violations) else None
-            )
+            violations = check_plan(_keep_steps(plan, steps), until_s=first.at_s + RECOVERY_S)
+            same = [each for each in violations if each.property == first.property]
+            return Finding(steps, same) if same else None
 
-        others = [each for each in found.violations if each.property != violated]
         runs = min(_MAX_SHRINK_RUNS, _SHRINK_NODES // plan.nodes - 1) if self.shrinks else 0
         shrunk = remove_steps(found, replay, runs)
-        lines = [*self._describe(seed, plan, shrunk)]
-        if shrunk is not found:
-            lines += [f"without --steps also {line}" for line in summarise(others)]
-        return ["\n".join(lines)]
+        others = [
+            each for each in found.violations if each.property != first.property and shrunk is not found
+        ]
+        notes = [f"with all steps also {line}" for line in summarise(others)]
+        return ["\n".join([*self._describe(seed, plan, shrunk), *notes])]
 
     def replay(
         self, seed: int, steps: Sequence[int] | None, traced: Sequence[int] | None
