@@ -38,7 +38,8 @@ _FIRST_FAULT_S = 40.0  # after the first check of recovery
 _UNREPAIRED_SHARE = 0.15
 _HOURS_UP_TO_NODES = 5
 _OFTEN_MINUTES_UP_TO_NODES = 16
-_MINUTES_UP_TO_NODES = 49
+_LARGE_NODES = 50
+_RELAYING_S = 60.0
 
 
 class _Draw:
@@ -74,7 +75,7 @@ class _Draw:
         if rng.random() < _UNREPAIRED_SHARE:
             return inf
         ranges = [(0.5, 8.0), (8.0, 45.0), (8.0, 45.0)]
-        if len(self._all) <= _MINUTES_UP_TO_NODES:
+        if len(self._all) < _LARGE_NODES:
             ranges += [(60.0, 240.0)] * (2 if len(self._all) <= _OFTEN_MINUTES_UP_TO_NODES else 1)
         if len(self._all) <= _HOURS_UP_TO_NODES and rng.random() < 0.25:
             ranges.append((1800.0, 7500.0))
@@ -136,8 +137,8 @@ class _Draw:
             yield Pause(nodes, at_s + 3, self._between(2.5, 4.5))
 
     def links(self, at_s: float) -> Iterator[Fault]:
-        """Break single links, up to one for every four nodes."""
-        for_s = self._duration_s()
+        """Break single links, up to one for every four nodes. Relays fail rarely, so they need some time."""
+        for_s = self._duration_s() + (_RELAYING_S if len(self._all) >= _LARGE_NODES else 0.0)
         how = self._link_failure()
         is_one_way = self._rng.random() < 0.2
         ends = self._rng.sample(self._all, 2 * self._rng.randint(1, min(20, max(1, len(self._all) // 4))))
@@ -238,6 +239,8 @@ def generate_plan(seed: int, sizes: Sequence[int] = (), incidents: Collection[st
     faults = [*draw.draw_distances(), *commands]
     allowed = [name for name in INCIDENTS if name in incidents or not incidents]
     kinds = rng.sample(allowed, min(len(allowed), rng.randint(1, 4)))
+    if nodes >= _LARGE_NODES:  # such a cluster is expensive to form, so try what only its size can show
+        kinds = [*dict.fromkeys([*kinds, *(name for name in ("cpu", "links") if name in allowed)])]
     at_s = _FIRST_FAULT_S
     for number in range(rng.randint(len(kinds), 6)):
         faults += INCIDENTS[kinds[number % len(kinds)]](draw, at_s)

@@ -19,15 +19,14 @@ from tools.search_honest.plan import (
 from tools.search_honest.properties import check_plan
 
 PLANS = {
-    # A quota of 1 % among 20 nodes stands for 10 % among 200.
     "a slow member pauses": Plan(
-        nodes=20, faults=(CpuQuota((20,), 30, share=0.01), Pause((20,), 33, 3.5)), tail_s=15
+        nodes=16, faults=(CpuQuota((16,), 30, share=0.025), Pause((16,), 33, 4.2)), tail_s=12
     ),
     "single links are broken": Plan(
-        nodes=30,
-        faults=tuple(Cut((node,), 15, others=(node + 1,)) for node in range(2, 30, 2)),
+        nodes=36,
+        faults=tuple(Cut((node,), 10, others=(node + 1,)) for node in range(1, 36, 2)),
         has_secret=False,
-        tail_s=60,
+        tail_s=45,
     ),
     "a distant host reboots": Plan(
         nodes=4,
