@@ -490,6 +490,8 @@ class Daemon:
                     self._node.abandon_request(effect.peer, _now())
                 case SendRequest():
                     self._requests.start(effect.peer, partial(self._run_request, effect))
+                case effects.CancelRequest(peer):
+                    self._requests.cancel(peer)
                 case effects.OpenStream(peer, hello):
                     if not self.stopping.is_set():
                         self._spawn(self._dial, peer, hello)
@@ -526,9 +528,10 @@ class Daemon:
         self._node.mark_request_started(peer, _now())
         result = None
         try:
-            result = self._send_request(effect)
+            with self._requests.cancellable(peer):
+                result = self._send_request(effect)
         finally:
-            if result is None:  # a bug, or the node is stopping
+            if result is None:  # it was cancelled, the node is stopping, or there is a bug
                 self._node.abandon_request(peer, _now())
         if isinstance(result, RequestFailure):
             return self._execute(self._node.handle_request_failure(peer, result, _now())).finished
@@ -670,6 +673,7 @@ class Daemon:
         stream.run(
             lambda lines: self._execute(self._node.handle_stream_lines(stream_id, lines, _now())),
             lambda: self._execute(self._node.handle_missed_heartbeat(stream_id, _now())),
+            partial(self._node.awaits_answer_on, stream_id),
         )
         self._end_stream(stream_id)
 

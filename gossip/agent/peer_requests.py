@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 import gevent
 from gevent import Greenlet
@@ -17,6 +18,7 @@ class PeerRequests:
     def __init__(self, on_crash: Callable[[Greenlet], None]) -> None:
         self._on_crash = on_crash
         self._latest: dict[Address, Greenlet] = {}
+        self._cancellable: dict[Address, Greenlet] = {}
         self._unfinished = Group()
 
     def latest(self, peer: Address) -> Greenlet | None:
@@ -29,6 +31,20 @@ class PeerRequests:
         greenlet.link_exception(self._on_crash)
         self._latest[peer] = greenlet
         return greenlet
+
+    @contextmanager
+    def cancellable(self, peer: Address) -> Iterator[None]:
+        """Let `cancel` kill the current request to `peer` during the block."""
+        self._cancellable[peer] = gevent.getcurrent()
+        try:
+            yield
+        finally:
+            del self._cancellable[peer]
+
+    def cancel(self, peer: Address) -> None:
+        """Kill the request to `peer` if it is in a `cancellable` block. Never blocks."""
+        if peer in self._cancellable:
+            self._cancellable[peer].kill(block=False)
 
     def finish(self, within_s: float) -> None:
         """Wait up to `within_s` for the requests to finish, then kill all that are running or queued.

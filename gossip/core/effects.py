@@ -66,6 +66,16 @@ class SendRequest(Struct, frozen=True):
         return f"#word {self.peer} ".encode("ascii") if is_silent_probe and not self.needs_table else b""
 
 
+class CancelRequest(Struct, frozen=True):
+    """Close the connection of the request to `peer`, whose answer is no longer needed, to spare the peer.
+
+    The interpreter must then call `Node.abandon_request` instead of reporting a result. If it is too late or
+    too early to stop the request, the interpreter lets it run.
+    """
+
+    peer: Address
+
+
 class OpenStream(Struct, frozen=True):
     """Connect to `peer`, send `hello`, and keep the connection open.
 
@@ -113,6 +123,7 @@ class ListenOnAliases(Struct, frozen=True):
 
 Effect = (
     SendRequest
+    | CancelRequest
     | OpenStream
     | SendLines
     | CloseStream

@@ -41,6 +41,7 @@ class Merged(Struct):
     records: list[Record] = []  # accepted records, to broadcast
     messages: list[bytes] = []  # new user events, to broadcast
     has_forgery: bool = False  # a signature was invalid, and not merely disputed; later lines are skipped
+    is_round_pull: bool = False  # the lines are from the member that this node picked for its round
 
 
 class RecordMerger:
@@ -173,7 +174,9 @@ class RecordMerger:
             case known if not record.is_leaving:
                 # An unknown node, or a member that may have a new key. Only a probe can confirm either.
                 reason = ProbeReason.CANDIDATE if known is None else ProbeReason.HINT
-                merged.events += self._hearsay.queue_probe(record, source, reason, now)
+                merged.events += self._hearsay.queue_probe(
+                    record, source, reason, now, is_listed=merged.is_round_pull
+                )
 
     def is_from_future(self, record: Record, now: Instant) -> bool:
         """Return whether the incarnation is more than `gossip.max_clock_skew_s` ahead of this clock."""
@@ -203,12 +206,8 @@ class RecordMerger:
             return
         if tombstone.record is not None and tombstone.record.key == record.key:
             if not record.supersedes(tombstone.record):
-                is_still_listed = tombstone.is_lost and record.line == tombstone.record.line
-                if is_still_listed and now.mono >= tombstone.indirect_probe_from:
-                    # The peer takes the node for a member, so it may be able to relay an ack.
-                    pause_s = self._settings.current.blacklist.blacklist_base_s
-                    tombstone.indirect_probe_from = now.mono + pause_s
-                    self._membership.detector.request_indirect_probe(record.address)
+                if record.line == tombstone.record.line and not record.is_leaving:
+                    self._handle_listed_tombstone(record, tombstone, source, merged, now)
                 return
             if not self._verify(record, merged):
                 return
@@ -220,6 +219,17 @@ class RecordMerger:
             tombstone.entry = record.entry
         if not record.is_leaving:
             self._hearsay.queue_probe(record, source, ProbeReason.RETRY, now, tombstone.early_retry_from)
+
+    def _handle_listed_tombstone(
+        self, record: Record, tombstone: Tombstone, source: Address, merged: Merged, now: Instant
+    ) -> None:
+        """Follow up on a former member that `source` takes for a member, and so may be able to reach."""
+        if not tombstone.is_lost:  # it has left and returned, and this node's retry after that failed
+            if merged.is_round_pull:
+                self._hearsay.queue_probe(record, source, ProbeReason.RETRY, now, tombstone.early_retry_from)
+        elif now.mono >= tombstone.indirect_probe_from:
+            tombstone.indirect_probe_from = now.mono + self._settings.current.blacklist.blacklist_base_s
+            self._membership.detector.request_indirect_probe(record.address)
 
     def _merge_relayed_entry(self, entry: Entry, source: Address, now: Instant) -> list[ev.Event]:
         """Handle an unsigned entry about another node. A new or newer entry at most triggers a probe.
@@ -274,7 +284,7 @@ class RecordMerger:
         if member is not None and member.protocol is not PeerProtocol.LEGACY:
             self._hearsay.reputation.note_contradiction(peer, now.mono)
         seen_ms = 1000 * (seen.timestamp + 1)
-        if seen_ms > self._local.max_incarnation_ms(now) or not self.refutations.try_refute(peer, now.mono):
+        if seen_ms >= self._local.max_incarnation_ms(now) or not self.refutations.try_refute(peer, now.mono):
             return
         record = self._announce_after(seen_ms, now)
         merged.records.append(record)

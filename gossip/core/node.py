@@ -7,7 +7,8 @@ no I/O and never blocks. The main paths are:
 - An update: `set_state` announces a record with a higher incarnation. Peers merge and forward it in
   `handle_stream_lines`.
 - A failure: `handle_missed_heartbeat` or `handle_stream_end` opens a suspicion, and a direct probe follows.
-  `handle_request_failure` triggers an indirect probe, and finally creates a tombstone.
+  `handle_request_failure` triggers an indirect probe, and finally creates a tombstone, unless an ack or a
+  refutation arrives first.
 - A join: `handle_join` pulls from the seeds, and `handle_reply` admits them and queues probes of the nodes
   that they list.
 
@@ -24,6 +25,7 @@ from random import Random
 from gossip.core import events as ev
 from gossip.core import legacy
 from gossip.core.detection.indirect_probe import IndirectProbes
+from gossip.core.detection.refutation import Refutations
 from gossip.core.detection.self_check import SelfCheck
 from gossip.core.dissemination.anti_entropy import AntiEntropy
 from gossip.core.dissemination.broadcast import Broadcaster
@@ -72,10 +74,15 @@ from gossip.core.wire.messages import (
     COMPARED,
     END,
     PULL,
+    REFUTE,
     SUSPECT,
+    asks_for_uptime,
+    is_relayed_probe,
     parse_ack,
     parse_hello,
     parse_pull,
+    parse_refutation,
+    parse_suspect,
 )
 from gossip.core.wire.record import RECEIVERS_TAG, RECORD_PREFIX, Record, check_tags_size, merge_tags
 from gossip.core.wire.reply import RawReply, RequestFailure
@@ -109,7 +116,8 @@ class Node:
         self._saved_version: int | None = -1  # None while a SaveSnapshot effect is outstanding
 
         self._local = LocalNode(live, address, signatures, now, saved.identity if saved else None)
-        self.membership = Membership(live, self._local.record, rng)
+        self._streams = StreamOverlay(live, rng)
+        self.membership = Membership(live, self._local.record, rng, self._streams.peers)
         self.table = self.membership.table
         self._hearsay = HearsayVerifier(live, self.membership, self._local, rng)
         self._leave_line = b""  # a leave record for the former address, if the node has moved
@@ -119,7 +127,7 @@ class Node:
             if saved.address != address:
                 self._leave_line = self._local.sign_leave_record(saved.address).line + b"\n"
 
-        self._streams = StreamOverlay(live, rng)
+        self._refutations = Refutations(live, self._local, self.table, now)
         self._indirect_probes = IndirectProbes(live, self._local, self.membership, self._streams, signatures)
         self._requests = RequestScheduler(
             live, address, self.membership, self._hearsay, self._indirect_probes
@@ -129,7 +137,7 @@ class Node:
         self._broadcaster = Broadcaster(live, self._local, self.table, self._streams, signatures)
         self.messages = UserMessages(live, self._local, self.membership, now, saved.messages if saved else ())
         self.anti_entropy = AntiEntropy(
-            live, self.membership, self.messages, self._streams, self._requests, rng
+            live, self.membership, self.messages, self._streams, self._requests, self._refutations, rng
         )
         self._merger = RecordMerger(live, self.membership, self._hearsay, self._local, self.messages)
         self._convergence = ConvergenceTracker(self.table)
@@ -141,6 +149,7 @@ class Node:
             merger=self._merger,
             hearsay=self._hearsay,
             requests=self._requests,
+            refutations=self._refutations,
             streams=self._streams,
             broadcaster=self._broadcaster,
             anti_entropy=self.anti_entropy,
@@ -173,6 +182,12 @@ class Node:
         stream = self._streams.get(stream_id)
         return stream is not None and stream.is_authenticated
 
+    def awaits_answer_on(self, stream_id: int) -> bool:
+        """Return whether to keep a silent stream open, because its peer may answer a suspicion there."""
+        stream = self._streams.get(stream_id)
+        detector = self.membership.detector
+        return stream is not None and stream.peer in detector and detector.is_reachable(stream.peer)
+
     # Rounds.
 
     def handle_start(self, now: Instant) -> Output:
@@ -188,6 +203,7 @@ class Node:
         out = Output()
         late_s = now.mono - (self._next_round_at if timer is Timer.ROUND else self._wake_at)
         self.membership.detector.observe_timer_lag(late_s, now.mono)
+        self._refutations.observe_timer_lag(late_s)
         if late_s > self._settings.current.streams.silent_s:
             # Peers may have declared this node dead. A new incarnation makes them retry.
             self._broadcaster.announce(out, now)
@@ -215,6 +231,8 @@ class Node:
         if self._local.needs_refresh or clock_went_back:
             self._broadcaster.announce(out, now)
         out.events += self._self_check.begin_round(now, has_inbound_streams=self._streams.has_inbound)
+        for member in self._self_check.choose_clock_witnesses(self.table.native_peers, self._rng):
+            self.membership.schedule_probe(member, now)
         self.table.legacy.rotate()
         self.membership.queue_due_retries(now, self._requests)
         self._requests.begin_round(now)
@@ -269,11 +287,14 @@ class Node:
     def _handle_control_line(
         self, line: bytes, stream_id: int, stream: Stream, out: Output, now: Instant
     ) -> None:
-        """Handle a stream line about indirect probes, anti-entropy or the stream itself. Ignore any other."""
+        """Handle a stream line about a suspicion, anti-entropy or the stream itself. Ignore any other."""
         if line.startswith(ALIVE):
             self._indirect_probes.handle_ack(line, stream.peer, out, now)
         elif line.startswith(SUSPECT):
+            self._refute_if_accused(line, stream, out, now)  # first, so that the ack finds no suspicion left
             self._indirect_probes.handle_indirect_probe(line, stream_id, out, now)
+        elif line.startswith(REFUTE):
+            self._handle_refutation(line, stream_id, out, now)
         elif line.startswith(PULL):
             self.anti_entropy.answer_comparison(line, stream_id, stream, out, now)
         elif line.startswith(COMPARED):
@@ -345,6 +366,33 @@ class Node:
             peer, now, within_s=self.membership.detector.congestion.allowance_s / 2
         )
 
+    def _refute_if_accused(self, line: bytes, stream: Stream, out: Output, now: Instant) -> None:
+        """Flood a refutation if a `#suspect` line shows that several neighbours suspect this node."""
+        is_accusation = parse_suspect(line) == self.local_record.address and not is_relayed_probe(line)
+        if is_accusation and stream.is_authenticated:
+            refutation = self._refutations.answer_accusation(stream.peer, now)
+            if refutation is not None:
+                self._broadcaster.broadcast(out, refutation)
+
+    def _handle_refutation(self, line: bytes, stream_id: int, out: Output, now: Instant) -> None:
+        """Apply a member's refutation, and flood it if it is accepted.
+
+        It goes back to its sender too, for whom it withdraws this node's indirect probe.
+        """
+        refutation = parse_refutation(line)
+        member = self.table.get(refutation.address) if refutation is not None else None
+        if refutation is None or member is None:
+            return
+        self._indirect_probes.withdraw(member.address, stream_id)
+        if not self._refutations.try_accept(member, refutation, now):
+            return
+        evidence = self.membership.detector.handle_refutation(member, now.mono)
+        if evidence is not None:
+            out.events += self.membership.change_state(member.address, evidence, now)
+            self._requests.cancel_liveness_probe(member.address, out)
+            self._indirect_probes.handle_refutation(member.address, now)
+            self._broadcaster.broadcast(out, line)
+
     def handle_request_failure(self, peer: Address, failure: RequestFailure, now: Instant) -> Output:
         """Handle a `SendRequest` that failed before a whole line was read."""
         if failure.reason in ("refused", "reset"):
@@ -375,7 +423,7 @@ class Node:
     def _first_request(self, peer: Address, purpose: RequestPurpose, now: Instant) -> SendRequest:
         """Open a request to a node that is treated as unknown: a pull if it cannot be a legacy peer."""
         may_send = legacy.may_send_first(self._settings.current, known=None)
-        payload = self.anti_entropy.build_pull(now) if may_send else b""
+        payload = self.anti_entropy.build_pull(now, peer) if may_send else b""
         return self._requests.open(peer, purpose, now, payload)
 
     # Inbound requests and streams.
@@ -394,12 +442,14 @@ class Node:
 
     def _build_reply(self, client_host: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep]:
         """Return the reply to a direct probe or a pull. Any other request, or b"", gets the legacy table."""
+        uptime = self._refutations.build_uptime_line(now) if request and asks_for_uptime(request) else b""
         if request.split(b" ")[0] == ASK:
-            return self.table.encode_local_record() + self._indirect_probes.ack_for_request(request, now)
+            ack = self._indirect_probes.ack_for_request(request, now)
+            return self.table.encode_local_record() + ack + uptime
         theirs = parse_pull(request)
         if theirs is None:
             return self.table.legacy.serve(client_host, now.mono)
-        return self.anti_entropy.reply_to_pull(theirs, now)
+        return self.anti_entropy.reply_to_pull(theirs, uptime, now)
 
     def handle_inbound_stream(
         self,
@@ -494,9 +544,10 @@ class Node:
     # Operator commands.
 
     def connect(self, address: Address, now: Instant) -> Output:
-        """Contact an address now, regardless of limits. If the request fails, the address gets a tombstone.
+        """Contact an address now, regardless of limits.
 
-        Raise ValueError for this node's own address or a blocked one.
+        If the request fails, a member is suspected, and any other address gets a tombstone. Raise ValueError
+        for this node's own address or a blocked one.
         """
         if address == self.local_record.address or self.membership.tombstones.is_blocked(address):
             raise ValueError(f"{address} is this node itself or was blocked by an operator")
@@ -644,7 +695,8 @@ class Node:
         self.anti_entropy.resume_truncated_pull(out, now)
         if any(isinstance(event, ev.MemberBlacklisted) for event in out.events):
             # A partition event goes first, because it explains the deaths that follow.
-            out.events[:0] = self._self_check.check_partition(now.mono, has_streams=len(self._streams) > 0)
+            has_streams = self.membership.hears_a_neighbour()
+            out.events[:0] = self._self_check.check_partition(now.mono, has_streams=has_streams)
         removals = (ev.MemberBlacklisted, ev.MemberBlocked, ev.MemberExcluded)
         for peer in [event.member for event in out.events if isinstance(event, removals)]:
             for stream_id in self._streams.ids_for_peer(peer) if self.membership.is_unwelcome(peer) else ():

@@ -11,6 +11,7 @@ from math import inf
 
 from msgspec import Struct, field
 
+from gossip.core.detection.uptime import UptimeBound
 from gossip.core.events import FIRST_HAND, Novelty, format_relayed_source
 from gossip.core.states import MemberState
 from gossip.core.wire.address import Address
@@ -39,6 +40,7 @@ class Candidate(Struct):
     address: Address
     state: MemberState
     ignored_until: float = -inf
+    failed_at: float = -inf  # when its last probe failed
     reported_ms: int = 0  # the highest incarnation that led to the last probe; a higher one is not ignored
 
 
@@ -61,6 +63,7 @@ class Suspicion(Struct):
     next_probe_at: float  # infinity while a probe is in flight
     raised_at: float  # when the suspicion arose
     failing_since: float | None = None  # when the first failed probe began
+    relays_asked_at: float = inf  # when that probe ended, and the first indirect probe was sent
     silent_since: float | None = None  # the start of the current silence; a connection reset restarts it
     last_ack_at: float = -inf
     failed_probes: int = 0  # since the last reply or ack
@@ -85,6 +88,9 @@ class Member(Struct):
     via: Address | None = None  # the peer that relayed the latest update; None if first-hand
     contacted_at: float | None = None
     last_rtt_s: float | None = None  # the duration of the last request that it answered
+    uptime: UptimeBound | None = None  # None until it has reported its uptime first-hand
+    refutation_signed_at: float = -inf  # the earliest time at which it can have signed its last refutation
+    refuted_at: float = -inf  # when a refutation last ended its suspicion
 
     @property
     def gossip_line(self) -> bytes:
@@ -111,6 +117,7 @@ class Tombstone(Struct):
     record: Record | None
     retry_at: float = inf
     retries: int = 0
+    is_flap: bool = False  # its death counted towards flapping, and so will its return
     successor: Address | None = None  # the member that has REPLACED it
     last_failure: str = ""  # why the last retry failed
     early_retry_from: float = -inf  # the earliest time for another retry ahead of schedule

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from gossip.core import events as ev
 from gossip.core.bounded_dict import put_bounded
+from gossip.core.detection.refutation import Refutations
 from gossip.core.dissemination.anti_entropy import AntiEntropy
 from gossip.core.dissemination.broadcast import Broadcaster
 from gossip.core.dissemination.join import JoinSchedule
@@ -26,7 +27,12 @@ from gossip.core.dissemination.streams import StreamOverlay
 from gossip.core.effects import Instant, Output, ResolveJoinNames
 from gossip.core.events import RequestPurpose
 from gossip.core.legacy import build_entry_rules
-from gossip.core.membership.address_reuse import ADDRESS_REUSED, has_unexplained_key, lists_only_strangers
+from gossip.core.membership.address_reuse import (
+    ADDRESS_REUSED,
+    has_unexplained_key,
+    identifies_cluster,
+    lists_only_strangers,
+)
 from gossip.core.membership.failure_novelty import FailureNovelty
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Details, Membership
@@ -132,6 +138,7 @@ class ReplyHandler:
         merger: RecordMerger,
         hearsay: HearsayVerifier,
         requests: RequestScheduler,
+        refutations: Refutations,
         streams: StreamOverlay,
         broadcaster: Broadcaster,
         anti_entropy: AntiEntropy,
@@ -146,6 +153,7 @@ class ReplyHandler:
         self._merger = merger
         self._hearsay = hearsay
         self._requests = requests
+        self._refutations = refutations
         self._streams = streams
         self._broadcaster = broadcaster
         self._anti_entropy = anti_entropy
@@ -319,6 +327,8 @@ class ReplyHandler:
         settings = self._settings.current
         if reply.request.purpose.is_operator_requested or str(reply.peer) in settings.node.join:
             return False
+        if identifies_cluster(settings):
+            return False
         # With hearsay, anybody may have replaced a live member's key, so a different one means nothing.
         if settings.gossip.trust == "hearsay" and reply.peer in self._table:
             return False
@@ -356,6 +366,7 @@ class ReplyHandler:
         key = member.record.key if member is not None and member.record is not None else None
         if member is not None:
             member.last_rtt_s = now.mono - reply.request.began
+            self._refutations.observe_reply(member, reply.raw.data, reply.request.began, now)
         if key is not None:  # a legacy peer's RTT includes waiting for the end of its table
             self._membership.detector.timeouts.observe_rtt(peer, reply.request.began, now.mono)
             self._streams.authenticate(peer, key)
@@ -364,7 +375,7 @@ class ReplyHandler:
         is_first_contact = reply.request.purpose.is_operator_requested and not reply.request.payload
         if key is not None and is_first_contact and not self._streams.awaits_first_outbound:
             # The peer is native, so pull the signed records that its table of entries lacks.
-            pull = self._anti_entropy.build_pull(now)
+            pull = self._anti_entropy.build_pull(now, peer)
             out.effects.append(self._requests.open(peer, RequestPurpose.PROBE, now, pull))
         if peer in self._streams.awaiting_probe and peer in self._table.native_peers:
             self._streams.awaiting_probe.remove(peer)
@@ -389,7 +400,9 @@ class ReplyHandler:
         self, reply: _Reply, reason: str, entry: Entry, record: Record | None, out: Output
     ) -> None:
         """Count a failure against the candidate or tombstone."""
-        reply.merged.events += self._membership.handle_probe_failure(reply.peer, reason, reply.now)
+        reply.merged.events += self._membership.handle_probe_failure(
+            reply.peer, reason, reply.now, reply.request.probes
+        )
         self._check_claims(reply, entry, record)
         self._merge_relayed_lines(reply, is_accepted=False)
         self._observe_convergence(reply)
@@ -454,13 +467,12 @@ class ReplyHandler:
     ) -> list[ev.Event]:
         """Apply a failed request to the peer's state.
 
-        A failed `connect` creates a tombstone at once, except for a member that shed the request. A failed
-        request to a seed counts only against a member.
+        For a member, any request is a probe. For other addresses, a failed `connect` creates a tombstone, and
+        a failed request to a seed does not count.
         """
         membership = self._membership
-        is_new = peer not in membership.tombstones and membership.allows(peer)
-        is_busy_member = failure.is_shed and peer in self._table
-        if request.purpose is RequestPurpose.USER and is_new and not is_busy_member:
+        is_new = membership.lookup(peer) is None and membership.allows(peer)
+        if request.purpose is RequestPurpose.USER and is_new:
             return membership.change_state(
                 peer, Evidence.CONNECT_FAILURE, now, Details(reason=failure.reason)
             )
@@ -499,6 +511,7 @@ class ReplyHandler:
         """Merge what a member, a seed or the target of `connect` relays. Strike a member for garbage."""
         peer = reply.peer
         if is_accepted or (reply.request.purpose.is_operator_requested and self._membership.allows(peer)):
+            reply.merged.is_round_pull = reply.request.purpose is RequestPurpose.ROUND
             self._merger.merge_reply_lines(peer, reply.decoded, reply.merged, reply.now)
         if reply.decoded.mostly_rejected:
             reply.merged.events += self._hearsay.strike(peer, "rejected_lines", reply.now)

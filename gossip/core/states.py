@@ -57,6 +57,7 @@ class Evidence(StrEnum):
     HELLO = auto()  # it dials this node, and signs the hello with its trusted key
     ACK = auto()  # it signs a fresh nonce with its trusted key; any peer may relay the ack
     REPEATED_ACK = auto()  # for the second time in a row, a direct probe fails and an ack follows
+    REFUTATION = auto()  # it floods a signed uptime that is provably recent (`detection/refutation.py`)
     PROBE_FAILURE = auto()  # a request fails, or the reply does not qualify it as a member
     SUSPICION_TIMEOUT = auto()  # probes have failed for long enough (`detection/failure_detector.py`)
     CONNECT_FAILURE = auto()  # the operator's `join` command (`Node.connect`) fails; not a pull from a seed
@@ -111,10 +112,10 @@ TRANSITIONS = (
     Transition({ALIVE, SUSPECT}, Evidence.PROBE_FAILURE, SUSPECT, ev.MemberSuspected),
     Transition({SUSPECT, UNREACHABLE}, Evidence.REPLY, ALIVE, ev.SuspicionCleared),
     Transition({SUSPECT}, Evidence.ACK, ALIVE, ev.SuspicionCleared),
+    Transition({SUSPECT}, Evidence.REFUTATION, ALIVE, ev.SuspicionCleared),
     Transition({ALIVE, SUSPECT}, Evidence.REPEATED_ACK, UNREACHABLE, ev.MemberUnreachable),
     # Removal.
     Transition(MEMBERS, Evidence.SUSPICION_TIMEOUT, DEAD, ev.MemberBlacklisted),
-    Transition(MEMBERS, Evidence.CONNECT_FAILURE, DEAD, ev.MemberBlacklisted),  # without a suspicion
     Transition(MEMBERS | {DEAD, REPLACED}, Evidence.LEAVE_RECORD, LEFT, ev.MemberBlacklisted),
     Transition(MEMBERS, Evidence.STRIKES, BANNED, ev.MemberBlacklisted),
     # Tombstones.

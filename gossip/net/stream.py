@@ -1,8 +1,8 @@
 """Streams: long-lived TCP connections on which both peers send lines at any time.
 
 Each side sends a heartbeat (an empty line) at every tick. A stream that receives nothing for 60 % of
-`streams.silent_s` is reported as quiet, and after the full time it is closed. Reading is rate-limited by a
-byte budget that each tick refills.
+`streams.silent_s` is reported as quiet, and after the full time it is closed, unless the node still awaits an
+answer on it. Reading is rate-limited by a byte budget that each tick refills.
 
 A node has about eight streams, mostly idle, and a host may run a hundred nodes, so wake-ups are kept rare:
 
@@ -124,6 +124,7 @@ class PeerStream:
         self._quiet_ticks = round(_QUIET_FRACTION * settings.silent_s / tick_s + 0.5)
         self._silent_ticks = 0
         self._is_verified = is_verified
+        self._awaits_answer: Callable[[], bool] = lambda: False
         self._verified_bytes_per_tick = round(settings.read_bytes_a_second * tick_s)
         self._bytes_left = self._verified_bytes_per_tick
         # All unverified clients together get the budget of one member.
@@ -153,15 +154,19 @@ class PeerStream:
         return len(self._unsent) <= self._unsent_max
 
     def run(
-        self, on_lines: Callable[[list[bytes]], object], on_quiet: Callable[[], object] = lambda: None
+        self,
+        on_lines: Callable[[list[bytes]], object],
+        on_quiet: Callable[[], object] = lambda: None,
+        awaits_answer: Callable[[], bool] = lambda: False,
     ) -> None:
         """Deliver incoming lines to `on_lines` until the stream ends, then release the socket.
 
         Lines come without newlines, and heartbeats are left out. `on_quiet` is called once per period of
         silence. The stream ends when either side closes it, when it breaks, after `streams.silent_s` without
-        a heartbeat, when a heartbeat no longer fits into the send queue, and at a line of more than 1,024
-        bytes.
+        a heartbeat once `awaits_answer()` is false, when a heartbeat no longer fits into the send queue, and
+        at a line of more than 1,024 bytes.
         """
+        self._awaits_answer = awaits_answer
         self._ticker.add(self)
         self._refill_read_budget()
         try:
@@ -271,7 +276,8 @@ class PeerStream:
         self.poll()
         if self._is_waiting:
             self._silent_ticks += 1
-        is_over = self._silent_ticks > self._silent_ticks_max or self._linger_ticks_left <= 0
+        has_timed_out = self._silent_ticks > self._silent_ticks_max and not self._awaits_answer()
+        is_over = has_timed_out or self._linger_ticks_left <= 0
         if is_over and self._is_waiting:
             self._wake(None)
         elif not self.send(_HEARTBEAT):

@@ -65,14 +65,18 @@ class Handshakes:
         self._waiting: defaultdict[Address, dict[_Attempt, None]] = defaultdict(dict)  # by server, in order
         self._admitted: Counter[Address] = Counter()  # by server
 
-    def connect(self, client: Endpoint, server: Endpoint, deadline: float, done: ConnectCallback) -> None:
+    def connect(
+        self, client: Endpoint, server: Endpoint, deadline: float, done: ConnectCallback
+    ) -> Callable[[], None]:
         """Open a connection, with TLS if the client's settings have it.
 
         Call `done` once, at the virtual time `deadline` at the latest: with a failure, or else with None.
+        Return a function with which the client gives up earlier, as if it had timed out.
         """
         attempt = _Attempt(client, server, done)
         self._scheduler.call_at(deadline, attempt.time_out)
         self._send_syn(attempt, _FIRST_SYN_RETRY_S)
+        return attempt.time_out
 
     def _send_syn(self, attempt: _Attempt, retry_s: float) -> None:
         """Begin the TCP handshake, and repeat that after `retry_s` if nothing answers."""

@@ -124,9 +124,9 @@ class SafetyChecker:
                 raise InvariantViolation(f"{address} made two pulls in round {current}")
             self._last_pull_round[address] = current
         limit = sim_node.settings.attention.max_open_pulls
-        if sim_node.open_requests > limit:
+        if len(sim_node.open_requests) > limit:
             raise InvariantViolation(
-                f"{address} has {sim_node.open_requests} requests open, of {limit} allowed"
+                f"{address} has {len(sim_node.open_requests)} requests open, of {limit} allowed"
             )
 
     def _on_member_update(self, sim_node: SimNode, event: ev.Event, _: float) -> None:

@@ -43,7 +43,8 @@ class SimNode(Endpoint):
     up_since: float = 0.0  # virtual time
     snapshot: Snapshot | None = None
     save_due: bool = False
-    open_requests: int = 0  # outbound, in flight
+    # The outbound requests in flight, by peer, each with the function that cancels it.
+    open_requests: dict[Address, Callable[[], None]] = field(default_factory=dict)
     timers: dict[Timer, int] = field(default_factory=dict)
     aliases: tuple[Address, ...] = ()
     frozen_for_s: float = 0.0  # the length of the last freeze

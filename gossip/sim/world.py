@@ -180,7 +180,7 @@ class SimulatedWorld(Scheduler):
         sim_node.alive = False
         sim_node.silent = silent
         sim_node.generation += 1
-        sim_node.open_requests = 0
+        sim_node.open_requests.clear()
         sim_node.save_due = False
         sim_node.timers.clear()
         self.streams.drop_all(sim_node, silent=silent)
@@ -263,6 +263,8 @@ class SimulatedWorld(Scheduler):
             case SendRequest():
                 self._report_sent(effect.payload)
                 self._start_request(sim_node, effect)
+            case fx.CancelRequest(peer):
+                self.call_at(self.now, sim_node.open_requests[peer])
             case fx.OpenStream(peer, hello):
                 self._report_sent(hello)
                 self.streams.dial(sim_node, peer, hello)
@@ -289,27 +291,38 @@ class SimulatedWorld(Scheduler):
     def _start_request(self, sim_node: SimNode, request: SendRequest) -> None:
         """Count and send a node's request, and arrange for its core to receive the outcome."""
         self.connections += 1
-        sim_node.open_requests += 1
-        for listener in self.on_request:
-            listener(sim_node, request)
         generation = sim_node.generation
+
+        def end(result: RawReply | RequestFailure | None) -> None:
+            """Deliver the result, or None for a cancellation, unless the request has ended."""
+            if sim_node.open_requests.get(request.peer) is cancel:
+                del sim_node.open_requests[request.peer]
+                self._deliver_result(sim_node, request.peer, result)
 
         def done(result: RawReply | RequestFailure) -> None:
             lines = result.data.count(b"\n") if isinstance(result, RawReply) else 0
-            self.when_awake(
-                sim_node, generation, lambda: self._deliver_result(sim_node, request.peer, result), lines
-            )
+            self.when_awake(sim_node, generation, lambda: end(result), lines)
 
-        self.send_request(sim_node, request, done)
+        def cancel() -> None:
+            end(None)
+            give_up()
 
-    def send_request(self, client: Endpoint, request: SendRequest, done: PullCallback) -> None:
-        """Send a request from any endpoint. `done` later receives the reply or the failure."""
+        sim_node.open_requests[request.peer] = cancel
+        for listener in self.on_request:
+            listener(sim_node, request)
+        give_up = self.send_request(sim_node, request, done)
+
+    def send_request(self, client: Endpoint, request: SendRequest, done: PullCallback) -> Callable[[], None]:
+        """Send a request from any endpoint. `done` later receives the reply or the failure.
+
+        Return a function that spares the server a handshake that has not begun yet.
+        """
         target = self._routes.get(request.peer) or self._guests.get(request.peer)
         if target is None:
             self.pulls_outside[request.peer] += 1
         if self.handshakes is None or target is None:
             start_pull(self, self.network, client, request, target, done)
-            return
+            return lambda: None
         deadline = self.now + request.timeout_s
 
         def pull(failure: RequestFailure | None) -> None:
@@ -319,13 +332,16 @@ class SimulatedWorld(Scheduler):
                 rest = replace(request, timeout_s=deadline - self.now)
                 start_pull(self, self.network, client, rest, target, done)
 
-        self.handshakes.connect(client, target, deadline, pull)
+        return self.handshakes.connect(client, target, deadline, pull)
 
-    def _deliver_result(self, sim_node: SimNode, peer: Address, result: RawReply | RequestFailure) -> None:
-        """Pass the outcome of a request to the core of the node that sent it."""
-        sim_node.open_requests -= 1
+    def _deliver_result(
+        self, sim_node: SimNode, peer: Address, result: RawReply | RequestFailure | None
+    ) -> None:
+        """Pass the outcome of a request, or None if it was cancelled, to the core that sent it."""
         now = self.read_clock(sim_node)
-        if isinstance(result, RequestFailure):
+        if result is None:
+            sim_node.node.abandon_request(peer, now)
+        elif isinstance(result, RequestFailure):
             self.bytes_read += result.received
             self.apply_output(sim_node, sim_node.node.handle_request_failure(peer, result, now))
         else:
@@ -712,7 +728,7 @@ class SimulatedStreams:
         end.silent_ticks = 1 if end.has_data else end.silent_ticks + 1
         end.has_data = False
         other = end.other
-        if end.silent_ticks >= rule.closing_ticks:
+        if end.silent_ticks >= rule.closing_ticks and not end.owner.node.awaits_answer_on(end.stream_id):
             self._break(end)
             return
         if not self._hold_back(end):

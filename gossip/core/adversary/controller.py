@@ -21,7 +21,7 @@ from gossip.core.membership.local_node import LocalNode
 from gossip.core.settings import AdversarySettings, LiveSettings, Settings
 from gossip.core.wire.address import Address, split_host_port
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.messages import ASK
+from gossip.core.wire.messages import ASK, encode_ask
 from gossip.core.wire.record import Record, sign_record
 from gossip.core.wire.signing import SignatureScheme
 
@@ -106,7 +106,8 @@ class Adversary:
 
         Most attacks answer `#ask` honestly, so that peers keep the node as a member.
         """
-        if self._attack is None or (request == ASK and self._attack.answers_ask_honestly):
+        is_plain_probe = request in (ASK, encode_ask())
+        if self._attack is None or (is_plain_probe and self._attack.answers_ask_honestly):
             return None
         return self._attack.build_reply(self._build_context(client_ip, request, now))
 

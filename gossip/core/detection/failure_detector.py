@@ -1,7 +1,8 @@
 """The failure detector: schedules probes of members, and turns their results into `Evidence` (`states.py`).
 
 As in SWIM, a member goes through a period of suspicion before it is declared dead. Unlike in SWIM, only this
-node's own probes and signed acks count. A peer's suspicion merely triggers a probe.
+node's own probes and the member's signed proofs of life count. A peer's suspicion merely triggers a
+probe.
 
 A missed heartbeat, a broken stream or a peer's suspicion opens a `Suspicion` and schedules a direct probe.
 Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
@@ -9,16 +10,20 @@ Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
 - An ack arrives for a nonce drawn since the failure: the member is alive, but this node cannot connect to it.
   It stays a member and is probed with exponential back-off, up to a minute. After the second such ack it is
   *unreachable*.
+- A recent refutation arrives (`refutation.py`): the member was only slow, and the suspicion ends.
 - Connections are refused: the process has stopped. The member is dead if they are still refused after
   `suspicion.refused_s`, so a quick restart is not a death.
 - Probes time out: the host may be busy. The member is dead after `suspicion.silent_s`, counted from the start
-  of the suspicion. The timeout grows when replies are slow (`timeouts.py`) or this host is overloaded
-  (`congestion.py`), and triples if the member was recently unreachable, because a lossy link drops acks too.
+  of the suspicion. The timeout grows when this host is overloaded (`congestion.py`), and triples if the
+  member was recently unreachable, because a lossy link drops acks too.
 - Connections are reset: something is listening, so the silence timer restarts. The member is still dead after
   twice the timeout.
 - The listener sheds the connection: the first few such probes are repeated, and do not count as failures.
   Later ones count as resets.
 - A legacy peer cannot ack, and has its own rule (`legacy.py`).
+
+Both periods grow with the member's distance, and while replies are slow (`timeouts.py`). However long the
+first probe took, the relays get time to answer after it.
 
 To a node that was paused, every peer looks silent. Like Lifeguard, the detector blames itself first: after a
 local stall, all suspicions restart.
@@ -46,7 +51,9 @@ _ACK_GRACE_S = 20.0  # for this long after an ack, peers' suspicions do not shor
 _MAX_REPORTS_PER_PEER = 8  # unconfirmed suspicions accepted from one peer
 _REPORT_BACKOFF_S, _REPORT_BACKOFF_MAX_S = 10.0, 600.0  # exponential back-off for a repeated suspicion
 _ACK_WAIT_S = 1.0  # how long to wait for an ack before probing an unreachable member that a peer suspects
+REFUTATION_SPREAD_S = 1.25  # for this long after a refutation, peers' suspicions may be older than it
 _MAX_BACKDATE_S = 1.0  # how much silence before the first probe counts towards the timeout
+_RELAY_SHARE = 0.4  # of `suspicion.silent_s`: the least time that relays get
 _WEAK_LINK_FACTOR = 3  # multiplies the suspicion timeout of a member that was recently unreachable
 _WEAK_LINK_MEMORY_S = 100.0
 
@@ -129,7 +136,7 @@ class FailureDetector:
         suspicion = member.suspicion
         reports = self._peer_reports.setdefault(source, {})
         has_recent_ack = suspicion.unreachability is not None and now - suspicion.last_ack_at < _ACK_GRACE_S
-        if suspicion.failed_probes or has_recent_ack:
+        if suspicion.failed_probes or has_recent_ack or now < member.refuted_at + REFUTATION_SPREAD_S:
             return False
         previous = reports.get(member.address)
         if previous is None:
@@ -142,12 +149,16 @@ class FailureDetector:
             wait_s = next_backoff_s(previous.wait_s, _REPORT_BACKOFF_S, _REPORT_BACKOFF_MAX_S)
         reports[member.address] = _PeerReport(now, wait_s)
         if suspicion.unreachability is None:
-            spread_s = max(self.timeouts.probe_jitter_s(now), self.congestion.allowance_s / 2)
-            self.suspect(member, now, within_s=spread_s)
+            self.probe_for_peer(member, now)
         elif suspicion.next_probe_at > now + _ACK_WAIT_S:
             suspicion.next_probe_at = now + _ACK_WAIT_S
             self.request_indirect_probe(member.address)
         return True
+
+    def probe_for_peer(self, member: Member, now: float) -> None:
+        """Schedule a probe that a peer has asked for. Its other neighbours probe too, so spread them out."""
+        spread_s = max(self.timeouts.probe_jitter_s(now), self.congestion.allowance_s / 2)
+        self.suspect(member, now, within_s=spread_s)
 
     def due_probes(self, now: float) -> list[Address]:
         """Return the members whose next probe is due."""
@@ -172,13 +183,19 @@ class FailureDetector:
         suspicion = self._suspicion_of(member)
         timeout_s = max(self.timeouts.probe_timeout_s(member, now), self.congestion.min_probe_timeout_s)
         first_s = self._settings.current.suspicion.first_answer_s
+        longest_s = 4 * max(first_s, timeout_s)
+        is_unreachable = suspicion.unreachability is not None and suspicion.unreachability.is_confirmed
+        if is_unreachable or not self.timeouts.knows_distance(member):  # it may be farther than it seems
+            longest_s = max(longest_s, self._settings.current.pull.pull_timeout_s)
         if suspicion.failing_since is None:
-            # An unreachable member may only have been slow to reply.
-            return timeout_s if self.is_reachable(member) else 4 * max(first_s, timeout_s)
+            # A member that has acked may only have been slow to reply.
+            return timeout_s if self.is_reachable(member) else longest_s
         # The last probe ends when the suspicion times out.
         silent_since = now if suspicion.silent_since is None else suspicion.silent_since
-        left_s = silent_since + self._suspicion_timeout_s(member, now) - now
-        return min(4 * max(first_s, timeout_s), max(first_s, left_s, self.congestion.min_probe_timeout_s))
+        ends_at = max(
+            silent_since + self._suspicion_timeout_s(member, now), self._relay_deadline(member, now)
+        )
+        return min(longest_s, max(first_s, ends_at - now, self.congestion.min_probe_timeout_s))
 
     # Probe results.
 
@@ -217,6 +234,22 @@ class FailureDetector:
         self.clear_suspicion(member)
         return Evidence.ACK
 
+    def handle_refutation(self, member: Member, now: float) -> Evidence | None:
+        """Judge a recent refutation. Return None if it explains nothing: a slow member refuses no connection.
+
+        The refutation says nothing about this node's own link, so a member that has needed acks before is
+        probed again, as after another ack.
+        """
+        suspicion = member.suspicion
+        if suspicion.refusals:
+            return None
+        member.refuted_at = now
+        if suspicion.unreachability is None:
+            self.clear_suspicion(member)
+        elif suspicion.failing_since is not None:
+            return self._count_ack_after_failure(member, now)
+        return Evidence.REFUTATION
+
     def handle_rejoin_by_ack(self, member: Member, now: float) -> None:
         """Probe a member that an ack revived. One more failure and ack will make it unreachable."""
         self._mark_weak_link(member.address, now)
@@ -229,18 +262,20 @@ class FailureDetector:
         """Judge a failed probe that started at `began`.
 
         Unless the suspicion has timed out, schedule the next probe and request an indirect probe. A failure
-        does not count if an ack arrived after the probe began.
+        does not count if an ack or a refutation arrived after the probe began.
         """
+        if began < member.refuted_at and member.suspicion is NO_SUSPICION:
+            return None
         for reports in self._peer_reports.values():  # every peer that suspected the member was right
             reports.pop(member.address, None)
         if member.suspicion is NO_SUSPICION:
             self._set_suspicion(member, Suspicion(next_probe_at=inf, raised_at=began))
         suspicion = member.suspicion
-        if began < suspicion.last_ack_at:
+        if began < max(suspicion.last_ack_at, member.refuted_at):
             if suspicion.next_probe_at == inf:
                 return self._count_ack_after_failure(member, now)
             return Evidence.PROBE_FAILURE if suspicion.failed_probes else None
-        _count_failure(suspicion, reason, began)
+        _count_failure(suspicion, reason, began, now)
         if member.protocol is PeerProtocol.LEGACY:
             suspicion.next_probe_at = now + legacy.draw_reprobe_delay_s(self._settings.current, self._rng)
             is_dead = legacy.is_dead(self._settings.current, member)
@@ -256,10 +291,19 @@ class FailureDetector:
         suspicion = member.suspicion
         failing_s = now - self.suspected_since(member.address)
         timeout_s = self._suspicion_timeout_s(member.address, now)
-        refused_s = self._settings.current.suspicion.refused_s
-        is_stopped = suspicion.refusals >= _REFUSALS_UNTIL_DEAD and failing_s >= refused_s
+        extension_s = self.timeouts.extension_s(member.address, now)
+        refused_s = self._settings.current.suspicion.refused_s + extension_s
+        if suspicion.refusals >= _REFUSALS_UNTIL_DEAD and failing_s >= refused_s:
+            return True
+        if suspicion.failed_probes < 2 or now < self._relay_deadline(member.address, now):
+            return False
         is_silent = suspicion.silent_since is not None and now - suspicion.silent_since >= timeout_s
-        return is_stopped or (suspicion.failed_probes > 1 and (is_silent or failing_s >= 2 * timeout_s))
+        return is_silent or failing_s >= 2 * timeout_s
+
+    def _relay_deadline(self, member: Address, now: float) -> float:
+        """Return until when the first indirect probe of a silent member may still bring an ack."""
+        wait_s = _RELAY_SHARE * self._settings.current.suspicion.silent_s
+        return self._suspicion_of(member).relays_asked_at + wait_s + self.timeouts.extension_s(member, now)
 
     def _reprobe_delay_s(self, reason: str, now: float) -> float:
         """Return how long to wait before the next probe, after one that failed for `reason`."""
@@ -353,7 +397,8 @@ class FailureDetector:
 
     def _suspicion_timeout_s(self, member: Address, now: float) -> float:
         """Return how long `member` may be silent before it is dead: longer under load or over a weak link."""
-        limit_s = self.timeouts.suspicion_timeout_s(now) + self.congestion.allowance_s
+        extra_s = self.timeouts.extension_s(member, now) + self.congestion.allowance_s
+        limit_s = self._settings.current.suspicion.silent_s + extra_s
         return (
             _WEAK_LINK_FACTOR * limit_s
             if now - self._weak_links.get(member, -inf) < _WEAK_LINK_MEMORY_S
@@ -361,10 +406,11 @@ class FailureDetector:
         )
 
 
-def _count_failure(suspicion: Suspicion, reason: str, began: float) -> None:
+def _count_failure(suspicion: Suspicion, reason: str, began: float, now: float) -> None:
     """Add a failed probe to a suspicion, and note since when the member has been failing and silent."""
     if suspicion.failing_since is None:
         suspicion.failing_since = began
+        suspicion.relays_asked_at = now
     if reason == _RESET:
         suspicion.silent_since = None
     elif suspicion.silent_since is None:

@@ -9,9 +9,13 @@ as a direct reply does, even if a malicious peer relays it, and it cannot be rep
 A node plays three roles:
 
 - The *prober* sends an indirect probe on all its streams after each failed direct probe.
-- A *relay* remembers who asked, and passes their nonces to the target on a stream or in its own direct probe.
-  It relays only acks received from the target itself, so an ack travels at most two hops.
+- A *relay* remembers who asked, and passes their nonces to the target: on a stream if it has one, and
+  otherwise in a direct probe. It relays only acks received from the target itself, so an ack travels at most
+  two hops.
 - The *target* signs an ack for the nonces that it receives.
+
+The same line also accuses the target (`FailureDetector.handle_peer_suspicion`). The two have separate limits:
+one accusation is enough to start a suspicion, whereas a prober with a broken link needs a relay every time.
 """
 
 from __future__ import annotations
@@ -20,9 +24,12 @@ from hashlib import blake2b
 from math import inf
 from typing import NamedTuple, Protocol
 
-from gossip.core.detection.failure_detector import FailureDetector
+from gossip.core.detection.failure_detector import REFUTATION_SPREAD_S, FailureDetector
+from gossip.core.dissemination.streams import Stream
 from gossip.core.effects import Instant, Output, SendLines
 from gossip.core.events import Event
+from gossip.core.membership.table import MemberTable
+from gossip.core.rate_limit import RateLimit
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import (
@@ -30,6 +37,7 @@ from gossip.core.wire.messages import (
     Ack,
     encode_ack,
     encode_ask,
+    encode_relayed_probe,
     encode_suspect,
     parse_ack,
     parse_nonces,
@@ -42,6 +50,8 @@ _ACK_CACHE_S = 0.02  # one signature serves all direct probes within this time
 _MIN_SEND_INTERVAL_S = 0.2  # between two acks on a stream, and between two relayed probes to a member
 _DEFERRED_INTERVAL_S = 0.25  # longer than the target's own limit, so that jitter cannot cost the ack
 _RELAY_TTL_S = 10.0
+# Direct probes of one target for one host. The burst covers a prober's back-off until that reaches a minute.
+_PROBE_BURST, _MIN_PROBE_REFILL_S = 6, 30.0
 
 
 class _Challenge(NamedTuple):
@@ -62,6 +72,7 @@ class ProbedMembers(Protocol):
     """What `IndirectProbes` needs from the membership layer. `Membership` implements this."""
 
     detector: FailureDetector
+    table: MemberTable
 
     def is_member(self, node: Address) -> bool: ...
 
@@ -80,6 +91,8 @@ class OpenStreams(Protocol):
     """The open streams, by id. `StreamOverlay` implements this."""
 
     def is_open(self, stream_id: int) -> bool: ...
+
+    def get(self, stream_id: int) -> Stream | None: ...
 
     def ids_for_peer(self, peer: Address) -> list[int]: ...
 
@@ -109,6 +122,7 @@ class IndirectProbes:
         self._relays: dict[Address, dict[int, _Challenge]] = {}  # peers' probes, by target and stream
         self._last_sent_at: dict[int | Address, float] = {}  # acks by stream, relayed probes by target
         self._deferred: dict[Address, float] = {}  # when to relay the nonces that are still waiting
+        self._probe_budget = RateLimit(_PROBE_BURST)
 
     def ack_for_request(self, request: bytes, now: Instant) -> bytes:
         """Return the ack, with its newline, for an `#ask` request.
@@ -135,7 +149,7 @@ class IndirectProbes:
     def handle_indirect_probe(self, line: bytes, stream_id: int, out: Output, now: Instant) -> None:
         """Handle a `#suspect` line: ack if this node is the target, or relay the probe to a member.
 
-        Both are rate-limited. Without a stream to the target, the nonce waits for the next direct probe.
+        Both are rate-limited.
         """
         suspect = parse_suspect(line)
         nonces = parse_nonces(line)
@@ -152,6 +166,15 @@ class IndirectProbes:
                 del still_open[stream_id]
             self._relays[suspect] = {**still_open, stream_id: challenge}
             self._relay(suspect, out, now)
+
+    def withdraw(self, target: Address, stream_id: int) -> None:
+        """Drop the nonce that a stream's peer sent before it accepted a refutation of `target`."""
+        self._relays.get(target, {}).pop(stream_id, None)
+
+    def handle_refutation(self, target: Address, now: Instant) -> None:
+        """Return to the waiting nonces later: peers that cannot judge the refutation still need an ack."""
+        if self._relayed_nonces(target):
+            self._deferred[target] = now.mono + REFUTATION_SPREAD_S
 
     def flush(self, out: Output, now: Instant) -> None:
         """Relay the deferred probes that are due and still unanswered."""
@@ -171,13 +194,43 @@ class IndirectProbes:
         """
         target_streams = self._streams.ids_for_peer(target)
         if not target_streams:
+            self._relay_by_probe(target, now.mono)
             return
         if not self._try_send(target, now.mono):
             self._defer(target, now.mono)
             return
         own_nonce = [self._nonce_for(target, now)] if target in self._membership.detector else []
-        probe = encode_suspect(target, [*self._relayed_nonces(target), *own_nonce]) + b"\n"
+        probe = encode_relayed_probe(target, [*self._relayed_nonces(target), *own_nonce]) + b"\n"
         out.effects += [SendLines(each, probe) for each in target_streams]
+
+    def _relay_by_probe(self, target: Address, now: float) -> None:
+        """Schedule a direct probe to carry the waiting nonces, unless this node's own probes fail too."""
+        detector = self._membership.detector
+        member = self._membership.table.members[target]
+        if member.record is None or detector.failed_probes(target) or not detector.is_reachable(target):
+            return
+        # Just after a refutation, most peers are about to withdraw their nonces.
+        if target not in detector and now >= member.refuted_at + REFUTATION_SPREAD_S:
+            if not self._take_probe_budget(target, now):
+                return
+            detector.probe_for_peer(member, now)
+        self._deferred[target] = now + _DEFERRED_INTERVAL_S  # a request in flight lacks the latest nonce
+
+    def _take_probe_budget(self, target: Address, now: float) -> bool:
+        """Charge a direct probe of `target` to a waiting member's host. Return False if none can afford it.
+
+        A malicious member can ask every node. So budgets refill more slowly in a large cluster, and all
+        nodes together send a victim at most one probe per second on its behalf.
+        """
+        refill_s = max(_MIN_PROBE_REFILL_S, len(self._membership.table))
+        waiting = (
+            self._streams.get(stream_id) for stream_id, each in self._relays[target].items() if each.nonce
+        )
+        return any(
+            self._probe_budget.try_take((stream.network, target), refill_s, now)
+            for stream in waiting
+            if stream is not None and stream.is_authenticated
+        )
 
     def _defer(self, target: Address, now: float) -> None:
         """Schedule another relayed probe of `target`, for the nonces that are unanswered by then."""
@@ -222,6 +275,7 @@ class IndirectProbes:
             self._relays[target] = recent
             if not recent:
                 del self._relays[target]
+        self._probe_budget.expire(now)
         self._last_sent_at = {
             key: at for key, at in self._last_sent_at.items() if at > now - _MIN_SEND_INTERVAL_S
         }

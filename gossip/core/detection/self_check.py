@@ -4,13 +4,16 @@
   after a number of rounds in which no peer connected.
 - Partition: a node without a network sees all peers die. This is reported when several members are lost
   together, no stream is open, and nothing was received recently.
-- Clock skew: peers reject the records of a node whose clock is wrong. This is reported when the median offset
-  from the clocks in peers' acks exceeds `gossip.max_clock_skew_s`.
+- Clock skew: peers reject the records of a node whose clock is wrong. This is reported when the clocks in
+  most peers' acks differ from this one by more than `gossip.max_clock_skew_s`. A peer with a wrong clock is
+  probed most often, so after any disagreement the node asks further members before it blames itself.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from math import inf
+from random import Random
 from typing import Protocol
 
 from gossip.core import events as ev
@@ -26,6 +29,7 @@ _MIN_LOSSES = 3  # this many simultaneous deaths, with no other traffic, suggest
 _SILENCE_S = 2.0
 _SETTLING_S = 10.0  # the time needed to find live members again after a partition
 _CLOCKS_MAX = 64
+_CLOCK_WITNESSES = 5  # most of this many members, or of all if there are fewer, must disagree
 _CLOCK_TTL_S = 120.0  # how long a clock sample counts; peers are probed again while they refuse streams
 
 
@@ -33,7 +37,7 @@ class PeerSummary(Protocol):
     """What `SelfCheck` needs to know about the cluster. `Membership` implements this."""
 
     @property
-    def has_native_peers(self) -> bool: ...
+    def native_peer_count(self) -> int: ...
 
     def has_member_near(self, host: str) -> bool: ...
 
@@ -60,6 +64,7 @@ class SelfCheck:
         self._reconnected_at: float | None = None
         # By peer: its wall clock minus the local monotonic clock, and when that was sampled.
         self._clocks: dict[Address, tuple[float, float]] = {}
+        self._is_clock_disputed = False  # by at least one peer
         self._skew_reported = False
         # Set only while the skew exceeds the limit; negative if this clock is behind.
         self.clock_ahead_s: float | None = None
@@ -67,7 +72,7 @@ class SelfCheck:
     @property
     def is_reachable(self) -> bool:
         """Whether peers have connected recently enough, or there is no native peer that would."""
-        return self._inbound_rounds_left > 0 or not self._membership.has_native_peers
+        return self._inbound_rounds_left > 0 or not self._membership.native_peer_count
 
     @property
     def is_partitioned(self) -> bool:
@@ -89,6 +94,14 @@ class SelfCheck:
         """Record the wall-clock time that a peer has just reported, and update `clock_ahead_s`."""
         put_bounded(self._clocks, peer, (time_s - now.mono, now.mono), _CLOCKS_MAX)
         self._compare_clocks(now)
+
+    def choose_clock_witnesses(self, members: Collection[Address], rng: Random) -> list[Address]:
+        """Return the members to probe for their clocks: none unless a peer disagrees and few were asked."""
+        missing = _CLOCK_WITNESSES - len(self._clocks)
+        if not self._is_clock_disputed or missing <= 0:
+            return []
+        unasked = sorted(member for member in members if member not in self._clocks)
+        return rng.sample(unasked, min(missing, len(unasked)))
 
     def check_partition(self, now: float, *, has_streams: bool) -> list[ev.Event]:
         """After a member's death, return PartitionDetected if this node has just become isolated."""
@@ -114,7 +127,7 @@ class SelfCheck:
             self._saw_inbound = False
             interval_s = self._settings.current.gossip.interval_s
             self._inbound_rounds_left = max(_NO_INBOUND_ROUNDS, int(_NO_INBOUND_S / interval_s))
-        elif self._membership.has_native_peers:
+        elif self._membership.native_peer_count:
             self._inbound_rounds_left -= 1
             if self._inbound_rounds_left == 0:
                 return [ev.NoInboundConnections(self._local_address)]
@@ -133,14 +146,17 @@ class SelfCheck:
         return [ev.PartitionHealed(after_s)]
 
     def _compare_clocks(self, now: Instant) -> None:
-        """Drop old samples, and set `clock_ahead_s` from the median offset."""
+        """Drop old samples, and set `clock_ahead_s` to the median offset of a majority that disagrees."""
         self._clocks = {
             peer: clock for peer, clock in self._clocks.items() if now.mono - clock[1] <= _CLOCK_TTL_S
         }
         ahead_s = sorted(now.wall - now.mono - offset for offset, _ in self._clocks.values())
-        median_s = ahead_s[len(ahead_s) // 2] if ahead_s else 0.0
-        is_wrong = abs(median_s) > self._settings.current.gossip.max_clock_skew_s
-        self.clock_ahead_s = median_s if is_wrong else None
+        limit_s = self._settings.current.gossip.max_clock_skew_s
+        behind = [each for each in ahead_s if each < -limit_s]
+        disagreeing = max(behind, [each for each in ahead_s if each > limit_s], key=len)
+        voters = max(len(ahead_s), min(_CLOCK_WITNESSES, self._membership.native_peer_count))
+        self._is_clock_disputed = bool(disagreeing)
+        self.clock_ahead_s = disagreeing[len(disagreeing) // 2] if 2 * len(disagreeing) > voters else None
 
     def _report_clock_skew(self) -> list[ev.Event]:
         """Return ClockSkewed once each time the clock becomes skewed."""

@@ -5,7 +5,8 @@ reply later still. So timeouts scale with:
 
 - the median RTT of recent replies, which a few slow peers cannot raise (`peer_median.py`);
 - how late this node's own timers fire, the counterpart of Lifeguard's local health;
-- for a first probe, the target's own recent RTTs, and its minimum RTT, which reflects its distance.
+- the target's minimum RTT, which reflects its distance, and is remembered for as long as its tombstone;
+- for a first probe, the target's own recent RTTs.
 
 On a quiet network all three are small, and failures are detected as fast as the settings allow. Slow samples
 age out quickly, because nodes that start together are slow for only a few seconds.
@@ -63,8 +64,12 @@ class AdaptiveTimeouts:
         return False
 
     def forget(self, peer: Address) -> None:
-        """Drop the minimum RTT of a peer that is no longer a member."""
+        """Drop the minimum RTT of a peer that is neither a member nor a tombstone any more."""
         self._min_rtt_s.pop(peer, None)
+
+    def knows_distance(self, peer: Address) -> bool:
+        """Return whether `peer` has replied since this process started. If not, it may be far away."""
+        return peer in self._min_rtt_s
 
     def probe_timeout_s(self, peer: Address, now: float) -> float:
         """Return how long to wait for a reply from `peer` before it becomes suspect."""
@@ -79,10 +84,14 @@ class AdaptiveTimeouts:
         """Return the timeout for an anti-entropy pull, whose reply can be much longer than a probe's."""
         return max(self.probe_timeout_s(peer, now), 4 * self._base_timeout_s(now))
 
-    def suspicion_timeout_s(self, now: float) -> float:
-        """Return how long a suspect may be silent: `suspicion.silent_s`, or more while replies are slow."""
-        suspicion = self._settings.current.suspicion
-        return suspicion.silent_s + 2 * (self._base_timeout_s(now) - suspicion.first_answer_s)
+    def extension_s(self, peer: Address, now: float) -> float:
+        """Return how much longer than configured `peer` has to prove itself alive: 0 on a quiet LAN.
+
+        Its ack may need a relay's own request, and a trip to that relay and back.
+        """
+        distance_s = self._clamp(_MIN_RTT_FACTOR * self._min_rtt_s.get(peer, 0.0))
+        first_s = self._settings.current.suspicion.first_answer_s
+        return 2 * (max(self._base_timeout_s(now), distance_s) - first_s)
 
     def probe_jitter_s(self, now: float) -> float:
         """Return the period over which nodes that receive the same suspicion spread their probes."""

@@ -21,6 +21,7 @@ from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from random import Random
 
+from gossip.core.detection.refutation import Refutations
 from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.dissemination.streams import Stream, StreamOverlay
 from gossip.core.effects import BufferedReply, Instant, Output, ReplyStep, SendLines, SendRequest
@@ -51,6 +52,7 @@ class AntiEntropy:
         messages: UserMessages,
         streams: StreamOverlay,
         requests: RequestScheduler,
+        refutations: Refutations,
         rng: Random,
     ) -> None:
         self._settings = settings
@@ -59,6 +61,7 @@ class AntiEntropy:
         self._messages = messages
         self._streams = streams
         self._requests = requests
+        self._refutations = refutations
         self._rng = rng
         self._pending: set[int] = set()  # streams on which a `#compared` is due
         self._unresponsive: set[int] = set()  # streams on which none came
@@ -68,9 +71,10 @@ class AntiEntropy:
 
     # Pulling.
 
-    def build_pull(self, now: Instant) -> bytes:
-        """Return the `#pull` line with this node's current digests."""
-        return encode_pull(self._table.digests, self._messages.bucket_digests(now))
+    def build_pull(self, now: Instant, peer: Address | None = None) -> bytes:
+        """Return the `#pull` line with this node's digests: a request to `peer`, or else for a stream."""
+        wants_uptime = peer is not None and self._refutations.needs_uptime(peer, now)
+        return encode_pull(self._table.digests, self._messages.bucket_digests(now), wants_uptime=wants_uptime)
 
     def begin_round(self, out: Output, now: Instant) -> None:
         """Compare digests on a stream, or else pull from the next member."""
@@ -87,7 +91,8 @@ class AntiEntropy:
         if peer in self._capable_peers:
             self._compare(stream_id, out, now)
         elif self._requests.may_open(peer):
-            out.effects.append(self._requests.open(peer, RequestPurpose.PROBE, now, self.build_pull(now)))
+            pull = self.build_pull(now, peer)
+            out.effects.append(self._requests.open(peer, RequestPurpose.PROBE, now, pull))
 
     def handle_compared(self, line: bytes, stream_id: int, peer: Address, out: Output, now: Instant) -> bool:
         """Pull from a peer whose `#compared` reports a difference. Return whether it is in sync instead.
@@ -126,7 +131,7 @@ class AntiEntropy:
         if peer not in self._table.native_peers:
             return self._requests.open(peer, RequestPurpose.ROUND, now)
         timeout_s = self._membership.detector.timeouts.pull_timeout_s(peer, now.mono)
-        return self._requests.open(peer, RequestPurpose.ROUND, now, self.build_pull(now), timeout_s)
+        return self._requests.open(peer, RequestPurpose.ROUND, now, self.build_pull(now, peer), timeout_s)
 
     def _may_pull(self, peer: Address) -> bool:
         """Return whether `peer` is reachable and not overloaded, and a request to it may be opened."""
@@ -169,24 +174,25 @@ class AntiEntropy:
 
     # Answering.
 
-    def reply_to_pull(self, theirs: Digest, now: Instant) -> bytes | Iterator[ReplyStep]:
+    def reply_to_pull(self, theirs: Digest, last_line: bytes, now: Instant) -> bytes | Iterator[ReplyStep]:
         """Return `#same`, or this node's record, the differing buckets, recent suspects and user events.
 
         Digests do not cover tombstones. So recent deaths are sent as suspicions, which make a peer that
-        missed one probe the node itself, and recent leave records are sent too.
+        missed one probe the node itself, and recent leave records are sent too. The reply ends with
+        `last_line`, which may be empty.
         """
         table = self._table
         membership = self._membership
         differing, events = self._find_differences(theirs, now)
         if not differing and not events:
-            return table.header + SAME + b"\n"
+            return table.header + SAME + b"\n" + last_line
         dead = membership.tombstones.latest_dead(_MAX_SUSPECTS_PER_REPLY)
         suspects = [*membership.detector.suspects(), *dead][:_MAX_SUSPECTS_PER_REPLY]
         leave_records = membership.tombstones.latest_leave_records(_MAX_LEAVE_RECORDS_PER_REPLY)
         pieces = [table.encode_local_record(), *table.encode_buckets(differing)]
         pieces += [record.line + b"\n" for record in leave_records if bucket_of(record.address) in differing]
         pieces += [encode_suspect(suspect) + b"\n" for suspect in suspects]
-        pieces += events
+        pieces += [*events, last_line]
         # A slow client holds a long reply for a while, so long replies share the cached buckets.
         return b"".join(pieces) if sum(map(len, pieces)) <= _MAX_JOINED_REPLY_BYTES else BufferedReply(pieces)
 

@@ -1,7 +1,8 @@
 """Joining: when to resolve the seed names in `node.join`, and which of their addresses to pull from.
 
 The node tries the seeds every round until one replies. After that it keeps trying the seeds that it does not
-know, with exponential back-off, because the first to reply may be malicious or in a small partition.
+know, every `blacklist_base_s`, because the first to reply may be malicious or in a small partition. While it
+knows them all, it only resolves their names again, with exponential back-off.
 
 In a mass start every node calls the same seed. So a seed that times out or sheds the request is left alone
 for a while, with exponential back-off and jitter. A refused connection costs the seed nothing.
@@ -67,9 +68,16 @@ class JoinSchedule:
             return True
         is_due = mono >= self._next_lookup_at
         if is_due:
-            longest_s = max(self._settings.current.blacklist.blacklist_max_s, self._interval_s)
+            blacklist = self._settings.current.blacklist
+            longest_s = blacklist.blacklist_max_s if self._knows_all_seeds() else blacklist.blacklist_base_s
+            longest_s = max(longest_s, self._interval_s)
             self._schedule_lookup(next_backoff_s(self._wait_s, self._interval_s, longest_s), mono)
         return is_due
+
+    def _knows_all_seeds(self) -> bool:
+        """Return whether every address from the last lookup is a member or has a tombstone."""
+        seeds = (seed for addresses in self._addresses.values() for seed in addresses)
+        return all(self._membership.lookup(seed) is not None for seed in seeds)
 
     @property
     def leads_to_itself(self) -> bool:

@@ -17,7 +17,7 @@ from gossip.core import legacy
 from gossip.core.detection.congestion import CLOSED_REASONS
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.detection.probe_targets import select_probe_targets
-from gossip.core.effects import Instant, Output, SendRequest
+from gossip.core.effects import CancelRequest, Instant, Output, SendRequest
 from gossip.core.events import RequestPurpose
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
@@ -133,6 +133,14 @@ class RequestScheduler:
             self._membership.schedule_probe(peer, now, self._settings.current.suspicion.first_answer_s)
         return request
 
+    def cancel_liveness_probe(self, peer: Address, out: Output) -> None:
+        """Ask the interpreter to give up the probe of a member that is no longer under suspicion."""
+        request = self._open.get(peer)
+        if request is None or request.probes or peer in self._membership.detector:
+            return
+        if request.is_liveness_probe and request.purpose is RequestPurpose.PROBE:  # no operator waits for it
+            out.effects.append(CancelRequest(peer))
+
     def observe_failure(self, peer: Address, failure: RequestFailure, now: Instant) -> None:
         """Pass the failure of an open request to congestion control, and set `repeat_at` if it is excused.
 
@@ -232,10 +240,12 @@ class RequestScheduler:
         payload = self._probe_payload(subject)
         if subject not in membership.tombstones:
             return self.open(subject, RequestPurpose.PROBE, now, payload, probes=probes)
-        membership.tombstones.mark_retry_started(subject, now.mono)
-        # Retries are frequent, so they get a shorter timeout than other requests.
-        timeout_s = 4 * membership.detector.probe_timeout_s(subject, now.mono)
-        timeout_s = min(timeout_s, self._settings.current.pull.pull_timeout_s)
+        is_early = membership.tombstones.mark_retry_started(subject, now.mono)
+        timeout_s = self._settings.current.pull.pull_timeout_s
+        # Scheduled retries are frequent, so they wait only as long as the peer's distance requires. An early
+        # one follows a sign that the peer is back, possibly by a longer route.
+        if not is_early and membership.detector.timeouts.knows_distance(subject):
+            timeout_s = min(timeout_s, 4 * membership.detector.probe_timeout_s(subject, now.mono))
         return self.open(subject, RequestPurpose.RETRY, now, payload, timeout_s, probes)
 
     def _probe_payload(self, peer: Address) -> bytes:

@@ -5,7 +5,8 @@ streams. Outbound streams are replaced about every `streams.renew_s`, so an atta
 long.
 
 Streams also carry heartbeats. The interpreter sends an empty line on an idle stream, and calls
-`Node.handle_missed_heartbeat` when the peer is silent, which triggers a probe.
+`Node.handle_missed_heartbeat` when the peer is silent, which triggers a probe. A silent stream stays open
+while its peer is under suspicion, because it is the cheapest way for a slow peer to answer.
 """
 
 from __future__ import annotations
@@ -90,6 +91,10 @@ class StreamOverlay:
     def inbound_ids(self) -> Iterator[int]:
         """Yield the ids of the inbound streams."""
         return (stream_id for stream_id, stream in self._open.items() if not stream.is_outbound)
+
+    def peers(self) -> Iterator[Address]:
+        """Yield the peer of each open stream."""
+        return (stream.peer for stream in self._open.values())
 
     def has_peer(self, peer: Address) -> bool:
         """Return whether a stream with `peer` is open or being dialled."""

@@ -1,7 +1,8 @@
 """Keep two clusters apart when a member's address is given to a node of another cluster.
 
 Clouds reuse addresses, and this node retries the address of a former member for a day. Without a cluster name
-or a secret, any node that answers there would be admitted, and its whole cluster with it.
+or a secret, any node that answers there would be admitted, and its whole cluster with it. The check below is
+only for such clusters, because it also refuses a whole site that has restarted without its data.
 
 A new key alone proves nothing, because a member that restarts without its data has one too. The node's member
 table tells the two cases apart: a restarted member lists members of this cluster, or nobody yet. A node that
@@ -14,12 +15,18 @@ from collections.abc import Iterable, Sequence
 
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
+from gossip.core.settings import Settings
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.legacy_table import EntryRules, parse_entry
 from gossip.core.wire.record import Record
 
 ADDRESS_REUSED = "address_reused"
+
+
+def identifies_cluster(settings: Settings) -> bool:
+    """Return whether a reply proves its cluster, by name or secret. Clusters may share a company's CA."""
+    return bool(settings.node.cluster) or (bool(settings.tls.secret) and settings.tls.mode == "require")
 
 
 def has_unexplained_key(

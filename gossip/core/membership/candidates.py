@@ -1,7 +1,13 @@
 """Candidates: addresses that were reported but not verified, and the back-off after a failed verification.
 
 A malicious peer can report any address. So back-off applies to a rejected candidate and to its whole network,
-and the peer cannot aim this node's probes at a victim. Times are monotonic seconds.
+and the peer cannot aim this node's probes at a victim.
+
+But a real node's probe can fail too, as while a route is being set up. Other members then list its record, so
+a record in the reply to a round's pull cuts any back-off to `blacklist_base_s`. This node picks that peer, so
+the whole cluster pulls from a malicious member about once per round, and probes its victim no more often.
+
+Times are monotonic seconds.
 """
 
 from __future__ import annotations
@@ -9,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from itertools import islice
 from math import inf
+from typing import NamedTuple
 
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.effects import Instant
@@ -21,8 +28,18 @@ from gossip.core.wire.address import Address
 
 # Failed candidates allowed per member on a network before that network goes into back-off.
 _MISSES_PER_MEMBER = 8
-_NO_MISSES = (0, -inf)
 _BACKOFF_DIVISOR = 900
+
+
+class _Misses(NamedTuple):
+    """How many candidates have failed on a network, when the last did, and when its back-off ends."""
+
+    times: int
+    last_at: float
+    again_at: float
+
+
+_NO_MISSES = _Misses(0, -inf, -inf)
 
 
 class Candidates:
@@ -35,8 +52,7 @@ class Candidates:
         self._rejected: dict[Address, Candidate] = {}  # the least recently rejected first
         # By address: how many probes timed out or were shed. This outlasts each back-off.
         self._timeout_counts: dict[Address, int] = {}
-        # By network: the number of failed candidates, and when reports about it are accepted again.
-        self.network_misses: dict[str, tuple[int, float]] = {}
+        self.network_misses: dict[str, _Misses] = {}
 
     def __len__(self) -> int:
         return len(self._waiting) + len(self._rejected)
@@ -62,12 +78,20 @@ class Candidates:
         candidate = self._rejected.get(probe.subject)
         if candidate is None or probe.source is None or candidate.ignored_until <= probe.due:
             return False
+        if probe.is_listed and probe.due >= candidate.failed_at + self._shortest_wait_s:
+            return False
         return probe.record is None or probe.record.incarnation_ms <= candidate.reported_ms
 
-    def may_probe(self, address: Address, now: float) -> bool:
+    def may_probe(self, address: Address, now: float, *, is_listed: bool = False) -> bool:
         """Return whether a peer's report may trigger a probe: the address's network is not in back-off."""
-        _, again_at = self.network_misses.get(address.network, _NO_MISSES)
-        return now >= again_at or self.miss_allowance(address) >= 0
+        misses = self.network_misses.get(address.network, _NO_MISSES)
+        if is_listed and now >= misses.last_at + self._shortest_wait_s:
+            return True
+        return now >= misses.again_at or self.miss_allowance(address) >= 0
+
+    @property
+    def _shortest_wait_s(self) -> float:
+        return self._settings.current.blacklist.blacklist_base_s
 
     def miss_allowance(self, address: Address) -> int:
         """Return how many more candidates may fail on this network before back-off; negative once exceeded.
@@ -75,15 +99,17 @@ class Candidates:
         A malicious peer can name any port of a victim. The allowance grows with the number of members on the
         network, because a candidate there is more likely to be real.
         """
-        misses, _ = self.network_misses.get(address.network, _NO_MISSES)
+        misses = self.network_misses.get(address.network, _NO_MISSES).times
         return _MISSES_PER_MEMBER * self._table.count_on_network(address) - misses
 
     def count_miss(self, address: Address, now: float) -> None:
         """Count a failed candidate against its whole network."""
         attention = self._settings.current.attention
-        misses, _ = self.network_misses.get(address.network, _NO_MISSES)
+        misses = self.network_misses.get(address.network, _NO_MISSES).times
         again_at = now + attention.candidate_retry_s * _share_of_backoff(-self.miss_allowance(address))
-        put_bounded(self.network_misses, address.network, (misses + 1, again_at), attention.queue_max)
+        put_bounded(
+            self.network_misses, address.network, _Misses(misses + 1, now, again_at), attention.queue_max
+        )
 
     def back_off(
         self, address: Address, now: Instant, reports: Sequence[PendingProbe], *, may_be_busy: bool
@@ -100,8 +126,9 @@ class Candidates:
             retry_s *= _share_of_backoff(times)
         latest_ms = max((probe.record.incarnation_ms for probe in reports if probe.record), default=0)
         candidate = self._rejected[address] = self._rejected.pop(address)  # moves it to the end
+        candidate.failed_at = now.mono
         candidate.ignored_until = now.mono + retry_s
-        candidate.reported_ms = min(latest_ms, int(1000 * now.wall))
+        candidate.reported_ms = max(candidate.reported_ms, min(latest_ms, int(1000 * now.wall)))
 
     def forget_timeouts(self, address: Address) -> None:
         """Make the address's next back-off start short again."""
@@ -127,7 +154,7 @@ class Candidates:
         """Forget networks' old misses, and return the candidates without a probe or back-off for removal."""
         long_ago = now - self._settings.current.attention.candidate_retry_s
         self.network_misses = {
-            network: each for network, each in self.network_misses.items() if each[1] > long_ago
+            network: each for network, each in self.network_misses.items() if each.again_at > long_ago
         }
         ended = [address for address, each in self._rejected.items() if each.ignored_until <= now]
         return ended + self._find_dropped(queued)

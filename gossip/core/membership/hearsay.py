@@ -25,7 +25,7 @@ from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.membership.reputation import Reputation
 from gossip.core.peers import PeerProtocol
 from gossip.core.settings import LiveSettings
-from gossip.core.states import Evidence
+from gossip.core.states import Evidence, MemberState
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import Record
@@ -49,18 +49,27 @@ class HearsayVerifier:
     # Incoming reports.
 
     def queue_probe(
-        self, report: Entry | Record, source: Address, reason: ProbeReason, now: Instant, after: float = -inf
+        self,
+        report: Entry | Record,
+        source: Address,
+        reason: ProbeReason,
+        now: Instant,
+        after: float = -inf,
+        *,
+        is_listed: bool = False,
     ) -> list[ev.Event]:
         """Queue a probe of the node that `source` reported, due no earlier than `after`.
 
         The report is dropped if the node is not allowed, its network is in back-off, or the source is
-        distrusted. A record's signature is not verified until the probe is taken.
+        distrusted. A record's signature is not verified until the probe is taken. `is_listed` is as in
+        `PendingProbe`.
         """
         subject = report.address
         membership = self._membership
         if not membership.allows(subject):
             return []
-        if reason is ProbeReason.CANDIDATE and not membership.candidates.may_probe(subject, now.mono):
+        may_probe = membership.candidates.may_probe(subject, now.mono, is_listed=is_listed)
+        if reason is ProbeReason.CANDIDATE and not may_probe:
             return []
         distrust = self.reputation.reason_to_ignore(source, subject, now.mono)
         if distrust is not None:
@@ -68,13 +77,15 @@ class HearsayVerifier:
         known = membership.lookup(subject)
         is_known_legacy = known is not None and known.protocol is PeerProtocol.LEGACY
         entry, record = (None, report) if isinstance(report, Record) else (report, None)
-        probe = PendingProbe(subject, source, reason, max(now.mono, after), entry, record, is_known_legacy)
+        due = max(now.mono, after)
+        probe = PendingProbe(subject, source, reason, due, entry, record, is_known_legacy, is_listed)
         if probe.may_be_legacy:
             probe.due += legacy.draw_probe_delay_s(self._settings.current, self._rng)
         if not membership.queue_probe(probe):
             return []
         if reason is ProbeReason.CANDIDATE:
-            return membership.handle_report(subject, str(source), now)
+            is_routine = is_listed and membership.state_of(subject) is MemberState.REJECTED
+            return [] if is_routine else membership.handle_report(subject, str(source), now)
         if reason is ProbeReason.RETRY:
             return []
         reported_entry = report.entry if isinstance(report, Record) else report
@@ -162,7 +173,8 @@ class HearsayVerifier:
         member = membership.table.get(subject)
         if member is None:
             is_not_hearsay = any(probe.source is None for probe in probes)
-            return is_not_hearsay or membership.candidates.may_probe(subject, mono)
+            is_listed = any(probe.is_listed for probe in probes)
+            return is_not_hearsay or membership.candidates.may_probe(subject, mono, is_listed=is_listed)
         for probe in probes:
             record = probe.record
             if record is not None and member.record is None and record.entry.supersedes(member.entry):

@@ -56,10 +56,20 @@ _NO_DETAILS = Details()
 
 
 class Membership:
-    """All addresses that this node knows, with the failure detector and the probe queue that verify them."""
+    """All addresses that this node knows, with the failure detector and the probe queue that verify them.
 
-    def __init__(self, settings: LiveSettings, local_record: Record, rng: Random) -> None:
+    `neighbours` yields the peers with which a stream is open.
+    """
+
+    def __init__(
+        self,
+        settings: LiveSettings,
+        local_record: Record,
+        rng: Random,
+        neighbours: Callable[[], Iterable[Address]] = tuple,
+    ) -> None:
         self._settings = settings
+        self._neighbours = neighbours
         self._rng = rng
         self._healing_since = -inf
         self.reused_addresses: set[Address] = set()  # where a node of another cluster has answered
@@ -116,12 +126,13 @@ class Membership:
         match before:
             case Member():
                 self.detector.clear_suspicion(before)
-                self.detector.timeouts.forget(address)
                 self.table.remove(address)
             case Tombstone():
                 self.tombstones.remove(address)
             case Candidate():
                 self.candidates.remove(address)
+        if state not in MEMBERS | TOMBSTONES:
+            self.detector.timeouts.forget(address)
         # A waiting probe would cut a new tombstone's back-off short, or revive a forgotten address.
         if state in TOMBSTONES or (state not in MEMBERS and isinstance(before, Member | Tombstone)):
             self.probe_queue.discard(address)
@@ -140,7 +151,7 @@ class Membership:
             return self.descriptions.compare(None, record, ev.FIRST_HAND)
         self._retry_lost_together(before, now)
         events = self.descriptions.compare(before.record_at_removal or before.record, record, ev.FIRST_HAND)
-        return events if before.state is MemberState.LEFT else events + self._count_flap(member.address, now)
+        return events + self._count_flap(member.address, now) if before.is_flap else events
 
     def _add_tombstone(
         self, address: Address, before: Peer | None, state: MemberState, details: Details, now: Instant
@@ -168,7 +179,8 @@ class Membership:
         tombstone.record_at_removal = record
         self.tombstones.schedule_retry(tombstone, now.mono, self._cycle_s)
         self._link_successors(record, now)
-        return self._count_flap(address, now) if state is MemberState.DEAD else []
+        tombstone.is_flap = state is MemberState.DEAD and not self._is_isolated()
+        return self._count_flap(address, now) if tombstone.is_flap else []
 
     # Evidence from probes and acks.
 
@@ -386,12 +398,23 @@ class Membership:
         return node in self.tombstones
 
     @property
-    def has_native_peers(self) -> bool:
-        return bool(self.table.native_peers)
+    def native_peer_count(self) -> int:
+        return len(self.table.native_peers)
 
     def has_member_near(self, host: str) -> bool:
         """Return whether a member shares the IPv4 address or IPv6 /64 of `host`."""
         return self.table.count_on_network(Address(host, 1)) > 0
+
+    def hears_a_neighbour(self) -> bool:
+        """Return whether a stream is open with a peer that is neither suspect nor dead."""
+        return any(
+            not self.detector.failed_probes(peer) and peer not in self.tombstones
+            for peer in self._neighbours()
+        )
+
+    def _is_isolated(self) -> bool:
+        """Return whether several members and all neighbours fail at once: the fault is probably here."""
+        return not self.hears_a_neighbour() and self.count_recent_losses() > 1
 
     def count_recent_losses(self) -> int:
         """Return the number of members lost in the latest outage, plus the current suspects."""

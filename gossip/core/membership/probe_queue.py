@@ -56,6 +56,7 @@ class PendingProbe(Struct):
     entry: Entry | None = None
     record: Record | None = None
     is_known_legacy: bool = False  # the subject presented no record, so `record` proves nothing
+    is_listed: bool = False  # `record` is from a round's pull, which may end a back-off (`candidates.py`)
     is_disproved: bool = False  # the subject replied, and did not confirm the reported key
 
     @property
@@ -295,6 +296,7 @@ class ProbeQueue:
 def _merge_probes(waiting: PendingProbe, probe: PendingProbe) -> None:
     """Update `waiting` with the earlier due time, and the newer record and entry, of the two probes."""
     waiting.due = min(waiting.due, probe.due)
+    waiting.is_listed |= probe.is_listed
     if probe.record is not None and (
         waiting.record is None or probe.record.incarnation_ms > waiting.record.incarnation_ms
     ):

@@ -8,8 +8,10 @@ node retries about one per second, and the most recently lost get half of those 
 retried with exponential back-off, except those that the operator blocked, which are never retried.
 
 Autoscaling leaves thousands of tombstones of members that left for good. Once their back-off has reached its
-limit, they share one retry per `blacklist_base_s`. A member that returns contacts the cluster itself, unless
-it is a seed, so seeds keep their own schedule.
+limit, they share one retry per `blacklist_base_s`. A member that returns contacts the cluster itself.
+
+A seed may not: the first node of a cluster has no seeds of its own. So whether it died or left, a seed is
+retried at least every `blacklist_base_s` on average.
 
 See PROTOCOL.md, section 4. Times are monotonic seconds.
 """
@@ -129,14 +131,17 @@ class Tombstones:
             if not self._losses_by_second[second]:
                 del self._losses_by_second[second]
 
-    def mark_retry_started(self, address: Address, mono: float) -> None:
-        """Record the start of a retry. After an early retry, the next must wait `blacklist_base_s`.
+    def mark_retry_started(self, address: Address, mono: float) -> bool:
+        """Record the start of a retry, and return whether it is ahead of schedule.
 
-        Otherwise a malicious peer, or a node that can connect but not be reached, could defeat the back-off.
+        After an early retry, the next must wait `blacklist_base_s`. Otherwise a malicious peer, or a node
+        that can connect but not be reached, could defeat the back-off.
         """
         tombstone = self._by_address[address]
-        if mono < tombstone.retry_at:
+        is_early = mono < tombstone.retry_at
+        if is_early:
             tombstone.early_retry_from = mono + self._settings.current.blacklist.blacklist_base_s
+        return is_early
 
     def handle_retry_failure(self, address: Address, mono: float, cycle_s: float = 0.0) -> float:
         """Record a failed retry, and return the seconds until the next.
@@ -216,6 +221,9 @@ class Tombstones:
         else:
             longest_s = max(self.max_retry_delay_s(tombstone.retries), self._shared_delay_s(tombstone))
             delay = longest_s * self._rng.uniform(0.6, 1.0)
+        if tombstone.address in self.seeds and not tombstone.is_banned:
+            base_s = self._settings.current.blacklist.blacklist_base_s
+            delay = min(delay, base_s * self._rng.uniform(0.5, 1.5))
         self._set_retry_time(tombstone, mono + delay)
         return delay
 
@@ -223,7 +231,7 @@ class Tombstones:
         """Return the delay at which long-departed members share their retries, or 0 for any other node."""
         retries = tombstone.retries
         is_at_limit = self.max_retry_delay_s(retries) == self.max_retry_delay_s(retries + 1)
-        if tombstone.state is not MemberState.LEFT or not is_at_limit or tombstone.address in self.seeds:
+        if tombstone.state is not MemberState.LEFT or not is_at_limit:
             return 0.0
         return (len(self) - len(self._lost)) * self._settings.current.blacklist.blacklist_base_s
 

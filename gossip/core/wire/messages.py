@@ -5,13 +5,15 @@ A *request* is one line on a short TCP connection. A *stream* stays open and car
     request                           reply
     #ask [NONCES]                     direct probe: the peer's record and an ack
     #pull DIGESTS [EVENTS]            anti-entropy: #same, or the buckets that differ
+    either, with a last field uptime  the same reply, and then #uptime RUN MILLISECONDS
     #stream FROM TO TIME KEY SIG      opens a stream: the peer's record
 
     on a stream
     (empty line)                      heartbeat; sent and consumed by the interpreter
     #word ...                         a record (`record.py`)
-    #suspect ADDRESS NONCES           indirect probe
+    #suspect ADDRESS NONCES [relayed] indirect probe
     #alive ADDRESS TIME NONCES SIG    ack
+    #refute ADDRESS RUN MS SIG        a suspect's proof of life for all nodes
     #pull, #compared same|other       anti-entropy without a new connection
     #end                              the sender has replaced this stream
 
@@ -33,6 +35,9 @@ If the direct probe fails, A draws a nonce n and sends an indirect probe to ever
 These correspond to SWIM's ping, ping-req and ack. Unlike in SWIM, the ack is signed and repeats the nonce, so
 R can neither forge nor replay it. With an ack, T stays a member although A cannot reach it. Without one, A
 declares T dead when the suspicion times out (`detection/failure_detector.py`).
+
+If several of T's own neighbours suspect it, the fault is T's, and the suspicion reaches every node. T then
+floods one refutation, which ends all those suspicions without a connection (`detection/refutation.py`).
 
 The parsers accept untrusted input and **do not verify signatures**. They skip fields that later versions may
 add: before the key or signature in signed lines, and at the end of other lines. Lines are passed and returned
@@ -59,6 +64,7 @@ MAX_REQUEST_BYTES: Final = 1024
 _DIGESTS = struct.Struct(f">{BUCKETS}I")
 ALIVE: Final = b"#alive "
 SUSPECT: Final = b"#suspect "
+REFUTE: Final = b"#refute "
 PULL: Final = b"#pull "
 COMPARED: Final = b"#compared "
 END: Final = b"#end"  # the last line on a stream that is closed only because another replaces it
@@ -75,6 +81,10 @@ _ALIVE = re.compile(
 )
 _NONCES = re.compile(rb"[0-9]{1,20}(?:,[0-9]{1,20}){0,%d}" % (MAX_NONCES - 1))
 _NO_NONCES = b"-"
+_RELAYED, _WANTS_UPTIME = b"relayed", b"uptime"
+_READING = rb"([1-9][0-9]{0,14}) (0|[1-9][0-9]{0,14})"
+_UPTIME = re.compile(rb"#uptime " + _READING + rb"(?: .*)?")
+_REFUTATION = re.compile(rb"#refute (\S+) " + _READING + EXTRA_FIELDS_PATTERN + b" " + SIGNATURE_PATTERN)
 
 
 class StreamHello(NamedTuple):
@@ -120,8 +130,10 @@ class Digest(NamedTuple):
     events: Sequence[int] = ()
 
 
-def encode_pull(members: Sequence[int], events: Sequence[int] = ()) -> bytes:
+def encode_pull(members: Sequence[int], events: Sequence[int] = (), *, wants_uptime: bool = False) -> bytes:
     """Build the `#pull` line that asks for the buckets that differ from these digests."""
+    if wants_uptime:  # the second field is always EVENTS
+        return b" ".join((encode_pull(members, events or [0] * BUCKETS), _WANTS_UPTIME))
     return PULL + b" ".join(b64encode(_DIGESTS.pack(*digests)) for digests in (members, events) if digests)
 
 
@@ -142,13 +154,28 @@ def _unpack_digests(text: bytes) -> list[int]:
 
 
 def encode_ask(nonces: Sequence[bytes] = ()) -> bytes:
-    """Build a direct probe, which asks for the peer's record and an ack of the last MAX_NONCES nonces."""
-    return b" ".join((ASK, *_nonce_field(nonces)))
+    """Build a direct probe, which asks for a record, an ack of the last MAX_NONCES nonces and the uptime."""
+    return b" ".join((ASK, *(_nonce_field(nonces) or [_NO_NONCES]), _WANTS_UPTIME))
+
+
+def asks_for_uptime(request: bytes) -> bool:
+    """Return whether the reply to an `#ask` or `#pull` request must end with `#uptime`."""
+    return _WANTS_UPTIME in request.split(b" ")[2:]
 
 
 def encode_suspect(member: Address, nonces: Sequence[bytes] = ()) -> bytes:
     """Build a suspicion of `member`. With nonces (the last MAX_NONCES), it is an indirect probe."""
     return SUSPECT + b" ".join((str(member).encode("ascii"), *_nonce_field(nonces)))
+
+
+def encode_relayed_probe(target: Address, nonces: Sequence[bytes]) -> bytes:
+    """Build the `#suspect` line with which a relay passes nonces to their target, without accusing it."""
+    return b" ".join((encode_suspect(target, nonces or [_NO_NONCES]), _RELAYED))
+
+
+def is_relayed_probe(line: bytes) -> bool:
+    """Return whether a `#suspect` line only passes on the nonces of other nodes."""
+    return _RELAYED in line.split(b" ")[3:]
 
 
 def _nonce_field(nonces: Sequence[bytes]) -> tuple[bytes, ...]:
@@ -201,6 +228,46 @@ def parse_ack(line: bytes) -> Ack | None:
     if fields is None or address is None:
         return None
     return Ack(address, int(fields[2]), tuple(fields[3].split(b",")) if fields[3] else None, line)
+
+
+class Uptime(NamedTuple):
+    """A reading of a node's monotonic clock. `run` identifies the process, and `ms` counts from its start."""
+
+    run: int
+    ms: int
+
+
+def encode_uptime(uptime: Uptime) -> bytes:
+    """Build the `#uptime` line."""
+    return b"#uptime %d %d" % uptime
+
+
+def find_uptime(reply: bytes) -> Uptime | None:
+    """Return the reading in the last line of a reply, or None if that is no whole `#uptime` line."""
+    fields = _UPTIME.fullmatch(reply, reply.rfind(b"\n", 0, -1) + 1, len(reply) - 1)
+    return Uptime(int(fields[1]), int(fields[2])) if fields is not None and reply.endswith(b"\n") else None
+
+
+class Refutation(NamedTuple):
+    """A node's signed statement that it was alive at this uptime."""
+
+    address: Address
+    uptime: Uptime
+    line: bytes
+
+
+def encode_refutation(address: Address, uptime: Uptime) -> bytes:
+    """Build a `#refute` line, which the caller must sign."""
+    return REFUTE + b"%s %d %d" % (str(address).encode("ascii"), *uptime)
+
+
+def parse_refutation(line: bytes) -> Refutation | None:
+    """Parse a `#refute` line, or return None. The signature is not verified here; see `verify_line`."""
+    fields = _REFUTATION.fullmatch(line) if len(line) <= MAX_REQUEST_BYTES else None
+    address = try_parse_address(fields[1].decode("ascii", "replace")) if fields is not None else None
+    if fields is None or address is None:
+        return None
+    return Refutation(address, Uptime(int(fields[2]), int(fields[3])), line)
 
 
 def encode_cluster_header(name: str) -> bytes:

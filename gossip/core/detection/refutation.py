@@ -1,0 +1,107 @@
+"""Refutations: a suspect answers the whole cluster with one signature.
+
+    #refute 10.0.0.7:5001 1795400821123 86400250 SIGNATURE    its address, run and uptime
+
+A suspicion spreads to every node. If each needed its own proof of life, a member that was only slow would
+spend its CPU on handshakes, and be declared dead for that reason. So, as in SWIM, the suspect floods a
+refutation. Nodes that accept it drop their suspicion and cancel their probes.
+
+A malicious member can withhold a signed line and deliver it later. So a node accepts a refutation only if it
+can prove that the line is a few seconds old at most (`uptime.py`). A node that cannot, neither accepts nor
+forwards it, and relies on probes with nonces (`indirect_probe.py`).
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from gossip.core.detection.uptime import tighten_bound
+from gossip.core.effects import Instant
+from gossip.core.membership.local_node import LocalNode
+from gossip.core.membership.table import MemberTable
+from gossip.core.peers import Member
+from gossip.core.rate_limit import RateLimit
+from gossip.core.settings import LiveSettings
+from gossip.core.wire.address import Address
+from gossip.core.wire.messages import Refutation, Uptime, encode_refutation, encode_uptime, find_uptime
+
+_ACCUSERS = 2  # one neighbour alone may have a broken link, and gets an ack
+_ACCUSATION_TTL_S = 3.0
+_MIN_INTERVAL_S = 1.0  # between two refutations of this node
+_MIN_ACCEPTED_INTERVAL_S = _MIN_INTERVAL_S / 2  # between two of a member
+_BURST, _REFILL_S = 5, 60.0  # so that malicious neighbours cannot make this node flood the cluster
+_LATE_TIMER_S = 0.25  # this node really is slow, so its next refutation is free
+_BOUND_RENEWAL_S = 300.0
+_MAX_SLEW_S = 1.0  # NTP corrects small errors by changing the rate of the monotonic clock too
+
+
+class Refutations:
+    """Decide when this node refutes a suspicion, and which refutations of members are proof of life."""
+
+    def __init__(self, settings: LiveSettings, local: LocalNode, table: MemberTable, now: Instant) -> None:
+        self._settings = settings
+        self._local = local
+        self._table = table
+        self._run = local.record.incarnation_ms
+        self._started_at = now.mono
+        self._accused_at: dict[Address, float] = {}  # by neighbour, since the last refutation
+        self._refuted_at = -inf
+        self._budget = RateLimit(_BURST)
+        self._was_slow = False
+
+    # This node as the suspect.
+
+    def build_uptime_line(self, now: Instant) -> bytes:
+        """Return the `#uptime` line for a reply, with its newline. It is unsigned, so nobody can flood it."""
+        return encode_uptime(self._read_uptime(now)) + b"\n"
+
+    def observe_timer_lag(self, late_s: float) -> None:
+        """Note how late a timer fired."""
+        self._was_slow |= late_s >= _LATE_TIMER_S
+
+    def answer_accusation(self, neighbour: Address, now: Instant) -> bytes | None:
+        """Count a neighbour whose own probe of this node failed. Return a refutation to flood, or None."""
+        if now.mono < self._refuted_at + _MIN_INTERVAL_S:  # it was probably sent before the last one arrived
+            return None
+        since = now.mono - _ACCUSATION_TTL_S
+        self._accused_at = {peer: at for peer, at in self._accused_at.items() if at > since}
+        self._accused_at[neighbour] = now.mono
+        if len(self._accused_at) < _ACCUSERS:
+            return None
+        if not (self._was_slow or self._budget.try_take(None, _REFILL_S, now.mono)):
+            return None
+        self._was_slow = False
+        self._accused_at = {}
+        self._refuted_at = now.mono
+        return self._local.sign(encode_refutation(self._local.record.address, self._read_uptime(now)))
+
+    def _read_uptime(self, now: Instant) -> Uptime:
+        return Uptime(self._run, int(1000 * (now.mono - self._started_at)))
+
+    # This node as an observer.
+
+    def needs_uptime(self, peer: Address, now: Instant) -> bool:
+        """Return whether a pull from `peer` should ask for its uptime, because drift loosens the bound."""
+        member = self._table.get(peer)
+        return member is None or member.uptime is None or now.mono - member.uptime.at > _BOUND_RENEWAL_S
+
+    def observe_reply(self, member: Member, data: bytes, began: float, now: Instant) -> None:
+        """Store the uptime, if any, in a member's own reply to a request that started at `began`."""
+        reading = find_uptime(data)
+        if reading is not None:
+            member.uptime = tighten_bound(member.uptime, reading, began, now.mono)
+
+    def try_accept(self, member: Member, refutation: Refutation, now: Instant) -> bool:
+        """Return whether a refutation is new, genuine and provably recent, and count it as seen if so."""
+        signed_at = member.uptime.earliest_time(refutation.uptime) if member.uptime is not None else None
+        if signed_at is None or member.record is None:
+            return False
+        is_new = signed_at >= member.refutation_signed_at + _MIN_ACCEPTED_INTERVAL_S
+        is_recent = signed_at > now.mono - self._settings.current.suspicion.silent_s
+        if not (is_new and is_recent and self._local.verify(refutation.line, member.record.key)):
+            return False
+        if signed_at > now.mono + _MAX_SLEW_S:  # this node's clock must have stood still, so the bound is void
+            member.uptime = None
+            return False
+        member.refutation_signed_at = signed_at
+        return True
