@@ -258,6 +258,97 @@ def _acks() -> Case:
     }
 
 
+def _uptime_replies() -> Case:
+    """Return requests to a node that started at `_NOW`, and the `#uptime` line that ends each reply."""
+    elapsed_ms = 86_400_250
+    empty = b64encode(bytes(4 * 64)).decode()
+    requests = [
+        ("a probe with a nonce", "#ask 8124309511 uptime", True),
+        ("a probe without a nonce", "#ask - uptime", True),
+        ("after a field of a later version", "#ask - later uptime", True),
+        ("a pull", f"#pull {empty} {empty} uptime", True),
+        ("a probe of 0.7.0", "#ask 8124309511", False),
+        ("a pull of 0.7.0", f"#pull {empty} {empty}", False),
+        ("in place of the nonces", "#ask uptime", False),
+        ("another word", "#ask - uptimes", False),
+    ]
+    readings = [
+        ("an ordinary line", f"#uptime {_NOW} {elapsed_ms}", {"run": _NOW, "ms": elapsed_ms}),
+        ("a process that has just started", f"#uptime {_NOW} 0", {"run": _NOW, "ms": 0}),
+        ("a field of a later version", f"#uptime {_NOW} 7 later", {"run": _NOW, "ms": 7}),
+        ("no milliseconds", f"#uptime {_NOW}", None),
+        ("a leading zero", f"#uptime {_NOW} 07", None),
+        ("a negative uptime", f"#uptime {_NOW} -7", None),
+        ("an uptime of 16 digits", f"#uptime {_NOW} {10**15}", None),
+        ("run 0", "#uptime 0 7", None),
+    ]
+    return {
+        "target": _listener() | {"run": _NOW, "ms": elapsed_ms},
+        "replies": [
+            {"comment": comment, "request": request, "uptime": readings[0][1] if is_asked else None}
+            for comment, request, is_asked in requests
+        ],
+        "cases": [dict(zip(("comment", "line", "reading"), each, strict=True)) for each in readings],
+    }
+
+
+def _accusation_cases() -> list[Case]:
+    lines = [
+        ("a prober's own line", f"#suspect {_NODE} 8124309511", True),
+        ("without a nonce", f"#suspect {_NODE}", True),
+        ("with a field of a later version", f"#suspect {_NODE} 8124309511 later", True),
+        ("relayed", f"#suspect {_NODE} 8124309511,2 relayed", False),
+        ("relayed without a nonce", f"#suspect {_NODE} - relayed", False),
+        ("relayed, after a field of a later version", f"#suspect {_NODE} 1 later relayed", False),
+        ("about another node", f"#suspect {_PEER} 8124309511", False),
+    ]
+    return [dict(zip(("comment", "line", "accuses"), each, strict=True)) for each in lines]
+
+
+def _refutations() -> Case:
+    """Return refutations for an observer that got the uptime 60 s in reply to a request sent 40 s ago."""
+
+    def refute(ms: int | str, run: int = _NOW, **signing: Any) -> str:
+        return _sign(f"#refute {_NODE} {run} {ms}", **signing)
+
+    lines = [
+        ("just signed", refute(100_000), True),
+        ("4.9 s old", refute(95_100), True),
+        ("with a field of a later version", refute("100000 later"), True),
+        ("0.9 s ahead", refute(100_900), True),
+        ("5.1 s old", refute(94_900), False),
+        ("4.995 s old, and 7 ms more if the clocks have drifted", refute(95_005), False),
+        ("1.1 s ahead", refute(101_100), False),
+        ("of an earlier process", refute(100_000, _NOW - 1), False),
+        ("of a later process", refute(100_000, _NOW + 1), False),
+        ("a leading zero", refute("0100000"), False),
+        ("an altered uptime", refute(90_000).replace(" 90000 ", " 100000 "), False),
+        ("signed with another key", refute(100_000, seed=_OTHER_SEED), False),
+        ("signed for another cluster", refute(100_000, cluster="test"), False),
+        ("a disputed signature", refute(100_000, sign=sign_with_identity_commitment), False),
+    ]
+    reading = f"#uptime {_NOW} 60000"
+    cases = [(comment, reading, None, line, counts) for comment, line, counts in lines]
+    return {
+        "target": _listener() | {"key": _key().hex(), "run": _NOW, "ms": 100_000},
+        "refutation": refute(100_000),
+        "accusations": _accusation_cases(),
+        "requested_ms_ago": 40_000,
+        "answered_ms_ago": 39_700,
+        "cases": [
+            dict(zip(("comment", "reading", "accepted_before", "line", "counts"), each, strict=True))
+            for each in (
+                *cases,
+                ("without a reading", None, None, refute(100_000), False),
+                ("0.6 s after the last", reading, refute(99_400), refute(100_000), True),
+                ("0.4 s after the last", reading, refute(99_600), refute(100_000), False),
+                ("a repetition", reading, refute(100_000), refute(100_000), False),
+                ("older than the last", reading, refute(100_000), refute(99_000), False),
+            )
+        ],
+    }
+
+
 def _authority(number: int, secret: bytes) -> Case:
     extracted = hmac.digest(bytes(32), secret, "sha256")
     first = hmac.digest(extracted, b"gossipd CA\x01", "sha256")
@@ -298,4 +389,6 @@ def build_vectors() -> Case:
         "handshake": _handshake(),
         "acks": _acks(),
         "secrets": _secret_cases(),
+        "uptimes": _uptime_replies(),
+        "refutations": _refutations(),
     }

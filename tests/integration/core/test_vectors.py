@@ -20,7 +20,7 @@ from gossip.core.node import Node
 from gossip.core.states import MemberState
 from gossip.core.wire.address import Address, try_parse_address
 from gossip.core.wire.legacy_table import parse_entry
-from gossip.core.wire.messages import encode_hello
+from gossip.core.wire.messages import encode_hello, find_uptime
 from gossip.core.wire.record import Record, parse_record, sign_record
 from gossip.core.wire.signing import is_line_disputed
 from gossip.net.signatures import Ed25519
@@ -31,9 +31,11 @@ from tests.support.core.harness import (
     TIMED_OUT,
     WALL,
     A,
+    B,
     NodeHarness,
     closed_streams,
     make_settings,
+    reply_of,
     sent_lines,
 )
 from tools.vectors.cases import VECTORS_FILE, build_vectors
@@ -41,6 +43,7 @@ from tools.vectors.cases import VECTORS_FILE, build_vectors
 Case = dict[str, Any]
 VECTORS = json.loads(VECTORS_FILE.read_text("utf-8"))
 HANDSHAKE, ACKS = VECTORS["handshake"], VECTORS["acks"]
+UPTIMES, REFUTATIONS = VECTORS["uptimes"], VECTORS["refutations"]
 ED = Ed25519()
 
 
@@ -236,6 +239,67 @@ def test_accepting_an_ack(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     assert (world.node.membership.state_of(address) is MemberState.ALIVE) == case["counts"]
     key = bytes.fromhex(target["key"])
     assert second.ack_counts(case["line"], ACKS["nonce"], key, target["cluster"]) == case["counts"]
+
+
+def start_and_wait(target: Case) -> tuple[Node, Instant]:
+    node, started = start_node(target)
+    return node, Instant(started.wall + target["ms"] / 1000, target["ms"] / 1000)
+
+
+@each(UPTIMES["replies"])
+def test_reporting_the_uptime(case: Case) -> None:
+    target = UPTIMES["target"]
+    node, now = start_and_wait(target)
+    last = node.reply_to("10.0.0.9", case["request"].encode(), now).decode().splitlines()[-1]
+    assert (last if last.startswith("#uptime") else None) == case["uptime"]
+    assert second.write_uptime(case["request"], target["run"], target["ms"]) == case["uptime"]
+
+
+@each(UPTIMES["cases"])
+def test_reading_an_uptime(case: Case) -> None:
+    reading = find_uptime(f"#same\n{case['line']}\n".encode())
+    assert (reading and reading._asdict()) == second.read_uptime(case["line"]) == case["reading"]
+
+
+@each(REFUTATIONS["accusations"])
+def test_refuting_two_accusations(case: Case) -> None:
+    target = REFUTATIONS["target"]
+    node, now = start_and_wait(target)
+    for stream, peer in enumerate((A, B), 1):
+        record = sign_record(peer, int(1000 * now.wall), 0, "", {}, target["cluster"], bytes(32), ED)
+        node.connect(peer, now)
+        node.handle_reply(peer, reply_of(b"#cluster prod", record), now)
+        node.handle_outbound_stream(stream, peer, now)
+    node.handle_stream_lines(1, [case["line"].encode()], now)
+    sent = sent_lines(node.handle_stream_lines(2, [case["line"].encode()], now)).get(1, [])
+    refutations = [line.decode() for line in sent if line.startswith(b"#refute")]
+    assert refutations == ([REFUTATIONS["refutation"]] if case["accuses"] else [])
+    assert second.accuses(case["line"], target["address"]) == case["accuses"]
+    given = (target["run"], target["ms"], bytes.fromhex(target["seed"]), target["cluster"])
+    assert second.write_refutation(target["address"], *given) == REFUTATIONS["refutation"]
+
+
+@each(REFUTATIONS["cases"])
+def test_accepting_a_refutation(case: Case) -> None:
+    target = REFUTATIONS["target"]
+    requested_ms_ago, answered_ms_ago = REFUTATIONS["requested_ms_ago"], REFUTATIONS["answered_ms_ago"]
+    address = Address.parse(target["address"])
+    world = NodeHarness(node={"cluster": target["cluster"]})
+    record = world.record(address, secret=bytes.fromhex(target["seed"]))
+    for member in (record, world.record(A)):
+        world.connect_and_reply(member.address, b"#cluster prod", member)
+    stream = world.next_stream()
+    world.node.handle_outbound_stream(stream, A, world.now)
+    world.node.handle_dial_failure(address, world.now)
+    world.mono += (requested_ms_ago - answered_ms_ago) / 1000
+    world.reply(address, b"#cluster prod", record, *([case["reading"].encode()] if case["reading"] else []))
+    world.mono += answered_ms_ago / 1000
+    key = bytes.fromhex(target["key"])
+    judge = second.RefutationJudge(case["reading"] or "", requested_ms_ago, key, target["cluster"])
+    for line, counts in ((case["accepted_before"], True), (case["line"], case["counts"])):
+        if line is not None:
+            forwarded = sent_lines(world.receive(stream, line.encode())).get(stream, [])
+            assert (line.encode() in forwarded) == judge.counts(line) == counts
 
 
 @each(VECTORS["secrets"])

@@ -41,6 +41,8 @@ _RECORD = re.compile(
 )
 _HELLO = re.compile(rf"(#stream (\S+) (\S+) {_TIME}{_LATER} ([0-9a-f]{{64}})) ([0-9a-f]{{128}})")
 _ACK = re.compile(rf"#alive \S+ {_TIME} (\S+){_LATER} {_SIGNATURE}", re.ASCII)
+_READING = rf"{_TIME} (0|[1-9][0-9]{{0,14}})"
+_REFUTATION = re.compile(rf"#refute \S+ {_READING}{_LATER} {_SIGNATURE}", re.ASCII)
 _INVALID = "0.0.0.0/8 224.0.0.0/4 255.255.255.255 :: fe80::/10 ff00::/8 ::ffff:0:0/96"
 _P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 
@@ -186,6 +188,49 @@ def write_ack(question: str, own: str, now_ms: int, seed: bytes, cluster: str, l
 def ack_counts(line: str, nonce: str, key: bytes, cluster: str) -> bool:
     found = _ACK.fullmatch(line)
     return found is not None and nonce in found[2].split(",") and _judge_line(line, key, cluster) == "valid"
+
+
+def write_uptime(request: str, run: int, ms: int) -> str | None:
+    """Return the line that ends the reply to an `#ask` or `#pull`, or None if it asks for no uptime."""
+    return f"#uptime {run} {ms}" if "uptime" in request.split()[2:] else None
+
+
+def read_uptime(line: str) -> dict[str, int] | None:
+    found = re.fullmatch(rf"#uptime {_READING}{_LATER}", line)
+    return {"run": int(found[1]), "ms": int(found[2])} if found else None
+
+
+def accuses(line: str, own: str) -> bool:
+    fields = line.split()
+    return fields[:2] == ["#suspect", own] and "relayed" not in fields[3:]
+
+
+def write_refutation(own: str, run: int, ms: int, seed: bytes, cluster: str) -> str:
+    unsigned = f"#refute {own} {run} {ms}"
+    return f"{unsigned} {_text(_sign(unsigned, seed, cluster))}"
+
+
+class RefutationJudge:
+    """Judges one member's refutations at one moment, given the reply to a request `requested_ms_ago`."""
+
+    def __init__(self, uptime_line: str, requested_ms_ago: int, key: bytes, cluster: str) -> None:
+        self._reading = read_uptime(uptime_line)
+        self._requested_ms_ago = requested_ms_ago
+        self._key = key
+        self._cluster = cluster
+        self._last_age_ms = float("inf")
+
+    def counts(self, line: str) -> bool:
+        found = _REFUTATION.fullmatch(line)
+        if found is None or self._reading is None or int(found[1]) != self._reading["run"]:
+            return False
+        elapsed_ms = int(found[2]) - self._reading["ms"]
+        age_ms = self._requested_ms_ago - elapsed_ms + abs(elapsed_ms) * 200 / 1_000_000
+        is_timely = -1000 <= age_ms < 5000 and age_ms <= self._last_age_ms - 500
+        if not is_timely or _judge_line(line, self._key, self._cluster) != "valid":
+            return False
+        self._last_age_ms = age_ms
+        return True
 
 
 def derive_authorities(file: str) -> list[dict[str, str]] | None:
