@@ -1,8 +1,8 @@
 """Compare gossipd with other membership programs: `python -m tools.race.runner [--write FILE]`.
 
 The others are kinship, a library in Python and Rust, and Serf, if it is installed. The idle cost and the
-speed are also compared with those of gossipd 0.5.1. All run as real processes on loopback with default
-settings. Timings are taken from the nodes' logs, so observing costs almost nothing.
+speed are also compared with those of gossipd 0.5.1, and failure detection with that of 0.7.0. All run as real
+processes on loopback with default settings. Timings come from the logs, so observing costs almost nothing.
 With `--write`, the table replaces the text between `<!-- race -->` and `<!-- end of race -->` in FILE.
 If FILE is docs/PERFORMANCE.md, the summary in README.md is rewritten from the same run.
 """
@@ -17,7 +17,7 @@ import subprocess
 import sys
 import tempfile
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from io import RawIOBase
 from itertools import count
@@ -33,7 +33,9 @@ from gossip.load.target import HOST, free_ports, process_group
 from gossip.load.usage import ProcessUsage, read_usage
 from gossip.util import doc_tables, terminal
 from tools.race.systems import (
+    BASELINE_COMMITS,
     DEAD_EVENTS,
+    DETECTION_BASELINE_VERSION,
     KINSHIP_PYTHON,
     LISTENING_EVENT,
     MODES,
@@ -72,8 +74,7 @@ def main(argv: Sequence[str]) -> int:
     began = monotonic()
     try:
         with tempfile.TemporaryDirectory(prefix="gossipd-race-") as directory:
-            measure = _measure_mass_starts if args.only_mass_start else _measure_systems
-            results = list(measure(args, Path(directory)))
+            results = list(_measure(args, Path(directory)))
     except (RaceError, OSError, subprocess.CalledProcessError) as error:
         terminal.print_note(f"race: {error}")
         return 1
@@ -96,7 +97,12 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--rest-s", type=float, default=20.0, metavar="S", help="idle time (default 20)")
     start = "how many nodes start within 50 s; they need 50 MiB each, and several minutes for each system"
     add("--start", type=int, default=200, metavar="N", help=f"{start}; 0 leaves that out (default 200)")
-    add("--only-mass-start", action="store_true", help="measure only the mass start, and only of gossipd")
+    only = parser.add_mutually_exclusive_group().add_argument
+    only("--only-mass-start", action="store_true", help="measure only the mass start, and only of gossipd")
+    detection = (
+        f"compare only with gossipd {DETECTION_BASELINE_VERSION}, in the first size, without a mass start"
+    )
+    only("--only-detection", action="store_true", help=detection)
     modes = f"how gossipd's nodes authenticate: {', '.join(MODES)} (default all); CPU ratios need plaintext"
     add("--modes", nargs="+", choices=MODES, default=[*MODES], metavar="MODE", help=modes)
     doc_tables.add_write_option(parser, "race")
@@ -105,12 +111,49 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
         parser.error(f"--nodes is at least {2 * args.deaths + 2}, because two must survive all --deaths")
     if args.start and args.start < 2:
         parser.error("--start is 0 or at least 2")
+    if args.only_detection and set(args.modes) == {"passes"}:
+        parser.error("--only-detection needs another mode; passes are measured only in the mass start")
     if not args.start and (args.only_mass_start or set(args.modes) == {"passes"}):
         parser.error("--start 0 leaves nothing to measure; passes are measured only in the mass start")
     args.modes = [mode for mode in MODES if mode in args.modes]
-    if args.write is not None and (args.only_mass_start or args.modes != [*MODES]):
-        parser.error("--write needs a whole run: leave out --only-mass-start and --modes")
+    if args.write is not None and (args.only_mass_start or args.only_detection or args.modes != [*MODES]):
+        parser.error("--write needs a whole run: leave out --only-mass-start, --only-detection and --modes")
     return args
+
+
+def _measure(args: argparse.Namespace, directory: Path) -> Iterator[RaceResult]:
+    """Yield the results that the command line asks for. `directory` is for temporary files."""
+    if args.only_mass_start:
+        return _measure_mass_starts(args, directory)
+    if args.only_detection:
+        return _measure_detection(args, directory)
+    return _measure_systems(args, directory)
+
+
+def _measure_detection(args: argparse.Namespace, directory: Path) -> Iterator[RaceResult]:
+    """Yield the lifecycle of gossipd, and of the release that sets its targets for failure detection."""
+    options = write_credentials(directory)
+    programs = _unpack_baselines(directory, [DETECTION_BASELINE_VERSION])
+    size = args.nodes[0]
+    for mode in args.modes:
+        if mode != "passes":
+            system = gossipd_system(mode, options[mode])
+            yield RaceResult(system, size, _run_lifecycle(system, size, args))
+            yield from _measure_baselines(programs, mode, options[mode], args)
+
+
+def _unpack_baselines(directory: Path, versions: Iterable[str]) -> dict[str, Path]:
+    """Unpack releases, and return the script of each version."""
+    return {version: unpack_baseline(directory / version, version) for version in versions}
+
+
+def _measure_baselines(
+    programs: dict[str, Path], mode: str, options: Sequence[str], args: argparse.Namespace
+) -> list[RaceResult]:
+    """Return the lifecycle of each unpacked release, in a cluster of the first size."""
+    size = args.nodes[0]
+    systems = [baseline_system(program, version, mode, options) for version, program in programs.items()]
+    return [RaceResult(system, size, _run_lifecycle(system, size, args)) for system in systems]
 
 
 def _measure_mass_starts(args: argparse.Namespace, directory: Path) -> Iterator[RaceResult]:
@@ -124,7 +167,7 @@ def _measure_mass_starts(args: argparse.Namespace, directory: Path) -> Iterator[
 def _measure_systems(args: argparse.Namespace, directory: Path) -> Iterator[RaceResult]:
     """Yield the results of each system and cluster size in turn. `directory` is for temporary files."""
     options = write_credentials(directory)
-    baseline = unpack_baseline(directory / "baseline")
+    programs = _unpack_baselines(directory, BASELINE_COMMITS)
     first, *others = args.nodes
     serf = serf_system()
     rivals = [kinship_system(KINSHIP_PYTHON), *([serf] if serf else [])]
@@ -133,11 +176,10 @@ def _measure_systems(args: argparse.Namespace, directory: Path) -> Iterator[Race
     for mode in args.modes:
         system = gossipd_system(mode, options[mode])
         if mode != "passes":
-            # The two versions run back to back, because the host's speed varies.
-            released = baseline_system(baseline, mode, options[mode])
-            before = RaceResult(released, first, _run_lifecycle(released, first, args))
+            # The versions run back to back, because the host's speed varies.
+            released = _measure_baselines(programs, mode, options[mode], args)
             yield _run_all_scenarios(system, first, args)
-            yield before
+            yield from released
         elif args.start:
             yield RaceResult(system, first, _run_mass_start(system, args.start))
     for system in rivals:

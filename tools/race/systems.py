@@ -9,7 +9,7 @@ import subprocess
 import sys
 import tarfile
 from base64 import b64encode
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from math import inf
 from pathlib import Path
@@ -99,8 +99,10 @@ def alive_to_all_since(observations: Iterable[Observation], observers: Iterable[
 
 KINSHIP_PYTHON: Final = Path(".venv-race/bin/python")
 KINSHIP_PROGRAMS: Final = Path(__file__).with_name("kinship_programs.py")
-BASELINE_VERSION: Final = "0.5.1"
-_BASELINE_ARCHIVE: Final = GOSSIPD_SCRIPT.parent / "tests/compat/released/gossipd-22c545da.tar.xz"
+BASELINE_VERSION: Final = "0.5.1"  # the reference for idle cost and speed
+DETECTION_BASELINE_VERSION: Final = "0.7.0"  # a second reference for failure detection
+BASELINE_COMMITS: Final = {BASELINE_VERSION: "22c545da", DETECTION_BASELINE_VERSION: "c56cba75"}
+_ARCHIVES: Final = GOSSIPD_SCRIPT.parent / "tests/compat/released"
 # How gossipd's nodes authenticate, and what that adds to the name of the column.
 MODES: Final = {"plaintext": "", "secret": " with a secret", "passes": " with passes"}
 _REPLY_TIMEOUT_S: Final = 120.0
@@ -137,7 +139,7 @@ class SystemUnderTest(NamedTuple):
     limit_index: which of a row's limits applies: 0 in plaintext, 1 with TLS, None for other programs.
     shell_command: returns the command line of a node with an interactive shell, given address and socket.
     mass_start_options: further arguments of a node in the mass start.
-    baseline: the name of the system with which this one's idle cost and speed are compared.
+    baselines: the names of the systems with which this one is compared, by their version.
     is_in_summary: whether the README's table has a column for this system.
     """
 
@@ -150,7 +152,7 @@ class SystemUnderTest(NamedTuple):
     limit_index: int | None = None
     shell_command: Callable[[str, Path], Sequence[str]] | None = None
     mass_start_options: Sequence[str] = ()
-    baseline: str | None = None
+    baselines: Mapping[str, str] = {}
     is_in_summary: bool = True
 
 
@@ -196,17 +198,17 @@ def gossipd_system(mode: str = "plaintext", options: Sequence[str] = ()) -> Syst
         limit_index=int(mode != "plaintext"),
         shell_command=shell_command,
         mass_start_options=("--set", "log.repeat_window_s=0"),  # so that every failed request is logged
-        baseline=_baseline_name(mode),
+        baselines={version: _baseline_name(version, mode) for version in BASELINE_COMMITS},
         is_in_summary=mode != "passes",
     )
 
 
-def unpack_baseline(directory: Path) -> Path:
-    """Unpack the release with which this checkout is compared, and return the path of its script.
+def unpack_baseline(directory: Path, version: str = BASELINE_VERSION) -> Path:
+    """Unpack a release with which this checkout is compared, and return the path of its script.
 
     Both versions are compiled to bytecode, which would otherwise count as CPU time of the first start.
     """
-    with tarfile.open(_BASELINE_ARCHIVE) as archive:
+    with tarfile.open(_ARCHIVES / f"gossipd-{BASELINE_COMMITS[version]}.tar.xz") as archive:
         for member in archive:
             if member.isfile() and (content := archive.extractfile(member)) is not None:
                 path = directory / member.name
@@ -217,13 +219,15 @@ def unpack_baseline(directory: Path) -> Path:
     return directory / "gossipd.py"
 
 
-def baseline_system(program: Path, mode: str, options: Sequence[str]) -> SystemUnderTest:
+def baseline_system(program: Path, version: str, mode: str, options: Sequence[str]) -> SystemUnderTest:
     """Return the release that `unpack_baseline` put at `program`, in one of `MODES`."""
-    return SystemUnderTest(_baseline_name(mode), _node_command(program, options), is_in_summary=False)
+    return SystemUnderTest(
+        _baseline_name(version, mode), _node_command(program, options), is_in_summary=False
+    )
 
 
-def _baseline_name(mode: str) -> str:
-    return f"gossipd {BASELINE_VERSION}{MODES[mode]}"
+def _baseline_name(version: str, mode: str) -> str:
+    return f"gossipd {version}{MODES[mode]}"
 
 
 def kinship_system(python: Path) -> SystemUnderTest:

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from gossip.util import doc_tables, tables
 from gossip.util.program import ROOT
-from tools.race.systems import BASELINE_VERSION, SystemUnderTest
+from tools.race.systems import BASELINE_VERSION, DETECTION_BASELINE_VERSION, SystemUnderTest
 
 PERFORMANCE_PAGE: Final = ROOT / "docs" / "PERFORMANCE.md"
 README: Final = ROOT / "README.md"
@@ -42,13 +42,16 @@ class RaceResult(NamedTuple):
     measurements: Measurements
 
 
-def _ratio_row(subject: str, limit: float) -> RaceRow:
-    """Return a row that compares a measurement with that of the baseline release."""
-    return RaceRow(f"{subject}, relative to {BASELINE_VERSION}", "{:.2f}".format, (limit, limit), False)
+def _ratio_row(subject: str, limit: float, version: str = BASELINE_VERSION) -> RaceRow:
+    """Return a row that compares a measurement with that of a release."""
+    return RaceRow(f"{subject}, relative to {version}", "{:.2f}".format, (limit, limit), False)
 
 
-# The rows that divide one measurement by the baseline's, and the key of that measurement.
-_BASELINE_RATIOS: Final = {f"{key}_x": key for key in ("changed", "killed", "stopped", "cpu", "start_cpu")}
+# For each release, the rows that divide one measurement by that release's, and the key of that measurement.
+_BASELINE_RATIOS: Final = {
+    BASELINE_VERSION: {f"{key}_x": key for key in ("changed", "killed", "stopped", "cpu", "start_cpu")},
+    DETECTION_BASELINE_VERSION: {f"{key}_detection_x": key for key in ("killed", "stopped")},
+}
 ROWS: Final = {
     "joined": RaceRow("convergence after all nodes have started"),
     "changed": RaceRow("a change reaches all nodes"),
@@ -64,6 +67,8 @@ ROWS: Final = {
     "changed_x": _ratio_row("propagation time", 1),
     "killed_x": _ratio_row("detection of `kill -9`", 1),
     "stopped_x": _ratio_row("detection of a frozen process", 1),
+    "killed_detection_x": _ratio_row("detection of `kill -9`", 1.1, DETECTION_BASELINE_VERSION),
+    "stopped_detection_x": _ratio_row("detection of a frozen process", 1.1, DETECTION_BASELINE_VERSION),
     "cpu_x": _ratio_row("idle CPU", 1.3),
     "start_cpu_x": _ratio_row("CPU time to start", 2),
     "crowd_joined": RaceRow("mass start of {crowd} nodes: convergence"),
@@ -92,7 +97,7 @@ def format_table(results: Sequence[RaceResult], crowd: int) -> str:
 
 
 def _compute_ratios(result: RaceResult, results: Sequence[RaceResult]) -> Measurements:
-    """Return a column's ratios of medians: to its baseline, and to the mass start in plaintext.
+    """Return a column's ratios of medians: to its baselines, and to the mass start in plaintext.
 
     A ratio is missing if the run did not include the other column.
     """
@@ -104,8 +109,9 @@ def _compute_ratios(result: RaceResult, results: Sequence[RaceResult]) -> Measur
 
     ratios: dict[str, list[float]] = {}
     for other in results:
-        if (other.system.name, other.size) == (result.system.baseline, result.size):
-            ratios |= {name: divide(key, other) for name, key in _BASELINE_RATIOS.items()}
+        for version, baseline in result.system.baselines.items():
+            if (other.system.name, other.size) == (baseline, result.size):
+                ratios |= {name: divide(key, other) for name, key in _BASELINE_RATIOS[version].items()}
         if other.system.limit_index == 0 and "crowd_cpu" in other.measurements:
             ratios["crowd_cpu_x"] = divide("crowd_cpu", other)
     return ratios

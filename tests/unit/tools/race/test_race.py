@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from argparse import ArgumentParser
 from math import inf
 from pathlib import Path
@@ -144,7 +145,7 @@ def test_the_table_shows_medians_worst_values_and_missed_targets() -> None:
 
 
 def test_ratios_need_the_other_column_in_the_same_run() -> None:
-    ours = system("gossipd with a secret", 1)._replace(baseline="old")
+    ours = system("gossipd with a secret", 1)._replace(baselines={"0.5.1": "old"})
     stuck = RaceResult(ours, 20, {"cpu": [0.003], "killed": [2.0], "crowd_joined": [inf], "crowd_cpu": [500]})
     others = [
         RaceResult(system("old"), 20, {"cpu": [0.002], "killed": [2.5]}),
@@ -156,6 +157,23 @@ def test_ratios_need_the_other_column_in_the_same_run() -> None:
     assert "| mass start: CPU relative to gossipd | **5.0** | - | 1.0 | with TLS 4.0 |" in rows
     assert "| mass start of 200 nodes: convergence | **not in time** | - | - |  |" in rows
     assert "relative" not in format_table([stuck], 200)
+
+
+def test_detection_is_compared_with_0_7_0(monkeypatch, capsys):
+    def measure(racer, *_):
+        assert Path(next(part for part in racer.command(A, B, Path()) if part.endswith(".py"))).is_file()
+        return (
+            {"killed": [2.0], "stopped": [5.0]}
+            if "0.7.0" in racer.name
+            else {"killed": [2.1], "stopped": [6.0]}
+        )
+
+    monkeypatch.setattr(runner, "measure_lifecycle", measure)
+    assert runner.main(["--only-detection", "--modes", "plaintext"]) == 0
+    rows = capsys.readouterr().out.splitlines()
+    assert "|  | gossipd, 20 nodes | gossipd 0.7.0, 20 nodes | at most |" in rows
+    assert "| detection of `kill -9`, relative to 0.7.0 | 1.05 | - | 1.10 |" in rows
+    assert "| detection of a frozen process, relative to 0.7.0 | **1.20** | - | 1.10 |" in rows
 
 
 @pytest.mark.parametrize("name", ["gossipd", "Serf"])
@@ -219,7 +237,7 @@ def expected_summary(report):
     head, _, *rows = ([cell.strip() for cell in line] for line in table)
     size = head[1].rpartition(", ")[2]
     columns = [index for index, title in enumerate(head) if title.endswith(f", {size}")]
-    columns = [index for index in columns if "0.5.1" not in head[index] and "passes" not in head[index]]
+    columns = [index for index in columns if not re.search(r"gossipd \d|passes", head[index])]
     omitted = {row.label for row in race_table.ROWS.values() if not row.is_in_summary}
     titles = (size, *(head[index].removesuffix(f", {size}") for index in columns))
     lines = [
