@@ -239,6 +239,16 @@ class Node:
         if self._join_schedule.begin_round(now.mono):
             out.effects.append(ResolveJoinNames())
         self.anti_entropy.begin_round(out, now)
+        self._ask_for_uptimes(out, now)
+
+    def _ask_for_uptimes(self, out: Output, now: Instant) -> None:
+        """Probe a few members whose refutations this node could not judge, unless it has more urgent work."""
+        detector = self.membership.detector
+        if len(self.membership.probe_queue) > 0 or detector.congestion.is_congested:
+            return
+        for peer in self._refutations.list_unasked():
+            if peer not in detector and self._requests.may_ask(peer):
+                out.effects.append(self._requests.ask(peer, now))
 
     # Updates: made locally, received on a stream, or found in a reply.
 
@@ -702,7 +712,8 @@ class Node:
             for stream_id in self._streams.ids_for_peer(peer) if self.membership.is_unwelcome(peer) else ():
                 self._broadcaster.close_stream(stream_id, out, now)
         detector = self.membership.detector
-        self._indirect_probes.flush(out, now)
+        for target in self._indirect_probes.flush(out, now, self._requests.may_ask):
+            out.effects.append(self._requests.ask(target, now))
         for suspect in detector.take_indirect_probe_targets():
             self._broadcaster.broadcast(out, self._indirect_probes.build_indirect_probe(suspect, now))
         self._dial_missing_streams(out, now)

@@ -62,6 +62,7 @@ class Suspicion(Struct):
 
     next_probe_at: float  # infinity while a probe is in flight
     raised_at: float  # when the suspicion arose
+    is_reported: bool = False  # a peer's probe has already failed
     failing_since: float | None = None  # when the first failed probe began
     relays_asked_at: float = inf  # when that probe ended, and the first indirect probe was sent
     silent_since: float | None = None  # the start of the current silence; a connection reset restarts it

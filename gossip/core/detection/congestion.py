@@ -192,6 +192,11 @@ class CongestionControl:
             pause_s = min(_MAX_PAUSE_S, max(_TARGET_DELAY_S, self._delay_s) / self.window)
             self._paused_until = now + jitter(pause_s, 0.5, self._rng)
 
+    @property
+    def is_congested(self) -> bool:
+        """Whether the window is so small that the node skips the requests that can wait."""
+        return self.window < _CONGESTED_WINDOW
+
     def is_shedding(self, peer: Address) -> bool:
         """Return whether `peer` has recently shed a request, and has not replied since."""
         return peer in self._sheds
@@ -200,7 +205,7 @@ class CongestionControl:
         """Return whether anti-entropy may send a request in this round, and count the round."""
         self._rounds_without_pull += 1
         every = _PULL_EVERY_ROUNDS_BACKLOGGED if self._is_backlogged else _PULL_EVERY_ROUNDS
-        if self.window < _CONGESTED_WINDOW and self._rounds_without_pull < every:
+        if self.is_congested and self._rounds_without_pull < every:
             return False
         self._rounds_without_pull = 0
         return True

@@ -52,6 +52,7 @@ _MAX_REPORTS_PER_PEER = 8  # unconfirmed suspicions accepted from one peer
 _REPORT_BACKOFF_S, _REPORT_BACKOFF_MAX_S = 10.0, 600.0  # exponential back-off for a repeated suspicion
 _ACK_WAIT_S = 1.0  # how long to wait for an ack before probing an unreachable member that a peer suspects
 REFUTATION_SPREAD_S = 1.25  # for this long after a refutation, peers' suspicions may be older than it
+_SLOW_MEMORY_S = 10.0  # for this long after its refutation, a member is expected to reply late
 _MAX_BACKDATE_S = 1.0  # how much silence before the first probe counts towards the timeout
 _RELAY_SHARE = 0.4  # of `suspicion.silent_s`: the least time that relays get
 _WEAK_LINK_FACTOR = 3  # multiplies the suspicion timeout of a member that was recently unreachable
@@ -149,16 +150,13 @@ class FailureDetector:
             wait_s = next_backoff_s(previous.wait_s, _REPORT_BACKOFF_S, _REPORT_BACKOFF_MAX_S)
         reports[member.address] = _PeerReport(now, wait_s)
         if suspicion.unreachability is None:
-            self.probe_for_peer(member, now)
+            spread_s = max(self.timeouts.probe_jitter_s(now), self.congestion.allowance_s / 2)
+            self.suspect(member, now, within_s=spread_s)
+            member.suspicion.is_reported = True
         elif suspicion.next_probe_at > now + _ACK_WAIT_S:
             suspicion.next_probe_at = now + _ACK_WAIT_S
             self.request_indirect_probe(member.address)
         return True
-
-    def probe_for_peer(self, member: Member, now: float) -> None:
-        """Schedule a probe that a peer has asked for. Its other neighbours probe too, so spread them out."""
-        spread_s = max(self.timeouts.probe_jitter_s(now), self.congestion.allowance_s / 2)
-        self.suspect(member, now, within_s=spread_s)
 
     def due_probes(self, now: float) -> list[Address]:
         """Return the members whose next probe is due."""
@@ -178,7 +176,8 @@ class FailureDetector:
     def probe_timeout_s(self, member: Address, now: float) -> float:
         """Return the timeout for a member's next probe.
 
-        The first probe is short, so that the indirect probe follows soon. Later probes wait longer.
+        The first probe is short, so that the indirect probe follows soon. Later probes wait longer. So does
+        the first if the member has just shown that it is slow, or a new suspicion would keep it busy forever.
         """
         suspicion = self._suspicion_of(member)
         timeout_s = max(self.timeouts.probe_timeout_s(member, now), self.congestion.min_probe_timeout_s)
@@ -188,8 +187,9 @@ class FailureDetector:
         if is_unreachable or not self.timeouts.knows_distance(member):  # it may be farther than it seems
             longest_s = max(longest_s, self._settings.current.pull.pull_timeout_s)
         if suspicion.failing_since is None:
-            # A member that has acked may only have been slow to reply.
-            return timeout_s if self.is_reachable(member) else longest_s
+            has_refuted = member in self and now < self._suspected[member].refuted_at + _SLOW_MEMORY_S
+            is_slow = not self.is_reachable(member) or (has_refuted and not suspicion.is_reported)
+            return longest_s if is_slow else timeout_s
         # The last probe ends when the suspicion times out.
         silent_since = now if suspicion.silent_since is None else suspicion.silent_since
         ends_at = max(

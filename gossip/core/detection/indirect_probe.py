@@ -20,6 +20,7 @@ one accusation is enough to start a suspicion, whereas a prober with a broken li
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from hashlib import blake2b
 from math import inf
 from typing import NamedTuple, Protocol
@@ -29,6 +30,7 @@ from gossip.core.dissemination.streams import Stream
 from gossip.core.effects import Instant, Output, SendLines
 from gossip.core.events import Event
 from gossip.core.membership.table import MemberTable
+from gossip.core.peers import PeerProtocol
 from gossip.core.rate_limit import RateLimit
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
@@ -174,14 +176,26 @@ class IndirectProbes:
     def handle_refutation(self, target: Address, now: Instant) -> None:
         """Return to the waiting nonces later: peers that cannot judge the refutation still need an ack."""
         if self._relayed_nonces(target):
-            self._deferred[target] = now.mono + REFUTATION_SPREAD_S
+            self._defer_probe(target, now.mono)
 
-    def flush(self, out: Output, now: Instant) -> None:
-        """Relay the deferred probes that are due and still unanswered."""
+    def flush(self, out: Output, now: Instant, may_ask: Callable[[Address], bool]) -> Iterator[Address]:
+        """Relay the deferred probes that are due and still unanswered.
+
+        Yield the targets without a stream, for which the caller must open a direct probe. `may_ask` says
+        whether it can.
+        """
         for target in [target for target, at in self._deferred.items() if at <= now.mono]:
             del self._deferred[target]
-            if self._relayed_nonces(target) and self._membership.is_member(target):
+            if not (self._relayed_nonces(target) and self._membership.is_member(target)):
+                continue
+            if self._streams.ids_for_peer(target):
                 self._relay(target, out, now)
+            elif self._can_reach(target):
+                if target in self._membership.detector or not may_ask(target):  # a probe may fetch the ack
+                    self._defer_probe(target, now.mono)
+                elif self._take_probe_budget(target, now.mono):
+                    self._defer_probe(target, now.mono)  # for the nonces that do not fit
+                    yield target
 
     def next_due(self) -> float:
         """Return when to call `flush` again, or infinity."""
@@ -194,7 +208,7 @@ class IndirectProbes:
         """
         target_streams = self._streams.ids_for_peer(target)
         if not target_streams:
-            self._relay_by_probe(target, now.mono)
+            self._defer_probe(target, now.mono)
             return
         if not self._try_send(target, now.mono):
             self._defer(target, now.mono)
@@ -203,18 +217,20 @@ class IndirectProbes:
         probe = encode_relayed_probe(target, [*self._relayed_nonces(target), *own_nonce]) + b"\n"
         out.effects += [SendLines(each, probe) for each in target_streams]
 
-    def _relay_by_probe(self, target: Address, now: float) -> None:
-        """Schedule a direct probe to carry the waiting nonces, unless this node's own probes fail too."""
-        detector = self._membership.detector
+    def _defer_probe(self, target: Address, now: float) -> None:
+        """Consider a direct probe shortly: the accusation may cause one anyway, or a refutation may arrive.
+
+        Just after a refutation, wait until the peers that accept it have withdrawn their nonces.
+        """
+        withdrawn_at = self._membership.table.members[target].refuted_at + REFUTATION_SPREAD_S
+        due = self._deferred.get(target, now + _DEFERRED_INTERVAL_S)
+        self._deferred[target] = max(due, withdrawn_at)
+
+    def _can_reach(self, target: Address) -> bool:
+        """Return whether a direct probe of a member is likely to fetch an ack."""
         member = self._membership.table.members[target]
-        if member.record is None or detector.failed_probes(target) or not detector.is_reachable(target):
-            return
-        # Just after a refutation, most peers are about to withdraw their nonces.
-        if target not in detector and now >= member.refuted_at + REFUTATION_SPREAD_S:
-            if not self._take_probe_budget(target, now):
-                return
-            detector.probe_for_peer(member, now)
-        self._deferred[target] = now + _DEFERRED_INTERVAL_S  # a request in flight lacks the latest nonce
+        is_failing = member.suspicion.failed_probes > 0 or member.suspicion.unreachability is not None
+        return member.protocol is PeerProtocol.NATIVE and not is_failing
 
     def _take_probe_budget(self, target: Address, now: float) -> bool:
         """Charge a direct probe of `target` to a waiting member's host. Return False if none can afford it.

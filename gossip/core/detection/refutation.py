@@ -13,17 +13,26 @@ forwards it, and relies on probes with nonces (`indirect_probe.py`).
 
 from __future__ import annotations
 
+from itertools import islice
 from math import inf
 
+from gossip.core.bounded_dict import put_bounded
 from gossip.core.detection.uptime import tighten_bound
 from gossip.core.effects import Instant
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.table import MemberTable
-from gossip.core.peers import Member
+from gossip.core.peers import Member, PeerProtocol
 from gossip.core.rate_limit import RateLimit
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
-from gossip.core.wire.messages import Refutation, Uptime, encode_refutation, encode_uptime, find_uptime
+from gossip.core.wire.messages import (
+    Refutation,
+    Uptime,
+    asks_for_uptime,
+    encode_refutation,
+    encode_uptime,
+    find_uptime,
+)
 
 _ACCUSERS = 2  # one neighbour alone may have a broken link, and gets an ack
 _ACCUSATION_TTL_S = 3.0
@@ -31,6 +40,7 @@ _MIN_INTERVAL_S = 1.0  # between two refutations of this node
 _MIN_ACCEPTED_INTERVAL_S = _MIN_INTERVAL_S / 2  # between two of a member
 _BURST, _REFILL_S = 5, 60.0  # so that malicious neighbours cannot make this node flood the cluster
 _LATE_TIMER_S = 0.25  # this node really is slow, so its next refutation is free
+_ASKED_PER_ROUND = 16
 _BOUND_RENEWAL_S = 300.0
 _MAX_SLEW_S = 1.0  # NTP corrects small errors by changing the rate of the monotonic clock too
 
@@ -48,6 +58,8 @@ class Refutations:
         self._refuted_at = -inf
         self._budget = RateLimit(_BURST)
         self._was_slow = False
+        # Members that no request has asked for their uptime: restored ones, or admitted by a silent request.
+        self._unasked = dict.fromkeys(table)
 
     # This node as the suspect.
 
@@ -85,11 +97,25 @@ class Refutations:
         member = self._table.get(peer)
         return member is None or member.uptime is None or now.mono - member.uptime.at > _BOUND_RENEWAL_S
 
-    def observe_reply(self, member: Member, data: bytes, began: float, now: Instant) -> None:
+    def list_unasked(self) -> list[Address]:
+        """Return a few native members that should be probed for their uptime in this round."""
+        due = list(islice(self._unasked, _ASKED_PER_ROUND))
+        for address in due:
+            member = self._table.get(address)
+            del self._unasked[address]
+            if member is not None and member.protocol is PeerProtocol.NATIVE:
+                self._unasked[address] = None  # to the back, until it has replied
+        return [address for address in due if address in self._unasked]
+
+    def observe_reply(self, member: Member, request: bytes, reply: bytes, began: float, now: Instant) -> None:
         """Store the uptime, if any, in a member's own reply to a request that started at `began`."""
-        reading = find_uptime(data)
+        reading = find_uptime(reply)
         if reading is not None:
             member.uptime = tighten_bound(member.uptime, reading, began, now.mono)
+        if asks_for_uptime(request):
+            self._unasked.pop(member.address, None)
+        elif not request and member.record is not None:
+            put_bounded(self._unasked, member.address, None, self._settings.current.gossip.max_members)
 
     def try_accept(self, member: Member, refutation: Refutation, now: Instant) -> bool:
         """Return whether a refutation is new, genuine and provably recent, and count it as seen if so."""
@@ -100,7 +126,9 @@ class Refutations:
         is_recent = signed_at > now.mono - self._settings.current.suspicion.silent_s
         if not (is_new and is_recent and self._local.verify(refutation.line, member.record.key)):
             return False
-        if signed_at > now.mono + _MAX_SLEW_S:  # this node's clock must have stood still, so the bound is void
+        if (
+            signed_at > now.mono + _MAX_SLEW_S
+        ):  # this node's clock must have stood still, so the bound is void
             member.uptime = None
             return False
         member.refutation_signed_at = signed_at

@@ -93,6 +93,17 @@ class RequestScheduler:
             and len(self._open) < self._settings.current.attention.max_open_pulls
         )
 
+    def may_ask(self, peer: Address) -> bool:
+        """Return whether `ask` may be called. It is not urgent, and leaves half of the slots free."""
+        return self.may_open(peer) and 2 * len(self._open) < self._settings.current.attention.max_open_pulls
+
+    def ask(self, peer: Address, now: Instant) -> SendRequest:
+        """Open a direct probe of a native member that is not under suspicion, for its ack or its uptime."""
+        timeout_s = self._membership.detector.timeouts.pull_timeout_s(peer, now.mono)
+        if not self._membership.detector.timeouts.knows_distance(peer):
+            timeout_s = max(timeout_s, self._settings.current.pull.pull_timeout_s)
+        return self.open(peer, RequestPurpose.PROBE, now, self._probe_payload(peer), timeout_s)
+
     def open(
         self,
         peer: Address,
