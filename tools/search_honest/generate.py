@@ -40,6 +40,7 @@ _HOURS_UP_TO_NODES = 5
 _OFTEN_MINUTES_UP_TO_NODES = 16
 _LARGE_NODES = 50
 _RELAYING_S = 60.0
+_MAX_GROUP_LINKS = 1600  # each link that a fault breaks costs CPU time for as long as the fault lasts
 
 
 class _Draw:
@@ -64,10 +65,12 @@ class _Draw:
         return tuple(each for each in self._all if each not in nodes)
 
     def _group(self) -> Nodes:
-        """Return a whole site, or some nodes if there is only one site."""
+        """Return a site, or some nodes if there is only one site. In a large cluster, return only a part."""
         if len(self.sites) > 1:
-            return self._rng.choice(self.sites)
-        return tuple(sorted(self._rng.sample(self._all, self._rng.randint(1, len(self._all) // 2))))
+            group = self._rng.choice(self.sites)
+        else:
+            group = tuple(sorted(self._rng.sample(self._all, self._rng.randint(1, len(self._all) // 2))))
+        return group[: _MAX_GROUP_LINKS // len(self._all)]
 
     def _duration_s(self) -> float:
         """Return seconds, or in smaller clusters also minutes or hours, or infinity for no repair."""
@@ -180,7 +183,8 @@ class _Draw:
 
     def site(self, at_s: float) -> Iterator[Fault]:
         """Restart a group or the whole cluster. The group's uplink may return later than its nodes."""
-        group = self._all if self._rng.random() < 0.15 else self._group()
+        is_whole = self._rng.random() < 0.15 and len(self._all) < _LARGE_NODES
+        group = self._all if is_whole else self._group()
         restart = self._restart(group, at_s, self._duration_s())
         yield restart
         if group != self._all and self._rng.random() < 0.5:
