@@ -6,7 +6,7 @@
 # make test-portable  rerun some tests without Linux-only features, emulating macOS (tests/support/portable/)
 # make check  lint, types, tests; CI runs the tests with two Pythons, as an ordinary user (.ci/run)
 # make sim    simulate 200 random clusters with random faults, liars and settings (a minute; ARGS="--seeds 20")
-# make search  search for invariant violations with randomised attacks, until Ctrl-C (ARGS="--seeds 80" takes a minute)
+# make search  search for accepted lies, false deaths and slow recovery in random clusters, until Ctrl-C (ARGS="--seeds 20" or "--help")
 # make model  check the Spin model of the security guarantees, and replay its runs against the core (needs spin and a C compiler)
 # make fuzz   coverage-guided fuzzing of the parsers (five minutes)
 # make mutate  mutation tests of the code that decides what to trust and who is dead (long; ARGS=gossip/net/tls limits it)

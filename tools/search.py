@@ -31,7 +31,7 @@ from gossip.sim.simulation import reduced_gc, run_scenario
 from gossip.util.progress import ProgressLine
 from gossip.util.terminal import print_lines, print_note
 from tools.search_cluster import ATTACK_STEPS, STEP_HANDLERS, SearchCluster, SearchStep
-from tools.search_honest.generate import INCIDENTS, MAX_NODES, MIN_NODES
+from tools.search_honest.generate import INCIDENTS, MAX_NODES, MIN_NODES, generate_plan
 from tools.search_honest.runner import HonestSearch
 from tools.search_shrink import remove_steps
 
@@ -146,6 +146,10 @@ def _parse_arguments(argv: Sequence[str]) -> Namespace:
         if args.only == "attacks" or args.clusters:
             parser.error("--nodes, --faults and --trace apply only to the honest search")
         args.only = "honest"
+    if args.trace:
+        nodes = generate_plan(args.seed, args.nodes, args.faults).nodes
+        if not 1 <= min(args.trace) <= max(args.trace) <= nodes:
+            parser.error(f"--trace: the cluster of seed {args.seed} has {nodes} nodes, numbered from 1")
     return args
 
 

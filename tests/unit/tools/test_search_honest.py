@@ -1,0 +1,129 @@
+"""The honest search reports planted faults, excuses only the impossible, and replays what it finds."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossip.core.detection.self_check import SelfCheck
+from gossip.core.effects import Output
+from gossip.core.events import MemberBlacklisted, MemberFlapping
+from gossip.core.node import Node
+from tools import search
+from tools.search_honest.cluster import HonestCluster
+from tools.search_honest.generate import generate_plan
+from tools.search_honest.plan import (
+    CpuQuota,
+    Cut,
+    Distance,
+    Fault,
+    Outage,
+    Pause,
+    Plan,
+    Restart,
+    WrongClock,
+)
+from tools.search_honest.properties import PropertyChecker, check_plan
+
+TWICE_OFFLINE = (Outage((1,), 10, 1), Outage((1,), 15, 1))
+
+
+def judge(make_event, faults):
+    """Return the properties that node 1 of 4 violates by emitting an event about node 2 at 20 s."""
+    cluster = HonestCluster(Plan(nodes=4, faults=faults))
+    checker = PropertyChecker(cluster)
+    earlier = len(checker.run(until_s=20))
+    cluster.world.apply_output(cluster.find_running(1), Output(events=[make_event(cluster.addresses[2])]))
+    return [violation.property for violation in checker.run(until_s=20)[earlier:]]
+
+
+@pytest.mark.parametrize(
+    ("faults", "is_false"),
+    [
+        ((), True),
+        ((Pause((2,), 19, 4.9),), True),
+        ((Pause((1,), 12, 6),), True),
+        ((CpuQuota((2,), 10, share=0.025), Distance((2,), 0, others=(1,), round_trip_s=0.5)), True),
+        ((WrongClock((2,), 19, offset_s=3600),), True),
+        ((Cut((1,), 19, others=(2,)),), True),
+        ((Restart((2,), 6, 1),), True),
+        ((Pause((2,), 19, 5),), False),
+        ((Restart((2,), 15, 1),), False),
+        ((Outage((1,), 19),), False),
+        ((Cut((1, 3), 19, others=(2,)),), False),
+        ((Cut((1,), 19.9, others=(2,), how="refused"), Pause((2,), 19, 3)), False),
+    ],
+)
+def test_a_death_is_false_if_the_member_ran_and_could_be_reached(faults, is_false):
+    assert judge(lambda member: MemberBlacklisted(member, "timeout", 1.0), faults) == ["accuracy"] * is_false
+
+
+@pytest.mark.parametrize(
+    ("faults", "is_wrong"),
+    [
+        (TWICE_OFFLINE, True),
+        ((*TWICE_OFFLINE, Restart((2,), 6, 1)), True),
+        ((*TWICE_OFFLINE, Restart((2,), 6, 1), Restart((2,), 12, 1)), False),
+        ((*TWICE_OFFLINE, Cut((1,), 6, 1, others=(2,))), False),
+        ((*TWICE_OFFLINE, Restart((3, 4), 6)), False),
+    ],
+)
+def test_a_node_must_not_blame_a_peer_for_its_own_outages(faults, is_wrong):
+    assert judge(lambda member: MemberFlapping(member, 3), faults) == ["blame"] * is_wrong
+
+
+def test_only_healthy_nodes_must_be_ready(monkeypatch):
+    monkeypatch.setattr(SelfCheck, "is_reachable", False)
+    violations = check_plan(Plan(nodes=3, faults=(WrongClock((3,), 0, offset_s=300),)))
+    assert {(each.property, each.observer) for each in violations} == {("blame", 1), ("blame", 2)}
+
+
+@pytest.mark.parametrize(
+    ("plan", "observers"),
+    [
+        (Plan(nodes=3), [1, 2, 3]),
+        (Plan(nodes=3, seeds={3: ()}), [1, 2]),
+        (Plan(nodes=3, faults=(Outage((2,), 0),)), [1, 3]),
+        (Plan(nodes=3, faults=(Cut((1,), 0, others=(2, 3)),)), []),
+        (Plan(nodes=3, faults=(Cut((1,), 0, 10, others=(2, 3)),)), [1, 2, 3]),
+    ],
+)
+def test_recovery_is_required_of_the_healthy_nodes_that_are_connected(monkeypatch, plan, observers):
+    monkeypatch.setattr(Node, "handle_join", lambda *_: Output())
+    assert [(each.property, each.observer) for each in check_plan(plan)] == [
+        ("recovery", node) for node in observers
+    ]
+
+
+def test_plans_are_reproducible_and_cover_all_sizes_and_faults():
+    plans = [generate_plan(seed) for seed in range(300)]
+    assert plans[7] == generate_plan(7)
+    assert min(plan.nodes for plan in plans) == 3
+    assert sum(plan.nodes > 100 for plan in plans) >= 3
+    assert {type(fault) for plan in plans for fault in plan.faults} == {*Fault.__subclasses__()}
+    assert any(3600 < fault.for_s < 10_000 for plan in plans for fault in plan.find(Restart, 0, 1000))
+
+
+def test_a_finding_is_shrunk_and_its_command_replays_it_with_a_trace(monkeypatch, capsys):
+    monkeypatch.setattr(Node, "handle_join", lambda *_: Output())
+    [text] = search.HonestSearch(range(3, 4), ("join",)).search(1)
+    command = text.splitlines()[-1].split()
+    assert command[-3:] == ["--steps", "0", "--trace"]
+    assert search.main(command[command.index("tools.search") + 1 :]) == 1
+    assert "35.000  !! node 1 does not list node 2" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["--nodes", "2-9"], "3"),
+        (["--nodes", "9-4"], "as in 4-9"),
+        (["--faults", "fire"], "unknown fault 'fire'; expected some of pause,"),
+        (["--trace", "one"], "numbers such as"),
+        (["--only", "attacks", "--nodes", "5"], "only to the honest search"),
+        (["--nodes", "5", "--trace", "6"], "has 5 nodes"),
+    ],
+)
+def test_bad_options_are_explained(capsys, arguments, message):
+    with pytest.raises(SystemExit, match="2"):
+        search.main(arguments)
+    assert message in capsys.readouterr().err
