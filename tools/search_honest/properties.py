@@ -114,7 +114,15 @@ class PropertyChecker:
             self._report("accuracy", observer, member, f"{text}, although most of its neighbours reach it")
 
     def _is_reached_by_neighbours(self, sim_node: SimNode, member: int, period: Period) -> bool:
-        """Return whether most of a node's stream peers are healthy, list `member`, and are linked to both."""
+        """Return whether most of a node's stream peers are healthy, list `member`, and are linked to both.
+
+        Return False if the member has a key that the node has not seen first-hand, as after it lost its data
+        or its clock was set back. The trust rule forbids accepting that key, and so its acks, from a relay.
+        """
+        address = self._cluster.addresses[member]
+        known = sim_node.node.membership.last_record_of(address)
+        if known is not None and known.key != self._world.nodes[address].node.local_record.key:
+            return False
         numbers = self._cluster.numbers
         observer = numbers[sim_node.address]
         neighbours = {numbers[each] for each in self._world.streams.list_neighbours(sim_node)} - {member}

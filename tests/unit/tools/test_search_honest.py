@@ -49,6 +49,7 @@ def judge(make_event, faults):
         ((Pause((2,), 19, 5),), False),
         ((Restart((2,), 15, 1),), False),
         ((Outage((1,), 19),), False),
+        ((Cut((1,), 15.9, others=(2,)), WrongClock((2,), 16, offset_s=-300)), False),
         ((Cut((1, 3), 19, others=(2,)),), False),
         ((Cut((1,), 19.9, others=(2,), how="refused"), Pause((2,), 19, 3)), False),
     ],
