@@ -46,7 +46,7 @@ def client_context(options: TlsOptions) -> ssl.SSLContext:
     if options.verify and not options.ca_file and not options.cert_file:
         bundle = ssl.get_default_verify_paths().cafile
         return _system_context(bundle, os.stat(bundle).st_mtime if bundle else 0.0)
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = _new_context()
     if not options.verify:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
@@ -58,7 +58,10 @@ def client_context(options: TlsOptions) -> ssl.SSLContext:
         context.load_default_certs()
     if options.cert_file:
         key_file = options.key_file or options.cert_file
-        with name_file_in_errors(options.cert_file):
+        for path in (options.cert_file, key_file):
+            with name_file_in_errors(path):
+                read_pem(path)  # OpenSSL does not report which of the two it cannot open
+        with name_file_in_errors(" with ".join(dict.fromkeys((options.cert_file, key_file)))):
             # A key with a password is an error: OpenSSL must not ask for it at the terminal.
             context.load_cert_chain(expand_path(options.cert_file), expand_path(key_file), str)
     return context
@@ -67,8 +70,15 @@ def client_context(options: TlsOptions) -> ssl.SSLContext:
 @lru_cache(maxsize=1)
 def _system_context(bundle: str | None, mtime: float) -> ssl.SSLContext:
     """Load the system's CAs, which takes up to 35 ms. The arguments serve only as the cache key."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # `create_default_context` may not return gevent's
+    context = _new_context()
     context.load_default_certs()
+    return context
+
+
+def _new_context() -> ssl.SSLContext:
+    """Return a client context without CAs. Every CA that is added counts, whether root or intermediate."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # `create_default_context` may not return gevent's
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     return context
 
 

@@ -14,8 +14,18 @@ from typing import Any
 import trustme
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric.ec import ECDSA, EllipticCurvePrivateKey
-from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
+from cryptography.hazmat.primitives.asymmetric.ec import (
+    ECDSA,
+    SECP256R1,
+    EllipticCurvePrivateKey,
+    generate_private_key,
+)
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+)
 from msgspec.structs import replace
 
 from gossip.core.events import Event
@@ -74,11 +84,42 @@ def write_tls_files(
         handshake_timeout_s=5.0,
         hello_wait_s=0.1,
     )
-    leaf = named_ca(issuer).issue_cert(*(names or (HOST,)), common_name=directory.name, **issued)
-    Path(settings.cert).write_bytes(b"".join(blob.bytes() for blob in leaf.cert_chain_pems))
-    Path(settings.key).write_bytes(leaf.private_key_pem.bytes())
+    write_leaf(
+        settings, named_ca(issuer).issue_cert(*(names or (HOST,)), common_name=directory.name, **issued)
+    )
     Path(settings.ca).write_bytes(named_ca(trusts).cert_pem.bytes())
     return settings
+
+
+def write_leaf(settings: TlsSettings, leaf: trustme.LeafCert) -> None:
+    """Replace the certificate, with its intermediate CAs, and the key."""
+    Path(settings.cert).write_bytes(b"".join(blob.bytes() for blob in leaf.cert_chain_pems))
+    Path(settings.key).write_bytes(leaf.private_key_pem.bytes())
+
+
+def ca_with_subject(
+    subject: str, parent: trustme.CA | None = None, not_after: datetime = FUTURE
+) -> trustme.CA:
+    """Return a CA with a new key and exactly this subject. Its leaves come without a chain."""
+    key = generate_private_key(SECP256R1())
+    name = issuer = x509.Name.from_rfc4514_string(subject)
+    signer = key
+    if parent is not None:
+        issuer = x509.load_pem_x509_certificate(parent.cert_pem.bytes()).subject
+        signer = load_pem_private_key(parent.private_key_pem.bytes(), None)
+    cert = (
+        x509.CertificateBuilder(issuer, name, key.public_key(), x509.random_serial_number(), PAST, not_after)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .sign(signer, hashes.SHA256())
+    )
+    key_pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    return trustme.CA.from_pem(cert.public_bytes(Encoding.PEM), key_pem)
+
+
+def trust_also(settings: TlsSettings, *cas: trustme.CA) -> None:
+    with Path(settings.ca).open("ab") as file:
+        file.writelines(ca.cert_pem.bytes() for ca in cas)
 
 
 def stdlib_context(settings: TlsSettings, purpose: ssl.Purpose) -> ssl.SSLContext:
@@ -103,6 +144,11 @@ class TlsParty:
 
     def refusals(self) -> list[TlsRefused]:
         return [event for event in self.events if isinstance(event, TlsRefused)]
+
+    def check_expiry(self) -> None:
+        """Check twice, which is enough to load files that have changed."""
+        self.tls.check_expiry()
+        self.tls.check_expiry()
 
     def pull(self, peer: Address, request: bytes = b"") -> RawReply | RequestFailure:
         return pull_once(peer, LIMITS, None, request, self.tls)
