@@ -98,9 +98,60 @@ def dns(monkeypatch):
     return NameServer(monkeypatch)
 
 
-def test_only_four_names_of_a_legal_length_are_resolved(dns):
-    assert dns.covers("x" * 254, "y" * 255, "c", "d", "e")
-    assert dns.asked == ["x" * 254, "c", "d"]
+def test_every_name_of_a_legal_length_is_resolved(dns):
+    names = [f"n{number}" for number in range(100)]
+    dns.answer = lambda: [Address(IP, 1)] if dns.asked[-1] == names[-1] else []
+    assert dns.covers("x" * 254, "y" * 255, *names)
+    assert dns.asked == ["x" * 254, *names]
+
+
+@pytest.fixture
+def only_pod_answers(dns):
+    """Make the lookup of every name but "pod" hang until the test ends."""
+    release = Event()
+    dns.answer = lambda: [Address(IP, 1)] if dns.asked[-1] == "pod" else release.wait() and []
+    yield
+    release.set()
+
+
+@pytest.mark.usefixtures("only_pod_answers")
+def test_slow_names_neither_hide_nor_delay_the_matching_one(dns, monkeypatch):
+    monkeypatch.setattr(certificate_hosts, "_OTHER_NAMES_WAIT_S", 0.001)
+    cert = replace(CERT, dns=(*"abcd", "pod"))
+    assert dns.hosts.hosts_of(cert, dns.now + 60, IP) == {IP}
+    assert dns.unresolved(*cert.dns) == []  # no lookup was awaited until the deadline
+
+
+@pytest.mark.usefixtures("only_pod_answers")
+def test_names_that_wait_behind_slow_ones_go_first_the_next_time(dns):
+    answer = dns.answer
+
+    def answer_after_the_deadline():
+        dns.now += 1
+        return answer()
+
+    dns.answer = answer_after_the_deadline
+    names = (*"abcdef", "pod")
+    assert not dns.covers(*names, within_s=0.001)
+    assert dns.asked == [*"abcdef"]
+    dns.now += 10
+    assert dns.covers(*names)
+
+
+def test_no_more_lookups_begin_after_a_match(dns):
+    assert dns.covers(*(f"n{number}" for number in range(100)))
+    gevent.idle()
+    assert len(dns.asked) <= 12
+
+
+def test_a_name_that_has_moved_loses_its_address_although_another_name_covers_the_client(dns):
+    cert = replace(CERT, ips=frozenset({"10.0.0.1"}), dns=("a",))
+    assert dns.hosts.hosts_of(cert, dns.now + 60, "10.0.0.1") == {"10.0.0.1", IP}
+    dns.answer = list
+    dns.now += 60
+    dns.hosts.hosts_of(cert, dns.now + 60, "10.0.0.1")  # refreshes in the background
+    gevent.idle()
+    assert dns.hosts.hosts_of(cert, dns.now + 60, "10.0.0.1") == {"10.0.0.1"}
 
 
 def test_a_name_that_does_not_exist_is_asked_again_after_a_second(dns):
