@@ -1,17 +1,22 @@
-"""Load and reload a node's TLS policy. The TLS modules are imported only if TLS is on."""
+"""Load, reload and renew a node's TLS policy. The TLS modules are imported only if TLS is on."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from gevent.event import Event as Flag
+
 from gossip.config.loader import ConfigError
 from gossip.core.events import Event
 from gossip.core.settings import SettingDifference, Settings, TlsSettings
 from gossip.core.wire.address import Address
+from gossip.util.slices import enable_time_slicing
 
 if TYPE_CHECKING:
     from gossip.net.tls.policy import TlsPolicy
+
+_EXPIRY_CHECK_INTERVAL_S = 0.5  # some certificates last less than a minute
 
 
 class AddressNotCoveredError(ConfigError):
@@ -41,6 +46,13 @@ def load_tls(
         raise AddressNotCoveredError(str(error)) from None
     except TlsFileError as error:
         raise ConfigError(str(error)) from None
+
+
+def watch_expiry(tls: TlsPolicy, stopping: Flag) -> None:
+    """Run `TlsPolicy.check_expiry` regularly, with or without traffic. Blocks until `stopping` is set."""
+    enable_time_slicing()  # for a large CRL
+    while not stopping.wait(_EXPIRY_CHECK_INTERVAL_S):
+        tls.check_expiry()
 
 
 def reload_tls(tls: TlsPolicy, settings: Settings) -> str | SettingDifference | None:

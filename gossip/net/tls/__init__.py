@@ -2,6 +2,6 @@
 
 `files` reads the credentials, `identity` builds SSL contexts from them, `connection` runs one TLS connection,
 `policy` decides which transport and which certificates to accept, and `listener` serves clients. `secret`
-issues certificates, `parsing` reads them, and `revocation` applies CRLs. A node without TLS imports only
-`errors` and `events`.
+issues certificates, `parsing` reads them, `revocation` applies CRLs, and `renewal` decides when to read the
+files again. A node without TLS imports only `errors` and `events`.
 """

@@ -25,6 +25,7 @@ from gossip.net.tls.revocation import Crl, parse_crls
 from gossip.net.tls.secret import issue_pass
 from gossip.util.text_file import SECRET_MAX, UnreadableError, read_pem, read_text
 
+_CRL_BYTES_MAX: Final = 32 << 20  # about 600,000 entries in PEM
 _CERTIFICATE_BEGIN: Final = "-----BEGIN CERTIFICATE-----"
 _BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
 
@@ -199,7 +200,7 @@ def _read_crls(settings: TlsSettings, cas: Sequence[bytes]) -> tuple[Crl, ...]:
     if not settings.ca:
         raise TlsFileError(f"{origin}: a CRL needs tls.ca; to lock out a pass, rotate the secret instead")
     try:
-        data = read_pem(settings.crl)
+        data = read_pem(settings.crl, _CRL_BYTES_MAX)
         return parse_crls(data, _normalize_pem(data), cas)
     except (UnreadableError, ValueError) as error:
         expected = (

@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.core.settings import TlsSettings
-from gossip.core.text import printable
+from gossip.core.text import describe_error, printable
 from gossip.net.tls.certificates import TEXT_MAX, Certificate, parse_secret_name, verification_error
 from gossip.net.tls.errors import TlsError, TlsReason
 from gossip.net.tls.files import Credentials, LoadedCertificate, TlsFileError, encode_pem, read_credentials
@@ -44,6 +44,14 @@ class TlsIdentity(Struct, frozen=True):
     def find_revocation(self, certificate: bytes) -> TlsError | None:
         """Return the error with which `tls.crl` refuses a verified certificate (DER), or None."""
         return find_revocation(certificate, self.credentials.crls, self.credentials.known_cas)
+
+    def is_from_secret(self, certificate: bytes) -> bool:
+        """Return whether the CA of a trusted cluster secret signed `certificate` (DER).
+
+        The signature decides, because any other CA could create an intermediate CA with a secret's name.
+        """
+        secret_cas = (ca for ca in self.credentials.cas if parse_secret_name(ca.parsed.subject))
+        return any(is_issued_by(certificate, ca.der) for ca in secret_cas)
 
     def still_trusts(self, certificate: bytes, before: TlsIdentity) -> bool:
         """Return whether a peer certificate (DER) that OpenSSL accepted under `before` is still trusted.
@@ -111,6 +119,8 @@ def load_identity(settings: TlsSettings, host: str) -> TlsIdentity:
         if problem.reason in (TlsReason.EXPIRED, TlsReason.NOT_YET_VALID):
             raise CertificateDateError(f"{why}, or set the clock", identity) from None
         raise TlsFileError(why) from None
+    except OSError as error:  # for example, no descriptor is left for `_as_file`
+        raise TlsFileError(f"{credentials.origin}: cannot be loaded ({describe_error(error)})") from None
     return identity
 
 
@@ -162,7 +172,8 @@ def _chain_with_issuer(credentials: Credentials) -> Sequence[LoadedCertificate]:
     """
     leaf = credentials.chain[0]
     issuers = [ca for ca in credentials.cas if ca.parsed.subject == leaf.parsed.issuer and ca.der != leaf.der]
-    issuers.sort(key=lambda ca: ca.parsed.not_after)  # a new CA may have the name of the old one
+    # A CA keeps its name when it is renewed, with the same key or a new one.
+    issuers.sort(key=lambda ca: (is_issued_by(leaf.der, ca.der), ca.parsed.not_after))
     return credentials.chain if len(credentials.chain) > 1 else (*credentials.chain, *issuers[-1:])
 
 

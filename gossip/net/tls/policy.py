@@ -15,7 +15,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from math import inf
 from time import monotonic
 from weakref import WeakSet
@@ -26,6 +26,7 @@ from gossip.core.bounded_dict import put_bounded
 from gossip.core.events import Event
 from gossip.core.settings import TlsSettings
 from gossip.core.wire.address import Address
+from gossip.net.connection import Connection
 from gossip.net.tls.certificate_hosts import CertificateHosts
 from gossip.net.tls.certificates import (
     Certificate,
@@ -49,10 +50,8 @@ from gossip.net.tls.events import (
 )
 from gossip.net.tls.files import TlsFileError, WrongAddressError
 from gossip.net.tls.identity import CertificateDateError, TlsIdentity, load_identity
+from gossip.net.tls.renewal import DAY_S, FileWatch, due_dates, expires_soon, retry_delay_s
 
-_DAY_S = 86_400.0
-_EXPIRY_CHECK_INTERVAL_S = 600.0  # some certificates last only hours, and are renewed without a reload
-_WARN_DAYS = 14
 _PLAIN_PEERS_MAX = 4096
 _TLS_PEERS_MAX = 16_384
 _REFUSAL_LOGGED_EVERY_S = 60.0
@@ -87,6 +86,8 @@ class TlsPolicy:
         self._plain_until: dict[Address, float] = {}  # until when to try plain text first
         self._tls_peers: dict[Address, None] = {}  # peers that last answered over TLS, least recent first
         self._logged_until: dict[tuple[str, str], float] = {}
+        self._files = FileWatch(settings)
+        self._renewal_failed_at: float | None = None  # Unix time
         self._activate(self._load(settings, allow_invalid_dates=allow_invalid_dates))
 
     def reload(self, settings: TlsSettings) -> str | None:
@@ -94,12 +95,15 @@ class TlsPolicy:
 
         If a file cannot be used, keep the current identity, log the error and return its message.
         """
+        files = FileWatch(settings)
         try:
             identity = self._load(settings)
         except TlsFileError as error:
             self._emit(TlsReloadFailed(str(error)))
             return str(error)
         self.settings = settings
+        self._files = files
+        self._renewal_failed_at = None
         self._activate(identity)
         return None
 
@@ -124,12 +128,7 @@ class TlsPolicy:
     # The client side.
 
     def transports_for(self, peer: Address) -> Sequence[Transport | None]:
-        """Return the transports to try for `peer`, in order. None stands for plain text.
-
-        As a side effect, check certificate expiry and abort connections that are no longer trusted.
-        """
-        self._check_expiry()
-        self._abort_untrusted()
+        """Return the transports to try for `peer`, in order. None stands for plain text."""
         if self.settings.mode == "require":
             return [self.client_handshake]
         is_plain = self._plain_until.get(peer, 0.0) > monotonic()
@@ -207,6 +206,12 @@ class TlsPolicy:
                         sock.sendall(connection.encrypt(notice) + connection.close_notify())
                 raise
         return self._track_connection(connection)
+
+    def has_secret_credential(self, connection: Connection) -> bool:
+        """Return whether the peer of `connection` presented a certificate from a secret, or a pass."""
+        return isinstance(connection, TlsConnection) and self._identity.is_from_secret(
+            connection.certificate_der
+        )
 
     def log_refusal(self, client_ip: str, problem: TlsError) -> None:
         """Log that a client was rejected, at most once a minute for each IP and reason."""
@@ -313,40 +318,57 @@ class TlsPolicy:
         )
         for crl in identity.credentials.crls:
             self._emit(TlsCrlLoaded(crl.issuer, len(crl.serial_numbers), crl.next_update_text))
-        self._expiry_checked_at = self._warned_at = -inf
-        self._check_expiry()
+        self._warned_at = -inf
+        self._warn_of_expiry()
 
-    def _check_expiry(self) -> None:
-        """If the chain expires soon or a CRL has expired, switch to renewed files, or else warn once a day.
+    # Expiry and renewal.
 
-        Called for each request, but does its work at most every ten minutes. "Soon" is within 14 days or a
-        third of the certificate's lifetime, whichever is shorter.
+    def check_expiry(self) -> None:
+        """Abort the connections of expired peers, and load renewed files if any are due, or else warn.
+
+        Call this at short, regular intervals: a change is loaded at the second call that sees it. Loading may
+        block on DNS.
         """
+        self._abort_untrusted()
         now = self._wall()
-        if abs(now - self._expiry_checked_at) < _EXPIRY_CHECK_INTERVAL_S:  # a clock may be set back by years
+        expiries = due_dates(self._identity, now)
+        if not expiries or not self._files.poll():
             return
-        self._expiry_checked_at = now
-        expiring: dict[Certificate, float] = {}
-        for cert in self._identity.chain:
-            days_left = (cert.not_after.timestamp() - now) / _DAY_S
-            third_of_lifetime_days = (cert.not_after - cert.not_before) / timedelta(days=3)
-            if days_left < min(_WARN_DAYS, third_of_lifetime_days):
-                expiring[cert] = days_left
-        crls = self._identity.credentials.crls
-        expired_crls = [crl for crl in crls if crl.is_expired(now)]
-        if not (expiring or expired_crls):
-            return
-        with suppress(TlsFileError):
+        failed_at = self._renewal_failed_at
+        if self._files.take_change():
+            if problem := self._renew():
+                self._emit(TlsReloadFailed(problem))
+        elif failed_at is not None and abs(now - failed_at) >= retry_delay_s(expiries, now):
+            self._renew()
+        self._warn_of_expiry()
+
+    def _renew(self) -> str | None:
+        """Switch to the files if their chain or a CRL is new. Return an error message or None."""
+        files = self._files
+        try:
             identity = self._load(self.settings)
-            # A certificate that the node issues to itself differs at each load, but its description does not.
-            if identity.chain != self._identity.chain or identity.credentials.crls != crls:
-                self._activate(identity)
-                return
-        if abs(now - self._warned_at) >= _DAY_S:
-            self._warned_at = now
-            for crl in expired_crls:
+        except TlsFileError as error:
+            self._renewal_failed_at = self._wall()
+            return str(error)
+        self._renewal_failed_at = None
+        current = self._identity
+        # A certificate that the node issues to itself differs at each load, but its description does not.
+        is_new = identity.chain != current.chain or identity.credentials.crls != current.credentials.crls
+        if is_new and files is self._files:  # a reload that finished in the meantime takes precedence
+            self._activate(identity)
+        return None
+
+    def _warn_of_expiry(self) -> None:
+        """Log each certificate in the chain that expires soon and each expired CRL, at most once a day."""
+        now = self._wall()
+        if abs(now - self._warned_at) < DAY_S:  # a clock may be set back by years
+            return
+        for crl in self._identity.credentials.crls:
+            if crl.is_expired(now):
+                self._warned_at = now
                 self._emit(TlsCrlExpired(crl.issuer, crl.next_update_text))
-            for cert, days_left in expiring.items():
-                self._emit(
-                    TlsCertificateExpiring(cert.subject, format_utc(cert.not_after), round(days_left, 1))
-                )
+        for cert in self._identity.chain:
+            if expires_soon(cert.not_before, cert.not_after, now):
+                self._warned_at = now
+                days_left = round((cert.not_after.timestamp() - now) / DAY_S, 1)
+                self._emit(TlsCertificateExpiring(cert.subject, format_utc(cert.not_after), days_left))

@@ -47,11 +47,11 @@ def test_a_connection_is_aborted_at_the_second_when_the_peers_certificate_expire
     dialled, accepted = shake_hands(client, TlsParty(settings), sockets)
     expiry = dialled.certificate.not_after.timestamp()
     wall[0] = expiry - 1
-    client.tls.transports_for(PEER)
+    client.tls.check_expiry()
     assert dialled.decrypt(accepted.encrypt(b"in time")) == b"in time"
     accepted.sendall(b"unread")
     wall[0] = expiry
-    client.tls.transports_for(PEER)
+    client.tls.check_expiry()
     with pytest.raises(TlsError, match="no longer accepts the peer's certificate"):
         dialled.decrypt(b"")
     with pytest.raises(ConnectionResetError):

@@ -33,9 +33,12 @@ from tests.support.tls import (
     NOW,
     PAST,
     TlsParty,
+    ca_with_subject,
     named_ca,
     reissue,
     running_tls_listener,
+    trust_also,
+    write_leaf,
     write_tls_files,
 )
 
@@ -252,13 +255,23 @@ def test_expired_ca_beside_a_new_one_of_the_same_name_is_ignored(tmp_path: Path)
     assert party.tls.certificate_problem() is None and len(party.events) == 1
 
 
+def test_the_ca_that_signed_the_certificate_is_presented_rather_than_its_successor(ours, tmp_path):
+    old = ca_with_subject("CN=Issuing CA", named_ca("Ours"))
+    new = ca_with_subject("CN=Issuing CA", named_ca("Ours"), FUTURE + timedelta(days=1))
+    write_leaf(ours, old.issue_cert(HOST))
+    trust_also(ours, old, new)
+    knows_only_the_root = TlsParty(write_tls_files(tmp_path / "n2"))
+    with running_tls_listener(TlsParty(ours), lambda *_: TABLE) as address:
+        assert isinstance(knows_only_the_root.pull(address), RawReply)
+
+
 def test_a_certificate_that_expires_within_14_days_is_warned_of_once_a_day(tmp_path: Path) -> None:
     settings = write_tls_files(tmp_path / "n1", not_before=PAST, not_after=NOW + timedelta(days=20))
     clock = [NOW.timestamp()]
     party = TlsParty(settings, wall=lambda: clock[0])
     for hour in range(24 * 20):
         clock[0] = NOW.timestamp() + 3600 * hour
-        party.tls.transports_for(Address("10.0.0.1", 1))  # as every pull does
+        party.check_expiry()
     logged = [event for event in party.events if isinstance(event, TlsCertificateExpiring)]
     assert [event.days_left for event in logged] == [float(day) for day in range(14, 0, -1)]
     assert logged[0].level == "warning"
@@ -269,7 +282,7 @@ def test_a_clock_that_was_years_ahead_silences_no_warning(tmp_path: Path) -> Non
     files = write_tls_files(tmp_path / "n1", not_before=PAST, not_after=NOW + timedelta(days=2))
     party = TlsParty(files, wall=lambda: clock[0])
     clock[0] = NOW.timestamp()
-    party.tls.transports_for(Address("10.0.0.1", 1))
+    party.check_expiry()
     assert [event.days_left for event in party.events[-1:]] == [2.0]  # type: ignore[attr-defined]
 
 
@@ -281,7 +294,7 @@ def test_new_files_are_found_without_a_reload_before_the_old_ones_expire(tmp_pat
     write_tls_files(tmp_path / "n1", not_after=NOW + timedelta(days=90))
     for hours, days_left in ((0.5, 15), (2, 15), (36, 90)):
         clock[0] = NOW.timestamp() + 3600 * hours
-        party.tls.transports_for(Address("10.0.0.1", 1))
+        party.check_expiry()
         assert round((party.tls.certificate_expiry() - NOW.timestamp()) / 86_400) == days_left
     assert [type(event) for event in party.events] == [TlsCertificate, TlsCertificate]
 
@@ -295,7 +308,7 @@ def test_a_certificate_for_a_day_is_renewed_without_a_reload_and_without_a_warni
         if hours == 17:
             write_tls_files(tmp_path / "n1", not_before=NOW, not_after=NOW + 40 * hour)
         clock[0] = (NOW + hours * hour).timestamp()
-        party.tls.transports_for(Address("10.0.0.1", 1))  # as every pull does
+        party.check_expiry()
         assert party.tls.certificate_problem() is None
     assert [type(event) for event in party.events] == [TlsCertificate, TlsCertificate]
 

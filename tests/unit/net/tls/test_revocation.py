@@ -22,7 +22,6 @@ from gossip.cli.doctor import examine
 from gossip.config.loader import load_settings
 from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.core.settings import SettingDifference, Settings, StreamSettings, TlsSettings
-from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.net.client import connect
 from gossip.net.stream import PeerStream
@@ -36,8 +35,11 @@ from tests.support.tls import (
     NOW,
     PAST,
     TlsParty,
+    ca_with_subject,
     named_ca,
     running_tls_listener,
+    trust_also,
+    write_leaf,
     write_tls_files,
 )
 
@@ -60,10 +62,8 @@ def crl_of(
 ) -> bytes:
     ca = ca or named_ca("Ours")
     issuer = x509.load_pem_x509_certificate(ca.cert_pem.bytes()).subject
-    builder = x509.CertificateRevocationListBuilder().issuer_name(issuer).last_update(PAST).next_update(until)
-    for serial in serials:
-        entry = x509.RevokedCertificateBuilder().serial_number(serial).revocation_date(PAST)
-        builder = builder.add_revoked_certificate(entry.build())
+    entries = [x509.RevokedCertificateBuilder(serial, PAST).build() for serial in serials]
+    builder = x509.CertificateRevocationListBuilder(issuer, PAST, until, [], entries)
     if extension is not None:
         builder = builder.add_extension(extension, critical=True)
     key = load_pem_private_key(ca.private_key_pem.bytes(), None)
@@ -141,6 +141,53 @@ def test_crl_applies_only_to_its_own_ca(ours: TlsSettings, stolen: TlsSettings, 
     assert reason_for(with_crl(ours, of_theirs + crl_of(serial_of(stolen))), stolen) == "tls_revoked"
 
 
+@pytest.mark.parametrize("is_root", [False, True], ids=["intermediate", "root"])
+@pytest.mark.parametrize("new_name", ["CN=Issuing CA", "CN=issuing  ca"])
+def test_crl_covers_the_certificates_of_an_earlier_key_of_its_ca(ours, stolen, is_root, new_name):
+    parent = None if is_root else named_ca("Ours")
+    old, new = ca_with_subject("CN=Issuing CA", parent), ca_with_subject(new_name, parent)
+    write_leaf(stolen, old.issue_cert(HOST))
+    trust_also(ours, old, new)
+    trust_also(stolen, old)
+    assert reason_for(with_crl(ours, crl_of(1, ca=new)), stolen) is None
+    assert reason_for(with_crl(ours, crl_of(serial_of(stolen), ca=new)), stolen) == "tls_revoked"
+
+
+def test_intermediate_ca_is_revoked_by_the_new_key_of_a_root_whose_old_key_is_gone(ours, stolen):
+    intermediate = ca_with_subject("CN=Issuing CA", ca_with_subject("CN=Root"))
+    new_root = ca_with_subject("CN=Root")
+    write_leaf(stolen, intermediate.issue_cert(HOST))
+    trust_also(ours, intermediate, new_root)
+    trust_also(stolen, intermediate)
+    serial = x509.load_pem_x509_certificate(intermediate.cert_pem.bytes()).serial_number
+    assert reason_for(with_crl(ours, crl_of(serial, ca=new_root)), stolen) == "tls_revoked"
+
+
+def test_cas_whose_long_names_differ_only_at_the_end_do_not_share_a_crl(ours, stolen):
+    first, second = (ca_with_subject(f"CN=CA,OU={'u' * 60},O={'o' * 60},C={land}") for land in ("DE", "FR"))
+    write_leaf(stolen, first.issue_cert(HOST))
+    trust_also(ours, first, second)
+    trust_also(stolen, first)
+    assert reason_for(with_crl(ours, crl_of(serial_of(stolen), ca=second)), stolen) is None
+
+
+def test_crl_of_more_than_a_mebibyte_is_applied_and_an_oversized_one_is_refused(ours, stolen):
+    large = crl_of(*range(2**150, 2**150 + 21_000), serial_of(stolen))
+    assert len(large) > 2**20
+    assert reason_for(with_crl(ours, large), stolen) == "tls_revoked"
+    oversized = with_crl(ours, large)
+    os.truncate(oversized.crl, 32 * 2**20 + 1)
+    with pytest.raises(TlsFileError, match="longer than 32 MiB"):
+        TlsParty(oversized)
+
+
+def test_renewed_crl_is_loaded_before_the_old_one_expires(ours):
+    node = TlsParty(with_crl(ours, crl_of(until=NOW + timedelta(hours=1))))
+    with_crl(ours, crl_of(1))
+    node.check_expiry()
+    assert [event.revoked for event in node.events if isinstance(event, TlsCrlLoaded)] == [0, 1]
+
+
 def test_peer_with_the_secret_needs_no_crl(ours: TlsSettings, tmp_path: Path) -> None:
     file = tmp_path / "cluster.secret"
     file.write_text(format_secrets([generate_secret()]))
@@ -204,7 +251,7 @@ def test_expired_crl_is_reported_daily_until_the_file_is_renewed(ours: TlsSettin
         if hour == 48:
             with_crl(ours, crl_of(1))
         clock[0] = NOW.timestamp() + 3600 * hour
-        node.tls.transports_for(Address("10.0.0.1", 1))  # as every pull does
+        node.check_expiry()
     kinds = [type(event) for event in node.events if isinstance(event, TlsCrlLoaded | TlsCrlExpired)]
     assert kinds == [TlsCrlLoaded, TlsCrlExpired, TlsCrlExpired, TlsCrlLoaded]
 
