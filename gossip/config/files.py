@@ -24,11 +24,18 @@ def as_path_list(paths: ConfigPaths) -> list[str]:
     return [str(paths)] if isinstance(paths, str | Path) else list(paths or ())
 
 
+def is_special_file(path: str) -> bool:
+    """Return whether `path` is a pipe, socket or device, whose reader may block. /dev/null is not."""
+    path = expand_path(path)
+    return os.path.exists(path) and not os.path.isfile(path) and os.path.realpath(path) != os.devnull
+
+
 def list_config_files(paths: Sequence[str], warn: Warn) -> list[str]:
     """Return `paths` with each directory replaced by its `*.toml` files, sorted by name.
 
     Hidden files, such as an editor's lock, are skipped. `warn` is called for other skipped entries that look
-    like settings. Raises UnreadableError, which names the directory, if one cannot be listed.
+    like settings. Raises UnreadableError, with the path, if a directory cannot be listed or one of its
+    `*.toml` entries is a special file.
     """
     files = []
     for path in paths:
@@ -44,6 +51,10 @@ def list_config_files(paths: Sequence[str], warn: Warn) -> list[str]:
             if name.startswith("."):
                 continue
             if name.endswith(".toml") and not os.path.isdir(expand_path(file)):
+                if is_special_file(file):
+                    raise UnreadableError(
+                        f"{printable(file)}: expected a regular file, not a pipe, socket or device"
+                    )
                 files.append(file)
             elif _MISNAMED.fullmatch(name):
                 warn(f"{printable(file)} is skipped; only *.toml files are read from a directory")

@@ -26,6 +26,7 @@ from gossip.config.files import (
     ConfigPaths,
     Warn,
     as_path_list,
+    is_special_file,
     list_config_files,
 )
 from gossip.config.hooks import split_hooks
@@ -42,7 +43,7 @@ from gossip.config.setting_types import (
     setting_types_of,
 )
 from gossip.config.sinks import file_identity, needs_spool, sink_identity
-from gossip.config.variables import ACCESS_LISTS, Expansion
+from gossip.config.variables import ACCESS_LISTS, Expansion, hide_secrets
 from gossip.core.adversary.controller import find_unmet_requirement
 from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings, as_check_table
 from gossip.core.text import normalize_text, printable
@@ -51,7 +52,7 @@ from gossip.core.wire.record import check_tags_size, merge_tags
 from gossip.util.formatting import abbreviate, format_value
 from gossip.util.paths import expand_path
 from gossip.util.program import FROM_PYTHON_OPTION, SHIPPED_DIR, format_python_argument
-from gossip.util.text_file import UnreadableError
+from gossip.util.text_file import SETTINGS_MAX, UnreadableError
 from gossip.util.toml_file import read_toml
 
 DEFAULT_FILE: Final[Path] = SHIPPED_DIR / "gossipd.toml"
@@ -65,6 +66,7 @@ SETTINGS = {
     for key, setting in setting_types_of(kind, f"{name}.").items()
 }
 _OPEN_TABLE_EXAMPLES = {"tags": "tags.role", "checks": "checks.web"}
+_FILE_SETTINGS_MAX: Final = 5000  # far more than all settings, and all tags that fit a record
 _PRIVATE_PREFIX = "notify."
 _SECRET = "tls.secret"
 _SECRET_FILE = "GOSSIPD_SECRET_FILE"
@@ -110,6 +112,7 @@ class _RawValue(NamedTuple):
     where: the prefix for error messages: source, key and value.
     origin: the source alone, such as a file's name or `--set`.
     template: the value before expansion, if the expanded one must not be shown.
+    secrets: the values of the variables in it that no error may quote.
     """
 
     setting: SettingType
@@ -117,6 +120,7 @@ class _RawValue(NamedTuple):
     where: str
     origin: str = ""
     template: object = None
+    secrets: Sequence[str] = ()
 
 
 class Origin(NamedTuple):
@@ -468,23 +472,36 @@ def _from_files(
                 name = str(DEFAULT_FILE.relative_to(Path.cwd()))
         origin = printable(name) or '""'
         may_be_empty = earlier is None or _absolute_path(file) in earlier.blank_files
-        is_special = os.path.exists(file) and not os.path.isfile(file)
-        if earlier is not None and is_special and os.path.realpath(file) != os.devnull:
+        if earlier is not None and is_special_file(file):
             # A pipe is empty by now, and waiting for it would block the node.
             raise ConfigError(f"{origin}: cannot be read again; expected a regular file")
         try:
             tables = read_toml(file, VerbatimFloat, may_be_empty=may_be_empty)
         except UnreadableError as error:
             raise ConfigError(f"{origin}: {error}") from None
-        values = _from_options(flatten_tables(tables, origin))
-        yield file, [_split_string(_expand_variables(given, warn)) for given in values]
+        options = flatten_tables(tables, origin)
+        if len(options) > _FILE_SETTINGS_MAX:
+            expected = f"expected at most {_FILE_SETTINGS_MAX:,} settings, tags and checks"
+            raise ConfigError(f"{origin}: {expected}, not {len(options):,}")
+        yield file, [*map(_split_string, _expand_variables(_from_options(options), warn))]
 
 
-def _expand_variables(given: _RawValue, warn: Warn) -> _RawValue:
-    """Return a file's value with its variables expanded, and with `where` and `origin` naming them."""
-    expansion = Expansion(given.setting.key, given.value)
-    for problem in expansion.problems:
-        warn(f"{given.origin}: {given.setting.key}: {problem}")
+def _expand_variables(values: Iterable[_RawValue], warn: Warn) -> Iterator[_RawValue]:
+    """Yield the values of one file with their variables expanded. Raises ConfigError."""
+    room = SETTINGS_MAX
+    for given in values:
+        expansion = Expansion(given.setting.key, given.value, room)
+        room = expansion.room
+        where = f"{given.origin}: {given.setting.key}"
+        if expansion.error:
+            raise ConfigError(f"{where}: {expansion.error}")
+        for warning in dict.fromkeys([*expansion.problems, *expansion.warnings]):
+            warn(f"{where}: {warning}")
+        yield _apply_expansion(given, expansion)
+
+
+def _apply_expansion(given: _RawValue, expansion: Expansion) -> _RawValue:
+    """Return a file's value as expanded, with `where` and `origin` naming its variables."""
     where = given.where
     if expansion.problems:
         where += f" ({expansion.problems[0]})"
@@ -498,6 +515,7 @@ def _expand_variables(given: _RawValue, warn: Warn) -> _RawValue:
         where=where,
         origin=f"{given.origin} with {variables}" if variables else given.origin,
         template=given.value if expansion.has_secret else None,
+        secrets=expansion.secrets,
     )
 
 
@@ -608,6 +626,11 @@ def _validate(given: _RawValue) -> object:
     try:
         return setting.parse(given.value)
     except (TypeError, ValueError) as error:
+        if given.secrets:
+            # The error may quote them. Valid values are not hidden everywhere, because an option's value can
+            # be an ordinary word, such as the cluster's name.
+            hide_secrets(given.secrets)
+            return _validate(given._replace(secrets=()))
         name = setting.key.removeprefix(TAGS_PREFIX)
         is_below_tags = isinstance(error, TypeError) and name != setting.key and find_keys_named(name)
         hint = f"; {_suggestion(name)}" if is_below_tags else ""

@@ -1,8 +1,9 @@
 """Expand environment variables in the string values of settings files.
 
-`${NAME}` is the variable's value, `${NAME:-default}` has a default for an unset or empty variable, and `$${`
-is a literal `${`. No other `$` is special, and a variable's value is not expanded again. Expansion follows
-TOML parsing, so a value cannot inject other settings. Commands are left to the programs that they start.
+`${NAME}` is the variable's value. For an unset or empty variable, `${NAME:-default}` has a default, and
+`${NAME:?message}` is an error. `$${` is a literal `${`. No other `$` is special, and a variable's value is
+not expanded again. Expansion follows TOML parsing, so a value cannot inject other settings; `url_variables`
+does the same for the parts of a URL. Commands are left to the programs that they start.
 """
 
 from __future__ import annotations
@@ -10,18 +11,25 @@ from __future__ import annotations
 import os
 import re
 import socket
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
+from urllib.parse import unquote
 
+from gossip.config.url_variables import Variable, insert_into_url
 from gossip.core.redaction import register_secret
+from gossip.core.text import format_size, printable
+from gossip.util.text_file import SETTINGS_MAX
 
 _REFERENCE: Final = re.compile(
-    r"\$\$\{|\$\{(?:(?P<name>[A-Za-z_]\w*)(?::-(?P<default>(?:\$\{[^{}]*\}|[^{}])*))?\})?", re.ASCII
+    r"\$\$\{|\$\{(?:(?P<literal>literal:)?(?P<name>[A-Za-z_]\w*)"
+    r"(?::-(?P<default>(?:\$\{[^{}]*\}|[^{}])*)|:\?(?P<message>[^{}]*))?\})?",
+    re.ASCII,
 )
 _SECRET_NAME: Final = re.compile(
     r"(?!.*_(?:FILE|PATH|DIR|DIRECTORY)$).*(?:TOKEN|SECRET|PASS|KEY|AUTH|CREDENTIAL|WEBHOOK)", re.IGNORECASE
 )
 _SECRET_MIN_CHARS: Final = 6  # hiding every occurrence of a shorter text would garble messages
+_MESSAGE_MAX_CHARS: Final = 200
 _URL_SETTINGS: Final = ("log.sinks", "notify.urls", "checks.")
 # An empty list would open the cluster, so an empty variable must not produce one by accident.
 ACCESS_LISTS: Final = ("gossip.allow", "tls.secret")
@@ -34,66 +42,136 @@ def has_reference(text: str) -> bool:
     return any(found["name"] for found in _REFERENCE.finditer(text))
 
 
+def hide_secrets(secrets: Sequence[str]) -> None:
+    """Redact these values from all later messages of this process, unless they are too short for that."""
+    for secret in map(str.strip, secrets):
+        if len(secret) >= _SECRET_MIN_CHARS:
+            register_secret(secret)
+
+
 class Expansion:
     """The result of expanding the TOML value of the setting `key`.
 
     value: the expanded value. A list loses the items that became empty.
     names: the variables that were looked up.
     problems: a sentence for each reference that was left as it is, or that is empty without a default.
+    error: the first of the problems that make the file invalid, or "".
+    warnings: a sentence for each reference that was expanded, but possibly not as intended.
+    secrets: the values that must not be shown, also in the form that they have in a URL.
+    room: how many more characters the variables of this file may yield.
     """
 
-    def __init__(self, key: str, value: object) -> None:
+    def __init__(self, key: str, value: object, room: int = SETTINGS_MAX) -> None:
         self._key = key
         self.names: list[str] = []
         self.problems: list[str] = []
+        self.error = ""
+        self.warnings: list[str] = []
+        self.secrets: list[str] = []
+        self.room = room
         if has_reference(key):
             self.problems.append("variables are expanded only in values, not in names")
         self.value = value if key == "hooks.run" else self._expand(value)
 
     @property
     def has_secret(self) -> bool:
-        """Whether the name of a variable, such as API_TOKEN, suggests that the value must not be shown."""
-        return any(map(_SECRET_NAME.match, self.names))
+        """Whether a variable's name, such as API_TOKEN, or its place in a URL suggests a secret."""
+        return bool(self.secrets) or any(map(_SECRET_NAME.match, self.names))
 
     def _expand(self, value: object) -> object:
+        is_url = self._key.startswith(_URL_SETTINGS)
         if isinstance(value, Mapping):
             return {
-                name: [*map(self._expand_item, item)] if isinstance(item, list) else self._expand_item(item)
+                name: [self._expand_item(each, is_url=False) for each in item]
+                if isinstance(item, list)
+                else self._expand_item(item, is_url=is_url)
                 for name, item in value.items()
             }
         if not isinstance(value, list):
-            return self._expand_item(value)
-        items = [self._expand_item(item) for item in value]
+            return self._expand_item(value, is_url=is_url)
+        items = [self._expand_item(item, is_url=is_url) for item in value]
         if self.problems and self._key in ACCESS_LISTS:
             return items
         return [item for item, original in zip(items, value, strict=True) if item != "" or original == ""]
 
-    def _expand_item(self, item: object) -> object:
-        if not isinstance(item, str):
+    def _expand_item(self, item: object, *, is_url: bool) -> object:
+        if not isinstance(item, str) or "${" not in item:
             return item
         command = _COMMAND.search(item) if self._key.startswith(_COMMAND_SETTINGS) else None
         end = command.start() if command else len(item)
-        return _REFERENCE.sub(self._substitute, item[:end]) + item[end:]
+        pieces = list(self._resolve_references(item[:end]))
+        if self.error:
+            return item
+        texts = self._render_url(pieces) if is_url else self._render_text(pieces)
+        return "".join(texts) + item[end:]
 
-    def _substitute(self, found: re.Match[str]) -> str:
+    def _render_text(self, pieces: Sequence[str | Variable]) -> Iterator[str]:
+        """Yield the text of each piece, and record the secrets among them."""
+        for piece in pieces:
+            if isinstance(piece, Variable) and _SECRET_NAME.match(piece.name):
+                self.secrets.append(piece.value)
+            yield piece if isinstance(piece, str) else piece.value
+
+    def _render_url(self, pieces: Sequence[str | Variable]) -> Iterator[str]:
+        """Yield the text of each piece as a URL needs it, and record the secrets among them."""
+        for piece in insert_into_url(pieces):
+            if isinstance(piece, str):
+                yield piece
+                continue
+            name = piece.variable.name
+            forms = [piece.variable.value, piece.text, *([unquote(piece.text)] if piece.was_encoded else [])]
+            if piece.is_data:
+                self.secrets += forms
+            if _SECRET_NAME.match(name) and (piece.is_data or "://" not in piece.text):
+                hide_secrets(forms)
+            if piece.was_encoded:
+                self.warnings.append(
+                    f"the variable {name} looks percent-encoded, so it is decoded; "
+                    f"store the plain value, or write ${{literal:{name}}} to keep each %"
+                )
+            yield piece.text
+
+    def _resolve_references(self, text: str) -> Iterator[str | Variable]:
+        """Split `text` into plain text and the values of its variables. Ends at the first `error`."""
+        position = 0
+        for found in _REFERENCE.finditer(text):
+            if self.error:
+                return
+            yield text[position : found.start()]
+            yield from self._resolve_reference(found)
+            position = found.end()
+        yield text[position:]
+
+    def _resolve_reference(self, found: re.Match[str]) -> Iterator[str | Variable]:
+        """Yield what replaces one match of `_REFERENCE`, and record any problem with it."""
         name = found["name"]
         if name is None:
             if found[0] == "${":
-                self.problems.append("expected ${NAME} or ${NAME:-default}; for a literal ${, write $${")
-            return "${"
+                self.problems.append(
+                    "expected ${NAME} or ${NAME:-default} or ${NAME:?message}; for a literal ${, write $${"
+                )
+            yield "${"
+            return
         self.names.append(name)
         value = os.environ.get(name)
         if not value and name == "HOSTNAME":  # shells set it, but do not export it
             value = socket.gethostname()
         if value:
-            is_token = _SECRET_NAME.match(name) and len(value) >= _SECRET_MIN_CHARS and "://" not in value
-            if is_token and self._key.startswith(_URL_SETTINGS):
-                register_secret(value.strip())
-            return value
-        if found["default"] is not None:
-            return _REFERENCE.sub(self._substitute, found["default"])
-        if value is None:
+            self.room -= len(value)
+            if self.room < 0:
+                self._fail(f"the variables of this file expand to more than {format_size(SETTINGS_MAX)}")
+            yield Variable(name, value, is_literal=bool(found["literal"]))
+        elif found["default"] is not None:
+            yield from self._resolve_references(found["default"])
+        elif found["message"] is not None:
+            message = printable(found["message"].strip(), _MESSAGE_MAX_CHARS) or "it is required"
+            self._fail(f"the variable {name} is {'not set' if value is None else 'empty'}: {message}")
+        elif value is None:
             self.problems.append(f"the variable {name} is not set, so {found[0]} is left as it is")
-            return found[0]
-        self.problems.append(f"the variable {name} is empty; if that is intended, write ${{{name}:-}}")
-        return ""
+            yield found[0]
+        else:
+            self.problems.append(f"the variable {name} is empty; if that is intended, write ${{{name}:-}}")
+
+    def _fail(self, error: str) -> None:
+        self.error = error
+        self.problems.append(error)

@@ -91,7 +91,8 @@ def test_a_relative_path_means_the_same_in_a_file_and_on_the_command_line() -> N
         ("$${ZONE} $ZONE $$ $", "${ZONE} $ZONE $$ $", ""),
         ("${UNSET}", "${UNSET}", "UNSET is not set"),
         ("a${EMPTY}", "a", "EMPTY is empty"),
-        ("${ZONE:?x}", "${ZONE:?x}", "expected ${NAME} or"),
+        ("${ZONE:?x}${literal:ZONE}${literal:UNSET:-c}", "bbc", ""),
+        ("${ZONE:+x}", "${ZONE:+x}", "expected ${NAME} or"),
     ],
 )
 def test_variables_are_expanded(written: str, value: str, warning: str) -> None:
@@ -227,3 +228,33 @@ def test_a_reload_accepts_an_empty_file_only_if_it_set_nothing_before() -> None:
     write(file, "")
     with pytest.raises(ConfigError, match=r"10\.toml: is empty"):
         source()
+
+
+@pytest.mark.parametrize(
+    ("written", "error"),
+    [
+        ("${UNSET:?name this host}", "UNSET is not set: name this host"),
+        ("${EMPTY:?}", "EMPTY is empty: it is required"),
+        ("${EMPTY:-${UNSET:?set one}}", "UNSET is not set: set one"),
+    ],
+)
+def test_a_required_variable_must_have_a_value(written, error):
+    assert error_of(write("a.toml", f'node.name = "{written}"')) == f"a.toml: node.name: the variable {error}"
+
+
+def test_the_variables_of_a_file_share_its_size_limit(monkeypatch):
+    monkeypatch.setenv("BIG", "x" * 100_000)
+    text = "\n".join(f'tags.{name} = "{"${BIG}" * 30}"' for name in "ab")
+    error = error_of(write("a.toml", text))
+    assert error == "a.toml: tags.b: the variables of this file expand to more than 4 MiB"
+
+
+def test_too_many_settings_are_refused_before_they_are_validated():
+    text = "\n".join(f"tags.t{number} = []" for number in range(5001))
+    assert "at most 5,000 settings, tags and checks, not 5,001" in error_of(write("a.toml", text))
+
+
+def test_a_pipe_in_a_directory_is_refused_without_being_opened():
+    write("d/10.toml", "")
+    os.mkfifo("d/20.toml")
+    assert error_of("d") == "d/20.toml: expected a regular file, not a pipe, socket or device"

@@ -6,6 +6,7 @@ import bz2
 import gzip
 import lzma
 from collections.abc import Callable, Iterator
+from itertools import repeat
 from pathlib import Path
 
 import pytest
@@ -128,3 +129,25 @@ def test_standard_input_may_be_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", None)
     with pytest.raises(UnreadableError, match="standard input is closed"):
         list(read_lines("-", 10))
+
+
+@pytest.mark.parametrize(("byte", "found"), [(b"\0", "only zero bytes"), (b"x", "no line ending")])
+def test_a_stream_that_never_ends_its_line_is_refused(byte, found):
+    with pytest.raises(UnreadableError, match=f"not text: found {found} in 1 MiB"):
+        list(split_lines(repeat(byte * 4096), 100, endless_bytes=1 << 20))
+
+
+@pytest.mark.parametrize(("device", "error"), [("zero", "only zero bytes"), ("urandom", "longer than 1 MiB")])
+def test_an_endless_device_is_refused(device, error, monkeypatch):
+    monkeypatch.setattr("gossip.util.text_file._ENDLESS_BYTES", 1 << 20)
+    with pytest.raises(UnreadableError, match=error):
+        list(read_lines(f"/dev/{device}", 16 << 30))
+
+
+@pytest.mark.parametrize("lines", [[], [b"a"]])
+def test_the_hole_in_a_sparse_file_is_not_read(lines, tmp_path):
+    with open(tmp_path / "log", "wb") as file:
+        file.truncate(1 << 30)
+        file.seek(1 << 30)
+        file.write(b"".join(lines))
+    assert list(read_lines(str(tmp_path / "log"), 10_000_000)) == lines
