@@ -40,8 +40,9 @@ type `python gossipd.py` in place of `gossipd`. `gossipd COMMAND --help` prints 
 _SHELL_INTRODUCTION: Final = """\
 ## Shell commands
 
-Type these commands in a node's [shell](SHELL.md), or run them with `gossipd call COMMAND`. The read-only
-commands, `drain` and `undrain` also work without `call`.
+Type these commands in a node's [shell](SHELL.md), or run them as `gossipd COMMAND`. If several nodes run on
+the host, `--socket NODE` selects one by its name, port, ip:port or control socket. `quit`, `clear` and
+`detach` work only in a shell.
 """
 
 

@@ -9,13 +9,12 @@ Exit statuses:
 - 1: the node could not start (a port is in use, a log cannot be opened), a part of it crashed, `doctor` found
   something to fix, or `roll` stopped early
 - 2: invalid arguments or settings
-- 3: `call`, `attach`, `follow --once`, `roll`, `inventory` or a read-only command found no running node
+- 3: `call`, `attach`, `follow --once`, `roll`, `inventory` or a shell command found no running node
 - 130: interrupted before the node had stopped
 """
 
 from __future__ import annotations
 
-import re
 import signal
 import sys
 from collections.abc import Callable, Sequence
@@ -24,7 +23,7 @@ from pkgutil import resolve_name
 
 from gossip.cli.interrupts import accept_sigterm, defer_interrupt
 from gossip.cli.node import is_legacy_invocation, parse_node_arguments, run_node
-from gossip.util.command_names import DRAIN_COMMANDS, READ_ONLY_COMMANDS, READ_ONLY_MAX_ARGS
+from gossip.util.command_names import PROMPT_COMMANDS, is_shell_command
 from gossip.util.subcommands import CLI_SUBCOMMANDS, SUBCOMMANDS, Needs
 from gossip.util.terminal import print_error
 
@@ -77,29 +76,35 @@ def _report_config_errors(run: Callable[[], int]) -> int:
 def _normalize_argv(argv: Sequence[str]) -> Sequence[str]:
     """Rewrite shorthand command lines into their canonical form.
 
-    Drops a pasted `# comment`, translates `version` and `help COMMAND`, and puts `call` before `drain`,
-    `undrain` and read-only shell commands such as `members`. `watch` is a subcommand of its own at a
-    terminal, and `call watch` elsewhere.
+    Drops a pasted `# comment`, translates `version` and `help COMMAND`, moves a leading `--socket NODE`
+    behind the command, and puts `call` before shell commands such as `members`. `watch` is a subcommand of
+    its own at a terminal, and `call watch` elsewhere.
     """
     if "#" in argv and not _FREE_TEXT_COMMANDS.intersection(argv):  # zsh passes a pasted comment as arguments
         argv = argv[: argv.index("#")]
+    argv = _move_socket_option(argv)
     if argv == ["version"]:
         return ["--version"]
     if argv[:1] == ["help"] and argv[1:]:
         return [argv[1], "--help"] if argv[1] in CLI_SUBCOMMANDS else ["call", *argv]
-    if argv[:2] == ["call", "watch"] or (argv[:1] == ["watch"] and not is_legacy_invocation(argv)):
+    if argv[:2] == ["call", "watch"] or argv[:1] == ["watch"]:
         watch_argv = argv[argv.index("watch") :]
         at_terminal = all(file and file.isatty() for file in (sys.stdin, sys.stdout))
         return watch_argv if at_terminal else ["call", *watch_argv]
-    is_drain = bool(argv) and argv[0] in DRAIN_COMMANDS and not is_legacy_invocation(argv)
-    return ["call", *argv] if is_drain or _is_read_only_command(argv) else argv
+    return ["call", *argv] if _is_for_running_node(argv) else argv
 
 
-def _is_read_only_command(argv: Sequence[str]) -> bool:
-    """Return whether `argv` is a shell command that only reads the state of a running node."""
-    if not argv or is_legacy_invocation(argv):
+def _move_socket_option(argv: Sequence[str]) -> Sequence[str]:
+    """Turn `--socket NODE COMMAND ...` into `COMMAND --socket NODE ...`. Return any other line unchanged."""
+    name, equals, _ = argv[0].partition("=") if argv else ("", "", "")
+    length = 1 if equals else 2
+    if name != "--socket" or len(argv) <= length or argv[length].startswith("-"):
+        return argv
+    return [argv[length], *argv[:length], *argv[length + 1 :]]
+
+
+def _is_for_running_node(argv: Sequence[str]) -> bool:
+    """Return whether `argv` is a shell command that needs no prompt. A bare `help` is the program's own."""
+    if not argv or argv[0] in (*PROMPT_COMMANDS, "help"):
         return False
-    words = re.sub(r"--json|--socket[ =]\S+", "", " ".join(argv[1:])).split()
-    return argv[0] in READ_ONLY_COMMANDS or (
-        len(words) <= READ_ONLY_MAX_ARGS.get(argv[0], -1) and "=" not in "".join(words)
-    )
+    return is_shell_command(argv[0]) and not (argv[0].isdigit() and is_legacy_invocation(argv))

@@ -9,7 +9,6 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import shlex
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -17,6 +16,7 @@ from gossip.cli.interrupts import defer_interrupt
 from gossip.config.arguments import CommandLineParser, print_warnings
 from gossip.core.text import normalize_text, printable, split_key_value
 from gossip.util import program
+from gossip.util.command_names import PROMPT_COMMANDS, is_shell_command
 from gossip.util.subcommands import SUBCOMMANDS, group_subcommands
 from gossip.util.terminal import print_error, print_lines
 
@@ -57,6 +57,9 @@ examples:
   gossipd.py drain kernel upgrade
   gossipd.py roll role=web -- sudo systemctl restart app
 
+Every command of the shell works as COMMAND; `gossipd.py call help` lists them.
+If several nodes run on this host, select one with --socket NODE: its name,
+port, ip:port or control socket.
 For the options of a command, run `gossipd.py COMMAND --help`.
 For the keys that --set accepts, run `gossipd.py settings`."""
 
@@ -126,6 +129,9 @@ def parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
         _reject_unknown_command(parser, argv)
     args = parser.parse_args(argv)
     args.warnings = warnings
+    first = args.seed[0] if args.seed else ""
+    if first.isalpha() and (first in SUBCOMMANDS or is_shell_command(first)):
+        parser.error(f"{first} is a command, so it must come before any option")
     if len(args.seed) not in (0, 3):
         parser.error(f"expected IP PORT STATE or none of them, found {' '.join(args.seed)!r}")
     tags: dict[str, str] = {}
@@ -189,19 +195,19 @@ def run_node(args: argparse.Namespace) -> int:
 
 
 def _reject_unknown_command(parser: CommandLineParser, argv: Sequence[str]) -> None:
-    """Exit with help or a hint if `argv[0]` is a shell command, a synonym of "start" or an unknown command.
+    """Exit with help or a hint if `argv[0]` needs a prompt, is a synonym of "start" or is unknown.
 
     Returns if the arguments may be an attempt at `HOST PORT STATE`, which the parser then checks.
     """
-    from gossip.commands.registry import REGISTRY, suggest_command
+    from gossip.commands.registry import suggest_command
 
     word = argv[0]
     if argv == ["help"]:
         parser.print_help()
         parser.exit()
-    if word in REGISTRY:
-        line = printable(f"{program.program_command()} call {shlex.join(argv)}")
-        parser.exit(2, f"gossipd: {word} is a command for a running node: {line}\n")
+    if word in PROMPT_COMMANDS:
+        hint = "" if word == "clear" else f"; to stop a node, run {program.program_command()} leave"
+        parser.exit(2, f"gossipd: {word} works only in a node's shell{hint}\n")
     if word in _START_SYNONYMS:
         parser.error(
             f"{word} is not needed; to start a node, run {program.program_command()} --listen ADDRESS"

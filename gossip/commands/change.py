@@ -170,7 +170,7 @@ _drain_command = partial(
 )
 
 
-@_drain_command(name="drain", arity=ANY, example="drain new disk", takes_free_text=True)
+@_drain_command(name="drain", arity=ANY, example="drain new disk", text_after=0)
 def _drain(node: NodeApi, args: list[str]) -> CommandResult:
     """Run `drain`: mark the local host as out of use, with the arguments as the reason.
 

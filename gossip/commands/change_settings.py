@@ -30,6 +30,8 @@ from gossip.core.redaction import format_setting, redact_setting
     completer=completion.complete_setting,
     options=(CommandOption("changed", "only settings that differ from their defaults"),),
     example="set gossip.interval_s 1.5",
+    text_after=1,
+    takes_toml=True,
     group=CHANGE,
 )
 def _set(node: NodeApi, args: list[str], *, changed: bool = False, json: bool = False) -> CommandResult:

@@ -179,7 +179,7 @@ def complete_strategy(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
 def complete_setting(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
     """Suggest setting keys or, after a key, that setting's values if it has a fixed set of choices."""
     if before:
-        setting = find_setting_type(" ".join(before))
+        setting = find_setting_type(" ".join(before).rstrip("= "))
         return [Suggestion(choice, "") for choice in setting.choices] if setting else []
     return [
         Suggestion(

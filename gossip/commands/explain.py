@@ -56,7 +56,7 @@ def read_cluster_state(node: NodeApi, wall: float) -> ClusterState:
 
 
 def outage_condition(node: NodeApi, report: MemberReport) -> Condition | None:
-    """Return a tombstone's condition as part of an outage, such as a partitioned rack.
+    """Return a tombstone's condition as part of an outage, such as an unresponsive rack.
 
     Return None for a live member, an unknown address, or a tombstone that belongs to no outage.
     """

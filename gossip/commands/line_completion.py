@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
@@ -14,12 +13,10 @@ from gossip.commands.registry import (
     Command,
     CommandOption,
     command_in_line,
+    parse_line,
     sorted_commands,
-    split_words,
 )
 
-# The last word of an unfinished line, whose quote may still be open.
-_LAST_WORD = re.compile(r"""(?:(?<=\s)|^)(?:([^\s"'=]+=)?(["'])((?:(?!\2).)*)\2?|\S*)$""")
 _UNQUOTED = ("+", "set")  # commands whose arguments cannot be quoted
 
 
@@ -37,19 +34,40 @@ def suggest_command_names() -> list[Suggestion]:
 def complete_line(node: NodeApi, text: str) -> list[Suggestion]:
     """Return the suggestions for the last word of `text`, which is the line up to the cursor.
 
-    Each suggestion is quoted if necessary, and its `replaces` covers the whole word.
+    Each suggestion is quoted if necessary, and its `replaces` covers the whole word. Nothing is suggested in
+    a comment, or after a redirection: its files are those of the shell's process, not the node's.
     """
-    text = re.sub(r"^\s*\+", "+ ", text)
-    last_match = _LAST_WORD.search(text)
-    assert last_match is not None  # the pattern also matches an empty word
-    name, *before = split_words(text[: last_match.start()]) or [""]
-    last = last_match[0] if last_match[2] is None else (last_match[1] or "") + last_match[3]
-    command = command_in_line([name])
-    suggestions = _filter_by_prefix(
-        _suggest_next_word(node, command, before, last) if name else suggest_command_names(), last
+    parsed = parse_line(text, is_unfinished=True)
+    if parsed.operator or text[parsed.end :].strip():
+        return []
+    words = list(parsed.words)
+    is_in_word = bool(words) and parsed.end == len(text) and words != ["+"]
+    last = words.pop() if is_in_word else ""
+    suggestions = (
+        _complete_word(node, words, last) if words else _filter_by_prefix(suggest_command_names(), last)
     )
-    quoted = (_quote_suggestion(suggestion, "" if name in _UNQUOTED else "'\"") for suggestion in suggestions)
-    return [replace(suggestion, replaces=len(last_match[0])) for suggestion in quoted if suggestion.text]
+    quotes = "" if words and words[0] in _UNQUOTED else "'\""
+    quoted = (_quote_suggestion(suggestion, quotes) for suggestion in suggestions)
+    replaces = len(text) - parsed.last_word_start if is_in_word else 0
+    return [replace(suggestion, replaces=replaces) for suggestion in quoted if suggestion.text]
+
+
+def _complete_word(node: NodeApi, words: Sequence[str], last: str) -> list[Suggestion]:
+    """Complete the word `last` after a command's `words`. `--option=` and `set KEY=` count as a word."""
+    command = command_in_line(words)
+    before = list(words[1:])
+    key, equals, value = last.partition("=")
+    if not (equals and (key.startswith("--") or command.takes_toml)):
+        return _filter_by_prefix(_suggest_next_word(node, command, before, last), last)
+    option = command.options_by_name.get(key.removeprefix("--"))
+    if key.startswith("--") and not (option and option.metavar):
+        return []
+    values = _filter_by_prefix(_suggest_next_word(node, command, [*before, key], value), value)
+    return [
+        replace(each, text=f"{key}={each.text}", address=each.address and f"{key}={each.address}")
+        for each in values
+        if not each.text.startswith("--")
+    ]
 
 
 def _quote_suggestion(suggestion: Suggestion, quotes: str) -> Suggestion:

@@ -41,7 +41,7 @@ _TAG = CommandOption(
     arity=SOME,
     options=(_TAG,),
     example="event deploy v42 --tag role=web",
-    takes_free_text=True,
+    text_after=1,
     group=CHANGE,
 )
 def _event(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> CommandResult:
@@ -70,7 +70,7 @@ def _event(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> Comman
     ),
     example="ask uptime --tag role=web",
     is_live=True,
-    takes_free_text=True,
+    text_after=1,
     progress="waiting for more responses",
     group=CHANGE,
 )

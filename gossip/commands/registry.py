@@ -9,9 +9,9 @@ arguments, and each option as a keyword argument of the same name. It returns a 
 from __future__ import annotations
 
 import difflib
-import re
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any
+from itertools import takewhile
+from typing import Any, Literal, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from gossip.api import NodeApi
 from gossip.commands import as_text
 from gossip.commands.completion import ArgumentCompleter
+from gossip.commands.tokens import Token, begins_comment, scan_tokens, unquote_word
 from gossip.config.arguments import suggest_option
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import try_parse_address
@@ -100,7 +101,8 @@ class Command(Struct, frozen=True):
         rare: whether only `help more` lists it.
         is_live: whether the handler takes a `show` callback for lines that it outputs before it returns.
         risk: the dangerous action that the shell asks the user to confirm, such as "stop"; see `risk_of`.
-        takes_free_text: whether its last arguments are free text, in which `#42` does not start a comment.
+        text_after: if its last arguments are free text or a setting's value, how many come before those.
+        takes_toml: whether that text is a setting's value, which keeps its quotes.
         progress: the progress message to show if it is slow; `{}` stands for its first argument.
     """
 
@@ -117,7 +119,8 @@ class Command(Struct, frozen=True):
     rare: bool = False
     is_live: bool = False
     risk: str = ""
-    takes_free_text: bool = False
+    text_after: int | None = None
+    takes_toml: bool = False
     progress: str = ""
 
     @property
@@ -130,9 +133,36 @@ class Command(Struct, frozen=True):
         return bool(self.progress) and self.group != SHELL
 
     @property
+    def is_redirectable(self) -> bool:
+        """Whether the command has output that is worth piping to a program or writing to a file."""
+        return self.group == READ_ONLY or "json" in self.options_by_name
+
+    @property
     def is_list(self) -> bool:
         """Whether the command is a read-only listing whose optional arguments only filter it."""
         return self.group == READ_ONLY and self.arity[0] == 0 and self.arity[1] > 0
+
+
+class ParsedLine(NamedTuple):
+    """A typed line, taken apart for execution, redirection and completion.
+
+    Attributes:
+        command: the text before the redirection or the comment.
+        words: the words of that text, the command's name first.
+        last_word_start: where the last of those words begins in the line.
+        end: where the line ends without its comment and trailing whitespace.
+        operator: `|`, `>` or `>>`, or "" if the output is not redirected.
+        target: the program or file after the operator, as it was typed.
+        problem: why the line must not be run, or "".
+    """
+
+    command: str
+    words: Sequence[str] = ()
+    last_word_start: int = 0
+    end: int = 0
+    operator: str = ""
+    target: str = ""
+    problem: str = ""
 
 
 class CommandError(Exception):
@@ -151,7 +181,7 @@ _SYNONYMS = {
     **dict.fromkeys(("top", "monitor", "tail"), "watch"),
     **dict.fromkeys(("describe", "show", "ping", "why"), "explain"),
     **dict.fromkeys(("info", "whoami", "hostname"), "status"),
-    **dict.fromkeys(("bye", "logout", "leave", "\\q", ":q"), "quit"),
+    **dict.fromkeys(("bye", "logout", "\\q", ":q"), "quit"),
     **dict.fromkeys(("man", "\\?", "\\h"), "help"),
     **dict.fromkeys(("log", "logs", "events"), "history"),
     "query": "ask",
@@ -160,8 +190,6 @@ _SYNONYMS = {
     "uncordon": "undrain",
     **dict.fromkeys(("forget", "force-leave", "remove", "rm", "delete"), "retire"),
 }
-_WORD = re.compile(r"""([^\s"'=]+=)?(["'])(.*?)\2(?=\s|$)|\S+""")
-_QUOTED_OR_COMMENT = re.compile(r"""(?<!\w)(["']).*?\1|(?<!\S)#(\s|$)?""")
 
 
 def register_command(spec: Command) -> None:
@@ -202,15 +230,16 @@ def run_command(node: NodeApi, line: CommandLine, show: Callable[[str], None] | 
     if length > LINE_MAX:
         error = f"the line is too long: {length} characters, at most {LINE_MAX}"
         return CommandResult((error,), ok=False, is_usage_error=True)
-    words = split_words(line)
+    parsed = parse_line(line) if isinstance(line, str) else ParsedLine("", line)
+    words = list(parsed.words)
     if not words:
         return CommandResult()
-    if (
-        isinstance(line, str)
-        and words[-1].endswith(";")
-        and command_in_line([words[0].rstrip(";")]).group == READ_ONLY
-    ):
-        words = split_words(strip_comment(line).rstrip("; "))  # tolerate an SQL-style semicolon
+    if parsed.operator:  # the prompt removes a redirection before it runs the command
+        instead = f"in a script, put it after {program_command()} {words[0]}"
+        error = parsed.problem or f"{parsed.operator[0]} works only in a terminal; {instead}"
+        return CommandResult((error,), ok=False, is_usage_error=True)
+    if parsed.command.rstrip().endswith(";") and command_in_line([words[0].rstrip(";")]).group == READ_ONLY:
+        words = split_words(parsed.command.rstrip("; \t"))  # tolerate an SQL-style semicolon
     if words[1:] in (["--help"], ["-h"]):
         words = ["help", words[0]]
     try:
@@ -228,17 +257,87 @@ def run_command(node: NodeApi, line: CommandLine, show: Callable[[str], None] | 
         return CommandResult((f"{why}; if its files were replaced, restart this node",), ok=False)
 
 
-def strip_comment(line: str) -> str:
-    """Return the line without a trailing `# comment` or surrounding whitespace.
+def parse_line(line: str, *, is_unfinished: bool = False) -> ParsedLine:
+    """Split a line into the words of its command and a redirection, and drop any comment. Never raises.
 
-    A `#` is literal inside quotes and inside a word. In free text, such as that of `event`, it starts a
-    comment only if whitespace or the end of the line follows.
+    The first operator that is not part of an argument ends the command. If the line `is_unfinished`, its last
+    word may have an open quote.
     """
-    takes_free_text = command_in_line(line.split(maxsplit=1)).takes_free_text
-    for match in _QUOTED_OR_COMMENT.finditer(line):
-        if match[1] is None and (match[2] is not None or not takes_free_text):
-            return line[: match.start()].strip()
-    return line.strip()
+    tokens = list(scan_tokens(line, is_unfinished=is_unfinished))
+    spec = REGISTRY.get(unquote_word(tokens[0].text), _UNKNOWN) if tokens else _UNKNOWN
+    in_free_text = spec.text_after is not None and not spec.takes_toml
+    tokens = list(takewhile(lambda token: not begins_comment(token, in_free_text=in_free_text), tokens))
+    end = tokens[-1].end if tokens else 0
+    typed: list[Token] = []
+    redirection = ParsedLine(line[:end])
+    for token in tokens:
+        if token.is_operator and (role := _classify_operator(spec, typed, token)) != "literal":
+            target = line[token.end : end].lstrip()
+            problem = _describe_bad_redirection(spec, token.text, target, is_refused=role == "refused")
+            redirection = ParsedLine(line[: token.start], operator=token.text, target=target, problem=problem)
+            break
+        if token.is_attached:
+            typed[-1] = typed[-1]._replace(text=typed[-1].text + token.text)
+        else:
+            typed.append(token)
+    words = [
+        word.text if spec.takes_toml and index else unquote_word(word.text, is_unfinished=is_unfinished)
+        for index, word in enumerate(typed)
+    ]
+    return redirection._replace(words=words, last_word_start=typed[-1].start if typed else 0, end=end)
+
+
+def _classify_operator(
+    spec: Command, before: Sequence[Token], operator: Token
+) -> Literal["literal", "redirection", "refused"]:
+    """Return what an unquoted operator means after the words `before`, which begin with the command's name.
+
+    It is literal inside free text, and inside the word of a `tags KEY=VALUE`. It is refused if the command
+    cannot be redirected, and between the words of a setting's value, where it could mean either.
+    """
+    if spec is _UNKNOWN:
+        return "literal"
+    words = [word.text for word in before[1:]]
+    if spec.text_after is None:
+        is_in_value = spec.group != READ_ONLY and operator.is_attached and "=" in before[-1].text
+        if is_in_value:
+            return "literal"
+    elif "--" in words:
+        return "literal"
+    elif _ends_in_text(spec, words, spec.text_after):
+        is_program = words[0].startswith("hooks.run") or any("exec:" in word for word in words)
+        return "refused" if spec.takes_toml and not (operator.is_attached or is_program) else "literal"
+    if spec.is_redirectable:
+        return "redirection"
+    return "literal" if operator.is_attached and words else "refused"
+
+
+def _ends_in_text(spec: Command, words: Sequence[str], text_after: int) -> bool:
+    """Return whether the last of a command's words is free text. With `--json`, an operator is never text."""
+    arguments = 0
+    is_argument = False
+    awaits_value = False
+    for word in words:
+        is_argument = not (awaits_value or word.startswith("--"))
+        arguments += is_argument
+        option = spec.options_by_name.get(word[2:]) if word.startswith("--") else None
+        awaits_value = option is not None and bool(option.metavar)
+    return is_argument and arguments > text_after and "--json" not in words
+
+
+def _describe_bad_redirection(spec: Command, operator: str, target: str, *, is_refused: bool) -> str:
+    """Return why a redirection cannot be carried out, or "" if it can."""
+    if not is_refused:
+        return "" if target else f"expected {'a program' if operator == '|' else 'a file'} after {operator}"
+    if spec.takes_toml:
+        return f"{operator} in a value needs quotes; to redirect the output, write {spec.name} KEY=VALUE"
+    hint = "" if spec.text_after is None else f"; to use {operator} as text, quote it"
+    return f"the output of {spec.name} can't be piped or redirected{hint}"
+
+
+def strip_comment(line: str) -> str:
+    """Return the line without a trailing `# comment` or surrounding whitespace."""
+    return line[: parse_line(line).end].strip()
 
 
 def command_in_line(line: CommandLine) -> Command:
@@ -311,19 +410,8 @@ def sorted_commands() -> list[Command]:
 
 
 def split_words(line: CommandLine) -> list[str]:
-    """Split a line into words, command first, dropping any comment. A sequence is taken as already split.
-
-    A word, or the part after its `=`, may be quoted to include spaces. `+` needs no space after it. The
-    arguments of `set` keep their quotes, because they are TOML.
-    """
-    if not isinstance(line, str):
-        return list(line)
-    stripped = strip_comment(line)
-    if stripped.startswith("+"):
-        return ["+", *stripped[1:].split()]
-    if stripped.startswith("set "):
-        return stripped.split()
-    return [word[0] if word[2] is None else (word[1] or "") + word[3] for word in _WORD.finditer(stripped)]
+    """Return the words of a line's command, as `parse_line` does. A sequence is taken as already split."""
+    return list(parse_line(line).words if isinstance(line, str) else line)
 
 
 def _parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], dict[str, Any]]:
@@ -336,9 +424,6 @@ def _parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], di
     rest = list(reversed(words))
     while rest:
         word = rest.pop()
-        if spec.group == READ_ONLY and word.startswith(("|", ">")):
-            instead = f"in a script, put it after {program_command()} {spec.name}"
-            raise UsageError(f"{word[0]} works only in a terminal; {instead}")
         if not word.startswith("--") or (spec.arity == NONE and not spec.options):
             if suggestion := suggest_option(word, {*spec.options_by_name}):
                 raise UsageError(f"{as_text.escape_input(word)}: did you mean {suggestion}?")

@@ -1,4 +1,4 @@
-"""The commands of the shell itself: `help`, `quit`, `stop`, `clear` and `detach`."""
+"""The commands of the shell itself: `help`, `quit`, `stop`, `leave`, `clear` and `detach`."""
 
 from __future__ import annotations
 
@@ -91,22 +91,25 @@ def _command_fields(spec: Command) -> dict[str, Any]:
 
 
 _quit_command = partial(_shell_command, "quit, exit", "leave the shell; stops the node unless attached")
-
-
-@_shell_command(
-    "stop",
-    "stop the node, even from an attached shell",
+_stop_command = partial(
+    _shell_command,
+    "stop, leave",
+    "leave the cluster and stop the node",
     rare=True,
     risk="stop",
     progress="waiting for the node to stop",
 )
+
+
+@_stop_command(name="leave")
+@_stop_command(name="stop")
 @_shell_command("q", "same as quit")
 @_quit_command(name="exit")
 @_quit_command(name="quit")
 def _quit(node: NodeApi, args: list[str]) -> CommandResult:
-    """Run `quit`, `exit`, `q` or `stop`: begin a graceful stop of the node and end the shell.
+    """Run `quit`, `exit`, `q`, `stop` or `leave`: begin a graceful stop of the node and end the shell.
 
-    For attached shells, the control server intercepts all but `stop` and leaves the node running.
+    For attached shells, the control server intercepts the first three, and the node keeps running.
     """
     node.stop()
     return CommandResult(stop=True)

@@ -19,7 +19,7 @@ _LOCAL_NODE_EVENTS = (
     events.AdversarySet,
 )  # these carry no address
 _NAME_WIDTH = 18
-_TITLES = {"member_blacklisted": "member gone", "member_forgiven": "member back"}
+_TITLES = {"member_blacklisted": "no longer a member", "member_forgiven": "member back"}
 
 # Formatters, by released field name, for fields where "name value" would read badly.
 _FIELD_FORMATTERS: Mapping[str, Callable[[Any], str]] = {

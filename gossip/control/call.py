@@ -10,6 +10,7 @@ only on the paths that need it.
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
@@ -23,7 +24,7 @@ from gossip.control.client import ControlClient, InvalidRequestError, join_if_pl
 from gossip.control.progress import progress_note
 from gossip.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
 from gossip.core.text import printable
-from gossip.util.command_names import OTHER_COMMANDS, READ_ONLY_COMMANDS
+from gossip.util.command_names import is_shell_command
 from gossip.util.folding import fold_departed
 from gossip.util.terminal import print_error, print_lines_to, redirect_to_null, write_lines
 
@@ -40,8 +41,12 @@ NODE is a node's name, port, ip:port or control socket.
 `call help` lists the commands, `call help COMMAND` explains one.
 Without a command, commands are read from standard input; # starts a comment.
 Exit status: 0 success, 1 refused, 2 usage error, 3 no node found."""
+_NODE_LOCATION = re.compile(r"\S*[:/]\S+|\d{4,5}")  # an address, a path or a port, but never a command
 _HELP = {"-h": "\0-h", "--help": "\0--help"}  # hidden from argparse
 NODE_ARGUMENT_HELP = "the node's name, port, ip:port or control socket; optional if only one node is running"
+_SELECTION_HELP = """\
+On the command line, --socket NODE selects the node by its name, port, ip:port
+or control socket. It is optional if only one node is running."""
 
 
 def run_call(argv: Sequence[str]) -> int:
@@ -79,15 +84,15 @@ def _begins_with_node(words: Sequence[str]) -> bool:
 
     If the command names do not settle it, try to connect to a node of that name.
     """
-    are_commands = [
-        word.startswith("+") or word in READ_ONLY_COMMANDS or word in OTHER_COMMANDS for word in words[:2]
-    ]
-    if words[0].startswith("-") or len(words) == 1 or are_commands[0]:
+    first, *rest = words
+    if not first.strip() or first.startswith("-") or is_shell_command(first.split()[0]):
         return False
-    if are_commands[1] and not words[1].isdigit():
+    if rest and is_shell_command(rest[0]) and not rest[0].isdigit():
+        return True
+    if not rest and _NODE_LOCATION.fullmatch(first):
         return True
     with suppress(SocketError):  # one word is a typo, or a command of another version
-        connect_to_node(words[0]).close()
+        connect_to_node(first).close()
         return True
     return False
 
@@ -130,6 +135,7 @@ def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
     node.
     """
     name, *more = line.split() if isinstance(line, str) else line
+    is_help = name == "help" or more in (["-h"], ["--help"])
     try:
         with (
             progress_note(lambda: _progress_message(line)) as cancel_progress,
@@ -148,7 +154,7 @@ def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
                     while client.read(_STOP_S):  # the node closes the connection once it is down
                         pass
     except SocketError as error:
-        if name != "help" and more not in (["-h"], ["--help"]):
+        if not is_help:
             return report_socket_error(error)
         outcome = _run_help_locally(line)
         opens = ""
@@ -159,10 +165,26 @@ def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
         from gossip.commands.registry import terminal_required_message
 
         outcome |= {"lines": [terminal_required_message(opens)], "ok": False}
+    if is_help and outcome["ok"] and "--json" not in more:
+        outcome["lines"] = [*outcome["lines"], *_SELECTION_HELP.splitlines()]
+    elif outcome["is_misuse"] and target is None:
+        outcome["lines"] = [*outcome["lines"], *_hint_at_selection(name, more)]
     _print_result(outcome)
     if outcome["ok"]:
         return EXIT_OK
     return EXIT_USAGE if outcome["is_misuse"] else EXIT_REFUSED
+
+
+def _hint_at_selection(name: str, arguments: Sequence[str]) -> list[str]:
+    """Return a hint if a rejected command looks like an attempt to select a node, as in `leave web-1`."""
+    from gossip.commands.registry import NONE, REGISTRY, suggest_command
+
+    if name not in REGISTRY:
+        is_name = not (arguments or name.isdigit() or is_shell_command(name) or suggest_command(name))
+        return [f"no running node of yours is named {name} either"] if is_name else []
+    if REGISTRY[name].arity == NONE and arguments and not arguments[0].startswith(("-", "|", ">")):
+        return [f"to select a node, use --socket {arguments[0]}"]
+    return []
 
 
 def _run_help_locally(line: str | Sequence[str]) -> dict[str, Any]:

@@ -277,9 +277,13 @@ def locate_node(target: str | None, option_name: str = "--socket") -> tuple[sock
         path = resolve_target(target, option_name)
         return connect(path), target if ":" in target else str(path)  # the node may be renamed
     live = {}
+    failures = []
     for path in list_sockets():
-        with suppress(SocketError):
+        try:
             live[path] = connect(path)
+        except SocketError as error:
+            is_stale = isinstance(error.__cause__, ConnectionRefusedError)
+            failures.append(f"{path} is left over from a node that was killed" if is_stale else str(error))
     if len(live) == 1:
         return live.popitem()[1], None
     for sock in live.values():
@@ -295,7 +299,8 @@ def locate_node(target: str | None, option_name: str = "--socket") -> tuple[sock
         for directory in _socket_directories()
         if os.path.exists(directory) and not _is_private(directory)
     ]
-    why = "".join(f"; {directory}: {_EXPECTED_PRIVATE}" for directory in not_private)
+    reasons = [*(f"{directory}: {_EXPECTED_PRIVATE}" for directory in not_private), *failures[:1]]
+    why = "".join(f"; {reason}" for reason in reasons)
     raise SocketError(
         f"found no running node of yours in {' or '.join(map(str, _socket_directories()))}{why}"
     )
@@ -306,8 +311,13 @@ def resolve_target(target: str, option_name: str = "--socket") -> Path:
 
     Raise AmbiguousNodeError if several nodes have that name or port, and SocketError if none has.
     """
+    if not target:
+        raise SocketError(f"{option_name} is empty; expected a node's name, port, ip:port or control socket")
     path = _socket_path(target)
-    if "/" in target or os.path.exists(path):
+    with suppress(OSError, ValueError):  # any other file in the working directory must not hide a node's name
+        if stat.S_ISSOCK(path.stat().st_mode):
+            return path
+    if "/" in target:
         return path
     if target.isdigit():
         matches = [path for path in list_sockets() if path.stem.endswith(f"_{target}")]
@@ -319,8 +329,9 @@ def resolve_target(target: str, option_name: str = "--socket") -> Path:
         ]
     if len(matches) > 1:
         choices = ", ".join(map(_address_or_path, matches))
+        match = "have port" if target.isdigit() else "are named"
         raise AmbiguousNodeError(
-            f"{len(matches)} nodes are named {target}; choose one with {option_name}: {choices}"
+            f"{len(matches)} nodes {match} {target}; choose one with {option_name}: {choices}"
         )
     if matches:
         return matches[0]
@@ -331,7 +342,8 @@ def resolve_target(target: str, option_name: str = "--socket") -> Path:
     unidentified = "".join(map(_describe_unidentified, list_sockets()))
     running = ", ".join(_target_names(path for path in list_sockets() if _read_hello(path, _HELLO_TIMEOUT_S)))
     others = f"; running: {running}" if running else ""
-    raise SocketError(f"no running node of yours is named {printable(target)}{others}{unidentified}")
+    match = "has port" if target.isdigit() else "is named"
+    raise SocketError(f"no running node of yours {match} {printable(target)}{others}{unidentified}")
 
 
 def find_node_address(target: str, option_name: str) -> Address:

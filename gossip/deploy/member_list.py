@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from gossip.config.arguments import CommandLineParser
 from gossip.control import credentials, sockets
+from gossip.control.call import NODE_ARGUMENT_HELP
 from gossip.control.client import ControlClient
 from gossip.control.sockets import SERVICE_SOCKET, AmbiguousNodeError, SocketError, connect_to_node
 from gossip.core.text import printable
@@ -32,7 +33,7 @@ _POLL_INTERVAL_S: Final = 0.25
 def add_node_arguments(parser: CommandLineParser) -> None:
     """Add `--at` and `--socket`, which select the node that supplies the member list."""
     parser.add_argument("--at", metavar="HOST", default="", help="query the node on HOST over SSH")
-    parser.add_argument("--socket", metavar="NODE", help="local node to query, if this host runs several")
+    parser.add_argument("--socket", metavar="NODE", help=NODE_ARGUMENT_HELP)
 
 
 def report_fetch_error(error: SocketError | DeployError) -> int:

@@ -30,9 +30,9 @@ def run_attach(argv: Sequence[str], history_file: str, keys: str = "emacs") -> i
         prog="gossipd.py attach", description="Open a shell on a running node.", epilog=_ATTACH_EPILOG
     )
     parser.add_argument(
-        "socket", nargs="?", default=argparse.SUPPRESS, metavar="SOCKET", help=NODE_ARGUMENT_HELP
+        "socket", nargs="?", default=argparse.SUPPRESS, metavar="SOCKET", help="the same as --socket"
     )
-    parser.add_argument("--socket", help=argparse.SUPPRESS)  # for symmetry with `call`
+    parser.add_argument("--socket", metavar="NODE", help=NODE_ARGUMENT_HELP)
     args = parser.parse_args(argv)
     if not (sys.stdin and sys.stdin.isatty() and sys.stdout and sys.stdout.isatty()):
         parser.error(f"attach needs a terminal; without one, use `{program_command()} call COMMAND`")

@@ -16,10 +16,11 @@ from prompt_toolkit.key_binding import KeyBindings, KeyPressEvent
 from prompt_toolkit.keys import Keys
 
 from gossip.commands.completion import Suggestion
-from gossip.commands.registry import LINE_MAX
+from gossip.commands.registry import LINE_MAX, parse_line
 from gossip.shell import toolkit
 from gossip.shell.blocking_io import call_in_thread
 from gossip.shell.history import HistorySearch, fuzzy_search
+from gossip.shell.redirection import complete_file_name
 from gossip.shell.remote import Shell
 from gossip.util.paths import expand_path
 from gossip.util.tables import align_columns, display_width
@@ -158,7 +159,7 @@ class MenuCompleter(Completer):
             for line in fuzzy_search(document.text_before_cursor, lines):
                 yield Completion(line, start_position=-document.cursor_position)
             return
-        suggestions = self._shell.complete(document.text_before_cursor)
+        suggestions = self._suggest(document.text_before_cursor)
         labels = menu_labels(suggestions, get_app().output.get_size().columns)
         for suggestion, display in zip(suggestions, labels, strict=True):
             description = (
@@ -170,6 +171,13 @@ class MenuCompleter(Completer):
                 display=display,
                 display_meta=description,
             )
+
+    def _suggest(self, text: str) -> Sequence[Suggestion]:
+        """Return the node's completions or, after `>`, this process's file names."""
+        parsed = parse_line(text, is_unfinished=True)
+        if parsed.operator.startswith(">"):
+            return complete_file_name(text[len(parsed.command + parsed.operator) :].lstrip())
+        return self._shell.complete(text)
 
 
 def menu_labels(suggestions: Sequence[Suggestion], columns: int) -> list[str]:

@@ -14,11 +14,13 @@ import asyncio
 import os
 import signal
 import sys
+import traceback
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import ExitStack, redirect_stderr, redirect_stdout
+from contextlib import ExitStack, redirect_stderr, redirect_stdout, suppress
 from typing import Any
 
 import gevent
+from gevent.event import Event as Flag
 from prompt_toolkit import PromptSession
 from prompt_toolkit.application import get_app_or_none, run_in_terminal
 from prompt_toolkit.auto_suggest import AutoSuggestFromHistory, ConditionalAutoSuggest
@@ -30,9 +32,18 @@ from prompt_toolkit.shortcuts import CompleteStyle
 from prompt_toolkit.styles import Style
 
 from gossip.commands import as_text
-from gossip.commands.registry import CommandResult, command_in_line, progress_message, risk_of, split_words
+from gossip.commands.registry import (
+    CommandResult,
+    ParsedLine,
+    command_in_line,
+    parse_line,
+    progress_message,
+    risk_of,
+    split_words,
+)
+from gossip.core.redaction import redact_secrets
 from gossip.core.settings import Settings
-from gossip.core.text import is_encodable, isolate_rtl
+from gossip.core.text import is_encodable, isolate_rtl, printable
 from gossip.shell import output, redirection, terminal, toolkit
 from gossip.shell.blocking_io import TerminalWriter
 from gossip.shell.history import HistorySearch, open_history
@@ -41,6 +52,7 @@ from gossip.shell.notice_queue import NoticeQueue, NoticeStream, add_timestamp
 from gossip.shell.remote import Shell
 from gossip.shell.watch import ESCAPE_TIMEOUT_S, WatchScreen
 from gossip.util.folding import fold_departed
+from gossip.util.terminal import print_error
 
 _SEARCHING = "search> "
 _NOTHING_FOUND = "no such line> "
@@ -54,6 +66,12 @@ _SETTING_PREFIXES = tuple(f"{section}." for section in Settings.__struct_encode_
 
 class _LineCancelled(Exception):
     """The user pressed Ctrl-C at the prompt."""
+
+
+def _describe_bug(error: Exception) -> list[str]:
+    """Return the lines that report an unexpected exception, with its traceback."""
+    lines = "".join(traceback.format_exception(error)).splitlines()
+    return ["the shell hit a bug in gossipd:", *(printable(redact_secrets(line)) for line in lines)]
 
 
 def is_reported_by_command(notice: str, command_line: str, local_name: str) -> bool:
@@ -85,6 +103,7 @@ class Prompt:
         self._live_output: list[str] = []  # of the running command, not yet printed
         self._has_started = False  # whether the banner is printed
         self._is_closing = False
+        self._close_requested = Flag()
         self._loop: asyncio.AbstractEventLoop | None = None  # while the prompt is open
         self._input_task: asyncio.Task[str] | None = None
         self._is_flush_scheduled = False
@@ -135,7 +154,28 @@ class Prompt:
         """Print the banner, then run commands until the user leaves or another greenlet calls `close`.
 
         With `only`, run just that command and leave. SIGINT and the terminal's modes are restored on return.
+        If a node's own shell breaks down, this waits for `close`, because returning would stop the node.
         """
+        try:
+            self._run_session(banner, only)
+        except Exception as error:
+            if not self._shell.is_local:
+                raise
+            self._wait_without_shell(error)
+
+    def _wait_without_shell(self, error: Exception) -> None:
+        """Report that the shell has broken down, and block until `close`. Ctrl-C stops the node."""
+        interrupted = gevent.signal_handler(signal.SIGINT, self._shell.leave)
+        try:
+            with suppress(OSError):
+                print_error("\n".join(_describe_bug(error)))
+                print_error("the shell has ended, but the node keeps running; Ctrl-C stops it")
+            self._close_requested.wait()
+        finally:
+            interrupted.cancel()
+
+    def _run_session(self, banner: Sequence[str], only: str) -> None:
+        """Take over the terminal and do the work of `run`."""
         stray_output: Any = NoticeStream(self.notify, self._terminal.fileno())
         with ExitStack() as stack:
             self._terminal.start_waiting()
@@ -180,6 +220,7 @@ class Prompt:
     def close(self) -> None:
         """Make `run` return soon, even if a command runs or the terminal is stopped. For any greenlet."""
         self._is_closing = True
+        self._close_requested.set()
         self._terminal.abandon_after(_CLOSE_GRACE_S)
         self._interrupt()
 
@@ -234,8 +275,11 @@ class Prompt:
             except EOFError:
                 self._shell.leave()
                 return
-            if not self._run_command(text):
-                return
+            try:
+                if not self._run_command(text):
+                    return
+            except Exception as error:  # noqa: BLE001 - a bug in one command must not stop the node
+                self._print(_describe_bug(error), as_text.BAD)
             if toolkit.consume_interrupt(self._session.input):
                 self._print(["interrupted"])
 
@@ -321,7 +365,10 @@ class Prompt:
 
         Ctrl-C interrupts the command and discards the rest of any pasted input.
         """
-        parsed = redirection.parse_redirection(line)
+        parsed = parse_line(line)
+        if parsed.problem:
+            self._print([parsed.problem], as_text.BAD)
+            return True
         self._running = parsed.command
         try:
             partial_lines: list[str] = []
@@ -332,7 +379,7 @@ class Prompt:
                 result = CommandResult((reason,), ok=False)
             if parsed.operator and partial_lines:  # redirect the responses, but print the list of failures
                 self._redirect(partial_lines, parsed)
-                parsed = redirection.RedirectedLine(parsed.command)
+                parsed = ParsedLine(parsed.command)
             self._output_result(result, parsed)
             self._print(filter(None, [result.hint]))
         except KeyboardInterrupt:
@@ -361,10 +408,10 @@ class Prompt:
         finally:
             hint.kill(block=False)
 
-    def _output_result(self, result: CommandResult, parsed: redirection.RedirectedLine) -> None:
+    def _output_result(self, result: CommandResult, parsed: ParsedLine) -> None:
         """Print a result or redirect it as typed. Output taller than the terminal goes to the pager.
 
-        A failed result is always printed.
+        A failed result is always printed, and so is one that the pager fails to show.
         """
         size = self._session.output.get_size()
         lines = result.lines
@@ -374,16 +421,16 @@ class Prompt:
             wrapped = [output.wrap_line(line, size.columns) for line in lines]
             is_long = "\n".join(wrapped).count("\n") + 1 >= size.rows
             may_page = not (toolkit.is_dumb_terminal() or toolkit.has_typeahead(self._session.input))
-            if is_long and may_page and redirection.pager_command():
-                lines = tuple(wrapped)
-                parsed = redirection.RedirectedLine(parsed.command, "|", redirection.pager_command())
+            pager = redirection.pager_command() if is_long and may_page and result.ok else ""
+            if pager and self._redirect(wrapped, parsed._replace(operator="|", target=pager)):
+                return
         if not (parsed.operator and result.ok):
             self._print(lines, "" if result.ok else as_text.BAD)
             return
         self._redirect(lines, parsed)
 
-    def _redirect(self, lines: Sequence[str], parsed: redirection.RedirectedLine) -> None:
-        """Send lines to a file or to a program, which notices must not disturb, and print any error."""
+    def _redirect(self, lines: Sequence[str], parsed: ParsedLine) -> bool:
+        """Send lines to a file or a program, undisturbed by notices. Print any error, and return success."""
         self._print_notices()
         self._is_piping = parsed.operator == "|"
         waiting = f"waiting for {as_text.escape_input(parsed.target)}; press Ctrl-C to stop waiting"
@@ -395,6 +442,7 @@ class Prompt:
             if hint is not None:
                 hint.kill(block=False)
         self._print(filter(None, [problem]), as_text.BAD)
+        return not problem
 
     def _open_view(self, opens: str) -> Sequence[str]:
         """Run the view `opens` (`trace`, `watch` or `clear`), and return lines to print afterwards."""

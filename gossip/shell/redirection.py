@@ -13,53 +13,36 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from typing import NamedTuple
 
 import gevent
 from gevent.event import Event as Flag
 from gevent.os import make_nonblocking, nb_write
 from prompt_toolkit.input.vt100 import cooked_mode
 
-from gossip.commands.registry import READ_ONLY, command_in_line, strip_comment
+from gossip.commands.completion import Suggestion
+from gossip.commands.registry import ParsedLine
+from gossip.core.text import describe_error, printable
 from gossip.log.destinations import VerbatimDestination
 from gossip.shell.blocking_io import call_in_thread
 
 _FIFO_RETRY_S = 0.1
-_REDIRECTION = re.compile(r"""((?:[^|>"']|"[^"]*"|'[^']*')+)(\||>>|>)\s*(\S.*)""")
-# Redirectable besides the read-only commands: `help`, `set` without a value, and `ask` without a text.
-_ALSO_REDIRECTABLE = re.compile(r"(help|set)(\s+\S+)?|ask\s+[^\s-]\S*(\s+--\S+(\s+[^\s-]\S*)?)*")
+_LISTING_TIMEOUT_S = 1.0  # Tab must feel immediate, even on a hung file system
+_NEEDS_QUOTES = re.compile(r"""[\s"'\\]|^[#>]""")
 
 
-class RedirectedLine(NamedTuple):
-    """A typed line, split into its command, an operator (`|`, `>`, `>>` or "" for none) and a target."""
-
-    command: str
-    operator: str = ""
-    target: str = ""
-
-
-def parse_redirection(line: str) -> RedirectedLine:
-    """Split a line at its first unquoted `|`, `>` or `>>`, if its command produces a listing.
-
-    In other commands, such as an event's text or a setting's value, these characters are literal.
-    """
-    match = _REDIRECTION.fullmatch(strip_comment(line))
-    if match is None:
-        return RedirectedLine(line)
-    is_list = command_in_line(match[1]).group == READ_ONLY or _ALSO_REDIRECTABLE.fullmatch(match[1].strip())
-    return RedirectedLine(*match.groups()) if is_list else RedirectedLine(line)
-
-
-def redirect_output(lines: Sequence[str], redirection: RedirectedLine) -> str:
+def redirect_output(lines: Sequence[str], redirection: ParsedLine) -> str:
     """Pipe lines to a shell command or write them to a file. Return an error message, or "" on success.
 
     Blocks this greenlet, but no other, until the command exits or the file is written. KeyboardInterrupt
     ends the wait. Status 1 is not an error, because `grep` uses it for no match.
     """
-    data = "".join(f"{line}\n" for line in lines).encode()
+    data = "".join(f"{line}\n" for line in lines).encode(errors="replace")
     if redirection.operator == "|":
-        with cooked_mode(sys.stdin.fileno()):
-            status = _pipe_to_command(data, redirection.target)
+        try:
+            with cooked_mode(sys.stdin.fileno()):
+                status = _pipe_to_command(data, redirection.target)
+        except (OSError, ValueError) as error:  # ValueError: a NUL in the command
+            return f"{printable(redirection.target)}: can't be started ({describe_error(error)})"
         return f"{redirection.target} exited with status {status}" if status > 1 else ""
     try:
         (path,) = shlex.split(redirection.target)
@@ -70,8 +53,8 @@ def redirect_output(lines: Sequence[str], redirection: RedirectedLine) -> str:
     try:
         while not call_in_thread(partial(_write_file, path, mode, data, abandoned.is_set)):
             gevent.sleep(_FIFO_RETRY_S)
-    except OSError as error:
-        return f"{path}: can't be written ({error.strerror or error})"
+    except (OSError, ValueError) as error:
+        return f"{printable(path)}: can't be written ({describe_error(error)})"
     finally:
         abandoned.set()
     return ""
@@ -109,13 +92,45 @@ def _write_file(path: str, mode: int, data: bytes, is_abandoned: Callable[[], bo
     return True
 
 
+def complete_file_name(typed: str) -> list[Suggestion]:
+    """Suggest the paths that begin with `typed`, the text after `>`, whose quote may still be open."""
+    for closing_quote in ("", "'", '"'):
+        with suppress(ValueError, OSError):  # not one word, or the directory cannot be listed
+            (path,) = shlex.split(f"{typed}{closing_quote}\0")  # the NUL reveals a finished word
+            paths = call_in_thread(partial(_list_paths, path.removesuffix("\0")), _LISTING_TIMEOUT_S)
+            return [
+                Suggestion(shlex.quote(each) if _NEEDS_QUOTES.search(each) else each, "", len(typed))
+                for each in paths
+            ]
+    return []
+
+
+def _list_paths(prefix: str) -> list[str]:
+    """In a thread: return the paths that begin with `prefix`, directories with a final `/`. Raise OSError.
+
+    Hidden files are listed only if the prefix of their name begins with a dot.
+    """
+    start = os.path.basename(prefix)
+    directory = prefix.removesuffix(start)
+    with os.scandir(os.path.expanduser(directory) or ".") as entries:
+        return sorted(
+            f"{directory}{entry.name}{'/' if os.path.isdir(entry) else ''}"
+            for entry in entries
+            if entry.name.startswith(start) and entry.name.isprintable() and (start or entry.name[0] != ".")
+        )
+
+
 def pager_command() -> str:
-    """Return the shell command for the user's pager, or "" if PAGER is empty or not installed.
+    """Return the shell command for the user's pager, or "" if PAGER is blank, malformed or not installed.
 
     As with git, `less` leaves its text on the screen. It runs in secure mode, unable to start programs or
     write files, because it may receive keys that were typed before it opened.
     """
     chosen = os.environ.get("PAGER", "less")
-    if not chosen or not shutil.which(shlex.split(chosen)[0]):
+    try:
+        program, *_ = shlex.split(chosen)
+    except ValueError:  # no word, or an unbalanced quote
+        return ""
+    if not shutil.which(program):
         return ""
     return f"LESSSECURE=1 LESS=${{LESS-FRX}} {chosen}"

@@ -20,10 +20,8 @@ READ_ONLY_COMMANDS = (
     "?",
     "!",
 )
-# Commands that are read-only if they have at most this many arguments.
-READ_ONLY_MAX_ARGS = {"state": 0, "tags": 0, "adversary": 0, "set": 1}
-# Commands that change a node, but that the command line also accepts without `call`.
-DRAIN_COMMANDS = ("drain", "undrain")
+# Commands that only make sense at a prompt. The command line accepts all others without `call`.
+PROMPT_COMMANDS = ("quit", "exit", "q", "clear", "detach")
 # All commands that are not in READ_ONLY_COMMANDS.
 OTHER_COMMANDS = (
     "join",
@@ -44,6 +42,7 @@ OTHER_COMMANDS = (
     "exit",
     "q",
     "stop",
+    "leave",
     "clear",
     "detach",
     "+",
@@ -51,3 +50,8 @@ OTHER_COMMANDS = (
     "N",
     *"0123456789",
 )
+
+
+def is_shell_command(word: str) -> bool:
+    """Return whether a word is the name of a shell command, or `+ADDRESS`."""
+    return word.startswith("+") or word in READ_ONLY_COMMANDS or word in OTHER_COMMANDS

@@ -53,11 +53,15 @@ _TABLE = (
     Subcommand(
         "call",
         _RUN,
-        "run one shell command on a running node",
+        "run shell commands, also from standard input, on a running node",
         "gossip.control.call:run_call",
         Needs.NOTHING,
         ends_on_hangup=True,
     ),
+    Subcommand("join", _RUN, "make a running node join a cluster"),
+    Subcommand("leave", _RUN, "leave the cluster gracefully and stop the node"),
+    Subcommand("reload", _RUN, "reload the settings of a running node"),
+    Subcommand("retire", _RUN, "make all nodes forget a former member"),
     Subcommand("drain", _RUN, "take this host out of service for maintenance"),
     Subcommand("undrain", _RUN, "return this host to service"),
     Subcommand(

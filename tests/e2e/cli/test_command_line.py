@@ -56,11 +56,9 @@ REFUSED = {
     "--port 5001": f"--port: no such option; use --listen :5001{LISTS}",
     "--seeds=10.0.0.5:5001": f"--seeds=10.0.0.5:5001: no such option; did you mean --join?{LISTS}",
     "demo --nodse 3": f"--nodse: no such option; did you mean --nodes?{LISTS}",
-    "state 7": "state is a command for a running node: python gossipd.py call state 7",
-    "set log.level=info": ("set is a command for a running node: python gossipd.py call set log.level=info"),
-    "set streams.dialled 3": (
-        "set is a command for a running node: python gossipd.py call set streams.dialled 3"
-    ),
+    "quit": "quit works only in a node's shell; to stop a node, run python gossipd.py leave",
+    "-c a.toml members": f"members is a command, so it must come before any option{LISTS}",
+    "laeve": f"no such command: laeve; did you mean leave?{LISTS}",
     "atach": f"no such command: atach; did you mean attach?{LISTS}",
     "memebrs --json": f"no such command: memebrs; did you mean members?{LISTS}",
     "ls": f"no such command: ls; did you mean members?{LISTS}",
@@ -152,7 +150,8 @@ def test_help_groups_all_subcommands_and_shows_examples(tmp_path: Path) -> None:
     groups = ["run a node", "inspect", "deploy", "test and learn"]
     assert list(blocks) == [*groups, "options", "examples"]
     listed = [line.split()[0] for group in groups for line in blocks[group].splitlines()]
-    assert sorted(listed) == sorted([*CLI_SUBCOMMANDS, "drain", "undrain", "members", "watch"])
+    shell_commands = ["join", "leave", "reload", "retire", "drain", "undrain", "members", "watch"]
+    assert sorted(listed) == sorted([*CLI_SUBCOMMANDS, *shell_commands])
     assert "gossipd.py demo\n" in blocks["examples"]
     assert re.search(r"  -c, --config FILE\s", blocks["options"])
 

@@ -22,12 +22,13 @@ from typing import Any
 
 import pytest
 
+from gossip.cli.main import main
 from gossip.commands.registry import READ_ONLY, REGISTRY
 from gossip.control import call as call_command
 from gossip.control.client import ControlClient
 from gossip.control.sockets import SocketError
 from gossip.shell import attach
-from gossip.util.command_names import OTHER_COMMANDS, READ_ONLY_COMMANDS, READ_ONLY_MAX_ARGS
+from gossip.util.command_names import OTHER_COMMANDS, PROMPT_COMMANDS, READ_ONLY_COMMANDS
 from tests.support import fork_server
 from tests.support.processes import (
     DEADLINE_S,
@@ -169,8 +170,28 @@ def test_read_only_commands_work_without_the_call_subcommand(spawn: Spawn, tmp_p
 def test_command_name_lists_match_the_registry() -> None:
     assert {name for name, found in REGISTRY.items() if found.group == READ_ONLY} == set(READ_ONLY_COMMANDS)
     assert set(REGISTRY) - set(READ_ONLY_COMMANDS) == set(OTHER_COMMANDS)
-    for name in READ_ONLY_MAX_ARGS:
-        assert REGISTRY[name].arity[0] == 0 and REGISTRY[name].summary.startswith("show ")
+
+
+@pytest.mark.parametrize("name", sorted({*REGISTRY} - {*PROMPT_COMMANDS, "help"}))
+def test_every_command_works_directly_and_its_help_says_how_to_select_a_node(name, tmp_path, capsys):
+    nowhere = ["--socket", str(tmp_path / "none")]
+    assert main([name, "--help", *nowhere]) == 0
+    assert "--socket NODE selects the node" in capsys.readouterr().out
+    assert main([*nowhere, name, "5002", "5003"]) == main([name, "5002", "x", *nowhere]) == 3
+    assert capsys.readouterr().err.count("no node is listening there") == 2
+
+
+def test_a_node_is_changed_and_stopped_without_call(spawn, tmp_path):
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0], "--name", "leaver"))
+    assert _ended(tmp_path, "tags", "a=b | c", "--socket", "leaver") == (0, "a='b | c'\n", "")
+    assert _ended(tmp_path, "--socket=leaver", "reload")[0] == 0
+    for where in ("leaver", node.address, str(node.port)):
+        ended = fork_server.run([*GOSSIPD, "call", where], "state 7\n", env=environment(tmp_path))
+        assert (ended.returncode, ended.stdout) == (0, f"{node.address} --> 7\n")
+    assert _ended(tmp_path, "leave", "leaver")[2].endswith("to select a node, use --socket leaver\n")
+    assert _call(tmp_path, "web-99")[2].endswith("no running node of yours is named web-99 either\n")
+    assert _ended(tmp_path, "leave", "--socket", "leaver") == (0, f"{node.address} is shutting down\n", "")
+    assert node.wait_exit() == 0
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from gossip.shell import redirection
 from gossip.shell.history import open_history
 from tests.support.terminal import emulator
 from tests.support.terminal.prompt_terminal import HOST_SCRIPT, PromptTerminal
@@ -128,20 +127,29 @@ def test_a_result_goes_to_a_program_a_file_or_a_pager(tmp_path: Path) -> None:
         opened.close()
 
 
-@pytest.mark.parametrize(
-    "command", ["members role=web", "help members", "set", "ask load", "ask load --tag role=web --json"]
-)
-def test_a_command_that_lists_something_can_be_followed_by_a_pipe(command: str) -> None:
-    assert redirection.parse_redirection(f"{command} | sort > a") == (f"{command} ", "|", "sort > a")
+@pytest.mark.parametrize("pager", [" ", "less 'R", "sh -c 'exit 2'"])
+def test_long_output_is_printed_if_the_pager_is_unusable(tmp_path, pager):
+    opened = PromptTerminal(tmp_path / "history", PAGER=pager)
+    try:
+        opened.type("set\r")
+        opened.wait_line(r"log\.retry_max_s +.*")
+        opened.wait_prompt("")
+    finally:
+        opened.close()
 
 
-def test_trailing_comment_is_not_part_of_the_file_name() -> None:
-    assert redirection.parse_redirection("members > all # for the night") == ("members ", ">", "all")
+def test_tab_completes_a_file_name_after_a_redirection(terminal, tmp_path):
+    (tmp_path / "my list").touch()
+    terminal.type(f"state --json >{tmp_path}/my\t\rstate 5\r")
+    terminal.wait_line("127.0.0.1:5001 --> 5")
+    assert '"state":3' in (tmp_path / "my list").read_text()
 
 
-@pytest.mark.parametrize("text", ["event note a", "ask say a", "set node.name a", "ask say --json -- a"])
-def test_pipe_character_is_literal_in_free_text(text: str) -> None:
-    assert redirection.parse_redirection(f"{text} | b") == (f"{text} | b", "", "")
+def test_the_node_outlives_a_prompt_that_breaks_down(terminal):
+    terminal.type("break-prompt\r")
+    terminal.wait_line("gossipd: the shell has ended, but the node keeps running; Ctrl-C stops it")
+    terminal.emit(signal.SIGTERM)
+    assert terminal.wait_last_line() == "ended, stopped: False"
 
 
 def test_input_after_quit_reaches_the_login_shell(tmp_path: Path) -> None:

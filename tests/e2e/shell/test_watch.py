@@ -136,13 +136,17 @@ def test_in_an_attached_shell(spawn: Spawn, terminal: Callable[..., Terminal]) -
     assert f"gossipd: lost the connection to {node.address}" in screen.raw.rpartition(LEFT)[2].decode()
 
 
-def test_a_bug_ends_the_view_and_restores_the_terminal(
+def test_a_bug_ends_only_the_view_and_restores_the_terminal(
     tmp_path: Path, terminal: Callable[..., Terminal]
 ) -> None:
     host = str(HOST_SCRIPT)
     screen = terminal(sys.executable, host, str(tmp_path / "history"))
     screen.type("break-watch\rwatch\r")
-    assert screen.wait_exit() == 1
+    screen.wait_line("ZeroDivisionError.*")
+    screen.type("state 5\r")
+    screen.wait_line("127.0.0.1:5001 --> 5")
+    screen.type("quit\r")
+    assert screen.wait_exit() == 0
     assert _is_restored(screen)
     assert screen.modes() == screen.modes_before
     assert "ZeroDivisionError" in screen.raw.rpartition(LEFT)[2].decode()

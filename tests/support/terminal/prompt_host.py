@@ -52,6 +52,12 @@ def _break(fake_node: NodeApi, args: list[str]) -> CommandResult:
     return CommandResult(("broken",))
 
 
+@command("break-prompt", "have a bug in reading the next line")
+def _break_prompt(fake_node, args):
+    Prompt._read_line = lambda self: 1 / 0
+    return CommandResult()
+
+
 def _main() -> int:
     fake_node = FakeNodeApi()
     prompt = Prompt(LocalShell(fake_node), history_file=sys.argv[1])

@@ -64,7 +64,7 @@ def _trace_line(event: events.Event, about: Address = PEER) -> str:
         ),
         (
             events.MemberBlacklisted(PEER, "timeout", 75.0),
-            "member gone | timeout, retry in 1m15s, status dead",
+            "no longer a member | timeout, retry in 1m15s, status dead",
         ),
         (events.StrikeGiven(PEER, "rejected_lines", 2), "strike given | rejected_lines, strikes 2"),
         (events.MemberForgotten(PEER), "member forgotten"),

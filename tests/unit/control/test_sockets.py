@@ -246,3 +246,19 @@ def test_possibly_planted_socket_is_not_used(runtime: Path, monkeypatch: pytest.
                 connect_to_node(str(path))
         if is_root:  # to other users, the whole directory is untrusted
             connect_to_node(str(private / "s")).close()  # only its owner can write there
+
+
+def test_the_error_says_why_no_node_was_found(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("web-1").mkdir()
+    with tempfile.TemporaryDirectory() as directory:
+        monkeypatch.setenv("GOSSIPD_SOCKET_DIR", directory)
+        listen_at(Path(directory) / "127.0.0.1_1.sock", is_default=True).close()
+        for target, reason in {
+            None: "left over from a node that was killed",
+            "": "--socket is empty",
+            "5009": "no running node of yours has port 5009",
+            "web-1": "no running node of yours is named web-1",
+        }.items():
+            with pytest.raises(SocketError, match=reason):
+                connect_to_node(target)

@@ -1,0 +1,34 @@
+"""The targets of a redirection: their completion, and their errors."""
+
+import pytest
+
+from gossip.commands.registry import parse_line
+from gossip.shell.redirection import complete_file_name, redirect_output
+
+
+@pytest.mark.parametrize(
+    ("typed", "paths"),
+    [
+        ("", ["'a b'", "logs/"]),
+        (".", [".hidden"]),
+        ("'a ", ["'a b'"]),
+        (r"a\ ", ["'a b'"]),
+        ("logs/", ["logs/x"]),
+        ("~/l", ["~/logs/"]),
+        ("logs ", []),
+        ("none/", []),
+    ],
+)
+def test_file_names_are_completed(typed, paths, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / "logs").mkdir()
+    for name in ("a b", ".hidden", "logs/x", "bell\a"):
+        (tmp_path / name).touch()
+    assert [(each.text, each.replaces) for each in complete_file_name(typed)] == [
+        (path, len(typed)) for path in paths
+    ]
+
+
+def test_an_impossible_file_name_is_reported():
+    assert "can't be written" in redirect_output(["a"], parse_line("members > a\0b"))
