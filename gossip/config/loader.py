@@ -66,7 +66,7 @@ SETTINGS = {
     for key, setting in setting_types_of(kind, f"{name}.").items()
 }
 _OPEN_TABLE_EXAMPLES = {"tags": "tags.role", "checks": "checks.web"}
-_FILE_SETTINGS_MAX: Final = 5000  # far more than all settings, and all tags that fit a record
+_FILE_SETTINGS_MAX: Final = 20_000  # far more than all settings, and all tags that fit a record
 _PRIVATE_PREFIX = "notify."
 _SECRET = "tls.secret"
 _SECRET_FILE = "GOSSIPD_SECRET_FILE"

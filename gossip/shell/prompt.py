@@ -161,14 +161,14 @@ class Prompt:
         except Exception as error:
             if not self._shell.is_local:
                 raise
-            self._wait_without_shell(error)
+            self._wait_without_shell(_describe_bug(error))
 
-    def _wait_without_shell(self, error: Exception) -> None:
-        """Report that the shell has broken down, and block until `close`. Ctrl-C stops the node."""
+    def _wait_without_shell(self, report: Sequence[str]) -> None:
+        """Print why the shell has broken down, and block until `close`. Ctrl-C stops the node."""
         interrupted = gevent.signal_handler(signal.SIGINT, self._shell.leave)
         try:
             with suppress(OSError):
-                print_error("\n".join(_describe_bug(error)))
+                print_error("\n".join(report))
                 print_error("the shell has ended, but the node keeps running; Ctrl-C stops it")
             self._close_requested.wait()
         finally:

@@ -404,9 +404,12 @@ def test_functions_stay_short() -> None:
 
 
 def test_no_handler_swallows_our_own_bugs() -> None:
+    """Only the prompt may catch any error, because it must not stop its node. It prints the traceback."""
     for path in SOURCES:
         for node in nodes_of(path):
             if isinstance(node, ast.ExceptHandler):
+                if path.match("shell/prompt.py") and "_describe_bug(error)" in ast.unparse(node):
+                    continue
                 broad = node.type is None or (isinstance(node.type, ast.Name) and node.type.id == "Exception")
                 assert not broad, f"{path}:{node.lineno}: name the exceptions that are the other side's fault"
 

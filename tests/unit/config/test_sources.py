@@ -250,8 +250,8 @@ def test_the_variables_of_a_file_share_its_size_limit(monkeypatch):
 
 
 def test_too_many_settings_are_refused_before_they_are_validated():
-    text = "\n".join(f"tags.t{number} = []" for number in range(5001))
-    assert "at most 5,000 settings, tags and checks, not 5,001" in error_of(write("a.toml", text))
+    text = "\n".join(f"tags.t{number} = []" for number in range(20_001))
+    assert "at most 20,000 settings, tags and checks, not 20,001" in error_of(write("a.toml", text))
 
 
 def test_a_pipe_in_a_directory_is_refused_without_being_opened():
