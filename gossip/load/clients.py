@@ -1,31 +1,35 @@
 """The load tester's clients. Each kind is a function that performs one interaction; a worker calls it in a
 loop.
 
-Pulling clients behave like real peers, and raise OSError or BadReply when a pull fails. Misbehaving clients
-expect to be disconnected, and raise OSError only if they cannot connect.
+Pulling clients use the node's own request client, and raise OSError or BadReply when a pull fails.
+Misbehaving clients expect to be disconnected, and raise OSError only if they cannot connect.
 """
 
 from __future__ import annotations
 
-import errno
-import os
 import struct
-import tempfile
-from collections.abc import Callable
-from contextlib import closing, suppress
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 from random import Random
 from time import monotonic
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
-from gevent import socket, ssl
+from gevent import socket
 
+from gossip.core.settings import PullSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK
+from gossip.core.wire.reply import ReplyEnd, RequestFailure
 from gossip.load.replies import EMPTY_DIGEST_PULL, ReplyChecker, next_pull_request
-from gossip.load.tally import BadReply, Tally
-from gossip.net.tls.errors import TLS_REQUIRED_LINE, TlsReason
+from gossip.load.tally import BadReply, RequestError, Tally
+from gossip.net.client import send_request_via, start_connecting
+from gossip.net.connection import Connection
 from gossip.util.system import defer_handshake_ack
+
+if TYPE_CHECKING:
+    from gossip.net.tls.policy import Transport
 
 _CHUNK = 65_536
 _TABLE_MAX = 64 * 1024 * 1024
@@ -48,74 +52,47 @@ class ClientCredentials(NamedTuple):
     trusted_cas: str
 
 
-def _make_tls_context(credentials: ClientCredentials) -> ssl.SSLContext:
-    """Return a client context for mutual TLS that verifies the node's CA but not its hostname."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.load_verify_locations(cadata=credentials.trusted_cas)
-    with tempfile.NamedTemporaryFile("w", encoding="utf-8") as file:  # only its owner can read it
-        file.write(credentials.key_and_certificate)
-        file.flush()
-        context.load_cert_chain(file.name)
-    return context
-
-
 class LoadContext:
-    """The state shared by all clients of one process: the target, TLS context, reply checkers and tally.
+    """The state shared by all clients of one process: the target, transport, reply checkers and tally.
 
-    `pull_request` is the `#pull` line that anti-entropy clients send next.
+    `pull_request` is the `#pull` line that anti-entropy clients send next. The constructor raises TargetError
+    if the credentials cannot be used.
     """
 
     def __init__(
         self, target: Address, timeout_s: float, rng: Random, credentials: ClientCredentials | None = None
     ) -> None:
-        self.target = (target.host, target.port)
+        self.target = target
         self.family = socket.AF_INET6 if target.is_ipv6 else socket.AF_INET
         self.timeout_s = timeout_s
         self.rng = rng
         self.checkers = {kind: ReplyChecker() for kind in PULLING_CLIENTS}
         self.pull_request = EMPTY_DIGEST_PULL
         self.tally = Tally()
-        self.open_pulls = 0
-        self._tls = None if credentials is None else _make_tls_context(credentials)
+        self.transport: Transport | None = None
+        if credentials is not None:
+            from gossip.load.tls_transport import make_tls_transport  # deferred: it loads `cryptography`
 
-    def exchange(self, request: bytes) -> bytes | bytearray:
-        """Connect, send `request` as a line unless it is empty, and return everything received until EOF.
+            self.transport = make_tls_transport(*credentials)
+        # Unlike a node, wait out a pause within a reply, and read a table of any number of lines.
+        self._limits = PullSettings(quiet_s=timeout_s, max_bytes=_TABLE_MAX, max_lines=sys.maxsize)
 
-        Raise TimeoutError after `timeout_s`, OSError if the connection fails, and BadReply if the reply
-        exceeds 64 MiB. The content is not validated.
+    def exchange(self, request: bytes) -> bytes:
+        """Send a request line, or b"" for the legacy table, and return the reply without validating it.
+
+        Raise RequestError unless the target ends its reply properly within `timeout_s`, and BadReply if the
+        reply reaches 64 MiB.
         """
-        sock = socket.socket(self.family, socket.SOCK_STREAM)
-        self.open_pulls += 1
-        try:
-            with gevent.Timeout(self.timeout_s, TimeoutError):
-                if request:
-                    defer_handshake_ack(sock)
-                if self._tls is not None:
-                    sock = self._tls.wrap_socket(sock)
-                sock.connect(self.target)
-                if request:
-                    sock.sendall(request + b"\n")
-                reply = _read_to_end(sock)
-        finally:
-            self.open_pulls -= 1
-            sock.close()
-        self.tally.received += len(reply)
-        return reply
-
-
-def _read_to_end(sock: socket.socket) -> bytes | bytearray:
-    """Read until EOF. A reply of one chunk is not copied. Raise BadReply if the reply is too large."""
-    reply: bytes | bytearray = b""
-    while chunk := sock.recv(_CHUNK):
-        if not reply:
-            reply = chunk
-        elif len(reply) > _TABLE_MAX:
+        deadline = monotonic() + self.timeout_s
+        result = send_request_via(self.target, self.transport, request, b"", self._limits, deadline, None)
+        if isinstance(result, RequestFailure):
+            raise RequestError(result)
+        self.tally.received += len(result.data)
+        if result.end is ReplyEnd.CLOSED:
+            return result.data
+        if result.end is ReplyEnd.MAX_BYTES:
             raise BadReply("endless")
-        else:
-            reply = bytearray(reply) if type(reply) is bytes else reply
-            reply += chunk
-    return reply
+        raise RequestError(RequestFailure(str(result.end)))
 
 
 # Clients that pull.
@@ -128,35 +105,40 @@ def pull_legacy_table(load: LoadContext) -> None:
 
 def request_record(load: LoadContext) -> None:
     """Request the node's own record, as a probe does, and validate it. This is the kind `ask`."""
-    _validate_reply(_request_with_retry(load, ASK), load.checkers["ask"])
+    _request_with_retry(load, ASK, load.checkers["ask"])
 
 
 def pull_differences(load: LoadContext) -> None:
     """Run one anti-entropy exchange, as a native peer does every round. This is the kind `pull`."""
     request = load.pull_request
     checker = load.checkers["pull"]
-    if _validate_reply(_request_with_retry(load, request), checker) or request == EMPTY_DIGEST_PULL:
+    if _request_with_retry(load, request, checker) or request == EMPTY_DIGEST_PULL:
         load.pull_request = next_pull_request(request, checker.last_valid)
 
 
-def _request_with_retry(load: LoadContext, request: bytes) -> bytes | bytearray:
-    """Send a request line and return the reply, retrying once after a connection reset.
+def _request_with_retry(load: LoadContext, request: bytes, checker: ReplyChecker) -> bool:
+    """Send a request line and validate the reply as `_validate_reply` does. Retry once after a reset.
 
     If the line arrives late, the node takes the client for a legacy peer, and the line can hit the closing
-    socket and reset it. On a busy host that happens about once in 10,000 requests. Real nodes retry too.
+    socket and reset it. On a busy host that happens about once in 10,000 requests. Real nodes retry too. A
+    retry that succeeds is tallied here.
     """
     try:
-        return load.exchange(request)
-    except ConnectionResetError:
-        return load.exchange(request)
+        return _validate_reply(load.exchange(request), checker)
+    except RequestError as error:
+        if error.failure.reason != ReplyEnd.RESET:
+            raise
+    has_changed = _validate_reply(load.exchange(request), checker)
+    load.tally.retried += 1
+    return has_changed
 
 
-def _validate_reply(reply: bytes | bytearray, checker: ReplyChecker) -> bool:
+def _validate_reply(reply: bytes, checker: ReplyChecker) -> bool:
     """Raise BadReply unless the reply is valid. Return whether it differs from the last valid reply."""
     if reply == checker.last_valid and reply:
         return False
-    if problem := checker.find_problem(bytes(reply)):
-        raise BadReply(TlsReason.REQUIRED if reply.startswith(TLS_REQUIRED_LINE) else problem)
+    if problem := checker.find_problem(reply):
+        raise BadReply(problem)
     return True
 
 
@@ -165,15 +147,15 @@ def _validate_reply(reply: bytes | bytearray, checker: ReplyChecker) -> bool:
 
 def hold_without_reading(load: LoadContext) -> None:
     """Connect, and hold the connection without reading."""
-    with closing(_connect(load, _SMALL_BUFFER)):
+    with _request_table(load):
         gevent.sleep(_HOLD_S)
 
 
 def read_slowly(load: LoadContext) -> None:
     """Read a few bytes at a time, until EOF, a disconnect or the timeout."""
     until = monotonic() + load.timeout_s
-    with closing(_connect(load, _SMALL_BUFFER)) as sock, suppress(OSError):
-        while monotonic() < until and (chunk := sock.recv(_SLOW_BYTES)):
+    with _request_table(load) as connection, suppress(OSError):
+        while monotonic() < until and (chunk := connection.recv(_SLOW_BYTES)):
             load.tally.received += len(chunk)
             gevent.sleep(_SLOW_EVERY_S)
 
@@ -194,14 +176,22 @@ def send_rubbish(load: LoadContext) -> None:
 def connect_and_close(load: LoadContext) -> None:
     """Start connecting and close at once, half of the time with a reset. Pause between random bursts."""
     with socket.socket(load.family, socket.SOCK_STREAM) as sock:
-        sock.setblocking(False)
-        error_number = sock.connect_ex(load.target)
-        if error_number not in (0, errno.EINPROGRESS, errno.EWOULDBLOCK):
-            raise OSError(error_number, os.strerror(error_number))
+        start_connecting(sock, load.target)
         if load.rng.getrandbits(1):
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
     if load.rng.randrange(_FLOOD_BURST) == 0:
         gevent.sleep(_FLOOD_PAUSE_S)
+
+
+@contextmanager
+def _request_table(load: LoadContext) -> Iterator[Connection]:
+    """Yield a connection with a small receive buffer, on which the target sends its table. Raise OSError."""
+    with closing(_connect(load, _SMALL_BUFFER)) as sock:
+        connection: Connection = sock
+        if load.transport is not None:
+            connection = load.transport(sock, load.target, monotonic() + load.timeout_s)
+            connection.sendall(b"\n")
+        yield connection
 
 
 def _connect(load: LoadContext, receive_buffer: int = 0, *, sends_first: bool = False) -> socket.socket:
@@ -217,7 +207,7 @@ def _connect(load: LoadContext, receive_buffer: int = 0, *, sends_first: bool = 
         if receive_buffer:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
         sock.settimeout(load.timeout_s)
-        sock.connect(load.target)
+        sock.connect((load.target.host, load.target.port))
     except BaseException:
         sock.close()
         raise

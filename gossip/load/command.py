@@ -1,7 +1,7 @@
 """`python gossipd.py load`: run a load test, a ramp or a comparison of versions, and print the report.
 
-Exit status: 0 if every pull got a valid reply, 1 if some failed or the node is unreachable, 2 for invalid
-arguments, 3 if an `--expect` limit was missed.
+Exit status: 0 if no pull failed, 1 if some failed or the node is unreachable, 2 for invalid arguments, 3 if
+an `--expect` limit was missed or was given for a test that is incomplete.
 """
 
 from __future__ import annotations
@@ -84,7 +84,8 @@ def _run_comparison(options: LoadOptions, interrupted: Event) -> _CommandResult:
     paint(compare.ROUNDS, 0.0)
     return (
         1 if errors.baseline or errors.current else 0,
-        compare.comparison_to_json(options.against, comparisons, errors),
+        compare.comparison_to_json(options.against, comparisons, errors)
+        | {"interrupted": interrupted.is_set()},
         [
             *compare.format_comparison(options.against, comparisons),
             *compare.format_failures(options.against, errors),

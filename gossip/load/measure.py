@@ -6,6 +6,7 @@ import pickle
 import sys
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from random import Random
 from time import monotonic
@@ -18,10 +19,9 @@ from gossip.client.subprocesses import GOSSIPD_SCRIPT
 from gossip.core.wire.address import Address
 from gossip.load.clients import CLIENT_KINDS, PULLING_CLIENTS, LoadContext, pull_legacy_table
 from gossip.load.report import LoadOptions, LoadSummary, ServerUsage
-from gossip.load.tally import BadReply, Tally, error_reason
+from gossip.load.tally import OVERLOADED, UNANSWERED, BadReply, Tally, error_reason
 from gossip.load.target import TargetError
 from gossip.load.worker import WorkerJob
-from gossip.net.tls.errors import TlsReason
 from gossip.util.progress import ProgressLine, format_progress_bar
 
 _PAINT_EVERY_S = 0.2
@@ -70,18 +70,19 @@ def run_load(options: LoadOptions, target: Address, pid: int | None, interrupted
 def _preflight(options: LoadOptions, target: Address, interrupted: Event) -> Tally:
     """Make one uncounted pull. Raise TargetError if the target is unreachable or demands TLS.
 
-    An invalid reply is left for the load test to report. So is a slow reply, if waiting for the timeout would
-    take longer than the test. The returned tally stands in for the test's if the user has interrupted it; a
-    pending pull counts as unanswered there.
+    An invalid reply or overload is left for the load test to report. So is a slow reply, if waiting for the
+    timeout would take longer than the test. The returned tally stands in for the test's if the user has
+    interrupted it; a pending pull counts as unanswered there.
     """
     load = LoadContext(target, options.timeout_s, Random(), options.credentials)
 
-    def pull() -> OSError | BadReply | None:
+    def pull() -> OSError | None:
         """Return the pull's error if it makes the load test pointless, otherwise None."""
         try:
-            pull_legacy_table(load)
-        except (OSError, BadReply) as error:
-            return error if isinstance(error, OSError) or str(error) == TlsReason.REQUIRED else None
+            with suppress(BadReply):
+                pull_legacy_table(load)
+        except OSError as error:
+            return None if error_reason(error) == OVERLOADED else error
         return None
 
     is_short = options.duration_s is not None and options.duration_s < options.timeout_s
@@ -92,7 +93,8 @@ def _preflight(options: LoadOptions, target: Address, interrupted: Event) -> Tal
     first.kill()
     tally = Tally()
     if isinstance(first.value, gevent.GreenletExit):
-        tally.errors["honest", "unanswered"] += 1
+        tally.count_start("honest")
+        tally.count_error("honest", UNANSWERED)
     elif first.value is not None:
         raise TargetError(f"{target} doesn't answer ({error_reason(first.value)})")
     return tally
@@ -162,7 +164,9 @@ def _draw_progress(line: ProgressLine, options: LoadOptions, tallies: Sequence[T
     while True:
         elapsed_s = max(0.0, monotonic() - began)
         pulls = sum(each.pulls for each in tallies)
-        failed = sum(each.errors.total() for each in tallies)
+        failed = sum(
+            count for each in tallies for (kind, _), count in each.errors.items() if kind in PULLING_CLIENTS
+        )
         share = (pulls + failed) / (options.pulls or 1)
         if options.duration_s is not None:
             share = elapsed_s / options.duration_s

@@ -29,8 +29,9 @@ legacy table; ask and pull use the native protocol. Misbehaving clients: {", ".j
 # The limits of `--expect`.
 
 _EXPECTATION: Final = re.compile(r"\s*([a-z][a-z0-9.]*)\s*([<>]=?)\s*(\d+(?:\.\d+)?)\s*([a-zµ/%]*)\s*")
+_PERCENTILE: Final = re.compile(r"p(?:\d{1,2}(?:\.\d+)?|100(?:\.0+)?)")
 _UNITS: Final[Mapping[str, Mapping[str, float]]] = {
-    **dict.fromkeys(("p50", "p90", "p99", "p99.9", "max", "mean", "cpu"), MS_PER_UNIT),
+    **dict.fromkeys(("max", "mean", "cpu"), MS_PER_UNIT),
     "rate": {"": 1.0, "/s": 1.0},
     "failed": {"": 1.0, "%": 1.0},
 }
@@ -39,12 +40,11 @@ _UNITS: Final[Mapping[str, Mapping[str, float]]] = {
 def _parse_expectation(text: str) -> Expectation:
     """Parse an `--expect` limit such as `p99<20ms`. Raise ArgumentTypeError if it is invalid."""
     match = _EXPECTATION.fullmatch(text)
-    units = None if match is None else _UNITS.get(match[1])
-    if match is None or units is None:
-        raise argparse.ArgumentTypeError(
-            f"{text!r}: expected {', '.join([*_UNITS][:-1])} or failed with a limit, as in p99<20ms"
-        )
+    if match is None or not (match[1] in _UNITS or _PERCENTILE.fullmatch(match[1])):
+        metrics = f"{', '.join(_UNITS)} or a percentile up to p100"
+        raise argparse.ArgumentTypeError(f"{text!r}: expected {metrics} with a limit, as in p99<20ms")
     metric, comparison, limit, unit = match.groups()
+    units = _UNITS.get(metric, MS_PER_UNIT)
     if unit not in units:
         allowed = " or ".join(unit or "no unit" for unit in units)
         raise argparse.ArgumentTypeError(f"{text!r}: expected {allowed} after {limit}")

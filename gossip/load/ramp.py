@@ -13,7 +13,7 @@ from math import log, sqrt
 from typing import Final, NamedTuple
 
 from gossip.core.text import format_significant
-from gossip.load.report import Expectation, LoadOptions, LoadSummary, errors_to_json, format_errors
+from gossip.load.report import Expectation, LoadOptions, LoadSummary, Verdict, errors_to_json, format_errors
 from gossip.load.target import TargetError
 
 _FIRST_RATE = 100.0
@@ -41,9 +41,10 @@ class RampStep(NamedTuple):
         busy_s = max(summary.options.duration_s or 0.0, summary.total.elapsed_s - round_trip_s)
         return (
             summary.total.pulls >= _SUSTAINED_SHARE * self.rate * busy_s
+            and summary.is_complete
             and not summary.ran_out_of_clients
             and not summary.has_unexpected_failures
-            and all(each.is_met(summary) for each in limits)
+            and all(each.holds(summary) for each in limits)
         )
 
     def latency_ms(self, quantile: float) -> float:
@@ -62,6 +63,7 @@ class RampStep(NamedTuple):
             "failed": self.summary.failed,
             "errors": errors_to_json(self.summary.total.errors),
             "never_started": self.summary.total.missed,
+            "outcomes": self.summary.outcomes._asdict(),
         }
 
 
@@ -79,20 +81,22 @@ class Ramp(NamedTuple):
         return max((step.rate for step in self.steps if step.is_sustained), default=0.0)
 
     @property
-    def verdicts(self) -> list[tuple[Expectation, LoadSummary]]:
+    def verdicts(self) -> list[Verdict]:
         """Each `--expect` limit with the step that decides it.
 
         That is the highest sustained step, or else the first one. A limit on failures must hold in all steps.
+        The steps above the highest sustained one may be incomplete, because a ramp overloads the node.
         """
         if not self.steps:
             return []
         best = next((step for step in reversed(self.steps) if step.is_sustained), self.steps[0])
+        is_complete = best.summary.is_complete and not (self.is_interrupted or self.error)
         verdicts = []
         for limit in self.expected:
             missed = (
-                step for step in self.steps if limit.metric == "failed" and not limit.is_met(step.summary)
+                step for step in self.steps if limit.metric == "failed" and not limit.holds(step.summary)
             )
-            verdicts.append((limit, next(missed, best).summary))
+            verdicts.append(Verdict(limit, next(missed, best).summary, is_complete))
         return verdicts
 
     @property
@@ -100,9 +104,7 @@ class Ramp(NamedTuple):
         """As for a single load test; also 1 if the target stopped answering."""
         if self.error or any(step.summary.has_unexpected_failures for step in self.steps):
             return 1
-        return (
-            0 if sum(limit.is_met(summary) for limit, summary in self.verdicts) == len(self.expected) else 3
-        )
+        return 0 if sum(each.is_met for each in self.verdicts) == len(self.expected) else 3
 
     def to_json(self) -> dict[str, object]:
         """Return the JSON report. Its keys are a released interface."""
@@ -110,7 +112,7 @@ class Ramp(NamedTuple):
             "kept_up_with": self.max_sustained_rate,
             "steps": [step.to_json() for step in self.steps],
             "failed": sum(step.summary.failed for step in self.steps),
-            "expected": [limit.to_json(summary) for limit, summary in self.verdicts],
+            "expected": [each.to_json() for each in self.verdicts],
             "error": self.error or None,
             "interrupted": self.is_interrupted,
         }
@@ -152,7 +154,7 @@ def format_ramp(ramp: Ramp) -> list[str]:
     """Return the verdicts, a table of the steps with a logarithmic bar chart of p99, and the conclusion."""
     if not ramp.steps:
         return ["interrupted before there was anything to show"]
-    lines = [limit.format_result(summary) for limit, summary in ramp.verdicts]
+    lines = [each.format() for each in ramp.verdicts]
     lines.append(f"{'due/s':>9} {'answered/s':>11} {'failed':>7} {'p50 ms':>8} {'p99 ms':>8}")
     p99s = [p99 for step in ramp.steps if (p99 := step.latency_ms(0.99))]
     least = min(p99s, default=1.0)
@@ -176,7 +178,7 @@ def _conclusion(ramp: Ramp) -> str:
     first_missed = next((step for step in ramp.steps if not step.is_sustained), None)
     if ramp.error:
         return f"The node kept up with {sustained}, and then stopped answering."
-    if first_missed is None:
+    if ramp.is_interrupted or first_missed is None:
         return f"The test was interrupted; the node keeps up with at least {sustained}."
     if first_missed.summary.has_unexpected_failures:
         before = f" None failed at {sustained}." if ramp.max_sustained_rate else ""

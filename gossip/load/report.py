@@ -13,11 +13,12 @@ from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 from gossip import __version__
+from gossip.core.settings import TlsSettings
 from gossip.core.text import format_significant
 from gossip.core.wire.address import Address
 from gossip.load.clients import PULLING_CLIENTS, ClientCredentials
 from gossip.load.histogram import Histogram
-from gossip.load.tally import Tally
+from gossip.load.tally import OVERLOADED, UNANSWERED, Tally
 
 QUANTILES = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "p99_9": 0.999}
 _BUSY_SHARE = 0.85
@@ -63,20 +64,50 @@ class Expectation(NamedTuple):
             )
         return None if us is None else us / 1000 / MS_PER_UNIT[self.unit]
 
-    def is_met(self, summary: LoadSummary) -> bool:
-        """Return whether the limit holds. A missing measurement does not meet it."""
+    def holds(self, summary: LoadSummary) -> bool:
+        """Return whether the measured value is within the limit. A missing measurement is not."""
         value = self.measured_value(summary)
         return value is not None and bool(_COMPARE[self.comparison](value, self.limit))
 
-    def format_result(self, load: LoadSummary) -> str:
-        """Return the report's line for this limit, with the verdict and the measured value."""
-        value = self.measured_value(load)
-        formatted = "unknown" if value is None else f"{format_significant(value, 4)}{self.unit}"
-        return f"expected {self.text}: {'yes' if self.is_met(load) else 'NO'}, it was {formatted}"
 
-    def to_json(self, summary: LoadSummary) -> dict[str, object]:
+class Verdict(NamedTuple):
+    """An `--expect` limit, and the load test that decides it. An incomplete run meets no limit."""
+
+    expectation: Expectation
+    summary: LoadSummary
+    is_complete: bool
+
+    @property
+    def is_met(self) -> bool:
+        return self.is_complete and self.expectation.holds(self.summary)
+
+    def format(self) -> str:
+        """Return the report's line with the verdict and the measured value."""
+        limit = self.expectation
+        value = limit.measured_value(self.summary)
+        formatted = "unknown" if value is None else f"{format_significant(value, 4)}{limit.unit}"
+        caveat = "" if self.is_complete else " in an incomplete test"
+        return f"expected {limit.text}: {'yes' if self.is_met else 'NO'}, it was {formatted}{caveat}"
+
+    def to_json(self) -> dict[str, object]:
         """Return the verdict as it appears in the JSON report."""
-        return {"limit": self.text, "found": self.measured_value(summary), "is_met": self.is_met(summary)}
+        limit = self.expectation
+        return {"limit": limit.text, "found": limit.measured_value(self.summary), "is_met": self.is_met}
+
+
+class Outcomes(NamedTuple):
+    """What became of the pulls that were `due`. The other four counts add up to that number.
+
+    succeeded, retried: got a valid reply at the first attempt, or at the second.
+    failed: ended with a named error.
+    unfinished: never started, or were still in progress when the test ended.
+    """
+
+    due: int
+    succeeded: int
+    retried: int
+    failed: int
+    unfinished: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,6 +188,35 @@ class LoadSummary:
     def failed(self) -> int:
         return self.failed_pulls.total()
 
+    def count_failed(self, reason: str) -> int:
+        """Return how many pulls of all kinds failed for `reason`."""
+        return sum(self.total.errors[kind, reason] for kind in PULLING_CLIENTS)
+
+    @property
+    def outcomes(self) -> Outcomes:
+        total = self.total
+        return Outcomes(
+            due=sum(total.connections[kind] for kind in PULLING_CLIENTS) + total.missed,
+            succeeded=total.pulls - total.retried,
+            retried=total.retried,
+            failed=self.failed,
+            unfinished=total.unfinished + total.missed,
+        )
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the test ran to its end, and neither skipped nor abandoned a pull."""
+        return not (self.interrupted or self.outcomes.unfinished or self.count_failed(UNANSWERED))
+
+    @property
+    def verdicts(self) -> list[Verdict]:
+        return [Verdict(each, self, self.is_complete) for each in self.options.expected]
+
+    @property
+    def mean_concurrency(self) -> float:
+        """The number of pulls in progress, averaged over the test."""
+        return self.total.busy_s / self.total.elapsed_s if self.total.elapsed_s else 0.0
+
     @property
     def has_unexpected_failures(self) -> bool:
         """Whether pulls failed, and no `failed` limit says how many may."""
@@ -167,7 +227,7 @@ class LoadSummary:
         """1 if pulls failed and no `failed` limit was given, else 3 if a limit was missed, else 0."""
         if self.has_unexpected_failures:
             return 1
-        return 0 if all(each.is_met(self) for each in self.options.expected) else 3
+        return 0 if all(each.is_met for each in self.verdicts) else 3
 
     @property
     def pulls_per_s(self) -> float:
@@ -211,9 +271,18 @@ class LoadSummary:
         return late > _LATE_SHARE * (self.total.pulls + self.failed)
 
     @property
+    def _may_include_hello_wait(self) -> bool:
+        """Whether every plaintext pull of the legacy table took as long as a TLS listener waits for input."""
+        latency = self.total.latency_us.get("honest")
+        if latency is None or self.options.credentials is not None:
+            return False
+        return latency.quantile(0.0) >= 1_000_000 * TlsSettings().hello_wait_s
+
+    @property
     def notes(self) -> list[str]:
         """Warnings for the user about results that may mislead."""
         total = self.total
+        shed = self.count_failed(OVERLOADED)
         used, waited = self.generator_shares
         spent = f"spent {waited:.0%} of the time waiting for a core that other processes used."
         if used > _BUSY_SHARE:
@@ -235,11 +304,26 @@ class LoadSummary:
             ),
             (
                 total.missed,
-                f"{total.missed:,} pulls were due but never started. No figure here includes them.",
+                f"{total.missed:,} pulls were due but never started. No latency includes them.",
             ),
             (
                 total.unfinished,
-                f"{total.unfinished:,} pulls had no reply a second after the end. No figure includes them.",
+                f"{total.unfinished:,} pulls were still in progress at the end. No latency includes them.",
+            ),
+            (
+                total.retried,
+                f"{total.retried:,} pulls were answered only on a retry, after a connection reset. "
+                "Their latency includes both attempts.",
+            ),
+            (
+                shed,
+                f"The node was overloaded, and shed {shed:,} TLS handshakes. "
+                "Use fewer --clients, or find its limit with --ramp.",
+            ),
+            (
+                self._may_include_hello_wait,
+                "No honest pull was faster than the default tls.hello_wait_s, for which a node with "
+                'tls.mode = "prefer" waits for a silent client. To avoid that, use --secret or --mix ask=1.',
             ),
             (
                 self.options.rate is None and total.longest_stall_s > _STALL_WARNING_S,
@@ -268,6 +352,8 @@ def summary_to_json(summary: LoadSummary) -> dict[str, Any]:
         "pulls": total.pulls,
         "pulls_per_s": round(summary.pulls_per_s, 1),
         "failed": summary.failed,
+        "outcomes": summary.outcomes._asdict(),
+        "concurrency": {"mean": round(summary.mean_concurrency, 3), "max": total.peak_concurrency},
         "latency_ms": _latency_ms(summary.latency_us),
         "latency_ms_by_kind": {kind: _latency_ms(latency) for kind, latency in total.latency_us.items()},
         "histogram_us": summary.latency_us.buckets(),
@@ -294,7 +380,8 @@ def summary_to_json(summary: LoadSummary) -> dict[str, Any]:
             "wait_share": round(waited, 3),
             "was_bottleneck": summary.was_bottleneck,
         },
-        "expected": [each.to_json(summary) for each in options.expected],
+        "expected": [each.to_json() for each in summary.verdicts],
+        "is_complete": summary.is_complete,
         "interrupted": summary.interrupted,
         "notes": summary.notes,
     }
@@ -355,11 +442,14 @@ def format_summary(summary: LoadSummary) -> list[str]:
     )
     by_kind = report["latency_ms_by_kind"] if len(total.latency_us) > 1 else {}
     return [
-        *(each.format_result(summary) for each in summary.options.expected),
+        *(each.format() for each in summary.verdicts),
         *summary.notes,
         f"{summary.target}: {total.pulls:,} pulls answered in {total.elapsed_s:.1f} s, "
         f"{summary.pulls_per_s:,.0f} pulls/s ({loop})",
+        f"pulls        {_format_counts(report['outcomes'])}",
         f"clients      {_format_counts(summary.options.clients)}",
+        f"concurrency  mean {format_significant(summary.mean_concurrency)}, "
+        f"at most {total.peak_concurrency:,} pulls in progress at once",
         f"latency ms   {_format_latencies(report['latency_ms']) if total.pulls else 'none'}",
         *(f"  {kind:10} {_format_latencies(latency)}" for kind, latency in by_kind.items()),
         f"received     {total.received / _MIB:,.1f} MiB",

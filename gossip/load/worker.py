@@ -10,7 +10,8 @@ import gc
 import os
 import pickle
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 from math import ceil, inf
 from random import Random
 from time import monotonic, process_time
@@ -20,14 +21,15 @@ import gevent
 from gevent import Greenlet, GreenletExit, socket
 
 from gossip.core.wire.address import Address
-from gossip.load.clients import CLIENT_KINDS, MISBEHAVING_CLIENTS, PULLING_CLIENTS, LoadContext
+from gossip.load.clients import MISBEHAVING_CLIENTS, PULLING_CLIENTS, LoadContext
 from gossip.load.report import LoadOptions
-from gossip.load.tally import ERROR_PAUSE_S, BadReply, Tally, error_reason
+from gossip.load.tally import ERROR_PAUSE_S, UNANSWERED, BadReply, Tally, error_reason
 from gossip.load.usage import read_run_queue_wait_s, read_usage
 
 _REPORT_EVERY_S = 0.1
 _LATE_S = 0.01
-_HANGS_S = 1.0  # a pull that has been pending this long at the end counts as an error
+_CATCH_UP_S = 0.25  # a pull that is less late than this still starts after the test's duration
+_HANGS_S = 1.0  # an abandoned pull that has waited less than this is never an error
 _GRACE_S = 1.0  # how long pulls may finish after the test's duration
 
 
@@ -72,17 +74,18 @@ class PullSchedule:
     def take_next(self, now: float) -> float | None:
         """Claim the next pull and return its due time, which may have passed; None if the test is over."""
         due = now if self._every_s is None else self._first + self._taken * self._every_s
-        if self._taken >= self._pulls or max(due, now) >= self._ends:
+        is_too_late = now >= self._ends and now - due >= _CATCH_UP_S
+        if self._taken >= self._pulls or due >= self._ends or is_too_late:
             return None
         self._taken += 1
         return due
 
-    def count_missed(self, now: float) -> int:
-        """Return how many pulls have come due but were never taken. Always 0 in a closed loop."""
+    def count_due(self, now: float) -> int:
+        """Return how many pulls have come due, taken or not. In a closed loop, all of them were taken."""
         if self._every_s is None:
-            return 0
+            return self._taken
         due = ceil(round((min(now, self._ends) - self._first) / self._every_s, 6))
-        return max(0, int(min(due, self._pulls)) - self._taken)
+        return max(0, int(min(due, self._pulls)))
 
 
 class Worker:
@@ -90,67 +93,70 @@ class Worker:
 
     def __init__(self, job: WorkerJob) -> None:
         self._options = job.options
-        self._pid = job.pid
         self.load = LoadContext(job.target, self._options.timeout_s, Random(), self._options.credentials)
-        self._is_abandoning = False  # pending pulls are being killed, through no fault of the target
         self._stopped = gevent.spawn(socket.wait_read, sys.stdin.fileno())  # finishes at EOF
-        self._misbehaving = self._start(
-            MISBEHAVING_CLIENTS, PullSchedule(0.0, pulls=None, duration_s=None, rate=None)
-        )
+        self._misbehaving = self._start(MISBEHAVING_CLIENTS, self._misbehave)
 
     def run(self, schedule: PullSchedule) -> None:
         """Run the pulling clients until `schedule` is exhausted or standard input closes.
 
-        After the duration, pending pulls get `_GRACE_S` to finish. Those that do not are failures if the
-        target answered none in that time. Without pulling clients, only wait for the duration. Re-raise any
-        unexpected exception of a client.
+        After the duration, pending pulls get `_GRACE_S` to finish, and are then abandoned. Without pulling
+        clients, only wait for the duration. Re-raise any unexpected exception of a client.
         """
-        pullers = self._start(PULLING_CLIENTS, schedule)
+        pullers = self._start(PULLING_CLIENTS, partial(self._pull_repeatedly, schedule))
         done = gevent.spawn(gevent.joinall, pullers, raise_error=True)
         if not pullers:
             done = gevent.spawn(self._stopped.join, schedule.remaining_s(monotonic()))
         if not gevent.wait([done, self._stopped], schedule.remaining_s(monotonic()), count=1):
-            answered = self.load.tally.pulls
             gevent.wait([done, self._stopped], _GRACE_S, count=1)
-            self._is_abandoning = self.load.tally.pulls > answered
         gevent.killall(pullers)
-        self._is_abandoning = False
         for client in (done, *self._misbehaving):
             if client.exception is not None:  # a bug in the load tester, which invalidates the results
                 raise client.exception
-        if not self._stopped.ready():
-            self.load.tally.missed = schedule.count_missed(monotonic())
 
-    def _start(self, kinds: Iterable[str], schedule: PullSchedule) -> list[Greenlet]:
+    def _start(self, kinds: Iterable[str], run_client: Callable[[str], None]) -> list[Greenlet]:
         """Spawn the job's number of clients for each of `kinds`, and return their greenlets."""
         clients = self._options.clients
-        return [
-            gevent.spawn(self._repeat, kind, schedule) for kind in kinds for _ in range(clients.get(kind, 0))
-        ]
+        return [gevent.spawn(run_client, kind) for kind in kinds for _ in range(clients.get(kind, 0))]
 
-    def _repeat(self, kind: str, schedule: PullSchedule) -> None:
-        """Run one client: repeat its interaction as `schedule` allows, and tally each result."""
-        act = CLIENT_KINDS[kind]
-        is_timed = kind in PULLING_CLIENTS
-        while (due := schedule.take_next(monotonic())) is not None:
-            if is_timed and self._options.rate is not None:
-                due = self._wait_until_due(due)
+    def _misbehave(self, kind: str) -> None:
+        """Run one misbehaving client for as long as the process lives."""
+        while True:
             tally = self.load.tally
             tally.connections[kind] += 1
             try:
-                act(self.load)
-            except (OSError, BadReply) as error:
+                MISBEHAVING_CLIENTS[kind](self.load)
+            except OSError as error:
                 tally.errors[kind, error_reason(error)] += 1
                 gevent.sleep(ERROR_PAUSE_S)
-            except GreenletExit:
-                if is_timed and self._is_abandoning:
-                    tally.unfinished += 1
-                elif is_timed and monotonic() > due + _HANGS_S:
-                    tally.errors[kind, "unanswered"] += 1
-                raise
-            else:
-                if is_timed:
-                    tally.latency_us[kind].record(int(1_000_000 * (monotonic() - due)))
+
+    def _pull_repeatedly(self, schedule: PullSchedule, kind: str) -> None:
+        """Run one pulling client until `schedule` is exhausted."""
+        while (due := schedule.take_next(monotonic())) is not None:
+            if self._options.rate is not None:
+                due = self._wait_until_due(due)
+            if not self._pull(kind, due):
+                gevent.sleep(ERROR_PAUSE_S)
+
+    def _pull(self, kind: str, due: float) -> bool:
+        """Make one pull, tally its outcome, and return whether it succeeded. Latency counts from `due`."""
+        tally = self.load.tally
+        tally.count_start(kind)
+        began = monotonic()
+        try:
+            PULLING_CLIENTS[kind](self.load)
+        except (OSError, BadReply) as error:
+            tally.count_error(kind, error_reason(error))
+            return False
+        except GreenletExit:
+            if is_hanging(monotonic() - due, tally):
+                tally.count_error(kind, UNANSWERED)
+            raise
+        finally:
+            ended = monotonic()
+            tally.busy_s += ended - began
+        tally.count_answer(kind, ended - due)
+        return True
 
     def _wait_until_due(self, due: float) -> float:
         """Sleep until a pull is due, and return the time from which its latency counts.
@@ -172,28 +178,58 @@ class Worker:
             self.load.tally.clients_busy += 1
         return due
 
-    def sample_target_usage(self) -> None:
-        """Store the target's first and latest resource usage in the tally, so both cover the same period."""
-        usage = read_usage(self._pid)
-        tally = self.load.tally
-        if usage is not None:
-            tally.usage = (usage if tally.usage is None else tally.usage[0], usage)
+
+def is_hanging(waited_s: float, tally: Tally) -> bool:
+    """Return whether an abandoned pull has waited so much longer than the answered ones that it has failed.
+
+    A slow or overloaded target always leaves some pulls pending, and those are merely unfinished.
+    """
+    slowest_us = max((latency.max for latency in tally.latency_us.values()), default=0)
+    return waited_s > max(_HANGS_S, 2 * slowest_us / 1_000_000)
 
 
-def _report_periodically(worker: Worker) -> None:
-    """Write the tally at short intervals until killed, and track the longest stall of the target."""
-    tally = worker.load.tally
-    pulls = 0
-    answered_at = monotonic()
-    while True:
-        worker.sample_target_usage()
+class _Reporter:
+    """Completes a worker's tally with the time and resources used since construction, and writes it.
+
+    Every written tally can serve as the final one, in case the worker is killed.
+    """
+
+    def __init__(self, tally: Tally, schedule: PullSchedule, job: WorkerJob) -> None:
+        self._tally = tally
+        self._schedule = schedule
+        self._job = job
+        self._began = monotonic()
+        self._cpu_s = process_time()
+        self._wait_s = read_run_queue_wait_s(os.getpid())
+        self._first_usage = read_usage(job.pid)
+
+    def report(self) -> None:
+        """Update the tally and write it."""
+        tally = self._tally
         now = monotonic()
-        if tally.pulls > pulls or not worker.load.open_pulls:
-            pulls = tally.pulls
-            answered_at = now
-        tally.longest_stall_s = max(tally.longest_stall_s, now - answered_at)
+        if any(kind in PULLING_CLIENTS for kind in self._job.options.clients):
+            started = sum(tally.connections[kind] for kind in PULLING_CLIENTS)
+            tally.missed = max(0, self._schedule.count_due(now) - started)
+        tally.elapsed_s = now - self._began
+        tally.cpu_s = process_time() - self._cpu_s
+        tally.wait_s = read_run_queue_wait_s(os.getpid()) - self._wait_s
+        if self._first_usage is not None and (usage := read_usage(self._job.pid)) is not None:
+            tally.usage = (self._first_usage, usage)
         _write_tally(tally)
-        gevent.sleep(_REPORT_EVERY_S)
+
+    def report_periodically(self) -> None:
+        """Report at short intervals until killed, and track the longest stall of the target."""
+        tally = self._tally
+        pulls = 0
+        answered_at = monotonic()
+        while True:
+            now = monotonic()
+            if tally.pulls > pulls or not tally.unfinished:
+                pulls = tally.pulls
+                answered_at = now
+            tally.longest_stall_s = max(tally.longest_stall_s, now - answered_at)
+            self.report()
+            gevent.sleep(_REPORT_EVERY_S)
 
 
 def _write_tally(tally: Tally) -> None:
@@ -218,16 +254,9 @@ def run_worker() -> None:
             )
         )
         worker.load.tally = Tally()
-    reporter = gevent.spawn(_report_periodically, worker)
-    began = monotonic()
-    cpu_s = process_time()
-    wait_s = read_run_queue_wait_s(os.getpid())
-    worker.sample_target_usage()
-    worker.run(PullSchedule(began, options.pulls, options.duration_s, options.rate, job.shard))
-    worker.sample_target_usage()
-    reporter.kill()
-    tally = worker.load.tally
-    tally.elapsed_s = monotonic() - began
-    tally.cpu_s = process_time() - cpu_s
-    tally.wait_s = read_run_queue_wait_s(os.getpid()) - wait_s
-    _write_tally(tally)
+    schedule = PullSchedule(monotonic(), options.pulls, options.duration_s, options.rate, job.shard)
+    reporter = _Reporter(worker.load.tally, schedule, job)
+    reporting = gevent.spawn(reporter.report_periodically)
+    worker.run(schedule)
+    reporting.kill()
+    reporter.report()

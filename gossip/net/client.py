@@ -7,7 +7,8 @@ plain text), and the client falls back to the next one when the peer does not sp
 from __future__ import annotations
 
 import errno
-from contextlib import closing, suppress
+import os
+from contextlib import suppress
 from time import monotonic
 from typing import TYPE_CHECKING
 
@@ -18,6 +19,7 @@ from gossip.core.text import printable
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, ReplyEnd, ReplyReader, RequestFailure
 from gossip.net.connection import Connection, PeerOverloadedError
+from gossip.net.read_only_socket import ReadOnlySocket
 from gossip.net.tls.errors import (
     FALLBACK_REASONS,
     TLS_REQUIRED_LINE,
@@ -65,32 +67,42 @@ def send_request(
 ) -> RawReply | RequestFailure:
     """Send `request` to `peer` and return the reply, or a failure. Network errors are returned, never raised.
 
-    `request` is one line without its newline; with b"" nothing is sent and the peer replies with its legacy
-    table. A non-empty `stop_prefix` ends reading after the first line that starts with it. `timeout_s` covers
-    all transports together. `source` is the local IP to connect from, or None for any.
+    `request` is one line without its newline; with b"" the peer replies with its legacy table. A non-empty
+    `stop_prefix` ends reading after the first line that starts with it. `timeout_s` covers all transports
+    together. `source` is the local IP to connect from, or None for any.
     """
     deadline = monotonic() + timeout_s
     transports = tls.transports_for(peer) if tls is not None else (None,)
     tried: list[Transport | None] = []
     for transport in transports:
         tried.append(transport)
-        try:
-            connection = connect_via(peer, transport, request, deadline, source, limits)
-        except OSError as error:
-            result: RawReply | RequestFailure = failure_from_error(error)
-        else:
-            with closing(connection):
-                result = _read_result(
-                    connection,
-                    ReplyReader(limits.max_bytes, limits.max_lines, stop_prefix),
-                    limits.quiet_s,
-                    deadline,
-                )
+        result = send_request_via(peer, transport, request, stop_prefix, limits, deadline, source)
         if not isinstance(result, RequestFailure) or result.reason not in FALLBACK_REASONS:
             break
     if tls is not None:  # record failures too: a peer that is down may use TLS when it returns
         tls.record_outcome(peer, tried, is_answered=isinstance(result, RawReply))
     return result
+
+
+def send_request_via(
+    peer: Address,
+    transport: Transport | None,
+    request: bytes,
+    stop_prefix: bytes,
+    limits: PullSettings,
+    deadline: float,
+    source: str | None,
+) -> RawReply | RequestFailure:
+    """Like `send_request`, but over one transport (None for plain text) and until a monotonic `deadline`."""
+    try:
+        connection = connect_via(peer, transport, request, deadline, source, limits)
+    except OSError as error:
+        return failure_from_error(error)
+    try:
+        reader = ReplyReader(limits.max_bytes, limits.max_lines, stop_prefix)
+        return _read_result(connection, reader, limits.quiet_s, deadline)
+    finally:
+        connection.close()
 
 
 def connect(
@@ -118,23 +130,31 @@ def connect_via(
     source: str | None,
     limits: PullSettings,
 ) -> Connection:
-    """Connect over one transport, and send `line` unless it is empty. Raise OSError.
+    """Connect over one transport, and send `line`. Raise OSError.
 
     `transport` performs the TLS handshake, and None means plain text. If the peer answers the handshake in
     plain text, its table is drained within `limits` before PlaintextPeerError is raised.
+
+    An empty line is sent only over TLS, where it ends the listener's wait for a line (`tls.hello_wait_s`).
+    In plain text the peer may be a legacy peer, which must receive nothing. The result is then a
+    `ReadOnlySocket` that may still be connecting, and its first read raises any error.
     """
-    sock = socket.socket(socket.AF_INET6 if peer.is_ipv6 else socket.AF_INET, socket.SOCK_STREAM)
+    timeout_s = seconds_left(deadline)
+    is_silent = not line and transport is None
+    socket_class = ReadOnlySocket if is_silent else socket.socket
+    sock = socket_class(socket.AF_INET6 if peer.is_ipv6 else socket.AF_INET, socket.SOCK_STREAM)
     try:
         if source is not None:
             _bind_source(sock, source)
-        if line or transport is not None:  # the first bytes travel with the last packet of the TCP handshake
-            defer_handshake_ack(sock)
-        sock.settimeout(seconds_left(deadline))
+        if is_silent:
+            start_connecting(sock, peer)
+            return sock
+        defer_handshake_ack(sock)  # the first bytes travel with the last packet of the TCP handshake
+        sock.settimeout(timeout_s)
         sock.connect((peer.host, peer.port))
         connection = sock if transport is None else transport(sock, peer, deadline)
-        if line:
-            with suppress(ConnectionError):  # the peer may have replied and closed without reading the line
-                connection.sendall(line + b"\n")
+        with suppress(ConnectionError):  # the peer may have replied and closed without reading the line
+            connection.sendall(line + b"\n")
         return connection
     except PlaintextPeerError as plain:
         drain_legacy_table(sock, plain.received, limits, deadline)
@@ -143,6 +163,14 @@ def connect_via(
     except BaseException:
         sock.close()
         raise
+
+
+def start_connecting(sock: socket.socket, peer: Address) -> None:
+    """Make `sock` non-blocking, and begin the TCP handshake without waiting for it. Raise OSError."""
+    sock.setblocking(False)
+    error_number = sock.connect_ex((peer.host, peer.port))
+    if error_number not in (0, errno.EINPROGRESS, errno.EWOULDBLOCK):
+        raise OSError(error_number, os.strerror(error_number))
 
 
 def _bind_source(sock: socket.socket, source: str) -> None:
