@@ -194,6 +194,7 @@ class LoadSummary:
 
     @property
     def outcomes(self) -> Outcomes:
+        """The pulls of all workers and kinds, by outcome."""
         total = self.total
         return Outcomes(
             due=sum(total.connections[kind] for kind in PULLING_CLIENTS) + total.missed,

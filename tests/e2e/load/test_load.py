@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import signal
@@ -120,7 +121,10 @@ def run_load(*args: str) -> tuple[int, dict[str, Any]]:
     status, out, err = end_load(start_load(*args, *timeout, "--json"))
     assert err == ""
     assert out.count("\n") == 1, out
-    return status, json.loads(out)
+    report = json.loads(out)
+    due, *outcomes = report["outcomes"].values()
+    assert due == sum(outcomes)
+    return status, report
 
 
 class FakeNode:
@@ -248,7 +252,7 @@ def test_only_clients_with_the_secret_can_pull_from_a_secured_node(tmp_path: Pat
         assert (status, report["pulls"], report["errors"]) == (0, 12, {})
         status, out, err = end_load(start_load(*few, "--secret", str(other)))
         assert (status, out) == (1, "")
-        assert err == f"gossipd: {node.address} doesn't answer (tls_certificate_verify_failed)\n"
+        assert err == f"gossipd: {node.address} doesn't answer (tls_other_secret)\n"
         status, out, err = end_load(start_load(*few))
         assert (status, out) == (1, "")
         assert err == f"gossipd: {node.address} doesn't answer (tls_required)\n"
@@ -301,6 +305,40 @@ def test_a_target_that_hangs_does_not_prolong_the_test() -> None:
         status, report = run_load(str(node.address), "--clients", "3", "--processes", "1", *times)
     assert (status, report["errors"]) == (1, {"honest": {"unanswered": 3}})
     assert report["late"]["never_started"] == 497
+
+
+def test_every_pull_that_was_due_has_one_outcome() -> None:
+    numbers = itertools.count()  # the preflight pull is number 0
+
+    def behave(conn: socket.socket, peer: peers.FakePeer) -> None:
+        number = next(numbers)
+        if number:
+            conn.recv(100)
+        if number == 1:
+            peers.reset(conn)
+        elif number == 5:
+            peer.hold()
+        else:
+            conn.sendall(TABLE[:40] if number == 4 else TABLE)
+
+    schedule = ("--clients", "1", "--mix", "ask=1", "--rate", "1000", "--duration-s", "1")
+    with peers.FakePeer(behave) as node:
+        status, report = run_load(str(node.address), *schedule, "--expect", "failed<50")
+    assert (status, report["outcomes"]["due"], report["concurrency"]["max"]) == (3, 1000, 1)
+    assert (report["outcomes"]["succeeded"], report["outcomes"]["retried"]) == (1, 1)
+    assert (report["errors"]["ask"]["truncated"], report["late"]["never_started"]) == (1, 996)
+
+
+def test_a_terminated_test_meets_no_limit() -> None:
+    with closing(FakeNode(lambda nth: TABLE)) as node:
+        load = start_load(node.address, "--clients", "1", "--duration-s", "600", "--expect", "failed<9")
+        try:
+            wait_until(lambda: node.callers > 10 or load.poll() is not None, "callers")
+            load.terminate()
+        finally:
+            status, out, _ = end_load(load)
+    assert status == 3
+    assert out.startswith("expected failed<9: NO")
 
 
 def test_the_target_may_be_the_name_of_a_local_node(spawn, tmp_path) -> None:

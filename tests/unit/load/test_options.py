@@ -31,7 +31,7 @@ MIX = "honest=85,ask=4,pull=1,never_read=2,slow=2,rubbish=4,flood=2"
         (["127.0.0.1:5001", "--clients", "0"], "--clients"),
         (["127.0.0.1:5001", "--rate", "nan"], "--rate"),
         (["127.0.0.1:5001", "--warmup-s", "-1"], "--warmup-s"),
-        (["127.0.0.1:5001", "--expect", "p98<1ms"], "as in p99<20ms"),
+        (["127.0.0.1:5001", "--expect", "p999<1ms"], "as in p99<20ms"),
         (["127.0.0.1:5001", "--expect", "p99<1"], "expected us or µs or ms or s after 1"),
         (["127.0.0.1:5001", "--processes", "0"], "--processes"),
         (["127.0.0.1:5001", "--pulls", "5", "--duration-s", "5"], "--pulls"),
@@ -115,6 +115,9 @@ def test_a_closed_loop_warns_about_a_hidden_stall() -> None:
     ("limit", "status", "found"),
     [
         ("p99 < 100ms", 0, "yes, it was 99.01ms"),
+        ("p95<96ms", 0, "yes, it was 95.04ms"),
+        ("p99.99<100ms", 3, "NO, it was 100ms"),
+        ("p100<=100ms", 0, "yes, it was 100ms"),
         ("p99.9<0.1s", 3, "NO, it was 0.1s"),
         ("mean<=50500us", 0, "yes, it was 50,500us"),
         ("rate>=50", 0, "yes, it was 50"),

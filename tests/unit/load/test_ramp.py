@@ -46,6 +46,23 @@ def test_an_interrupted_step_is_discarded_and_meets_no_limit():
     assert ramp_of(node(interrupted=True), "p99<1s").exit_status == 3
 
 
+def test_a_ramp_that_is_interrupted_after_good_steps_meets_no_limit():
+    ramp = ramp_of(lambda options: node(interrupted=options.rate > 200)(options), "p99<1s")
+    assert (ramp.max_sustained_rate, ramp.exit_status) == (150, 3)
+    assert format_ramp(ramp)[0].endswith("in an incomplete test")
+
+
+def test_an_incomplete_step_is_not_sustained_but_does_not_fail_the_ramp():
+    def run(options):
+        summary = node()(options)
+        summary.worker_tallies[0].unfinished = int(options.rate > 300)
+        return summary
+
+    ramp = ramp_of(run, "failed<1")
+    assert 250 < ramp.max_sustained_rate <= 300
+    assert ramp.exit_status == 0
+
+
 def test_failed_pulls_are_named_and_fail_the_ramp():
     ramp = ramp_of(node(failing_above=300))
     assert ramp.exit_status == 1

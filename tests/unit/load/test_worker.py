@@ -1,16 +1,72 @@
-"""The schedule of a worker's pulls."""
+"""The schedule of a worker's pulls, and the outcome that each pull gets."""
 
-from gossip.load.worker import PullSchedule
+import os
+import sys
+from itertools import count
+from time import monotonic
+
+import gevent
+import pytest
+from gevent.event import Event
+
+from gossip.load import worker
+from gossip.load.clients import PULLING_CLIENTS
+from gossip.load.options import parse_options
+from gossip.load.tally import BadReply, Tally
+from gossip.load.worker import PullSchedule, Worker, WorkerJob, is_hanging
+from tests.support.peers import until
 
 
-def test_no_pull_starts_after_the_duration_and_the_rest_are_counted():
+def test_a_backlog_does_not_start_after_the_duration_but_was_due():
     schedule = PullSchedule(100.0, pulls=None, duration_s=2.0, rate=1000.0)
     assert all(schedule.take_next(101.9) is not None for _ in range(300))
     assert schedule.take_next(102.0) is None
-    assert schedule.count_missed(102.5) == 1700
+    assert schedule.count_due(102.5) == 2000
 
 
-def test_a_schedule_that_was_kept_misses_nothing():
+@pytest.mark.parametrize("now", [100.0, 102.01])
+def test_a_schedule_that_was_nearly_kept_misses_nothing(now):
     schedule = PullSchedule(100.0, pulls=None, duration_s=2.0, rate=10.0)
-    assert len(list(iter(lambda: schedule.take_next(100.0), None))) == 20
-    assert schedule.count_missed(102.5) == 0
+    assert all(schedule.take_next(100.0) is not None for _ in range(19))
+    assert len(list(iter(lambda: schedule.take_next(now), None))) == 1
+    assert schedule.count_due(102.5) == 20
+
+
+@pytest.mark.parametrize(
+    ("slowest_s", "waited_s", "expected"),
+    [(None, 0.5, False), (None, 1.1, True), (0.2, 1.1, True), (1.5, 1.6, False), (1.5, 3.1, True)],
+)
+def test_an_abandoned_pull_fails_if_it_waited_much_longer_than_the_others(slowest_s, waited_s, expected):
+    tally = Tally()
+    if slowest_s is not None:
+        tally.count_start("ask")
+        tally.count_answer("ask", slowest_s)
+    assert is_hanging(waited_s, tally) == expected
+
+
+def test_the_counts_add_up_during_a_run_and_after_an_interrupt(monkeypatch):
+    numbers = count(1)
+
+    def pull(load):
+        tally = load.tally
+        assert tally.connections.total() == tally.pulls + tally.errors.total() + tally.unfinished
+        number = next(numbers)
+        if number % 10 == 0:
+            Event().wait()
+        if number % 10 == 5:
+            raise BadReply("truncated")
+
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", pull)
+    monkeypatch.setattr(worker, "_HANGS_S", float("inf"))
+    options = parse_options(["127.0.0.1:5001", "--clients", "3"])
+    reading, writing = os.pipe()
+    with open(reading) as stdin, open(writing, "w") as parent:
+        monkeypatch.setattr(sys, "stdin", stdin)
+        running = Worker(WorkerJob(options, options.target, (0, 1), None))
+        tally = running.load.tally
+        run = gevent.spawn(running.run, PullSchedule(monotonic(), pulls=100, duration_s=None, rate=None))
+        until(lambda: tally.unfinished == 3 or run.ready(), "three hanging pulls")
+        parent.close()
+        run.get()
+    assert (tally.connections.total(), tally.pulls, tally.errors.total(), tally.unfinished) == (30, 24, 3, 3)
+    assert tally.peak_concurrency == 3

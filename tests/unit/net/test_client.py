@@ -312,5 +312,5 @@ def test_every_errno_becomes_a_reason(
     def broken(*_: object) -> socket.socket:
         raise OSError(number, "as told") if number else OSError("as told")
 
-    monkeypatch.setattr(client.socket, "socket", broken)
+    monkeypatch.setattr(client, "ReadOnlySocket", broken)
     assert pull_once(Address("127.0.0.1", 1), LIMITS, None) == expected
