@@ -53,7 +53,8 @@ spec:
             - --join=gossipd:5001
             - --secret=/etc/gossipd/cluster.secret
             # The kubelet's probes come from outside the pod. Anything in the cluster can read the member list here.
-            - --set=http.listen=0.0.0.0:5101
+            # [::] accepts both IPv4 and IPv6.
+            - --set=http.listen=[::]:5101
           ports:
             - {name: gossip, containerPort: 5001}
             - {name: http, containerPort: 5101}

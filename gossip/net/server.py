@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -29,9 +30,19 @@ def open_datagram_socket(host: str, port: int) -> socket.socket:
 
 @contextmanager
 def _bound_socket(host: str, port: int, kind: int) -> Iterator[socket.socket]:
-    """Yield a bound socket for further setup. Close it only if binding or the block raises."""
+    """Yield a bound socket for further setup. Close it only if binding or the block raises.
+
+    On a kernel without IPv6, the wildcard `::` means all IPv4 addresses.
+    """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    sock = socket.socket(family, kind)
+    try:
+        sock = socket.socket(family, kind)
+    except OSError as error:
+        if host != "::" or error.errno != errno.EAFNOSUPPORT:
+            raise
+        host = "0.0.0.0"
+        family = socket.AF_INET
+        sock = socket.socket(family, kind)
     try:
         if kind == socket.SOCK_STREAM:  # with UDP, the option would let two servers share the port
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

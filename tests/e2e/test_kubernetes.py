@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator
 
 import kubernetes_validate
 import pytest
 
+from gossip.net.server import open_listening_socket, parse_listen_address
 from tests.support.hosts.network import find_skip_reason
 from tests.support.pods import USER, Pod, Pods, container, documents, pods
 from tests.support.processes import wait_until
@@ -46,6 +48,14 @@ def test_its_parts_name_each_other() -> None:
     volumes = {each["name"] for each in pod["spec"]["volumes"]}
     volumes |= {each["metadata"]["name"] for each in nodes["volumeClaimTemplates"]}
     assert {each["name"] for each in container()["volumeMounts"]} == volumes
+
+
+def test_the_probes_reach_a_pod_of_either_ip_version() -> None:
+    (listen,) = (each.rpartition("=")[2] for each in container()["args"] if "http.listen" in each)
+    with open_listening_socket(parse_listen_address(listen)[0], 0, 2) as server:
+        for ip in ("127.0.0.1", "::1"):
+            with socket.create_connection((ip, server.getsockname()[1])) as probe:
+                assert probe.getpeername()[0] == ip
 
 
 def test_pods_find_each_other_and_stay_the_same_at_other_addresses(cluster: Pods) -> None:
