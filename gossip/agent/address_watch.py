@@ -24,7 +24,7 @@ from gossip.agent.tls_setup import load_tls
 from gossip.config import own_address
 from gossip.config.listen import ListenRule
 from gossip.config.loader import ConfigError, ConfigSource
-from gossip.core.wire.address import Address
+from gossip.core.wire.address import Address, is_loopback
 from gossip.log.daemon_events import AddressOutdated, ConfigWarning
 from gossip.util.terminal import flush_output, print_error
 
@@ -43,10 +43,10 @@ def find_better_ip(rule: ListenRule, ip: str, seeds: Sequence[str], *, is_alone:
     elif not is_alone:
         return None
     elif seeds:  # a failed name lookup is no reason to fall back to the default route
-        better = own_address.find_source_ip(seeds) or ip
+        better = own_address.find_source_ip_within(seeds) or ip
     else:
         better = own_address.detect_own_ip()
-    return None if better in (ip, own_address.LOOPBACK) else better
+    return None if better == ip or is_loopback(better) else better
 
 
 class AddressWatch:

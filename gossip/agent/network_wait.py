@@ -12,6 +12,7 @@ from contextlib import suppress
 
 from gossip.agent.standard_error import queue_standard_error
 from gossip.config import own_address
+from gossip.config.files import Warn
 from gossip.config.listen import Addresses, ListenRule
 from gossip.util.terminal import print_error
 
@@ -19,15 +20,17 @@ SERVICE_WAIT_S = 60.0  # shorter than systemd's start timeout
 _POLL_S = 0.5
 
 
-def wait_for_addresses(rule: ListenRule, seeds: Sequence[str]) -> Addresses:
-    """Return the addresses for `rule`, once its interface or network has one.
+def wait_for_addresses(
+    rule: ListenRule, seeds: Sequence[str], warn: Warn = own_address.ignore_warning
+) -> Addresses:
+    """Return the addresses for `rule`, once its interface or network has one. `warn` receives warnings.
 
     A service also waits while the host is offline. After `SERVICE_WAIT_S` it exits with status 1, so that it
     does not hold up the boot; systemd then starts it again.
     """
     if "NOTIFY_SOCKET" in os.environ and _falls_back_to_loopback(rule):
         _wait("waiting for the network to come up", lambda: not own_address.is_offline())
-    while (addresses := rule.find_addresses(seeds)) is None:
+    while (addresses := rule.find_addresses(seeds, warn)) is None:
         _wait(f"waiting for an address: {rule.describe_wait()}", lambda: bool(rule.matching_ips()))
     return addresses
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import socket
-import threading
 import time
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import suppress
@@ -44,7 +43,7 @@ def bind_candidates(
     seeds = seeds if isinstance(seeds, list | tuple) else [seeds]
     join = [normalize_host_port(seed) for text in seeds for seed in re.findall(r"[^,;\s]+", str(text))]
     if not listen:
-        ip = source_ip_for(join, resolve_timeout_s) if join or has_secret else "127.0.0.1"
+        ip = detect_own_ip(join, resolve_timeout_s) if join or has_secret else "127.0.0.1"
         yield from ((pick_free_address(ip), advertise) for _ in range(_PORT_TRIES))
         return
     candidates = [(text, advertise) for text in expand_port_range(listen)]
@@ -71,7 +70,7 @@ def _apply_rules(rules: Sequence[ListenRule], join: Sequence[str], timeout_s: fl
         return [(str(Address(ip, rule.port)), rule.advertise) for rule in rules]
     if first.advertise:
         return [found for rule in rules if (found := rule.find_addresses(()))]
-    ip = source_ip_for(join, timeout_s)
+    ip = detect_own_ip(join, timeout_s)
     return [wildcard_addresses(str(rule.port), ip=ip) for rule in rules]
 
 
@@ -101,20 +100,6 @@ def expand_port_range(text: str) -> list[str]:
     if not 0 < first <= last <= _PORT_MAX:
         raise NodeFailed(f"{text}: expected the first and the last port, such as {host}5001-5008")
     return [f"{host}{port}" for port in range(first, last + 1)]
-
-
-def source_ip_for(peers: Sequence[str], timeout_s: float) -> str:
-    """Return the local IP from which this host connects to `peers`.
-
-    If resolving their names takes longer than `timeout_s`, return the IP of the default route instead.
-    """
-    found: list[str] = []
-    resolver = threading.Thread(
-        target=lambda: found.append(detect_own_ip(peers)), name="gossip names", daemon=True
-    )
-    resolver.start()
-    resolver.join(timeout_s)
-    return found[0] if found else detect_own_ip()
 
 
 def pick_free_address(ip: str) -> str:

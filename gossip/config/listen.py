@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from gossip.config import own_address
+from gossip.config.files import Warn
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import DEFAULT_PORT, Address, normalize_ip_port, parse_port
 
@@ -42,10 +43,13 @@ class ListenRule(NamedTuple):
     def __str__(self) -> str:
         return f"{self.selector}:{self.port}"
 
-    def find_addresses(self, seeds: Sequence[str]) -> Addresses | None:
+    def find_addresses(
+        self, seeds: Sequence[str], warn: Warn = own_address.ignore_warning
+    ) -> Addresses | None:
         """Return the addresses to use now, or None if the interface or network has none yet.
 
-        May block to resolve the names of `seeds`. For all interfaces, an offline host yields loopback.
+        May block for a few seconds to resolve the names of `seeds`, and calls `warn` if that is not enough.
+        For all interfaces, an offline host yields loopback.
         """
         if self.selector:
             ips = self.matching_ips()
@@ -53,17 +57,19 @@ class ListenRule(NamedTuple):
         if self.advertise:
             wildcard = "[::]" if self.advertise.startswith("[") else "0.0.0.0"
             return Addresses(f"{wildcard}:{self.port}", self.advertise)
-        return Addresses(*own_address.wildcard_addresses(str(self.port), seeds))
+        ip = own_address.detect_own_ip(seeds, warn=warn)
+        return Addresses(*own_address.wildcard_addresses(str(self.port), ip=ip))
 
     def matching_ips(self) -> list[str]:
-        """Return this host's usable IPs on the interface or in the network, IPv4 first."""
+        """Return this host's usable IPs on the interface or in the network, the best first."""
         network = ipaddress.ip_network(self.selector) if "/" in self.selector else None
-        return [
-            ip
+        matching = [
+            (interface, ip)
             for interface, ip in own_address.list_interface_ips()
             if (ipaddress.ip_address(ip) in network if network else interface == self.selector)
             and _is_bindable(ip)
         ]
+        return own_address.rank_ips(matching)
 
     def describe_wait(self) -> str:
         """Return what is missing while `find_addresses` returns None."""

@@ -1,21 +1,35 @@
-"""Detect the IP at which other hosts can reach this one, and validate host names."""
+"""Detect the IP at which other hosts can reach this one, and validate host names.
+
+The kernel's source address selection makes the choice. Connecting a UDP socket reveals the source IP for a
+destination, and sends nothing.
+"""
 
 from __future__ import annotations
 
 import ipaddress
 import re
 import socket
-from collections.abc import Iterable
+import threading
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from itertools import takewhile
 
-from gossip.core.wire.address import Address, AddressError, is_loopback, normalize_ip_port, split_host_port
+from gossip.config.files import Warn
+from gossip.core.wire.address import (
+    AddressError,
+    is_loopback,
+    normalize_ip_port,
+    split_host_port,
+    try_parse_address,
+)
 
 normalize_node_address = normalize_ip_port  # for the library: normalizes `ip:port` as a node does
-_DOCUMENTATION_ADDRESSES = (
-    "192.0.2.1:9",
-    "[2001:db8::1]:9",
-)  # reserved for documentation (RFC 5737, RFC 3849)
+_DOCUMENTATION_ADDRESSES = ("192.0.2.1:9", "[2001:db8::1]:9")  # RFC 5737, RFC 3849; to find the default route
 LOOPBACK = "127.0.0.1"
+_DEBIAN_HOSTNAME_IP = "127.0.1.1"  # where /etc/hosts maps the host's own name on Debian and Ubuntu
+_LOOPBACK_INTERFACES = ("lo", "lo0")
+_NEIGHBOURS = 7  # the other addresses of an IPv4 /29
+RESOLVE_TIMEOUT_S = 6.0  # the system's resolver turns to its second name server after 5 s
 _NAME = re.compile(r"(?=.{1,253}\.?\Z)[\w-]{1,63}(?:\.[\w-]{1,63})*\.?", re.ASCII)
 _NAME_EXPECTED = (
     "expected a hostname of letters, digits, '-' and '_': at most 63 between dots, and at most 253 in all"
@@ -23,35 +37,133 @@ _NAME_EXPECTED = (
 _IDNA_DEVIATIONS = re.compile("[ßẞς\u200c\u200d]")  # Python's IDNA 2003 maps these differently from browsers
 
 
-def detect_own_ip(peers: Iterable[str] = ()) -> str:
-    """Return this host's source IP for the first routable of `peers` (`host:port`), or for the Internet.
+def ignore_warning(_text: str) -> None:
+    """A `Warn` for callers that report no warnings."""
 
-    Connecting a UDP socket only consults the routing table, so nothing is sent to the peers; resolving a
-    peer's name may block. Without a route, the result is the first non-loopback IPv4 address of an interface,
-    or else 127.0.0.1.
+
+def detect_own_ip(
+    peers: Sequence[str] = (), timeout_s: float = RESOLVE_TIMEOUT_S, warn: Warn = ignore_warning
+) -> str:
+    """Return this host's source IP for `peers`, as `find_source_ip_within` does, or else for the Internet.
+
+    Without a route, the result is the best non-loopback IPv4 address of an interface, or else 127.0.0.1.
     """
-    return find_source_ip((*peers, *_DOCUMENTATION_ADDRESSES)) or next(
-        (ip for _, ip in list_interface_ips() if ":" not in ip and not is_loopback(ip)), LOOPBACK
-    )
+    if source := find_source_ip_within(peers, timeout_s, warn) or find_source_ip(_DOCUMENTATION_ADDRESSES):
+        return source
+    candidates = [(name, ip) for name, ip in list_interface_ips() if ":" not in ip and not is_loopback(ip)]
+    return next(iter(rank_ips(candidates)), LOOPBACK)
+
+
+def find_source_ip_within(
+    peers: Sequence[str], timeout_s: float = RESOLVE_TIMEOUT_S, warn: Warn = ignore_warning
+) -> str | None:
+    """Like `find_source_ip`, but after `timeout_s` call `warn`, and use only the peers that are given by IP.
+
+    A lookup cannot be cancelled, so the one in progress finishes in a background thread.
+    """
+    names = [peer for peer in peers if try_parse_address(peer) is None]
+    if names:
+        found: list[str | None] = []
+        has_timed_out = False
+        remaining = takewhile(lambda _: not has_timed_out, peers)
+        lookups = threading.Thread(
+            target=lambda: found.append(find_source_ip(remaining)), name="gossip names", daemon=True
+        )
+        lookups.start()
+        lookups.join(timeout_s)
+        if found:
+            return found[0]
+        has_timed_out = True
+        warn(
+            f"node.join: the name server did not resolve {', '.join(names)} within {timeout_s:g} s, so this "
+            "node chose its IP without these names; check /etc/resolv.conf, or give the IP in node.listen"
+        )
+    return find_source_ip([peer for peer in peers if peer not in names])
 
 
 def find_source_ip(peers: Iterable[str]) -> str | None:
-    """Return this host's source IP for the first routable of `peers`, or None. Nothing is sent."""
+    """Return this host's source IP for `peers` (`host:port`), or None. Resolving a name may block.
+
+    The first routable peer decides. A seed list is often shared by all hosts, so a peer on loopback counts
+    only if there is no other.
+    """
+    loopback_source = None
+    for ip in _resolve_peers(peers):
+        source = _route_source(ip)
+        if source is not None and is_loopback(source):
+            loopback_source = loopback_source or source
+        elif source is not None:
+            return _replace_floating_ip(source) if source == ip else source
+    return loopback_source
+
+
+def _resolve_peers(peers: Iterable[str]) -> Iterator[str]:
+    """Yield the IPs of `peers`. Skip names that fail, and a loopback IP that stands for this host's name."""
+    own_name = socket.gethostname().partition(".")[0].lower()
     for peer in peers:
+        if address := try_parse_address(peer):
+            yield address.host
+            continue
         with suppress(OSError, AddressError, UnicodeError):
             host, port = split_host_port(peer)
-            family, kind, protocol, _, address = socket.getaddrinfo(
-                host.strip("[]"), port, type=socket.SOCK_DGRAM
-            )[0]
-            with socket.socket(family, kind, protocol) as sock:
-                sock.connect(address)
-                return str(sock.getsockname()[0])
+            name = host.partition(".")[0].lower()
+            is_own_name = name == own_name and name != "localhost"
+            for *_, socket_address in socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_DGRAM):
+                ip = str(socket_address[0])
+                if ip != _DEBIAN_HOSTNAME_IP and not (is_own_name and is_loopback(ip)):
+                    yield ip
+
+
+def _route_source(destination: str) -> str | None:
+    """Return the source IP for the IP `destination`, or None if there is no route or only a link-local IP."""
+    family = socket.AF_INET6 if ":" in destination else socket.AF_INET
+    with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as sock:
+        sock.connect((destination, 9))
+        source = str(sock.getsockname()[0])
+        return None if ipaddress.ip_address(source).is_link_local else source
     return None
+
+
+def _neighbourhood_source(ip: str) -> str | None:
+    """Return the source IP for the hosts next to `ip`, which is one of this host's IPs, or None.
+
+    The result differs from `ip` if that is a floating, secondary or deprecated address.
+    """
+    own = ipaddress.ip_address(ip)
+    for bits in range(1, _NEIGHBOURS + 1):
+        neighbour = str(type(own)(int(own) ^ bits))
+        source = _route_source(neighbour)
+        if source not in (None, neighbour):  # a neighbour that is its own source is on this host
+            return source
+    return None
+
+
+def _replace_floating_ip(ip: str) -> str:
+    """Return this host's main IP if `ip` is an additional one on that interface or on loopback, else `ip`."""
+    interfaces = {each: name for name, each in list_interface_ips()}
+    source = _neighbourhood_source(ip)
+    if source in interfaces and interfaces.get(ip) in (interfaces[source], *_LOOPBACK_INTERFACES):
+        return source
+    return ip
+
+
+def rank_ips(candidates: Sequence[tuple[str, str]]) -> list[str]:
+    """Return the IPs of `(interface, ip)` pairs, the best for a node first.
+
+    IPv4 comes first. Within a version, so do the kernel's source addresses, and then those that are not on
+    the loopback interface, where the hosts behind a load balancer keep their shared address.
+    """
+
+    def rank(candidate: tuple[str, str]) -> tuple[bool, bool, bool]:
+        interface, ip = candidate
+        return ":" in ip, _neighbourhood_source(ip) != ip, interface in _LOOPBACK_INTERFACES
+
+    return [ip for _, ip in sorted(candidates, key=rank)]
 
 
 def is_own_ip(ip: str) -> bool:
     """Return whether this host has `ip`. Only then is `ip` the source of the route to itself."""
-    return is_loopback(ip) or find_source_ip([str(Address(ip, 9))]) == ip
+    return is_loopback(ip) or _route_source(ip) == ip
 
 
 def is_offline() -> bool:
@@ -60,7 +172,7 @@ def is_offline() -> bool:
 
 
 def list_interface_ips() -> list[tuple[str, str]]:
-    """Return `(interface, ip)` for each of this host's IPs that is not link-local, IPv4 first."""
+    """Return `(interface, ip)` for each of this host's IPs that is not link-local."""
     import ifaddr  # deferred: it loads ctypes, and most nodes never list their interfaces
 
     try:
@@ -73,11 +185,10 @@ def list_interface_ips() -> list[tuple[str, str]]:
         for adapter in adapters
         for each in adapter.ips
     ]
-    usable = [(interface, ip) for interface, ip in found if not ipaddress.ip_address(ip).is_link_local]
-    return sorted(usable, key=lambda pair: ":" in pair[1])
+    return [(interface, ip) for interface, ip in found if not ipaddress.ip_address(ip).is_link_local]
 
 
-def wildcard_addresses(port: str, peers: Iterable[str] = (), ip: str = "") -> tuple[str, str]:
+def wildcard_addresses(port: str, peers: Sequence[str] = (), ip: str = "") -> tuple[str, str]:
     """Return `(listen, advertise)` for listening on all interfaces at `port`.
 
     The advertised IP is `ip`, or else `detect_own_ip(peers)`. If that is 127.0.0.1, both addresses are

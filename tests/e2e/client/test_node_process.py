@@ -9,17 +9,17 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import gossip.aio
 from gossip import Cluster, MemberJoined, MemberLeft, MemberUpdated, NodeFailed, Refused, TooFew
-from gossip.client import addresses
 from gossip.client.addresses import reserve_address
 from gossip.client.node_log import start_log_forwarding
 from gossip.client.process import NodeProcess
+from gossip.config import own_address
 from gossip.testing import World
 from tests.support.library import next_event_about, run_async_in_thread, warm_nodes
 from tests.support.processes import DEADLINE_S, HOST, ROOT, free_ports, wait_until
@@ -140,12 +140,12 @@ def test_wait_false_starts_the_node_in_the_background(cluster: Cluster) -> None:
 def test_a_hanging_resolver_does_not_block_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
     may_answer, answered = threading.Event(), list[bool]()
 
-    def own_ip(peers: Sequence[str] = ()) -> str:
-        if peers:
+    def own_ip(peers: Iterable[str]) -> str:
+        if "db.invalid:5001" in peers:
             answered.append(may_answer.wait(DEADLINE_S))
         return "127.0.0.1"
 
-    monkeypatch.setattr(addresses, "detect_own_ip", own_ip)
+    monkeypatch.setattr(own_address, "find_source_ip", own_ip)
     with Cluster("db.invalid:5001", wait=False) as cluster:
         assert cluster.members() == [cluster.me] and not answered
     may_answer.set()

@@ -20,6 +20,18 @@ print(*wildcard_addresses("5001"), is_offline())
 LAN = "ip link add lan0 type bridge; ip addr add 10.77.0.7/24 dev lan0; ip link set lan0 up"
 
 LAN_6 = "ip link add lan0 type bridge; ip link set lan0 up; ip addr add fd00::7/64 dev lan0 nodad"
+LINK_LOCAL = "ip addr add 169.254.172.2/22 dev lan0; ip route add default via 169.254.172.1"
+
+
+def run_in_network(setup: str, program: str) -> str:
+    """Return the output of a Python program, in a network namespace that the script `setup` prepares."""
+    if reason := find_skip_reason():
+        pytest.skip(reason)
+    script = f'ip link set lo up; {setup}; exec "$@"'
+    command = ["unshare", "--map-root-user", "--net", "sh", "-c", script, "sh", sys.executable, "-c", program]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.strip()
 
 
 @pytest.mark.parametrize(
@@ -28,17 +40,31 @@ LAN_6 = "ip link add lan0 type bridge; ip link set lan0 up; ip addr add fd00::7/
         (LAN, "0.0.0.0:5001 10.77.0.7:5001 False"),
         (f"{LAN}; ip route add default via 10.77.0.1 src 10.77.0.7", "0.0.0.0:5001 10.77.0.7:5001 False"),
         (f"{LAN_6}; ip route add default via fd00::1", "[::]:5001 [fd00::7]:5001 False"),
+        (f"{LAN_6}; ip route add default via fd00::1; {LINK_LOCAL}", "[::]:5001 [fd00::7]:5001 False"),
         ("true", "127.0.0.1:5001 127.0.0.1:5001 True"),
     ],
-    ids=["no route", "a route", "IPv6 alone", "no network"],
+    ids=["no route", "a route", "IPv6 alone", "link-local IPv4", "no network"],
 )
 def test_a_wildcard_listener_advertises_a_reachable_ip(setup: str, found: str) -> None:
-    if reason := find_skip_reason():
-        pytest.skip(reason)
-    script = f'ip link set lo up; {setup}; exec "$@"'
-    looking = ["unshare", "--map-root-user", "--net", "sh", "-c", script, "sh", sys.executable, "-c", LOOK]
-    done = subprocess.run(looking, cwd=ROOT, capture_output=True, text=True, timeout=60)
-    assert done.stdout.strip() == found, done.stderr
+    assert run_in_network(setup, LOOK) == found
+
+
+def test_a_node_prefers_the_kernels_source_address() -> None:
+    setup = """
+        ip link add lan0 type bridge; ip link set lan0 up; ip link add lan1 type bridge; ip link set lan1 up
+        ip addr add 10.9.0.200/32 dev lo
+        ip addr add 10.9.0.100/32 dev lan0; ip addr add 10.9.0.101/32 dev lan0
+        ip addr add 10.9.0.5/24 dev lan0; ip addr add 10.9.0.4/24 dev lan0
+        ip addr add fd00::5/64 dev lan1 nodad
+        ip addr add fd00::99/64 dev lan1 nodad preferred_lft 0
+        ip addr add fd01::99/64 dev lan1 nodad preferred_lft 0"""
+    program = """
+from gossip.config.listen import ListenRule
+from gossip.config.own_address import detect_own_ip
+print(*(ListenRule(each, 5001).matching_ips()[0] for each in ("lan1", "fd00::/8", "lan0", "10.9.0.0/24")))
+print(*(detect_own_ip(seeds) for seeds in ([], ["10.9.0.100:5001"], ["10.9.0.200:5001"])))
+"""
+    assert run_in_network(setup, program).split() == 2 * ["fd00::5"] + 5 * ["10.9.0.5"]
 
 
 def test_a_service_without_a_network_exits_to_be_restarted(monkeypatch: pytest.MonkeyPatch) -> None:
