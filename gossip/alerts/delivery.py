@@ -40,6 +40,9 @@ _RETRY_BUDGET_S = 20.0
 _USUAL_WAIT_S = 5.0  # after HTTP 429 without a delay, as from ntfy
 _SHORTEST_WAIT_S = 0.1
 _LONGEST_WAIT_S = 300.0
+_OLD_DISCORD_API: Final = re.compile(
+    r"^(https?://(?:[^/?]*[.@])?discord(?:app)?\.com\.?(?::\d+)?/api)(?:/v[67])?(?=/webhooks/)", re.IGNORECASE
+)
 _REFUSED: Final = "the receiver refused the alert"
 _STAGE_FAILURES: Final = {
     Stage.LOOKUP: "the name lookup failed",
@@ -156,9 +159,10 @@ def _post(recipient: ReceiverSpec, encode: Callable[[], Content], deadline: floa
     `deadline` is a monotonic time. Returns what `send_alert` returns. Raises _FormatRejected for a bad
     request, and else NotDelivered.
     """
+    url = _pin_discord_version(recipient.url)
     wait_left_s = _RETRY_BUDGET_S
     for _ in range(_ATTEMPTS_MAX):
-        response = _post_once(recipient.url, encode, max(1, round(deadline - time.monotonic())))
+        response = _post_once(url, encode, max(1, round(deadline - time.monotonic())))
         after_s = _rate_limit_s(response)
         if response.status != _TOO_MANY_REQUESTS or after_s > wait_left_s:
             break
@@ -175,6 +179,14 @@ def _post(recipient: ReceiverSpec, encode: Callable[[], Content], deadline: floa
         error.retry_after_s = after_s
         raise error
     raise NotDelivered(f"{_REFUSED}: {answer}")
+
+
+def _pin_discord_version(url: str) -> str:
+    """Make a Discord webhook use API version 10. The default version gives Retry-After in milliseconds.
+
+    The receiver's own URL stays as it is, because nodes of all releases must agree on its fingerprint.
+    """
+    return _OLD_DISCORD_API.sub(r"\1/v10", url)
 
 
 def _post_once(url: str, encode: Callable[[], Content], timeout_s: float) -> Response:

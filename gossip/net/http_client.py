@@ -151,12 +151,16 @@ class HttpClient:
         body_bytes_max: int,
         body_deadline: float,
     ) -> Response:
-        """Connect if necessary, and exchange one request for its response. Raises RequestError."""
+        """Connect if necessary, and exchange one request for its response. Raises RequestError.
+
+        A server may close an idle connection just as it is reused. The request is then sent on a new one.
+        """
         origin = _Origin.of(url)
         is_fresh = monotonic() < self._connected_at + _CONNECTION_AGE_MAX_S
-        if not (
+        is_reused = (
             self._sock is not None and self._peer == (origin, tls) and is_fresh and dial.is_open(self._sock)
-        ):
+        )
+        if not is_reused:
             self._connect(origin, tls)
         body, content_headers = content() if callable(content) else content
         headers = {
@@ -169,9 +173,15 @@ class HttpClient:
         }
         target = f"{url.path or '/'}{url.query and f'?{url.query}'}"
         self._stage = Stage.RECEIVER
-        response, is_reusable = self._exchange(
-            self._sock, method, target, headers, body, body_bytes_max, body_deadline
-        )
+        try:
+            response, is_reusable = self._exchange(
+                self._sock, method, target, headers, body, body_bytes_max, body_deadline
+            )
+        except RequestError as error:
+            if not (is_reused and isinstance(error.__cause__, ConnectionError)):
+                raise
+            self.close()
+            return self._request_once(method, url, content, tls, credentials, body_bytes_max, body_deadline)
         if not (self._keep_alive and is_reusable):
             self.close()
         return response

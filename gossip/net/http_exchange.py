@@ -21,7 +21,7 @@ from urllib3.exceptions import HTTPError
 from urllib3.util import SKIP_HEADER
 
 from gossip.net.bounded_response import BoundedSocket
-from gossip.net.http_messages import RequestError, Response, Stage, describe_error
+from gossip.net.http_messages import RequestError, Response, Stage, describe_error, is_certificate_refusal
 
 _TUNNEL_HEADERS: Final = {"Accept-Encoding": SKIP_HEADER, "User-Agent": SKIP_HEADER}  # CONNECT needs neither
 _BODY_WAIT_S: Final = 2.0  # the status is the answer, so a body that never ends must not fail the request
@@ -71,7 +71,9 @@ def exchange(
         except RemoteDisconnected as error:
             raise RequestError(Stage.RECEIVER, "closed the connection without a response") from error
         except OSError as error:
-            raise RequestError(Stage.RECEIVER, describe_error(error)) from error
+            # In TLS 1.3, the server refuses a certificate only after the client has sent its request.
+            stage = Stage.TLS if is_certificate_refusal(error) else Stage.RECEIVER
+            raise RequestError(stage, describe_error(error)) from error
         except (HTTPException, HTTPError, ValueError) as error:
             raise RequestError(Stage.RECEIVER, "sent a response that is not HTTP") from error
         with closing(raw):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from base64 import b64encode
 from collections.abc import Mapping
+from datetime import UTC
 from email.utils import parsedate_to_datetime
 from enum import StrEnum
 from types import MappingProxyType
@@ -18,6 +19,7 @@ from gossip.net.https import UnusableFileError
 NO_HEADERS: Final[Mapping[str, str]] = MappingProxyType({})
 _SECONDS: Final = re.compile(r"\s*([0-9]{1,30}(?:\.[0-9]*)?)\s*")
 _SECONDS_IN_JSON: Final = re.compile(r'"retry_after"\s*:\s*([0-9]{1,9}(?:\.[0-9]*)?)')
+_CERTIFICATE_ALERT: Final = re.compile(r"_ALERT_(\w*CERTIFICATE|UNKNOWN_CA|ACCESS_DENIED|DECRYPT_ERROR)")
 
 
 class Content(NamedTuple):
@@ -93,6 +95,12 @@ def describe_error(error: OSError) -> str:
     return (error.strerror or "can't be reached").lower()
 
 
+def is_certificate_refusal(error: BaseException | None) -> bool:
+    """Return whether `error` is a server's TLS alert about the client's certificate, or the lack of one."""
+    reason = getattr(error, "reason", None) if isinstance(error, ssl.SSLError) else None
+    return _CERTIFICATE_ALERT.search(reason or "") is not None
+
+
 def parse_retry_after(response: Response, now: float) -> float | None:
     """Return the seconds that a response asks the client to wait, or None. The caller sets an upper limit.
 
@@ -102,7 +110,8 @@ def parse_retry_after(response: Response, now: float) -> float | None:
     if found := _SECONDS.fullmatch(header) or _SECONDS_IN_JSON.search(response.text):
         return float(found[1])
     try:
-        return max(0.0, parsedate_to_datetime(header).timestamp() - now)
+        date = parsedate_to_datetime(header)
+        return max(0.0, date.replace(tzinfo=date.tzinfo or UTC).timestamp() - now)  # asctime names no zone
     except (ValueError, TypeError, OverflowError):
         return None
 

@@ -17,15 +17,21 @@ def find_proxy(host: str, port: int) -> SplitResult | None:
     """
     proxies = getproxies()
     text = proxies.get("https") or proxies.get("all", "")
-    if not text or proxy_bypass(f"{host}:{port}") or _is_in_networks(host, proxies.get("no", "")):
+    exceptions = proxies.get("no", "").lower().replace(",", " ").split()
+    if not text or proxy_bypass(f"{host}:{port}") or any(_matches(each, host, port) for each in exceptions):
         return None
     return parse_url(text if "://" in text else f"http://{text}", ("http",), "expected http://HOST:PORT")
 
 
-def _is_in_networks(host: str, no_proxy: str) -> bool:
-    """Return whether `host` is an IP in a network, such as 10.0.0.0/8, that `no_proxy` lists."""
-    for entry in no_proxy.split(","):
+def _matches(entry: str, host: str, port: int) -> bool:
+    """Return whether an entry of `no_proxy` covers a host.
+
+    An entry is `*`, an IP, a network such as 10.0.0.0/8, or a domain with an optional `.` or `*.` in front.
+    It may end in a port.
+    """
+    for pattern in (entry, entry.removesuffix(f":{port}")):  # an IPv6 address may seem to end in a port
         with suppress(ValueError):  # the host or the entry is a name
-            if ip_address(host) in ip_network(entry.strip().strip("[]"), strict=False):
+            if ip_address(host) in ip_network(pattern.strip("[]"), strict=False):
                 return True
-    return False
+    domain = pattern.removeprefix("*.").strip(".")
+    return domain == "*" or f".{host.lower().rstrip('.')}".endswith(f".{domain}")

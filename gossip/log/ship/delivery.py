@@ -9,10 +9,10 @@ from gevent import Timeout, ssl
 
 from gossip.config.sinks import Sink
 from gossip.core.text import describe_error
+from gossip.net.http_messages import is_certificate_refusal
 from gossip.net.https import TlsOptions
 
 REFUSAL_STATUSES: Final = frozenset({400, 413, 422})  # caused by the events; other statuses are retried
-_WANTS_CERTIFICATE: Final = frozenset({"TLSV13_ALERT_CERTIFICATE_REQUIRED", "TLSV1_ALERT_UNKNOWN_CA"})
 _PRIVATE_CA_HINT: Final = "if the collector has a private CA, set the option ca=FILE"
 _VERIFY_HINTS: Final = {  # by OpenSSL's X509_V_ERR code
     **dict.fromkeys((9, 10), "check the dates of the collector's certificate, and this host's clock"),
@@ -80,14 +80,15 @@ def explain_failure(failure: OSError) -> str:
     hint = _tls_hint(failure) or _tls_hint(failure.__cause__)
     if not hint and isinstance(failure, DeliveryError):
         hint = failure.hint
-    return "; ".join(filter(None, (describe_error(failure), hint)))
+    path = f"{failure.filename}: " if failure.filename else ""  # the spool has failed, not the collector
+    return "; ".join(filter(None, (path + describe_error(failure), hint)))
 
 
 def _tls_hint(error: BaseException | None) -> str:
     """Return the remedy for a TLS error, or "" for any other error."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return _VERIFY_HINTS.get(error.verify_code, _PRIVATE_CA_HINT)
-    reason = getattr(error, "reason", None) if isinstance(error, ssl.SSLError) else None
-    if reason in _WANTS_CERTIFICATE:
+    if is_certificate_refusal(error):
         return "the collector requires a client certificate that it trusts: set the option cert=FILE"
+    reason = getattr(error, "reason", None) if isinstance(error, ssl.SSLError) else None
     return "the port does not use TLS: check the sink's scheme" if reason == "WRONG_VERSION_NUMBER" else ""

@@ -55,6 +55,7 @@ class HttpTransport:
         self._content_type = sink.option("type", _CONTENT_TYPES[sink.format])
         self._is_payload_gzipped = sink.option("gzip", "yes") == "yes"
         self._sends_gzip = self._is_payload_gzipped
+        self._has_responded = False  # then the sink's scheme and port are right
 
     def deliver(self, payload: Sequence[bytes], timeout_s: float | None = None) -> Receipt:
         """Post a batch; raise DeliveryError unless the status is 2xx. After a 415, retry without gzip."""
@@ -89,7 +90,7 @@ class HttpTransport:
         elif self._is_payload_gzipped:
             body = gzip.decompress(body)
         try:
-            return self._client.request(
+            response = self._client.request(
                 "POST",
                 self._sink.name.removeprefix(f"{self._sink.format}+"),
                 Content(body, headers),
@@ -101,7 +102,10 @@ class HttpTransport:
                 body_bytes_max=RESPONSE_BYTES_MAX if self._sink.format == "otlp" else BODY_BYTES_MAX,
             )
         except RequestError as error:
-            raise _transport_error(self._sink, error, timeout_s) from error.__cause__
+            hint = "" if self._has_responded else _protocol_hint(self._sink)
+            raise _transport_error(error, timeout_s, hint) from error.__cause__
+        self._has_responded = True
+        return response
 
     def _refusal(self, response: Response, credentials: Mapping[str, str]) -> DeliveryError:
         """Return the error for a response whose status is not 2xx."""
@@ -132,14 +136,14 @@ class HttpTransport:
         return printable(text[:_REASON_MAX_CHARS])
 
 
-def _transport_error(sink: Sink, error: RequestError, timeout_s: float | None) -> OSError:
+def _transport_error(error: RequestError, timeout_s: float | None, protocol_hint: str) -> OSError:
     """Return a DeliveryError if the collector may have seen the request, and otherwise a plain OSError."""
     if error.stage is Stage.PROXY or isinstance(error, RedirectError):
         return OSError(error.reason)
     if error.stage is Stage.RECEIVER and error.is_timeout:
         return DeliveryTimeoutError(timeout_s, "if the collector is only slow, raise log.ship_timeout_s")
     if error.stage is Stage.RECEIVER:
-        return DeliveryError(error.reason, hint=_protocol_hint(sink))
+        return DeliveryError(error.reason, hint=protocol_hint)
     if isinstance(error.__cause__, OSError):  # the system's words, as for the other kinds of sink
         return OSError(describe_error(error.__cause__))
     return OSError(f"{error.stage}: {error.reason}")

@@ -133,3 +133,20 @@ def test_the_chats_are_strict(chats: None) -> None:
     for url in [url for url, chat in CHATS.items() if chat not in (mattermost, slack)]:
         with pytest.raises(NotDelivered, match="HTTP 4"):
             send_alert(parse_receiver(f"http://{url}"), lambda: AlertMessage("x" * 30_000, {}))
+
+
+@pytest.mark.parametrize(
+    ("url", "path"),
+    [
+        ("discord.com/api/webhooks/1/x", "/api/v10/webhooks/1/x/slack"),
+        ("ptb.discordapp.com:8080/api/v6/webhooks/1/x", "/api/v10/webhooks/1/x/slack"),
+        ("discord.com/api/v9/webhooks/1/x", "/api/v9/webhooks/1/x/slack"),
+        ("notdiscord.com/api/webhooks/1/x", "/api/webhooks/1/x"),
+    ],
+)
+def test_discord_is_asked_in_a_version_that_gives_retry_after_in_seconds(
+    chats: None, monkeypatch: pytest.MonkeyPatch, url: str, path: str
+) -> None:
+    monkeypatch.setitem(globals(), "CHATS", {url: lambda path, _: path})
+    send_alert(parse_receiver(f"http://{url}"), lambda: AlertMessage("x", {}))
+    assert [path] == HEARD

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -12,6 +13,7 @@ from typing import Any
 import gevent
 import pytest
 from gevent import socket, ssl
+from gevent.server import StreamServer
 
 from gossip.net import http_client
 from gossip.net.http_client import HttpClient
@@ -240,6 +242,52 @@ def test_a_callers_own_timeout_passes_through(silent: str) -> None:
 )
 def test_retry_after(header: str, body: bytes, wait_s: float | None) -> None:
     assert parse_retry_after(Response(429, "", {"Retry-After": header}, body), 10.0) == wait_s
+
+
+def test_a_date_without_a_zone_is_in_utc(monkeypatch: pytest.MonkeyPatch) -> None:
+    response = Response(429, "", {"Retry-After": "Thu Jan  1 00:01:00 1970"}, b"")
+    with monkeypatch.context() as abroad:
+        abroad.setenv("TZ", "EST5")
+        time.tzset()
+        wait_s = parse_retry_after(response, 10.0)
+    time.tzset()
+    assert wait_s == 50
+
+
+@pytest.mark.parametrize(
+    ("entry", "host", "is_direct"),
+    [
+        ("*.corp.test", "a.b.corp.test", True),
+        ("*.CORP.test:443", "a.corp.test.", True),
+        ("*", "a.test", True),
+        ("[fd00::1]:443", "fd00::1", True),
+        ("*.corp.test", "notcorp.test", False),
+        ("*.corp.test:8443", "a.corp.test", False),
+    ],
+)
+def test_no_proxy_takes_wildcards_and_ports(
+    entry: str, host: str, is_direct: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("https_proxy", "proxy.test:3128")
+    monkeypatch.setenv("no_proxy", f"localhost,{entry}")
+    assert (find_proxy(host, 443) is None) == is_direct
+
+
+def test_a_client_certificate_that_is_refused_after_the_handshake_is_a_tls_failure() -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    named_ca("Ours").issue_cert(SITE).configure_cert(context)
+    context.verify_mode = ssl.CERT_REQUIRED
+
+    def refuse(sock: socket.socket, _: object) -> None:
+        with pytest.raises(ssl.SSLError):
+            context.wrap_socket(sock.dup(), server_side=True)
+        while sock.recv(65_536):
+            pass
+
+    with closing(StreamServer((HOST, 0), refuse)) as server:
+        server.start()
+        error = failure(f"https://{HOST}:{server.server_port}/", tls=TlsOptions(verify=False))
+    assert error.stage is Stage.TLS and "certificate required" in error.reason
 
 
 def test_urllib3_is_loaded_with_the_first_client_and_works_with_monkey_patches() -> None:
