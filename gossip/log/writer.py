@@ -2,6 +2,7 @@
 
 - `write` never blocks and never raises, and lines keep their order.
 - When the queue is full, new lines are dropped and counted. One line reports the count once there is room.
+- After a failed write, such as to a full disk or a pipe without a reader, that report is retried regularly.
 - Lines are written whole. The only exception is a line longer than PIPE_BUF (a huge traceback) if the process
   exits while the reader is stalled. A partial line left by an earlier process is terminated first.
 """
@@ -24,6 +25,7 @@ from gossip.log.local_format import LineFormat, choose_line_format, keep_json
 from gossip.log.worker_thread import WorkerThread
 
 _BATCH_LINES = 512  # a round trip to the thread costs about 40 us, so lines are batched
+_RETRY_S = 1.0
 _STREAM_PATHS = {"/dev/stdout": 1, "/dev/stderr": 2}
 
 
@@ -45,7 +47,7 @@ class LogWriter:
 
     At most `max_events` lines are queued. A line may wait `linger_s` so that several lines are written
     together. `on_written` is called after each batch. `name` is the destination's display name.
-    `line_format` is applied to each line when it is written.
+    `line_format` is applied to each line when it is queued.
     """
 
     def __init__(
@@ -73,20 +75,21 @@ class LogWriter:
         self._queue: deque[bytes | int] = deque()  # an int is a pending report of that many drops
         self._wake = Flag()
         self._idle = Flag()
-        self._closing = self._abandoned = self._broken = False
+        self._closing = self._abandoned = False
         # Not the hub's thread pool: name lookups can hang there, which is when the log is needed most.
         self._thread = WorkerThread()
         self.greenlet = Greenlet.spawn(self._run)
 
     def write(self, line: bytes) -> None:
         """Queue one line, including its newline, or drop it if the queue is full or closed. Never blocks."""
-        if self._closing or self._broken or len(self._queue) >= self._max_events:
+        if self._closing or len(self._queue) >= self._max_events:
             self.dropped += 1
             self._unreported += 1
             return
-        self._report_drops()
-        self._queue.append(line)
-        self._wake.set()
+        if text := self._line_format(line):
+            self._report_drops()
+            self._queue.append(text)
+            self._wake.set()
 
     def reopen(self) -> None:
         """Make the destination reopen its file before the next line."""
@@ -119,23 +122,20 @@ class LogWriter:
         self._abandoned = True
 
     def _run(self) -> None:
-        """Write batches until the writer is closed or the pipe breaks, then close the destination."""
-        while not self._broken:
+        """Write batches until the writer is closed, then close the destination."""
+        while self._queue or not self._closing:
             if self._queue:
                 self._write_batch()
-            elif self._closing:
-                break
             else:
                 self._idle.set()
                 self._wake.clear()
-                self._wake.wait()
+                if not self._wake.wait(None if self._failure is None else _RETRY_S):
+                    self._report_drops()
                 if self._linger_s and not self._closing:
                     gevent.sleep(self._linger_s)
-        if not self._broken:
-            self._report_drops()
-            self._put(list(self._queue), lambda: False)  # also completes a partially written line
+        self._report_drops()
+        self._put(list(self._queue), lambda: False)  # also completes a partially written line
         self._queue.clear()
-        self._broken = True
         self._thread.call(self._destination.close)
         self._thread.stop()
 
@@ -147,12 +147,11 @@ class LogWriter:
         taken, error = self._put(batch, lambda: self._abandoned)
         for _ in range(taken):
             self._queue.popleft()
-        self._broken = isinstance(error, BrokenPipeError)
-        if self._broken or self._abandoned:
+        if self._abandoned:
             self._discard(len(self._queue))
             return
         if error is not None:
-            # The next event reports these drops. A report now would loop on a full disk.
+            # The next event or retry reports these drops. A report now would loop on a full disk.
             self._discard(len(batch) - taken)
         else:
             self._report_drops()
@@ -163,8 +162,7 @@ class LogWriter:
 
     def _put(self, batch: Sequence[bytes | int], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
         """Write queue items in the thread; return how many were taken, and any error."""
-        rendered = (item if isinstance(item, bytes) else self._render_drop_report(item) for item in batch)
-        lines = list(map(self._line_format, rendered))
+        lines = [item if isinstance(item, bytes) else self._render_drop_report(item) for item in batch]
         result = self._thread.call(lambda: self._destination.put(lines, stopped))
         self._on_written()
         return result
@@ -177,7 +175,7 @@ class LogWriter:
 
     def _render_drop_report(self, dropped: int) -> bytes:
         assert self.render_dropped is not None, "a report is queued only when it can be rendered"
-        return self.render_dropped(dropped)
+        return self._line_format(self.render_dropped(dropped))
 
     def _discard(self, count: int) -> None:
         """Drop the first `count` queue items. The count in a dropped report carries over to the next one."""

@@ -6,6 +6,7 @@ import errno
 import json
 import os
 import resource
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -115,12 +116,36 @@ def test_reopens_after_external_rotation(tmp_path: Path, is_sink: bool) -> None:
     until(lambda: event_numbers(path.read_bytes().splitlines()) == [0])
     moved = path.rename(tmp_path / "moved")
     log.emit(SettingChanged("number", "", 1))
-    until(lambda: event_numbers(moved.read_bytes().splitlines()) == [0, 1])
+    until(lambda: path.exists() and event_numbers(path.read_bytes().splitlines()) == [1])
     outlet.reopen()
     log.emit(SettingChanged("number", "", 2))
     outlet.close(5)
-    assert event_numbers(moved.read_bytes().splitlines()) == [0, 1]
-    assert event_numbers(path.read_bytes().splitlines()) == [2]
+    assert event_numbers(moved.read_bytes().splitlines()) == [0]
+    assert event_numbers(path.read_bytes().splitlines()) == [1, 2]
+
+
+@pytest.mark.parametrize("removed", ["a/b/log", "a/b", "a"])
+def test_a_deleted_file_or_directory_is_created_again(tmp_path: Path, removed: str) -> None:
+    path = tmp_path / "a" / "b" / "log"
+    path.parent.mkdir(0o700, parents=True)
+    file = LogFile(path)
+    (os.remove if removed.endswith("log") else shutil.rmtree)(tmp_path / removed)
+    assert file.put(lines(0, 1), never) == (1, None)
+    file.close()
+    assert path.read_bytes() == LINE % 0
+    assert path.parent.stat().st_mode & 0o777 == 0o700
+
+
+def test_a_moved_file_serves_until_its_successor_can_be_opened(tmp_path: Path) -> None:
+    path = tmp_path / "log"
+    file = LogFile(path)
+    moved = path.rename(tmp_path / "moved")
+    path.mkdir()
+    assert file.put(lines(0, 1), never) == (1, None)
+    path.rmdir()
+    assert file.put(lines(1, 2), never) == (1, None)
+    file.close()
+    assert (moved.read_bytes(), path.read_bytes()) == (LINE % 0, LINE % 1)
 
 
 def test_a_failed_rename_or_open_only_drops_events(tmp_path: Path) -> None:
@@ -133,7 +158,7 @@ def test_a_failed_rename_or_open_only_drops_events(tmp_path: Path) -> None:
     until(lambda: len(event_numbers((folder / "log").read_bytes().splitlines())) == 10)
     (folder / "log").unlink()
     folder.rmdir()
-    file.reopen()
+    folder.touch()  # in the way of a new directory
     writer.write(LINE % 10)
     writer.close(5)
     assert writer.dropped == 1 and writer.greenlet.successful()

@@ -13,6 +13,7 @@ from gossip.core.wire.address import Address
 from gossip.log.daemon_events import ControlOpened, HubError
 from gossip.log.local_format import choose_line_format
 from gossip.log.logger import EventLog
+from tests.support.log.collectors import as_lines, sample_events
 from tests.support.log.recording_sink import RecordingSink
 
 PEER = Address("10.0.0.2", 7000)
@@ -35,12 +36,38 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
     os.close(screen)
 
 
-def test_a_console_line_has_time_level_event_and_fields() -> None:
+def test_a_console_line_has_time_level_event_and_fields_and_names_its_origin_once() -> None:
+    reformat = choose_line_format("console")
+    assert re.search(rb" date=\d{4}-\d\d-\d\d", first := reformat(json_line(DEATH))) and b"node=n:1" in first
     assert re.fullmatch(
-        rb"\S+Z \[warning *\] member_blacklisted +node=n:1 env=prod member=10.0.0.2:7000 reason=refused "
-        rb"retry_in_s=1.5 name='web 2' status=dead\n",
-        choose_line_format("console")(json_line(DEATH)),
+        rb"\d\d:\d\d:\d\dZ \[warning\] member_blacklisted env=prod member=10.0.0.2:7000 reason=refused "
+        rb'retry_in_s=1.5 name="web 2"\s+status=dead\n',
+        reformat(json_line(DEATH)),
     )
+    assert b" node=n:2 " in reformat(json_line(DEATH).replace(b"n:1", b"n:2"))
+
+
+def test_every_event_fits_into_120_columns_without_python_syntax() -> None:
+    reformat = choose_line_format("console")
+    plain = [event for event in sample_events() if "x" * 100 not in str(event)]
+    text = b"".join(map(reformat, as_lines(plain))).decode()
+    assert max(map(len, text.splitlines())) <= 120
+    assert " tags.app=web " in text
+    assert not re.search(r"=[{']|=(True|False|None)", text)
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_shown"),
+    [
+        ({"event": "pull_finished", "level": "info", "rejected": {}}, False),
+        ({"event": "pull_finished", "level": "info", "rejected": {"malformed": 1}}, True),
+        ({"event": "pull_failed", "level": "info"}, False),
+        ({"event": "pull_failed", "level": "warning"}, True),
+    ],
+)
+def test_routine_pulls_are_omitted(fields: dict[str, object], is_shown: bool) -> None:
+    (line,) = as_lines([{"ts": "2026-12-17T09:00:00.000000Z", **fields}])
+    assert bool(choose_line_format("console")(line)) == is_shown
 
 
 def test_an_events_own_timestamp_stays_a_field() -> None:
@@ -77,4 +104,5 @@ def test_only_the_journal_gets_priorities(monkeypatch: pytest.MonkeyPatch, name:
         prefixed = list(map(choose_line_format(name, journal.fileno()), lines))
         assert list(map(choose_line_format(name, other.fileno()), lines)) == plain
     assert [line[:3] for line in prefixed] == [b"<6>", b"<6>", b"<4>", b"<3>"]
-    assert [line[3:] for line in prefixed] == plain
+    assert [line[3:].split() for line in prefixed] == [line.split() for line in plain]
+    assert {line.count(b"\n") for line in prefixed} == {1}, "the journal takes each line for an event"

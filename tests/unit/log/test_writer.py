@@ -128,18 +128,52 @@ def test_a_drop_report_names_no_node_if_there_are_several(pipe: tuple[int, int])
     assert str(report["id"]).startswith("*/")
 
 
-def test_a_closed_pipe_stops_the_writer_for_good() -> None:
+def test_a_closed_pipe_is_reported_and_only_drops_events() -> None:
     read_fd, write_fd = os.pipe()
     os.close(read_fd)
     writer = LogWriter(write_fd, 100)
+    failures = []
+    writer.watch_failures(failures.append)
     writer.write(b"1\n")
-    writer.greenlet.join(WAIT_TIMEOUT_S)
-    assert writer.greenlet.dead and writer.greenlet.successful()
     writer.write(b"2\n")
     writer.close(WAIT_TIMEOUT_S)
-    assert writer.dropped == 2
+    assert writer.greenlet.successful() and writer.dropped == 2
+    assert [type(failure) for failure in failures] == [BrokenPipeError]
     with pytest.raises(OSError):
         os.fstat(write_fd)
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_named_pipe_recovers_with_its_reader_although_no_event_follows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_replaced: bool
+) -> None:
+    monkeypatch.setattr("gossip.log.writer._RETRY_S", 0.01)
+    path = tmp_path / "pipe"
+    os.mkfifo(path)
+    reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+    writer = open_file_writer(str(path), 100)
+    failures = []
+    writer.watch_failures(failures.append)
+    os.close(reader)
+    if is_replaced:
+        path.unlink()
+    EventLog(writer, "debug").bind("n").emit(counted(0))
+    until(lambda: failures, "the failure")
+    if is_replaced:
+        os.mkfifo(path)  # fails if the writer has created a regular file
+    reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+    until(lambda: failures[-1] is None, "the recovery")
+    writer.close(WAIT_TIMEOUT_S)
+    report = json.loads(os.read(reader, 4096))
+    os.close(reader)
+    assert (report["event"], report["count"]) == ("events_dropped", 1)
+
+
+def test_an_event_of_several_lines_counts_once(pipe: tuple[int, int]) -> None:
+    destination = DescriptorDestination(pipe[1])
+    assert destination.put([b"a\n b\n", b"c\n"], never) == (2, None)
+    destination.close()
+    assert os.read(pipe[0], 100) == b"a\n b\nc\n"
 
 
 def test_a_full_disk_only_drops_events() -> None:
