@@ -34,6 +34,8 @@ if TYPE_CHECKING:
     from gossip.log.ship.shipper import Emit, Shipper, ShipperView
     from gossip.log.ship.spool import Spool
 
+CLOSE_S: Final = 1.0  # how long a process that stops waits for its log
+CONFIRM_LAST_S: Final = 4.0  # and then for TCP sinks; enough for the default of their option `confirm_s`
 _LINGER_S: Final = 0.02  # batches writes to the spool; `kill -9` loses at most this much of the log
 
 
@@ -81,16 +83,18 @@ class LogRouter:
         """Return the current progress of each remote sink."""
         return [shipper.view() for shipper in self._shippers]
 
-    def close(self, timeout_s: float) -> None:
-        """Write and ship pending lines for up to `timeout_s`, then stop. The next start ships what is
-        spooled.
+    def close(self, timeout_s: float, confirm_s: float = 0.0) -> None:
+        """Write and ship pending lines for up to `timeout_s`, then stop. The next start ships the rest.
+
+        A TCP sink that has sent everything gets up to `confirm_s` more for the confirmation.
         """
         deadline = time.monotonic() + timeout_s
         gevent.joinall([gevent.spawn(writer.close, timeout_s) for writer in self._writers], raise_error=True)
         for shipper in self._shippers:
-            shipper.finish()
+            shipper.finish(deadline + confirm_s)
         greenlets = [shipper.greenlet for shipper in self._shippers if shipper.greenlet is not None]
         gevent.joinall(greenlets, timeout=max(0.0, deadline - time.monotonic()))
+        gevent.joinall([each.greenlet for each in self._shippers if each.is_confirming], timeout=confirm_s)
         for shipper in self._shippers:
             shipper.close()
         if self._spool is not None:
@@ -110,7 +114,8 @@ class _ReformattingSink:
         self._line_format = line_format
 
     def write(self, line: bytes) -> None:
-        self._sink.write(self._line_format(line))
+        for part in self._line_format(line).splitlines(keepends=True):
+            self._sink.write(part)
 
 
 def open_log_router(
@@ -149,7 +154,9 @@ def open_log_router(
     directory = spool_directory(settings)
     if not log.spool_dir:
         adopt_former_spools(directory, advertised_address(settings), log.spool_max_bytes, remote)
-    spool = Spool(directory, log.spool_max_bytes)
+    # A node that has just been stopped may still hold the spool, while it waits for a confirmation.
+    lock_wait_s = CLOSE_S + CONFIRM_LAST_S if any(sink.is_confirmed_stream for sink in remote) else 0.0
+    spool = Spool(directory, log.spool_max_bytes, lock_wait_s)
     shippers = [
         create_shipper(name, sink, spool, log)
         for name, sink in zip(sink_display_names(remote), remote, strict=True)

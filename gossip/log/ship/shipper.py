@@ -63,7 +63,10 @@ _SHIPPING_EVENTS: Final = frozenset(
 _REFUSALS_MAX: Final = 3  # a single event becomes a suspect after this many refusals,
 _FAILURES_MAX: Final = 5  # or after this many other failures
 _CONFIRMATIONS: Final = 3  # rounds with a control event that confirm an ambiguous failure
-_BUSY_STATUSES: Final = frozenset({429, 503})  # never caused by an event's content
+# These come from a busy collector or from a gateway, never from an event's content. OTLP lists them as
+# retryable, and also a request that gets no response.
+_RETRYABLE_STATUSES: Final = frozenset({429, 502, 503, 504})
+_OTLP_RETRYABLE_STATUSES: Final = _RETRYABLE_STATUSES | {0, 408}
 
 Emit = Callable[[Event], None]
 
@@ -111,6 +114,7 @@ class Shipper:
         self._transport = transport
         self._is_http = sink.is_http
         self._is_loki = sink.format == "loki"
+        self._retryable_statuses = _OTLP_RETRYABLE_STATUSES if sink.format == "otlp" else _RETRYABLE_STATUSES
         self._offset_path = offset_path(spool.directory, sink)
         self._refused_path = spool.directory / f"{sink.key}{REFUSED_SUFFIX}"
         found = load_offset(self._offset_path)
@@ -132,6 +136,8 @@ class Shipper:
         self._lookahead_level = 0
         self._last_warning = ""
         self._is_failing = self._is_idle = self._closing = self._is_unsaved = False
+        self._confirm_by = 0.0
+        self.is_confirming = False  # finishing: everything is sent, and only the confirmation is missing
         self._oldest_s = time.time()
         self._rng = Random()
         self._wake = Flag()
@@ -156,8 +162,12 @@ class Shipper:
             self._is_idle = False
             self._wake.set()
 
-    def finish(self) -> None:
-        """Make the greenlet exit once it has shipped the whole spool. Does not wait."""
+    def finish(self, confirm_by: float) -> None:
+        """Make the greenlet exit once it has shipped the whole spool. Does not wait.
+
+        The greenlet waits for no confirmation that is due after the monotonic time `confirm_by`.
+        """
+        self._confirm_by = confirm_by
         self._closing = True
         self._wake.set()
 
@@ -327,11 +337,10 @@ class Shipper:
         return isinstance(failure, DeliveryError) and failure.status in self._refusal_statuses
 
     def _may_be_caused_by_event(self, failure: OSError) -> bool:
-        """Return whether an event may have caused this failure of a plain HTTP collector (not Loki, not
-        busy).
-        """
-        is_plain = self._is_http and not self._is_loki
-        return is_plain and isinstance(failure, DeliveryError) and failure.status not in _BUSY_STATUSES
+        """Return whether an event may have caused this failure of an HTTP collector other than Loki."""
+        if not self._is_http or self._is_loki:
+            return False
+        return isinstance(failure, DeliveryError) and failure.status not in self._retryable_statuses
 
     def _resolve_suspect_event(self, batch: Batch, failure: OSError, *, is_report: bool) -> bool:
         """Test whether the single event in `batch` is at fault, by alternating it with control events.
@@ -347,10 +356,12 @@ class Shipper:
             rounds = 1
         else:
             rounds = _CONFIRMATIONS
-        for _ in range(rounds):
+        for turn in range(rounds):
             if not self._accepts_another(batch.start.after(batch.lines)):
                 return False
             again = self._try_send(batch)
+            if turn and again is not None:  # round robin may send every other request to a broken collector
+                again = self._try_send(batch)
             if again is None:
                 self._on_accepted(batch)
                 return True

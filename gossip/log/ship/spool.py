@@ -16,6 +16,7 @@ import errno
 import os
 import re
 import shutil
+import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -23,6 +24,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
 
+import gevent
 import msgspec
 
 from gossip.config.data_dir import (
@@ -35,7 +37,7 @@ from gossip.config.sinks import Sink
 from gossip.core.text import describe_error
 from gossip.core.wire.address import Address
 from gossip.log.daemon_events import SpoolDamaged
-from gossip.log.destinations import Destination
+from gossip.log.destinations import Destination, is_same_file
 from gossip.log.writer import LogOpenError
 from gossip.util.exhaustion import exhausted_resource
 
@@ -44,6 +46,8 @@ _SEGMENT_MIN_BYTES = 64 * 1024
 _SEGMENT_MAX_BYTES = 8 * 1024 * 1024
 _SEGMENT_NAME: Final = re.compile(r"events-(\d{18})-(\d{15})\.jsonl", re.ASCII)
 _READ_BYTES: Final = 1024 * 1024
+_LOCK_POLL_S: Final = 0.1
+_IN_USE: Final = "another process ships from it; stop that process or choose another directory"
 
 
 class SpoolPosition(NamedTuple):
@@ -64,8 +68,11 @@ class Spool(Destination):
     deleted.
     """
 
-    def __init__(self, directory: str | Path, max_bytes: int) -> None:
-        """Create and lock the directory, and resume after its last complete line. Raises LogOpenError."""
+    def __init__(self, directory: str | Path, max_bytes: int, lock_wait_s: float = 0.0) -> None:
+        """Create and lock the directory, and resume after its last complete line. Raises LogOpenError.
+
+        If another process holds the lock, wait up to `lock_wait_s` for it.
+        """
         self._max_bytes = max_bytes
         self._segment_bytes = min(_SEGMENT_MAX_BYTES, max_bytes // _SEGMENTS)
         self._fd = -1
@@ -76,13 +83,9 @@ class Spool(Destination):
             :1
         ]  # by default, keep everything
         self.damaged = deque[SpoolDamaged]()  # waiting to be logged by a shipper
-        in_use = "another process ships from it; stop that process or choose another directory"
-        with translate_directory_errors("log.spool_dir", str(directory), in_use, LogOpenError):
+        with translate_directory_errors("log.spool_dir", str(directory), _IN_USE, LogOpenError):
             self.directory = Path(directory).expanduser()
-            try:
-                self._lock = FileLock(self.directory / "lock")
-            except FileExistsError:
-                raise ValueError("it is not a directory") from None
+            self._lock, self._lock_status = self._wait_for_lock(lock_wait_s)
             try:
                 self._recover()
             except OSError:
@@ -93,6 +96,24 @@ class Spool(Destination):
     def release(self) -> None:
         """Unlock the directory. Call this after the last read."""
         self._lock.release()
+
+    def _wait_for_lock(self, wait_s: float) -> tuple[FileLock, os.stat_result]:
+        deadline = time.monotonic() + wait_s
+        while time.monotonic() < deadline:
+            with suppress(BlockingIOError):
+                return self._take_lock()
+            gevent.sleep(_LOCK_POLL_S)
+        return self._take_lock()
+
+    def _take_lock(self) -> tuple[FileLock, os.stat_result]:
+        """Create the directory if necessary; return its lock and the lock file's status. Raises OSError."""
+        path = self.directory / "lock"
+        try:
+            return FileLock(path), path.stat()
+        except FileExistsError:
+            raise NotADirectoryError(errno.ENOTDIR, "it is not a directory") from None
+        except BlockingIOError as error:
+            raise BlockingIOError(error.errno, _IN_USE) from None
 
     def quarantine(self, path: Path, error: OSError) -> None:
         """Rename a file that failed with `error`, and queue a SpoolDamaged event.
@@ -140,12 +161,17 @@ class Spool(Destination):
         limit.
 
         After a failed write (a full disk), a fully read segment is deleted even if it is small. A segment
-        that was removed or quarantined is not written to again.
+        that was removed or replaced is not written to again, and a removed directory is created again.
         """
+        if not is_same_file(self._lock_status, self.directory / "lock"):
+            former = self._lock
+            self._lock, self._lock_status = self._take_lock()
+            former.release()
         size = self.end.byte - self.segment_starts[-1].byte
         is_read = size > 0 and min(self.readers(), default=self.end).byte >= self.end.byte
         is_done = is_read and (self._last_write_failed or size >= _SEGMENT_MIN_BYTES)
-        if is_done or size >= self._segment_bytes or self._is_segment_missing(self.segment_starts[-1]):
+        is_in_place = is_same_file(os.fstat(self._fd), self._segment_path(self.segment_starts[-1]))
+        if is_done or size >= self._segment_bytes or not is_in_place:
             if not is_read:
                 os.fsync(self._fd)
             self._open_segment(self.end)
@@ -154,13 +180,6 @@ class Spool(Destination):
             if following.byte <= read_up_to or self.end.byte - start.byte > self._max_bytes:
                 self.segment_starts = tuple(other for other in self.segment_starts if other != start)
                 self._segment_path(start).unlink(missing_ok=True)
-
-    def _is_segment_missing(self, start: SpoolPosition) -> bool:
-        try:
-            self._segment_path(start).stat()
-        except OSError as error:
-            return isinstance(error, FileNotFoundError)
-        return False
 
     def _open_segment(self, start: SpoolPosition) -> None:
         """Open or create the segment that begins at `start`, make it current, and set `end` to `start`."""
@@ -235,7 +254,7 @@ class Spool(Destination):
                 data = _read_whole_lines(
                     self._segment_path(start), at.byte - start.byte, max_bytes, following.byte - at.byte
                 )
-            except FileNotFoundError:
+            except (FileNotFoundError, NotADirectoryError):
                 if start in self.segment_starts:  # deleted externally: skip it, as if it had expired
                     at = following
                 continue

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sys
 import time
+from contextlib import suppress
 from typing import NamedTuple
 
 from gossip.config.sinks import Sink
@@ -44,6 +45,7 @@ class StreamShipper(Shipper):
         self._current: _Unconfirmed | None = None  # on the open connection
         self._previous: _Unconfirmed | None = None  # on the connection before it
         self._window = sys.maxsize  # events per connection
+        self._was_closed_early = False  # the last failure may come from a load balancer without a collector
 
     @property
     def _unsent(self) -> SpoolPosition:
@@ -57,14 +59,14 @@ class StreamShipper(Shipper):
             is_waiting = bool(self._current or self._previous)
             due_in_s = self._stream.due_at - time.monotonic() if is_waiting else None
             try:
+                if self._closing and self._unsent.byte >= self._spool.end.byte:
+                    self._confirm_last()
+                    return
                 if due_in_s is not None and due_in_s <= 0:
                     self._confirm()
                 elif self._can_send():
                     self._wait_for_batch()
                     self._send_batch()
-                elif self._closing:
-                    self._stream.flush(self._settings.ship_timeout_s)
-                    return
                 else:
                     self._is_idle = True
                     self._wake.wait(due_in_s)
@@ -81,6 +83,9 @@ class StreamShipper(Shipper):
 
     def _send_batch(self) -> None:
         """Read the next batch and write it to the connection. Raises OSError."""
+        if self._was_closed_early:
+            self._stream.probe(self._settings.ship_timeout_s)
+            self._was_closed_early = False
         start = self._unsent
         size = min(self._batch_size, self._room())
         batch = self._thread.call(lambda: self._read_batch(start, size))
@@ -111,12 +116,10 @@ class StreamShipper(Shipper):
     def _confirm(self) -> None:
         """Confirm the previous connection's events, and end the current connection. Raises OSError."""
         self._stream.check()
-        if (confirmed := self._previous) is not None:
-            self._advance_to(confirmed.end)
-            self._previous = None
-            self._sent += confirmed.events
+        if self._previous is not None:
             self._oldest_s = self._current.oldest_s if self._current else time.time()
-            self._on_success()
+            self._settle(self._previous)
+            self._previous = None
         if self._current is None:
             self._stream.close()
             return
@@ -127,12 +130,32 @@ class StreamShipper(Shipper):
         self._previous = self._current
         self._current = None
 
+    def _confirm_last(self) -> None:
+        """Confirm all events before the node stops, unless that would take too long or fails."""
+        if not (self._previous or self._current):
+            return
+        if self._stream.due_at > self._confirm_by:
+            self._stream.flush(self._settings.ship_timeout_s)
+            return
+        self.is_confirming = True
+        with suppress(OSError):
+            if self._stream.finish(self._settings.ship_timeout_s):
+                for confirmed in filter(None, (self._previous, self._current)):
+                    self._settle(confirmed)
+
+    def _settle(self, confirmed: _Unconfirmed) -> None:
+        """Count a connection's events as delivered."""
+        self._sent += confirmed.events  # first: `_advance_to` yields, and the lag is then already gone
+        self._on_success()
+        self._advance_to(confirmed.end)
+
     def _go_back(self, failure: OSError) -> None:
         """Forget what is unconfirmed, so that it is sent again, and back off."""
         # A timeout while connecting says nothing about how fast the collector reads.
         is_slow = isinstance(failure, DeliveryTimeoutError) and self._stream.is_connected
         if is_slow and self._current is not None:
             self._window = max(1, self._current.events // 2)
+        self._was_closed_early = self._stream.is_connected and not is_slow
         self._stream.close()
         self._current = self._previous = None
         self._back_off(failure)

@@ -20,17 +20,17 @@ from gossip.log.ship.delivery import (
     Receipt,
     SinkTransport,
     delivery_deadline,
-    tls_options,
 )
 from gossip.log.ship.http_transport import HttpTransport
+from gossip.log.ship.tcp import closed_error, connect, send, stays_open
 from gossip.net import dial
-from gossip.net.https import start_tls
 from gossip.util.system import unacknowledged_bytes
 
 _DATAGRAM_MAX_BYTES: Final = 65_507
 _DATAGRAMS_IN_A_ROW: Final = 256
 _POLL_S: Final = 0.005
 _LOOK_UP_EVERY_S: Final = 30.0
+_TLS_REFUSAL_S: Final = 2.0  # how long a collector may take to refuse the client's certificate
 
 
 def create_transport(sink: Sink) -> SinkTransport:
@@ -40,12 +40,6 @@ def create_transport(sink: Sink) -> SinkTransport:
     if sink.kind == "syslog+unix":
         return UnixTransport(sink)
     return DatagramTransport(sink) if sink.kind == "syslog+udp" else StreamTransport(sink)
-
-
-def connect(sink: Sink) -> Any:
-    """Return a TCP socket connected to a sink; with TLS, the certificate is verified. Raises OSError."""
-    sock = dial.open_socket(sink.host, sink.port)
-    return start_tls(sock, sink.host, tls_options(sink)) if sink.is_tls else sock
 
 
 class _SocketTransport:
@@ -86,18 +80,33 @@ class _SocketTransport:
 
 
 class StreamTransport(_SocketTransport):
-    """Delivers over TCP or TLS with `confirm=sent`: the ACKs of the collector's kernel confirm a batch."""
+    """Delivers over TCP or TLS with `confirm=sent`: the ACKs of the collector's kernel confirm a batch.
+
+    The kernel also acknowledges the data of a client that TLS then refuses. The first batch on a TLS
+    connection therefore counts only if the connection stays open afterwards.
+    """
+
+    def deliver(self, payload: Sequence[bytes], timeout_s: float | None = None) -> Receipt:
+        """Send an encoded batch within `timeout_s`, and wait for a possible refusal. Raises OSError."""
+        known = self._sock
+        receipt = super().deliver(payload, timeout_s)
+        if self._sink.is_tls and self._sock is not known:
+            self._require_open(_TLS_REFUSAL_S)
+        return receipt
 
     def _send(self, payload: Sequence[bytes]) -> None:
-        if self._sock is None or not dial.is_open(self._sock) or self._has_moved():
+        if self._sock is None or not stays_open(self._sock) or self._has_moved():
             self.close()
             self._sock = connect(self._sink)
             self._resolve_at = monotonic() + _LOOK_UP_EVERY_S
-        self._sock.sendall(b"".join(payload))
+        send(self._sock, b"".join(payload))
         while unacknowledged_bytes(self._sock):
-            gevent.sleep(_POLL_S)
-        if not dial.is_open(self._sock):
-            raise DeliveryError("the collector closed the connection")
+            self._require_open(_POLL_S)
+        self._require_open(0.0)
+
+    def _require_open(self, for_s: float) -> None:
+        if not stays_open(self._sock, for_s):
+            raise closed_error(self._sink, "the collector closed the connection")
 
     def _has_moved(self) -> bool:
         """Resolve the collector's name periodically; return whether the connected address is gone from it."""

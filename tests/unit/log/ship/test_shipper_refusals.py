@@ -207,6 +207,46 @@ def test_a_pair_of_servers_of_which_one_is_broken_gets_everything(
     assert set(collector.numbers()) == set(range(60))
 
 
+@pytest.mark.parametrize(
+    ("kind", "status", "failures"),
+    [("otlp+", 502, 20), ("otlp+", 504, 20), ("otlp+", RESET, 20), ("", 502, 20), ("", 500, 1)],
+)
+def test_no_event_is_blamed_for_the_failures_of_a_gateway(
+    kind: str, status: int, failures: int, ship: ShippingLogFactory, tmp_path: Path
+) -> None:
+    """Event 0 fails five times. After that, it fails so many times after each other event."""
+    left = 5
+
+    def judge(events: list[dict[str, Any]]) -> int:
+        nonlocal left
+        if "unlucky" not in json.dumps(events):
+            left = failures
+            return 204
+        left -= 1
+        return status if left >= 0 else 204
+
+    with judging(judge) as collector:
+        one = ship(tmp_path, kind + collector.url, batch_max_events=1, retry_max_s=0.01)
+        one.emit_numbered(1, text="unlucky")
+        one.emit_numbered(10)
+        until(is_done(one), "everything decided")
+    assert one.router.shipper_views()[0].refused == 0
+
+
+def test_a_connection_closed_as_it_is_reused_is_no_failure_and_suggests_no_tls(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
+    statuses = iter([204, RESET, 204, RESET, RESET])
+    with judging(lambda events: next(statuses, 204)) as collector:
+        one = ship(tmp_path, collector.url, batch_max_events=1)
+        one.emit_numbered(2)
+        until(is_done(one), "both sent")
+        assert one.reports == []
+        one.emit_numbered(1)
+        until(is_done(one), "the third sent")
+    assert "TLS" not in str(one.reports_named("shipping_failed")[0]["reason"])
+
+
 def test_a_collector_without_gzip_gets_everything_uncompressed(
     ship: ShippingLogFactory, tmp_path: Path
 ) -> None:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import errno
 import os
 import resource
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
+import gevent
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -205,6 +207,14 @@ def test_a_directory_is_locked_by_one_process(spool: Spool) -> None:
         Spool(spool.directory, MIB)
 
 
+def test_a_start_may_wait_for_a_process_that_is_stopping(spool: Spool) -> None:
+    gevent.spawn(spool.release)
+    successor = Spool(spool.directory, MIB, lock_wait_s=60)
+    assert successor.put(numbered_lines(0, 1), never) == (1, None)
+    successor.close()
+    successor.release()
+
+
 def test_an_unusable_directory_is_a_one_line_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(LogOpenError, match=r"cannot be used .* is not a directory"):
@@ -278,3 +288,27 @@ def test_an_offset_that_cannot_be_saved_is_removed(tmp_path: Path) -> None:
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     assert not path.exists()
+
+
+def test_a_removed_directory_is_created_and_locked_again(spool: Spool) -> None:
+    spool.put(numbered_lines(0, 2), never)
+    shutil.rmtree(spool.directory)
+    assert spool.put(numbered_lines(2, 4), never) == (2, None)
+    assert read_all(spool) == [2, 3]
+    with pytest.raises(LogOpenError, match="another process"):
+        Spool(spool.directory, MIB)
+
+
+def test_writes_fail_while_a_file_or_another_process_has_the_directorys_place(spool: Spool) -> None:
+    spool.put(numbered_lines(0, 1), never)
+    shutil.rmtree(spool.directory)
+    spool.directory.touch()
+    assert "not a directory" in str(spool.put(numbered_lines(1, 2), never)[1])
+    assert read_all(spool) == []
+    spool.directory.unlink()
+    other = Spool(spool.directory, MIB)
+    assert "another process" in str(spool.put(numbered_lines(2, 3), never)[1])
+    other.close()
+    other.release()
+    assert spool.put(numbered_lines(3, 4), never) == (1, None)
+    assert read_all(spool) == [3]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -73,6 +74,14 @@ def view(log: ShippingLog) -> ShipperView:
     return log.router.shipper_views()[0]
 
 
+def server_context(directory: Path) -> ssl.SSLContext:
+    """Return a collector's TLS context, and write its CA to ca.pem."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    named_ca("Ours").issue_cert(HOST).configure_cert(context)
+    named_ca("Ours").cert_pem.write_to_path(directory / "ca.pem")
+    return context
+
+
 def discard(sock: Any) -> None:
     while sock.recv(65_536):
         pass
@@ -137,6 +146,113 @@ def test_a_restart_that_looks_like_the_close_handshake_loses_nothing(
     assert set(collector.numbers()) == set(range(20))
 
 
+def test_a_collector_that_returns_between_the_two_connections_loses_nothing(
+    ship: ShippingLogFactory, collect: Callable[..., Collector], tmp_path: Path
+) -> None:
+    collector = collect()
+    first_attempt = [give_up_after(0.01)] * 2
+    handlers = iter([*first_attempt, give_up_after(CONFIRM_S * 3)])
+    collector.handle = lambda sock: next(handlers, collector.store)(sock)
+    log = ship(tmp_path, collector.url())
+    log.emit_numbered(20)
+    until(lambda: view(log).sent == 20, "all confirmed")
+    assert set(collector.numbers()) == set(range(20))
+
+
+@pytest.mark.parametrize("scheme", ["tcp", "syslog+tls"])
+def test_a_collector_with_room_for_one_connection_gets_each_event_once(
+    scheme: str, ship: ShippingLogFactory, collect: Callable[..., Collector], tmp_path: Path
+) -> None:
+    collector = collect()
+    context = server_context(tmp_path)
+    served = []
+
+    def serve_one(sock: Any) -> None:
+        if not served:
+            served.append(sock)
+            with sock if scheme == "tcp" else context.wrap_socket(sock, server_side=True) as accepted:
+                collector.store(accepted)
+                served.clear()
+
+    collector.handle = serve_one
+    log = ship(
+        tmp_path / "spool", collector.url(scheme) + ("" if scheme == "tcp" else f"&ca={tmp_path}/ca.pem")
+    )
+    until(lambda: log.emit_numbered(1) or view(log).sent > 0, "a confirmation while events keep coming")
+    until(lambda: view(log).sent == log.emitted, "all confirmed")
+    assert (collector.numbers(), log.reports) == (list(range(log.emitted)), [])
+
+
+@pytest.mark.parametrize("option", ["confirm=sent", "confirm_s=0", "confirm_s=0.01", "confirm_s=0.3"])
+def test_events_wait_while_the_collector_refuses_the_certificate(
+    option: str, ship: ShippingLogFactory, collect: Callable[..., Collector], tmp_path: Path
+) -> None:
+    collector = collect()
+    context = server_context(tmp_path)
+    context.verify_mode = ssl.CERT_REQUIRED
+
+    def refuse_late(sock: Any) -> None:
+        """Judge the client only after its first data, and close without a reset."""
+        with context.wrap_socket(sock.dup(), server_side=True, do_handshake_on_connect=False) as tls:
+            tls.settimeout(0)
+            while True:
+                try:
+                    tls.do_handshake()
+                except ssl.SSLWantReadError:
+                    gevent.sleep(0.05)
+                except ssl.SSLError:
+                    break
+        sock.shutdown(socket.SHUT_WR)
+        discard(sock)
+
+    collector.handle = refuse_late
+    address = f"{HOST}:{collector.server.server_port}"
+    log = ship(tmp_path / "spool", f"syslog+tls://{address}?ca={tmp_path}/ca.pem&{option}")
+    log.emit_numbered(3)
+    until(lambda: log.reports or view(log).sent, "the outcome")
+    assert (view(log).sent, view(log).lag_events) == (0, 3)
+    assert re.search("certificate required.*cert=FILE", str(log.reports[0][1]["reason"]))
+
+
+def test_the_lag_never_ends_before_the_events_count_as_sent(
+    ship: ShippingLogFactory,
+    collect: Callable[..., Collector],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    log = ship(tmp_path, collect().url(confirm_s=0))
+    while_saving = []
+    monkeypatch.setattr("gossip.log.ship.shipper.save_offset", lambda *_: while_saving.append(view(log)))
+    log.emit_numbered(3)
+    until(lambda: while_saving, "the confirmation")
+    assert while_saving[0].sent + while_saving[0].lag_events == 3
+
+
+def test_a_port_without_tls_is_named_as_the_cause(
+    ship: ShippingLogFactory, collect: Callable[..., Collector], tmp_path: Path
+) -> None:
+    log = ship(tmp_path, collect().url("syslog+tls"), ship_timeout_s=0.3)
+    log.emit_numbered(1)
+    until(lambda: log.reports, "the failure")
+    assert "no answer to the TLS handshake" in str(log.reports[0][1]["reason"])
+
+
+@pytest.mark.parametrize("has_collector", [True, False])
+def test_a_clean_stop_confirms_only_what_a_collector_has_read(
+    has_collector: bool, ship: ShippingLogFactory, collect: Callable[..., Collector], tmp_path: Path
+) -> None:
+    collector = collect()
+    if not has_collector:
+        collector.handle = give_up_after(CONFIRM_S, or_at_half_close=True)
+    log = ship(tmp_path, collector.url(confirm_s=0.5))
+    log.emit_numbered(3)
+    log.router.close(60)
+    collector.handle = collector.store
+    again = ship(tmp_path, collector.url())
+    until(lambda: view(again).lag_events == 0, "all confirmed")
+    assert collector.numbers() == [0, 1, 2]
+
+
 def test_events_are_sent_before_earlier_ones_are_confirmed_and_again_after_a_restart(
     ship: ShippingLogFactory, collect: Callable[..., Collector], tmp_path: Path
 ) -> None:
@@ -156,9 +272,7 @@ def test_events_are_sent_before_earlier_ones_are_confirmed_and_again_after_a_res
 def test_a_collector_that_serves_one_connection_at_a_time_gets_each_event_once(
     scheme: str, ship: ShippingLogFactory, collect: Callable[..., Collector], tmp_path: Path
 ) -> None:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    named_ca("Ours").issue_cert(HOST).configure_cert(context)
-    named_ca("Ours").cert_pem.write_to_path(tmp_path / "ca.pem")
+    context = server_context(tmp_path)
     collector = collect(1) if scheme == "tcp" else collect(1, ssl_context=context)
     log = ship(
         tmp_path / "spool", collector.url(scheme) + ("" if scheme == "tcp" else f"&ca={tmp_path}/ca.pem")

@@ -20,7 +20,7 @@ from gevent.server import StreamServer
 
 from gossip.config.sinks import parse_sink
 from gossip.log.ship import transports
-from gossip.log.ship.confirmed_stream import shutdown_and_drain
+from gossip.log.ship.tcp import shutdown_and_drain
 from gossip.log.ship.transports import create_transport
 from gossip.net import dial
 from tests.support.log.collectors import ShippingLogFactory, event_numbers, shipping_logs
