@@ -32,6 +32,7 @@ from gossip.agent.check_config import (
 )
 from gossip.agent.daemon import Daemon
 from gossip.agent.features import Feature
+from gossip.agent.hangup import HangupHandler
 from gossip.agent.sink_status import SinkStatus, logs_to_stdio
 from gossip.agent.snapshot_store import SnapshotStoreError
 from gossip.agent.standard_error import queue_standard_error
@@ -44,7 +45,7 @@ from gossip.core.settings import Settings, parse_log_levels
 from gossip.log.daemon_events import ConfigWarning, HubError, OpenToAll, ParentProgramExited
 from gossip.log.logger import EventLog, NodeLog, create_event_log
 from gossip.log.queued_stream import QueuedStream
-from gossip.log.router import LogRouter, is_on_terminal, open_log_router
+from gossip.log.router import CLOSE_S, CONFIRM_LAST_S, LogRouter, is_on_terminal, open_log_router
 from gossip.log.writer import LogOpenError
 from gossip.shell.local import LocalShell, PromptLogSink
 from gossip.shell.piped import run_piped_commands
@@ -56,7 +57,6 @@ from gossip.util.terminal import print_error, print_lines_to
 if TYPE_CHECKING:
     from gossip.web.site import WebSite
 
-_LOG_CLOSE_S = 1.0
 PrintLine = Callable[[str], None]
 
 
@@ -118,7 +118,8 @@ def run_daemons(
     """
     open_files = open_files_limit()
     raise_open_files_limit()  # every client, request and file needs a descriptor
-    at_terminal = shell and sys.stdin.isatty() and sys.stdout.isatty()
+    has_terminal = sys.stdin.isatty()  # it may close during start-up
+    at_terminal = shell and has_terminal and sys.stdout.isatty()
     shell = shell and not _is_in_background()
     has_prompt = at_terminal and shell
     above_prompt = PromptLogSink() if has_prompt and _logs_to_terminal(settings) else None
@@ -131,7 +132,7 @@ def run_daemons(
                 settings, no_shell=no_shell, at_terminal=at_terminal, above_prompt=above_prompt
             )
             if router is not None:
-                opened.callback(router.close, _LOG_CLOSE_S)
+                opened.callback(router.close, CLOSE_S, CONFIRM_LAST_S)
             log = create_event_log(router, settings.log)
             opened.callback(log.close)
             _warn(log, settings, {text: ConfigWarning(text) for text in warnings})
@@ -157,7 +158,7 @@ def run_daemons(
         report_hub_errors(first, first_log)
         _warn_about_security(first, settings, log, file)
         sink_status = _start_log_shipping(first, settings, first_log, router)
-        _install_signal_handlers(daemons, router, on_stop_signal)
+        _install_signal_handlers(daemons, router, on_stop_signal, has_terminal=has_terminal)
         if has_prompt:
             stderr.drain()  # warnings come before the banner
             _run_prompt(first, banner(first, settings), settings, above_prompt, sink_status, narrate)
@@ -207,7 +208,7 @@ def _print_warning(text: str) -> None:
 
 def _print_attach_hint(opened: ExitStack, first: Daemon, headline: str) -> None:
     """Print how to reach the shell of a node that was started in the background. Never blocks."""
-    queued = QueuedStream(sys.stdout, _LOG_CLOSE_S)
+    queued = QueuedStream(sys.stdout, CLOSE_S)
     opened.callback(queued.stop)
     print_lines_to(queued, [headline, f"open its shell with:  {program_command()} attach {first.address}"])
 
@@ -348,9 +349,13 @@ def _run_stdin_commands(first: Daemon) -> None:
 
 
 def _install_signal_handlers(
-    daemons: Sequence[Daemon], router: LogRouter | None, on_stop_signal: Callable[[], None]
+    daemons: Sequence[Daemon],
+    router: LogRouter | None,
+    on_stop_signal: Callable[[], None],
+    *,
+    has_terminal: bool,
 ) -> None:
-    """Stop on SIGTERM. On SIGHUP, stop if stdin is a terminal; otherwise reopen the log files and reload.
+    """Stop on SIGTERM. On SIGHUP, reopen the log files and reload, or stop if the terminal has gone.
 
     The handlers stay until the process ends, so that a second signal cannot interrupt the shutdown.
     """
@@ -367,8 +372,9 @@ def _install_signal_handlers(
                 gevent.spawn(daemon.config.reload).link_exception(daemon.report_crash)
 
     gevent.signal_handler(signal.SIGTERM, stop)
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # respect `nohup`
-        gevent.signal_handler(signal.SIGHUP, stop if sys.stdin.isatty() else reload)
+    is_under_nohup = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
+    terminal = sys.stdin.fileno() if has_terminal and not is_under_nohup else None
+    gevent.signal_handler(signal.SIGHUP, HangupHandler(terminal, reload=reload, stop=stop).handle_signal)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})  # `gossipd.py` blocked it during start-up
 
 
