@@ -15,6 +15,12 @@ import pytest
 # What was fetched once stays there: Debians, and programs of conda-forge.
 CACHE_DIR = Path(os.environ.get("GOSSIPD_OUTSIDE", "/var/tmp/gossipd-outside"))
 _PATH = f"{os.environ['PATH']}:/usr/local/bin:/usr/sbin:/sbin"
+_UNPACK = """
+mkdir -p "$1" && cd "$1"
+libraries=$(apt-get install --simulate --no-install-recommends "$2" | awk '/^Inst lib/ {print $2}')
+apt-get download "$2" $libraries
+for package in *.deb; do dpkg -x "$package" .; done
+"""
 
 
 def debian(program: str, package: str = "") -> str:
@@ -22,6 +28,21 @@ def debian(program: str, package: str = "") -> str:
     if found := shutil.which(program, path=_PATH):
         return found
     pytest.skip(f"{program} is missing; on Debian: apt-get install {package or program}")
+
+
+def debian_unpacked(package: str, name: str, path: str) -> Path:
+    """Return a file of a Debian package that is only unpacked, into the cache's directory `name`.
+
+    The libraries that this host lacks are unpacked too. This suits a package that conflicts with another.
+    """
+    home = CACHE_DIR / name
+    return fetch_once(home / path, [debian("sh"), "-ec", _UNPACK, "sh", home, package])
+
+
+def vendor(program: str) -> str:
+    """Return the path of a program that neither Debian nor conda-forge has."""
+    found = shutil.which(program, path=f"{_PATH}:/opt/{program}/bin:/usr/share/{program}/bin")
+    return found or pytest.skip(f"{program} is missing; its makers have packages")
 
 
 def conda(package: str, program: str) -> Path:

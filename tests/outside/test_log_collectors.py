@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from tests.outside.programs import CACHE_DIR, conda
+from tests.outside.programs import CACHE_DIR, conda, vendor
 from tests.support.log.collectors import (
     SAMPLES,
     ShippingLogFactory,
@@ -39,12 +39,6 @@ TAGGED = {name: {"type": "flat_object"} for name in ("tags", "previous_tags", "f
 def ship() -> Iterator[ShippingLogFactory]:
     with shipping_logs() as start:
         yield start
-
-
-def program(name: str) -> str:
-    """Return the path of a program that is only available from its vendor."""
-    found = shutil.which(name, path=f"{os.environ['PATH']}:/opt/{name}/bin:/usr/local/bin")
-    return found or pytest.skip(f"{name} is missing; its makers have packages")
 
 
 class Search:
@@ -179,7 +173,7 @@ class FluentBit:
         (folder / "fluent-bit.conf").write_text(sample, "utf-8")
         self.url = f"http://{HOST}:{self.port}/gossipd#type=application/json"
         self._running = subprocess.Popen(
-            [program("fluent-bit"), "-q", "-c", "fluent-bit.conf"], cwd=folder, stdout=subprocess.DEVNULL
+            [vendor("fluent-bit"), "-q", "-c", "fluent-bit.conf"], cwd=folder, stdout=subprocess.DEVNULL
         )
 
     def written(self) -> int:
@@ -225,7 +219,7 @@ def victoria_logs(tmp_path: Path) -> Iterator[int]:
     """Run VictoriaLogs with a retention of more than a week; yield its port."""
     (port,) = free_ports(1)
     options = [f"-storageDataPath={tmp_path}/data", f"-httpListenAddr={HOST}:{port}", "-retentionPeriod=100y"]
-    running = subprocess.Popen([program("victoria-logs"), *options], stderr=subprocess.DEVNULL)
+    running = subprocess.Popen([vendor("victoria-logs"), *options], stderr=subprocess.DEVNULL)
     yield port
     running.terminate()
     running.wait(60)

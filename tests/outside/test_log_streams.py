@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import os
 import signal
+import socket
 import subprocess
+import sysconfig
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -13,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.outside.programs import CACHE_DIR, debian, fetch_once
+from tests.outside.programs import CACHE_DIR, debian, debian_unpacked
 from tests.support.log.collectors import (
     Rsyslogd,
     ShippingLog,
@@ -24,6 +26,7 @@ from tests.support.log.collectors import (
 )
 from tests.support.peers import until
 from tests.support.processes import HOST, free_ports
+from tests.support.tls import named_ca
 
 HAPROXY = """
 defaults
@@ -44,13 +47,6 @@ source counted {{ syslog(ip({host}) port({counted_port})); }};
 source local {{ unix-dgram("{socket}"); }};
 destination events {{ file("{out}" template("$PROGRAM $LEVEL $MESSAGE\\n")); }};
 log {{ source(lines); source(counted); source(local); destination(events); flags(flow-control); }};
-"""
-# Debian's syslog-ng conflicts with rsyslog, so it is only unpacked, with the libraries that this host lacks.
-UNPACK_SYSLOG_NG = """
-mkdir -p "$1" && cd "$1"
-libraries=$(apt-get install --simulate --no-install-recommends syslog-ng-core | awk '/^Inst lib/ {print $2}')
-apt-get download syslog-ng-core $libraries
-for package in *.deb; do dpkg -x "$package" .; done
 """
 
 
@@ -79,6 +75,11 @@ def numbers_in(path: Path) -> list[int]:
     """Return the numbers of the events in a collector's file. A killed collector may leave a partial line."""
     lines = path.read_bytes().split(b"\n")[:-1] if path.exists() else []
     return event_numbers([line[line.rindex(b'{"ts"') :] for line in lines])
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex((HOST, port)) == 0
 
 
 def wait_until_confirmed(log: ShippingLog, count: int) -> None:
@@ -129,8 +130,7 @@ class SyslogNg:
 
     def __init__(self, directory: Path, cleanup: ExitStack) -> None:
         self._home = CACHE_DIR / "syslog-ng"
-        unpack = [debian("sh"), "-ec", UNPACK_SYSLOG_NG, "sh", self._home]
-        self._program = fetch_once(self._home / "usr" / "sbin" / "syslog-ng", unpack)
+        self._program = debian_unpacked("syslog-ng-core", "syslog-ng", "usr/sbin/syslog-ng")
         self._directory = directory
         self._cleanup = cleanup
         self.out = directory / "events"
@@ -191,3 +191,52 @@ def test_no_event_is_lost_while_syslog_ng_is_killed_and_restarted(
     collector.start()
     wait_until_confirmed(log, log.emitted)
     assert set(numbers_in(collector.out)) == set(range(log.emitted))
+
+
+def test_ten_nodes_fit_into_the_ten_connections_of_syslog_ng(
+    ship: ShippingLogFactory, cleanup: ExitStack, tmp_path: Path
+) -> None:
+    collector = SyslogNg(tmp_path, cleanup)
+    collector.start()
+    logs = [ship(tmp_path / str(number), collector.urls["octet-counting"]) for number in range(10)]
+
+    def have_all_confirmed_twice() -> bool:
+        for log, counts in zip(logs, confirmed, strict=True):
+            log.emit_numbered(1)
+            counts.add(log.router.shipper_views()[0].sent)
+        return min(map(len, confirmed)) > 2
+
+    confirmed: list[set[int]] = [set() for _ in logs]
+    until(have_all_confirmed_twice, "confirmations while all nodes keep logging")
+    for log in logs:
+        wait_until_confirmed(log, log.emitted)
+    emitted = sum(log.emitted for log in logs)
+    assert emitted <= len(numbers_in(collector.out)) < 1.2 * emitted
+
+
+@pytest.mark.parametrize("option", ["confirm=sent", "confirm_s=0", "confirm_s=0.2"])
+def test_the_tls_input_of_the_rsyslog_sample_takes_events_only_with_a_trusted_certificate(
+    option: str, ship: ShippingLogFactory, cleanup: ExitStack, tmp_path: Path
+) -> None:
+    modules = f"usr/lib/{sysconfig.get_config_var('MULTIARCH')}/rsyslog"
+    driver = debian_unpacked("rsyslog-gnutls", "rsyslog-gnutls", f"{modules}/lmnsd_gtls.so")
+    named_ca("Ours").cert_pem.write_to_path(tmp_path / "ca.pem")
+    own = named_ca("Ours").issue_cert(HOST)
+    own.cert_chain_pems[0].write_to_path(tmp_path / "collector.pem")
+    own.private_key_pem.write_to_path(tmp_path / "collector.key")
+    collector = Rsyslogd(tmp_path, f"/{modules}/:{driver.parent}/")
+    cleanup.callback(collector.stop)
+    collector.start()
+    certificate = tmp_path / "node.pem"
+    named_ca("Theirs").issue_cert(HOST).private_key_and_cert_chain_pem.write_to_path(certificate)
+    until(lambda: is_listening(collector.tls_port), "rsyslogd")
+
+    url = f"syslog+tls://{HOST}:{collector.tls_port}?ca={tmp_path}/ca.pem&cert={certificate}&{option}"
+    log = ship(tmp_path / "spool", url)
+    log.emit_numbered(5)
+    until(lambda: log.reports or log.router.shipper_views()[0].sent, "the outcome")
+    assert log.router.shipper_views()[0].sent == 0
+    assert "certificate" in str(log.reports[0][1]["reason"])
+    own.private_key_and_cert_chain_pem.write_to_path(certificate)
+    wait_until_confirmed(log, 5)
+    until(lambda: set(numbers_in(collector.out)) == set(range(5)), "all written")

@@ -93,16 +93,27 @@ def event_numbers(lines: list[bytes]) -> Numbers:
 
 
 class Rsyslogd:
-    """A real rsyslogd in the foreground, with the shipped configuration."""
+    """A real rsyslogd in the foreground, with the shipped configuration.
 
-    def __init__(self, directory: Path) -> None:
+    With `tls_modules`, the directories of its modules, the TLS input is on, with its files in `directory`.
+    """
+
+    def __init__(self, directory: Path, tls_modules: str = "") -> None:
         if RSYSLOGD is None:
             pytest.skip("rsyslogd is not installed; on Debian: apt-get install rsyslog")
-        (self.port,) = free_ports(1)
+        self.port, self.tls_port = free_ports(2)
+        self._options = ["-M", tls_modules] if tls_modules else []
         self.out = directory / "events.jsonl"
         self._conf, self._pid_file = directory / "rsyslog.conf", directory / "rsyslogd.pid"
         sample = (SAMPLES / "rsyslog.conf").read_text("utf-8")
-        own = {"/var/spool/rsyslog": directory, "/var/log/gossipd": directory, "6514": self.port}
+        own = {
+            "/var/spool/rsyslog": directory,
+            "/var/log/gossipd": directory,
+            "/etc/rsyslog.d/tls": directory,
+        }
+        own |= {'"6514"': f'"{self.port}"', '"6515"': f'"{self.tls_port}"'}
+        if tls_modules:
+            own['config.enabled="off"'] = 'config.enabled="on"'
         for text, value in own.items():
             assert text in sample
             sample = sample.replace(text, str(value))
@@ -113,7 +124,8 @@ class Rsyslogd:
         assert RSYSLOGD is not None
         self._pid_file.unlink(missing_ok=True)  # left behind by a killed process
         self._popen = subprocess.Popen(
-            [RSYSLOGD, "-n", "-f", str(self._conf), "-i", str(self._pid_file)], stderr=subprocess.DEVNULL
+            [RSYSLOGD, "-n", "-f", str(self._conf), "-i", str(self._pid_file), *self._options],
+            stderr=subprocess.DEVNULL,
         )
 
     def stop(self, number: signal.Signals = signal.SIGKILL) -> None:
