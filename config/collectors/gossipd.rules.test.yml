@@ -60,7 +60,7 @@ tests:
             exp_annotations:
               summary: 10.0.0.7:5001 web-03 is dead
               description: "2 nodes report this member as dead. If other nodes still reach it, check the network of the reporting nodes."
-              do: "Check that host. If it is permanently gone, run `call retire NAME` on any node. Otherwise the alert resolves when the member rejoins, or after `blacklist.forget_after_s`."
+              do: "Check that host. If it will not return, run `call retire NAME` on any node. Otherwise the alert resolves when the member rejoins, or after `blacklist.forget_after_s`."
 
   - name: a host that stays away after a shutdown has one alert, and a reboot has none
     interval: 1m
@@ -77,7 +77,7 @@ tests:
             exp_annotations:
               summary: 10.0.0.7:5001 db-1 left and has not returned
               description: "gossipd on this host stopped gracefully over ten minutes ago, as in a shutdown or reboot. The host was not drained."
-              do: "Check that host. If it is permanently gone, run `call retire NAME` on any node. Before planned downtime, run `gossipd drain` there."
+              do: "Check that host. If it will not return, run `call retire NAME` on any node. Before planned downtime, run `gossipd drain` there."
       - {alertname: GossipdMemberNotReturned, eval_time: 28m, exp_alerts: []}
 
   - name: a failing check has a host and a name, and one alert however many nodes see it
@@ -190,9 +190,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: cut}
             exp_annotations:
-              summary: "cut has lost 3 nodes, over a quarter of the cluster"
-              description: "Many nodes are down, the network is partitioned, or this node's own network has failed."
-              do: "Compare with other nodes. If only this node is affected, check its network, clock and certificate. Otherwise look for what the lost nodes share (rack, switch, CA)."
+              summary: "cut finds 3 nodes dead or unreachable, over a quarter of the cluster"
+              description: "Many nodes are dead, the network is partitioned, or this node's own network has failed."
+              do: "Compare with other nodes. If only this node is affected, check its network, clock and certificate. Otherwise look for what those nodes share (rack, switch, CA)."
       - alertname: GossipdPullsFail
         eval_time: 30m
         exp_alerts:

@@ -71,7 +71,7 @@ groups:
         annotations:
           summary: "{{ $labels.address }} {{ $labels.name }} is dead"
           description: "{{ $value }} nodes report this member as dead. If other nodes still reach it, check the network of the reporting nodes."
-          do: "Check that host. If it is permanently gone, run `call retire NAME` on any node. Otherwise the alert resolves when the member rejoins, or after `blacklist.forget_after_s`."
+          do: "Check that host. If it will not return, run `call retire NAME` on any node. Otherwise the alert resolves when the member rejoins, or after `blacklist.forget_after_s`."
       - alert: GossipdMemberNotReturned
         expr: count by (job, address, name) (gossipd_left_since_timestamp_seconds)
         for: 10m
@@ -79,7 +79,7 @@ groups:
         annotations:
           summary: "{{ $labels.address }} {{ $labels.name }} left and has not returned"
           description: "gossipd on this host stopped gracefully over ten minutes ago, as in a shutdown or reboot. The host was not drained."
-          do: "Check that host. If it is permanently gone, run `call retire NAME` on any node. Before planned downtime, run `gossipd drain` there."
+          do: "Check that host. If it will not return, run `call retire NAME` on any node. Before planned downtime, run `gossipd drain` there."
       - alert: GossipdCheckFailing
         expr: max by (job, address, member, check) (gossipd_member_check_failing)
         for: 30s
@@ -97,9 +97,9 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has lost {{ $value }} nodes, over a quarter of the cluster"
-          description: "Many nodes are down, the network is partitioned, or this node's own network has failed."
-          do: "Compare with other nodes. If only this node is affected, check its network, clock and certificate. Otherwise look for what the lost nodes share (rack, switch, CA)."
+          summary: "{{ $labels.instance }} finds {{ $value }} nodes dead or unreachable, over a quarter of the cluster"
+          description: "Many nodes are dead, the network is partitioned, or this node's own network has failed."
+          do: "Compare with other nodes. If only this node is affected, check its network, clock and certificate. Otherwise look for what those nodes share (rack, switch, CA)."
       - alert: GossipdPullsFail
         expr: >-
           sum without(purpose, result) (rate(gossipd_pulls_total{result!="answered",purpose=~"round|check"}[10m]))

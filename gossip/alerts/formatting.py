@@ -225,7 +225,7 @@ def _fit_sentences(
         else:
             omitted_hosts += len(each.hosts)
     hosts_are = format_count(omitted_hosts, "more host is", "more hosts are")
-    others = f"{hosts_are} {'back up' if is_recovery else 'affected'}." if omitted_hosts else ""
+    others = f"{hosts_are} {'back' if is_recovery else 'affected'}." if omitted_hosts else ""
     end = sum(not each.service for each in outages[: len(sentences)]) or 1
     sentences[end:end] = [others, *capacity]
     more_checks = outage_text.format_more_services(more, "passing again" if is_recovery else "failing")
