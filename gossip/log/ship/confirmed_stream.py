@@ -87,7 +87,7 @@ class ConfirmedStream:
         """Raise OSError if the other side has closed the current connection, or does so within `for_s`."""
         if self._confirm_s and not stays_open(self._sock, for_s):
             reason = "the connection was closed early: the collector is down, has restarted or is full"
-            raise closed_error(self._sink, reason, _CLOSED_EARLY_HINT)
+            raise closed_error(self._sock, reason, _CLOSED_EARLY_HINT)
 
     def rotate(self, timeout_s: float) -> None:
         """End the current connection with the half-close handshake, and let the witness take over."""
@@ -138,7 +138,7 @@ class ConfirmedStream:
         with delivery_deadline(timeout_s, _NEVER_CLOSES_HINT):
             shutdown_and_drain(self._sock)
         if self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) or unacknowledged_bytes(self._sock):
-            raise closed_error(self._sink, "the collector closed the connection before it had everything")
+            raise closed_error(self._sock, "the collector closed the connection before it had everything")
         return monotonic() - began
 
     def _open_witness(self) -> None:

@@ -6,7 +6,9 @@ therefore arrives later, as an alert. Every function here that reads raises such
 
 from __future__ import annotations
 
-from contextlib import suppress
+import errno
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from time import monotonic
 from typing import Any, Final
 
@@ -32,19 +34,30 @@ def connect(sink: Sink) -> Any:
         raise DeliveryError("no answer to the TLS handshake", hint=hint) from None
 
 
-def closed_error(sink: Sink, reason: str, hint: str = "") -> DeliveryError:
+def closed_error(
+    sock: Any, reason: str = "the collector closed the connection", hint: str = ""
+) -> DeliveryError:
     """Return the error for a connection that the collector closed. Some refuse a certificate just so."""
-    tls_hint = "check that it accepts this node's certificate" if sink.is_tls else ""
+    tls_hint = "check that it accepts this node's certificate" if isinstance(sock, ssl.SSLSocket) else ""
     return DeliveryError(reason, hint="; ".join(filter(None, (tls_hint, hint))))
 
 
-def send(sock: Any, data: bytes) -> None:
-    """Write all of `data`. Raises OSError: the collector's TLS alert, if that explains the failure."""
+@contextmanager
+def _explain_reset(sock: Any) -> Iterator[None]:
+    """Replace the error of a broken connection by the collector's TLS alert, or else by `closed_error`."""
     try:
+        yield
+    except OSError as error:
+        if not isinstance(error, ConnectionError | ssl.SSLEOFError) and error.errno != errno.ENOTCONN:
+            raise
+        _is_open(sock)
+        raise closed_error(sock) from error
+
+
+def send(sock: Any, data: bytes) -> None:
+    """Write all of `data`. Raises OSError."""
+    with _explain_reset(sock):
         sock.sendall(data)
-    except (ConnectionError, ssl.SSLError):
-        stays_open(sock)
-        raise
 
 
 def stays_open(sock: Any, seconds: float = 0.0) -> bool:
@@ -75,16 +88,13 @@ def _is_open(sock: Any) -> bool:
 
 def shutdown_and_drain(sock: Any) -> None:
     """Half-close a connection, then read until the peer closes it. Raises OSError, as after a reset."""
-    if isinstance(sock, ssl.SSLSocket):
-        _send_close_notify(sock)
-    # Through the base class, because an SSLSocket would stop decrypting, and so miss an alert.
-    try:
+    with _explain_reset(sock):
+        if isinstance(sock, ssl.SSLSocket):
+            _send_close_notify(sock)
+        # Through the base class, because an SSLSocket would stop decrypting, and so miss an alert.
         socket.socket.shutdown(sock, socket.SHUT_WR)
-    except OSError:
-        stays_open(sock)
-        raise
-    while sock.recv(_READ_BYTES):
-        gevent.sleep(0)  # a collector that keeps sending must not block the hub
+        while sock.recv(_READ_BYTES):
+            gevent.sleep(0)  # a collector that keeps sending must not block the hub
 
 
 def _send_close_notify(sock: Any) -> None:

@@ -106,7 +106,7 @@ class StreamTransport(_SocketTransport):
 
     def _require_open(self, for_s: float) -> None:
         if not stays_open(self._sock, for_s):
-            raise closed_error(self._sink, "the collector closed the connection")
+            raise closed_error(self._sock)
 
     def _has_moved(self) -> bool:
         """Resolve the collector's name periodically; return whether the connected address is gone from it."""
