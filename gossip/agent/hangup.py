@@ -34,21 +34,21 @@ class HangupHandler:
     def handle_signal(self) -> None:
         """Stop if the terminal has just gone, and otherwise reload."""
         self._signalled_at = monotonic()
-        if self._has_terminal_gone():
+        if self._is_terminal_closed():
             self._stop()
         else:
             self._reload()
 
     def _watch_terminal(self) -> None:
         """Once the terminal has gone, stop if the signal came first, and forget it if none follows."""
-        while not self._has_terminal_gone():
+        while not self._is_terminal_closed():
             gevent.sleep(_POLL_S)
         if monotonic() - self._signalled_at < _TOGETHER_S:
             self._stop()
         gevent.sleep(_TOGETHER_S)
         self._terminal = None
 
-    def _has_terminal_gone(self) -> bool:
+    def _is_terminal_closed(self) -> bool:
         """Return whether the terminal was closed, or its session has ended."""
         if self._terminal is None:
             return False

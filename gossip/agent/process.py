@@ -131,10 +131,7 @@ def run_daemons(
             router = open_log_router(
                 settings, no_shell=no_shell, at_terminal=at_terminal, above_prompt=above_prompt
             )
-            if router is not None:
-                opened.callback(router.close, CLOSE_S, CONFIRM_LAST_S)
-            log = create_event_log(router, settings.log)
-            opened.callback(log.close)
+            log = _open_event_log(opened, router, settings)
             _warn(log, settings, {text: ConfigWarning(text) for text in warnings})
             daemons = build(log)
             opened.callback(_shut_down, started)  # in case a later step fails
@@ -167,6 +164,15 @@ def run_daemons(
                 _print_attach_hint(opened, first, banner(first, settings)[0])
             _run_until_stopped(first, first_log, shell=shell, until_eof=until_eof)
     return max(daemon.exit_status for daemon in daemons)
+
+
+def _open_event_log(opened: ExitStack, router: LogRouter | None, settings: Settings) -> EventLog:
+    """Return a log that writes to `router`. Both are closed with `opened`."""
+    if router is not None:
+        opened.callback(router.close, CLOSE_S, CONFIRM_LAST_S)
+    log = create_event_log(router, settings.log)
+    opened.callback(log.close)
+    return log
 
 
 def _abort_start(error: Exception, started: Sequence[Daemon], opened: ExitStack) -> int:

@@ -62,7 +62,7 @@ def _is_routine_pull(event: Mapping[str, Any]) -> bool:
     """Return whether a pull went well, or failed in a way that has already been reported."""
     if event["event"] == "pull_finished":
         return not event["rejected"]
-    return event["event"] == "pull_failed" and event["level"] != "warning"
+    return bool(event["event"] == "pull_failed" and event["level"] != "warning")
 
 
 def _format_fields(fields: Mapping[str, Any], prefix: str = "") -> Iterator[str]:

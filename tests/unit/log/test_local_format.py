@@ -71,7 +71,9 @@ def test_routine_pulls_are_omitted(fields: dict[str, object], is_shown: bool) ->
 
 
 def test_an_events_own_timestamp_stays_a_field() -> None:
-    assert b" timestamp=77 " in choose_line_format("console")(json_line(MemberAdded(PEER, 1, 77, "pull")))
+    assert (
+        b"timestamp=77" in choose_line_format("console")(json_line(MemberAdded(PEER, 1, 77, "pull"))).split()
+    )
 
 
 @pytest.mark.parametrize("text", ["\x1b[2J", "a\nb", "a\n", "\r", "\x9b", "\u202e", "\x7f", "東京", "\0"])
