@@ -31,7 +31,7 @@ from gossip.agent.queries import handle_retire, query_members
 from gossip.agent.reload import ConfigReloader
 from gossip.agent.restore import restore_snapshot
 from gossip.agent.snapshot_store import SnapshotStore, SnapshotWriter
-from gossip.agent.tls_setup import load_tls, reload_tls
+from gossip.agent.tls_setup import load_tls, reload_tls, watch_expiry
 from gossip.api import JoinReport, QueryResponse, TableReadResult, build_join_report
 from gossip.config.loader import SettingsLoader, advertised_address
 from gossip.core import effects
@@ -125,6 +125,7 @@ class Daemon:
         self._stream_ids = count(1)
         self._resolver = ResolverCache()
         self._joining: Greenlet | None = None
+        self._expiry_watch: Greenlet | None = None
         self._watchers: list[Callable[[Event], None]] = []
         self._is_down = False
         self._is_silent = False  # shut down without announcing the leave
@@ -194,6 +195,8 @@ class Daemon:
         self._execute(self._node.handle_start(_now()))
         if settings.node.join:
             self._spawn(self._retry_join)
+        if self.tls is not None and self._expiry_watch is None:  # it continues through `halt`
+            self._expiry_watch = self._spawn(watch_expiry, self.tls, self.stopping)
 
     def stop(self) -> None:
         """Set `stopping` and return at once. The daemon's owner then calls `shut_down`."""
@@ -647,7 +650,7 @@ class Daemon:
         if query is None or self.stopping.is_set():
             connection.close()
             return
-        has_secret = certificate_ips is not None and bool(settings.tls.secret)
+        has_secret = self.tls is not None and self.tls.has_secret_credential(connection)
         handler = partial(self._answer_query, query.sender, query.name, query.text, has_secret=has_secret)
         self._pending_queries += 1
         try:

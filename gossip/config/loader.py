@@ -98,8 +98,8 @@ _ORDERED_PAIRS: Final = (
 )
 
 SettingsLoader = Callable[[], Settings]
-# Given the rule and `node.join`, returns the addresses, or None if there are none yet.
-AddressChooser = Callable[[ListenRule, Sequence[str]], Addresses | None]
+# Given the rule, `node.join` and a `Warn`, returns the addresses, or None if there are none yet.
+AddressChooser = Callable[[ListenRule, Sequence[str], Warn], Addresses | None]
 
 
 class ConfigError(Exception):
@@ -197,7 +197,7 @@ def load_config(
     rule = parse_listen_rule(node.listen, node.advertise)
     addresses = None
     if rule is not None:
-        addresses = (choose_addresses or ListenRule.find_addresses)(rule, node.join)
+        addresses = (choose_addresses or ListenRule.find_addresses)(rule, node.join, merged.warnings.append)
         listen, advertise = addresses or (f"127.0.0.1:{rule.port}", node.advertise)
         settings = with_values(settings, [("node.listen", listen), ("node.advertise", advertise)])
         merged.origins.setdefault("node.advertise", Origin(("detected",)))
@@ -299,8 +299,8 @@ class ConfigSource:
         )
         return self.loaded.settings
 
-    def _keep_addresses(self, rule: ListenRule, seeds: Sequence[str]) -> Addresses | None:
-        return self._addresses if rule == self.listen_rule else rule.find_addresses(seeds)
+    def _keep_addresses(self, rule: ListenRule, seeds: Sequence[str], warn: Warn) -> Addresses | None:
+        return self._addresses if rule == self.listen_rule else rule.find_addresses(seeds, warn)
 
 
 def load_reloadable_settings(

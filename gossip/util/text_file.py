@@ -63,9 +63,9 @@ def read_text(path: str | Path, limit: int) -> str:
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
-def read_pem(path: str | Path) -> bytes:
+def read_pem(path: str | Path, limit: int = SECRET_MAX) -> bytes:
     """Return a PEM file's bytes undecoded, as PEM allows any bytes between blocks. Raises UnreadableError."""
-    return _read_bytes(path, SECRET_MAX)
+    return _read_bytes(path, limit)
 
 
 def read_verbatim(path: str | Path, limit: int) -> str:

@@ -10,7 +10,7 @@ import pytest
 from gossip.cli.main import main
 from gossip.client.addresses import bind_candidates
 from gossip.config import own_address
-from gossip.config.loader import load_settings
+from gossip.config.loader import load_config, load_settings
 from tests.support.config_helpers import error_of
 
 
@@ -50,6 +50,11 @@ def test_every_source_gives_the_same_addresses(
 @pytest.mark.parametrize("listen", ["wg0:0", ":x", "10.0.0.0/33", "example.org:5001", ""])
 def test_an_invalid_rule_is_an_error(listen: str) -> None:
     assert ": expected " in error_of(os.devnull, [f"node.listen={listen}"])
+
+
+def test_a_warning_about_the_choice_of_the_ip_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(own_address, "detect_own_ip", lambda seeds, warn: warn("no answer") or "10.0.0.7")
+    assert load_config(os.devnull, ["node.listen=:5001"]).warnings == ["no answer"]
 
 
 def test_check_config_does_not_wait_for_an_interface(capsys: pytest.CaptureFixture[str]) -> None:

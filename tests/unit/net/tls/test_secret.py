@@ -235,7 +235,7 @@ def test_a_secret_switches_tls_on_and_opens_the_node_to_others(
 
     def start(*sets: str) -> tuple[str, str, str]:
         settings, reread = load_reloadable_settings(
-            None, sets, {}, lambda rule, join: Addresses("0.0.0.0:5001", "10.0.0.7:5001")
+            None, sets, {}, lambda rule, join, warn: Addresses("0.0.0.0:5001", "10.0.0.7:5001")
         )
         assert reread() == settings
         return settings.tls.mode, settings.node.listen, settings.node.advertise
