@@ -52,6 +52,16 @@ CHECKS = (
     Check("safeguard", "liveness", "NO_DEFERRAL CROWD=1", "a relay defers what its rate limit holds back"),
     Check("limit", "liveness", "WITHOUT_HONEST_RELAY", "no honest path exists"),
     Check("limit", "liveness", "WITHOUT_TIMELY_RELAY CROWD=1", "the honest path is too slow"),
+    Check("guarantee", "refutations", "TICKS=6", "only a recent refutation ends a suspicion"),
+    Check("safeguard", "refutations", "NO_SIGNATURE", "refutations are verified"),
+    Check("safeguard", "refutations", "NO_AGE_CHECK", "a withheld refutation expires"),
+    Check("safeguard", "refutations", "NO_READING", "only a first-hand uptime dates a refutation"),
+    Check("safeguard", "refutations", "NO_EARLY_BOUND", "an uptime counts from the start of the request"),
+    Check("safeguard", "refutations", "NO_RUN_CHECK", "only the process that last answered counts"),
+    Check("safeguard", "refutations", "NO_REPEAT_CHECK", "a refutation is forwarded once"),
+    Check("safeguard", "refutations", "NO_REFUSAL_RULE", "a refutation does not excuse a refused probe"),
+    Check("safeguard", "refutations", "NO_FINAL_VERDICT", "a refutation does not revive the dead"),
+    Check("limit", "refutations", "WITHOUT_STEADY_CLOCK", "the observer's clock stands still"),
 )
 
 

@@ -12,25 +12,31 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from hashlib import blake2b, sha256
 from itertools import count
+from math import inf
 from random import Random
-from typing import Any
+from typing import Any, Literal
 from unittest.mock import patch
 
 from msgspec.structs import replace
 
 from gossip.core.detection import indirect_probe
+from gossip.core.detection import refutation as refutation_rules
 from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.detection.indirect_probe import IndirectProbes
+from gossip.core.detection.refutation import Refutations
+from gossip.core.detection.uptime import UptimeBound, tighten_bound
 from gossip.core.effects import Instant, Output, Schedule, SendLines, SendRequest, Timer
 from gossip.core.membership.lifecycle import Details, Membership
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.merge import Merged, RecordMerger
 from gossip.core.node import Node
-from gossip.core.settings import Settings, TrustMode
+from gossip.core.peers import Member
+from gossip.core.settings import Settings, SuspicionSettings, TrustMode
 from gossip.core.states import Evidence
 from gossip.core.wire import messages
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
+from gossip.core.wire.messages import Refutation, Uptime
 from gossip.core.wire.record import Record, sign_record
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
 from gossip.core.wire.signing import sign_line
@@ -45,6 +51,10 @@ _FALSE_STATE = 9  # a genuine record's state is its incarnation, which is smalle
 _TICK_S = 0.25
 _INSTANT_S = 1e-6  # between two steps, so that the observer can order them
 _MAX_WAKES = 100
+_LONG_TICK_S = 2.0  # of refutations.pml
+_DEFAULT_SUSPICION = SuspicionSettings()
+# Adaptive timeouts scale with `first_answer_s`. With these values, no deadline comes close to a long tick.
+_STEADY_SUSPICION = SuspicionSettings(first_answer_s=0.01, refused_s=_LONG_TICK_S / 2)
 
 
 def _secret(key: int) -> bytes:
@@ -63,11 +73,14 @@ def _record(address: Address, time: int, state: int, key: int, *, is_leaving: bo
 class _Host:
     """A real node with a clock of its own. Its requests stay open until the world ends them."""
 
-    def __init__(self, address: Address, trust: TrustMode = "verify") -> None:
+    def __init__(
+        self, address: Address, trust: TrustMode = "verify", suspicion: SuspicionSettings = _DEFAULT_SUSPICION
+    ) -> None:
         settings = Settings()
         settings = replace(
             settings,
             gossip=replace(settings.gossip, trust=trust),
+            suspicion=suspicion,
             streams=replace(settings.streams, dialled=0),  # the world opens all streams
         )
         self.address = address
@@ -103,11 +116,13 @@ class _Host:
         """Answer the open request to `peer`, or a new one, and any pull that follows from it."""
         if peer not in self.requests:
             self.run(self.node.connect, peer)
-        while True:
-            self.requests.remove(peer)
-            self.run(self.node.handle_reply, peer, RawReply(b"\n".join([*lines, b""]), ReplyEnd.CLOSED))
-            if peer not in self.requests:
-                return
+        while peer in self.requests:
+            self.reply_once(peer, *lines)
+
+    def reply_once(self, peer: Address, *lines: bytes) -> None:
+        """Answer only the open request to `peer`."""
+        self.requests.remove(peer)
+        self.run(self.node.handle_reply, peer, RawReply(b"\n".join([*lines, b""]), ReplyEnd.CLOSED))
 
     def dial(self, record: Record) -> int:
         """Admit the node with this record, and return the id of a new outbound stream to it."""
@@ -243,10 +258,7 @@ class LivenessWorld:
 
     @property
     def view(self) -> str:
-        node = self._observer.node
-        if _SUBJECT not in node.table:
-            return "dead"
-        return "suspect" if node.membership.detector.failed_probes(_SUBJECT) else "member"
+        return _status_of_subject(self._observer.node)
 
     def crash(self) -> None:
         self._is_up = False
@@ -299,7 +311,7 @@ class LivenessWorld:
             _attacker(0).host, messages.encode_ask(self._nonces), self._target.now
         )
         assert isinstance(reply, bytes)
-        self._kept = reply.splitlines()[-1]
+        self._kept = next(line for line in reply.splitlines() if line.startswith(messages.ALIVE))
 
     def replay(self) -> None:
         self._observer.receive(self._from_attacker, self._kept)
@@ -321,6 +333,111 @@ class LivenessWorld:
                     receiver.receive(stream_id, line)
 
 
+class RefutationsWorld:
+    """refutations.pml: a real observer, and a scripted target and attacker."""
+
+    def __init__(self, weakening: str = "") -> None:
+        self._weakening = weakening
+        self._observer = _Host(_OBSERVER, suspicion=_STEADY_SUSPICION)
+        self._observer.reply(_SUBJECT, _record(_SUBJECT, 1, 0, 1).line)
+        self._from_attacker = self._observer.dial(_record(_attacker(0), 1, 0, _ATTACKER_KEY))
+        self._now_s = 0.0
+        self._started_at = [0.0]  # of each process; its run is its position, counted from 1
+        self._answered_run = 0
+        self._forwarded: set[Uptime] = set()  # since the last answer
+        self._has_forwarded = False
+        self._was_refused = False
+        self.is_violated = False
+
+    def perform(self, step: Step) -> None:
+        self._has_forwarded = False
+        with _weaken(self._weakening):
+            getattr(self, step.action)(*map(int, step.arguments))
+
+    @property
+    def view(self) -> str:
+        return f"{_status_of_subject(self._observer.node)} {self._has_forwarded:d}"
+
+    def tick(self, ticks: int = 1) -> None:
+        self._now_s += ticks * _LONG_TICK_S
+        self._observer.mono += ticks * _LONG_TICK_S
+
+    def suspend(self) -> None:
+        self._now_s += _LONG_TICK_S
+
+    def crash(self) -> None:
+        """Do nothing: the model takes no more replies or refutations from this process."""
+
+    def restart(self) -> None:
+        self._started_at.append(self._now_s)
+
+    def time_out(self) -> None:
+        self._fail("timeout")
+
+    def refuse(self) -> None:
+        self._fail("refused")
+
+    def answer(self, there: int, back: int) -> None:
+        """Get a first-hand uptime. The request takes `there` ticks, and the reply `back`."""
+        run = len(self._started_at)
+        record = _record(_SUBJECT, run, 0, 1)
+        self._start_probe()
+        self.tick(there)
+        reading = messages.encode_uptime(Uptime(run, int(1000 * (self._now_s - self._started_at[-1]))))
+        self.tick(back)
+        self._observer.reply_once(_SUBJECT, record.line, reading)
+        self._observer.reply(_SUBJECT, record.line)
+        self._answered_run = run
+        self._forwarded.clear()
+        self._was_refused = False
+
+    def replay(self, run: int, ticks: int) -> None:
+        uptime = Uptime(run, int(1000 * ticks * _LONG_TICK_S))
+        age_s = self._now_s - self._started_at[run - 1] - ticks * _LONG_TICK_S
+        may_count = (
+            age_s < _STEADY_SUSPICION.silent_s
+            and self._answered_run in (0, run)
+            and uptime not in self._forwarded
+            and not self._was_refused
+            and _SUBJECT in self._observer.node.table
+        )
+        self.is_violated |= self._deliver(uptime, 1) and not may_count
+
+    def forge(self, run: int, ticks: int) -> None:
+        self.is_violated |= self._deliver(Uptime(run, int(1000 * ticks * _LONG_TICK_S)), _ATTACKER_KEY)
+
+    def _start_probe(self) -> None:
+        """Open a request now, in place of any that the observer has opened by itself."""
+        observer = self._observer
+        if _SUBJECT in observer.requests:
+            observer.node.abandon_request(_SUBJECT, observer.now)
+        observer.run(observer.node.connect, _SUBJECT)
+
+    def _fail(self, reason: Literal["timeout", "refused"]) -> None:
+        self._start_probe()
+        self._observer.requests.remove(_SUBJECT)
+        self._observer.run(self._observer.node.handle_request_failure, _SUBJECT, RequestFailure(reason))
+        self._was_refused = reason == "refused"
+
+    def _deliver(self, uptime: Uptime, key: int) -> bool:
+        """Deliver a refutation, and return whether the observer forwarded it or changed its view."""
+        observer = self._observer
+        line = sign_line(messages.encode_refutation(_SUBJECT, uptime), "", _secret(key), _ED)
+        before = _status_of_subject(observer.node)
+        observer.outbox.clear()
+        observer.receive(self._from_attacker, line)
+        self._has_forwarded = any(line in effect.data for effect in observer.outbox)
+        if self._has_forwarded:
+            self._forwarded.add(uptime)
+        return self._has_forwarded or _status_of_subject(observer.node) != before
+
+
+def _status_of_subject(node: Node) -> str:
+    if _SUBJECT not in node.table:
+        return "dead"
+    return "suspect" if node.membership.detector.failed_probes(_SUBJECT) else "member"
+
+
 def _believe_suspicion(membership: Membership, member: Address, _: Address, now: Instant) -> object:
     return membership.change_state(member, Evidence.SUSPICION_TIMEOUT, now, Details(reason="refused"))
 
@@ -335,6 +452,47 @@ def _revive_by_record() -> AbstractContextManager[Any]:
         merged.events += merger.handle_inbound_contact(record.address, now, record.key)  # as after a hello
 
     return patch.object(RecordMerger, "merge_relayed_record", merge_and_revive)
+
+
+def _skip_refutation_check(safeguard: str) -> AbstractContextManager[Any]:
+    """Return a context in which every refutation passes one of the observer's checks."""
+    try_accept = Refutations.try_accept
+
+    def accept(refutations: Refutations, member: Member, refutation: Refutation, now: Instant) -> bool:
+        bound = member.uptime
+        if safeguard == "NO_REPEAT_CHECK":
+            member.refutation_signed_at = -inf
+        elif safeguard == "NO_REFUSAL_RULE" and member.suspicion.refusals:
+            member.suspicion.refusals = 0
+        elif safeguard == "NO_READING" and bound is None:
+            member.uptime = UptimeBound(refutation.uptime, now.mono)
+        elif safeguard == "NO_RUN_CHECK" and bound is not None:
+            refutation = refutation._replace(uptime=Uptime(bound.reading.run, refutation.uptime.ms))
+        elif safeguard == "NO_AGE_CHECK" and bound is not None:
+            now = Instant(now.wall, bound.earliest_time(refutation.uptime) or 0.0)
+        return try_accept(refutations, member, refutation, now)
+
+    return patch.object(Refutations, "try_accept", accept)
+
+
+def _date_uptime_on_arrival() -> AbstractContextManager[Any]:
+    return patch.object(
+        refutation_rules,
+        "tighten_bound",
+        lambda bound, reading, _, now: tighten_bound(bound, reading, now, now),
+    )
+
+
+def _revive_by_refutation() -> AbstractContextManager[Any]:
+    handle = Node.handle_stream_lines
+
+    def handle_and_revive(node: Node, stream_id: int, lines: list[bytes], now: Instant) -> Output:
+        out = handle(node, stream_id, lines, now)
+        if node.membership.has_tombstone(_SUBJECT):
+            out.events += node.membership.handle_ack(_SUBJECT, now.mono, _attacker(0), now)
+        return out
+
+    return patch.object(Node, "handle_stream_lines", handle_and_revive)
 
 
 def _weaken(safeguard: str) -> AbstractContextManager[Any]:
@@ -356,12 +514,20 @@ def _weaken(safeguard: str) -> AbstractContextManager[Any]:
         ),  # the encoder keeps the last
         "NO_DEFERRAL": lambda: patch.object(IndirectProbes, "_defer"),
         "NO_PROOF_TO_REVIVE": _revive_by_record,
+        "NO_EARLY_BOUND": _date_uptime_on_arrival,
+        "NO_FINAL_VERDICT": _revive_by_refutation,
     }
+    if safeguard in ("NO_REPEAT_CHECK", "NO_REFUSAL_RULE", "NO_READING", "NO_RUN_CHECK", "NO_AGE_CHECK"):
+        return _skip_refutation_check(safeguard)
     return patches.get(safeguard, nullcontext)()
 
 
-World = RecordsWorld | LivenessWorld
-WORLDS: dict[str, Callable[[str], World]] = {"records": RecordsWorld, "liveness": LivenessWorld}
+World = RecordsWorld | LivenessWorld | RefutationsWorld
+WORLDS: dict[str, Callable[[str], World]] = {
+    "records": RecordsWorld,
+    "liveness": LivenessWorld,
+    "refutations": RefutationsWorld,
+}
 
 
 def replay(model: str, steps: list[Step], weakening: str = "", *, must_match: bool = True) -> bool:

@@ -1,0 +1,158 @@
+/* Only a recent refutation of the process that last answered the observer ends a suspicion, so malicious
+   members delay a dead member's verdict by a bounded time (docs/PROTOCOL.md, "Refutations").
+
+   The target may crash, and restart once with the same key. In the worst case, it signs a refutation in every
+   tick and only the attacker receives them. The attacker delivers any of them at any time, forges others, and
+   delays the observer's requests and their replies. Any probe may time out or be refused. A tick is 2 s.
+
+   Each step prints "step ACTION ARGUMENTS -> the observer's view, and whether it forwarded a refutation",
+   which replay.py compares with the core. A NO_ switch removes a safeguard, and a WITHOUT_ switch an
+   assumption. */
+
+#define AGE 2                   /* whole ticks within suspicion.silent_s */
+#define SILENT 3                /* ticks of failed probes until the target is dead */
+
+#ifdef WARMUP                   /* a random run would otherwise spend its time with a dead target */
+short steps;
+#define MAY_CRASH (steps >= WARMUP / 2)
+#undef TICKS
+#define TICKS 100
+#else
+#define MAY_CRASH true
+#endif
+#ifndef TICKS
+#define TICKS 5
+#endif
+
+mtype = { member, suspect, dead };
+byte now;
+bool up = true;
+byte runs = 1;                  /* the target's processes so far */
+byte started[3], ended[3];      /* by run: its first tick, and its latest */
+
+mtype view = member;            /* the observer */
+byte missed;                    /* ticks for which its clock stood still */
+#define CLOCK (now - missed)
+byte failing_since, refusals;
+byte known_run;                 /* of its last first-hand reading, or 0 */
+short origin;                   /* on its clock, that process started no earlier than this */
+short seen = -2;                /* on its clock, the earliest signing time of the last accepted refutation */
+
+short newest = -1;              /* for the assertions: the last uptime forwarded since that reading */
+short overdue_since = -1;       /* the first failed probe after the last refutation expired */
+
+inline pass(ticks) {
+  now = now + ticks;
+  if :: up -> ended[runs] = now :: else fi
+}
+
+inline fail(is_refused) {
+  if :: view == member -> view = suspect; failing_since = CLOCK :: else fi;
+  refusals = (is_refused -> (refusals == 0 -> 1 : 2) : 0);
+  if
+  :: CLOCK - failing_since >= SILENT || (refusals == 2 && CLOCK > failing_since) ->
+     view = dead; failing_since = 0; refusals = 0
+  :: else
+  fi;
+  if :: overdue_since < 0 && now - ended[runs] > AGE -> overdue_since = now :: else fi;
+  is_overdue = overdue_since >= 0 && now - overdue_since >= SILENT && view != dead
+}
+
+/* The observer receives a refutation with this `signer` and `uptime`, whose signature it accepts. */
+inline receive() {
+#ifdef NO_READING
+  if :: known_run == 0 -> known_run = signer; origin = CLOCK - uptime :: else fi;
+#endif
+  counts = known_run != 0 && origin + uptime <= CLOCK;
+#ifndef NO_RUN_CHECK
+  counts = counts && signer == known_run;
+#endif
+#ifndef NO_AGE_CHECK
+  counts = counts && CLOCK - (origin + uptime) <= AGE;
+#endif
+#ifndef NO_REPEAT_CHECK
+  counts = counts && origin + uptime > seen;
+#endif
+  if
+  :: counts && view != dead ->
+     seen = origin + uptime;
+#ifdef NO_REFUSAL_RULE
+     forwarded = true;
+#else
+     forwarded = refusals == 0;
+#endif
+#ifdef NO_FINAL_VERDICT
+  :: counts && view == dead -> view = member
+#endif
+  :: else
+  fi
+}
+
+active proctype world() {
+  byte signer, uptime, there, back;
+  bool counts, forwarded, is_forged, is_overdue, was_dead;
+end:
+  do
+  :: atomic {
+      was_dead = view == dead;
+      if
+      /* The target and time. */
+      :: now < TICKS -> printf("step tick"); pass(1)
+#ifdef WITHOUT_STEADY_CLOCK
+      :: now < TICKS -> printf("step suspend"); pass(1); missed++
+#endif
+      :: up && MAY_CRASH -> printf("step crash"); up = false
+      :: !up && runs == 1 ->
+         printf("step restart"); up = true; runs = 2; started[2] = now; ended[2] = now; overdue_since = -1
+
+      /* The observer's probes. The request and the reply each take up to a tick. */
+      :: view != dead && (view == member || MAY_CRASH) -> printf("step time_out"); d_step { fail(false) }
+      :: view != dead && (view == member || MAY_CRASH) -> printf("step refuse"); d_step { fail(true) }
+      :: view != dead && up ->
+         if :: there = 0 :: now < TICKS -> there = 1 fi;
+         if :: back = 0 :: now + there < TICKS -> back = 1 fi;
+         printf("step answer %d %d", there, back);
+         if :: known_run != runs -> known_run = runs; origin = -TICKS :: else fi;
+#ifdef NO_EARLY_BOUND           /* as if the uptime had been read when the reply arrived */
+         origin = started[runs] - missed + back;
+#else
+         origin = (started[runs] - missed - there > origin -> started[runs] - missed - there : origin);
+#endif
+         pass(there + back);
+         view = member; failing_since = 0; refusals = 0; newest = -1
+
+      /* The attacker. */
+      :: if :: signer = runs :: signer = 1 fi;
+         uptime = ended[signer] - started[signer];
+         do :: uptime > 0 -> uptime-- :: break od;
+         printf("step replay %d %d", signer, uptime);
+         d_step { receive() }
+      :: signer = runs; uptime = now - started[runs]; is_forged = true;
+         printf("step forge %d %d", signer, uptime);
+#ifdef NO_SIGNATURE
+         d_step { receive() }
+#endif
+      fi;
+      d_step {
+        if :: forwarded -> view = member :: else fi;
+        printf(" -> %e %d\n", view, forwarded);
+#ifdef WARMUP
+        steps++;
+#endif
+
+        if
+        :: forwarded ->
+           assert(!is_forged && now - (started[signer] + uptime) <= AGE);
+           assert(signer == known_run && uptime > newest && refusals == 0);
+           failing_since = 0; newest = uptime
+        :: else
+        fi;
+        assert(!is_overdue);      /* the attacker gains AGE ticks at most */
+        assert(!was_dead || view == dead);
+        if :: view == dead -> seen = -2; newest = -1; overdue_since = -1 :: else fi;    /* fewer states */
+        signer = 0; uptime = 0; there = 0; back = 0;
+        counts = false; forwarded = false; is_forged = false; was_dead = false
+      }
+    }
+  od
+}
