@@ -1,8 +1,8 @@
 """A simulated cluster under a mutation fuzzer, for `tools/search.py`.
 
 Honest nodes stop, restart and change, while malicious members and outsiders send lines derived from a corpus
-of all traffic so far: replayed, truncated, spliced or signed again. No attack is scripted, so the fuzzer can
-find attacks that nobody thought of.
+of all traffic so far: replayed, truncated, spliced or signed again. So the fuzzer can find attacks that
+nobody thought of. Only the steps about refutations are scripted, because random lines rarely provoke one.
 """
 
 from __future__ import annotations
@@ -17,15 +17,22 @@ from gossip.core.effects import OpenStream, Output, SendLines
 from gossip.core.settings import Settings
 from gossip.core.user_messages import INTERNAL_NAME_PREFIX, QUERY_PREFIX
 from gossip.core.wire.address import Address
-from gossip.core.wire.messages import ASK, SUSPECT, encode_hello
+from gossip.core.wire.messages import (
+    ASK,
+    SUSPECT,
+    encode_ask,
+    encode_hello,
+    encode_refutation,
+    encode_suspect,
+    find_uptime,
+)
 from gossip.core.wire.signing import SignatureScheme, encode_base64, sign_line
 from gossip.sim.clock import NodeClock
 from gossip.sim.network import block_between
 from gossip.sim.node import SimNode
 from gossip.sim.roster import Roster
 from gossip.sim.scenario import Clocks, Scenario, Stop
-from gossip.sim.world import SimulatedWorld
-from tools.search_invariants import DETECTION_DEADLINE_S, SearchInvariants
+from tools.search_invariants import DETECTION_DEADLINE_S, ObservedWorld, SearchInvariants
 
 _MAX_LINES_PER_SUBJECT = 1000  # per message type
 _KEY_CHARACTERS = 43
@@ -148,6 +155,7 @@ _CHECK_EVERY_S = 1.0
 _NODES_MAX = 14
 _MIN_HONEST = 3  # at least this many honest nodes stay up
 _LEAVING_S = 1.0
+_WITHHELD = 40  # refutations; released one by one, they outlast DETECTION_DEADLINE_S
 
 
 class SearchStep(NamedTuple):
@@ -176,7 +184,7 @@ class SearchCluster:
 
     def __init__(self, seed: int, steps: Sequence[SearchStep]) -> None:
         rng = Random(f"{seed} cast")
-        self.world = world = SimulatedWorld(seed)
+        self.world = world = ObservedWorld(seed)
         self._steps = steps
         self._corpus = LineCorpus()
         clocks = Clocks(offset_s=rng.choice([0.0, 0.0, 20.0]))
@@ -219,7 +227,7 @@ class SearchCluster:
             self._invariants.check_periodically()
             # Request a reply as an outsider, only to add it to the corpus.
             peer = self._reply_rng.choice(self._invariants.honest)
-            peer.build_reply("10.66.0.1", ASK, self.world.read_clock(peer))
+            peer.build_reply("10.66.0.1", encode_ask(), self.world.read_clock(peer))
 
     def _intercept_replies(self, sim_node: SimNode) -> None:
         """Add a node's replies to the corpus, and corrupt them while that node is lying."""
@@ -332,20 +340,77 @@ class SearchCluster:
     def lie_on_streams(self, rng: Random) -> None:
         """an attacker sends captured lines on its streams: whole, truncated, spliced or re-signed"""
         sim_node, liar = rng.choice(self._liars)
-        until = self.world.now + rng.choice([0.0, 5.0, 30.0, 90.0])
+        for_s = rng.choice([0.0, 5.0, 30.0, 90.0])
         every_s = rng.choice([0.3, 0.5, 2.0])
         lies = liar.generate_lies(
             self._last_affected if rng.random() < 0.6 else rng.choice(self._roster.addresses), rng
         )
+        self._repeat(lambda: self._send_on_streams(sim_node, next(lies)), every_s, for_s)
 
-        def send_next() -> None:
-            data = next(lies)
-            streams = self.world.streams.list_ids(sim_node) if data else ()
-            self.world.apply_output(sim_node, Output([SendLines(stream, data) for stream in streams]))
-            if self.world.now < until:
-                self.world.call_at(self.world.now + every_s, send_next)
+    def accuse(self, rng: Random) -> None:
+        """all attackers keep accusing one node or all, and asking for relays, with new nonces"""
+        honest = [sim_node.address for sim_node in self._invariants.honest]
+        self._last_affected = rng.choice(honest)
+        every_s = rng.choice([0.3, 1.1])
+        for_s = rng.choice([5.0, 60.0])
+        victims = rng.choice([honest, [self._last_affected]])  # few pairs of nodes lack a stream
 
-        send_next()
+        def send_accusations() -> None:
+            for sim_node, _ in self._liars:
+                nonce = b"%d" % rng.getrandbits(60)
+                self._send_on_streams(
+                    sim_node, _join_lines([encode_suspect(each, [nonce]) for each in victims])
+                )
+
+        self._repeat(send_accusations, every_s, for_s)
+
+    def withhold_refutations(self, rng: Random) -> None:
+        """a member withholds a node's refutations, and releases them one by one after its host has failed"""
+        victim = rng.choice(self._invariants.honest)
+        sim_node = self.world.nodes[rng.choice(sorted(self._roster.liars))]
+        withheld: list[bytes] = []
+
+        def capture() -> None:
+            if victim.alive:
+                withheld.append(self._sign_refutation(victim))
+
+        def release() -> None:
+            if victim.alive and len(self._invariants.honest) > _MIN_HONEST:
+                self._kill(victim, silent=True)
+            lines = iter(withheld)
+            self._repeat(lambda: self._send_on_streams(sim_node, next(lines, b"")), 2.0, 2.0 * _WITHHELD)
+
+        self._repeat(capture, 0.6, 0.6 * _WITHHELD)
+        self.world.call_at(self.world.now + 0.6 * _WITHHELD, release)
+
+    def flood_refutations(self, rng: Random) -> None:
+        """a member keeps refuting, although nobody suspects it"""
+        sim_node = self.world.nodes[rng.choice(sorted(self._roster.liars))]
+        for_s = rng.choice([2.0, 30.0])
+        self._repeat(lambda: self._send_on_streams(sim_node, self._sign_refutation(sim_node)), 0.15, for_s)
+
+    def _sign_refutation(self, sim_node: SimNode) -> bytes:
+        """Return the refutation that a node would sign now, with its newline, and add it to the corpus."""
+        now = self.world.read_clock(sim_node)
+        reply = sim_node.node.reply_to("10.66.0.1", encode_ask(), now)
+        uptime = find_uptime(reply) if isinstance(reply, bytes) else None
+        assert uptime is not None
+        secret = sim_node.node.snapshot(now).identity.secret
+        line = sign_line(encode_refutation(sim_node.address, uptime), "", secret, self.world.signatures)
+        self._corpus.add(line)
+        return line + b"\n"
+
+    def _send_on_streams(self, sim_node: SimNode, data: bytes) -> None:
+        streams = self.world.streams.list_ids(sim_node) if data else ()
+        self.world.apply_output(sim_node, Output([SendLines(stream, data) for stream in streams]))
+
+    def _repeat(self, action: Callable[[], None], every_s: float, for_s: float) -> None:
+        """Call `action` now, and then at intervals until `for_s` seconds have passed."""
+        action()
+        if for_s > 0:
+            self.world.call_at(
+                self.world.now + every_s, lambda: self._repeat(action, every_s, for_s - every_s)
+            )
 
     def lie_in_replies(self, rng: Random) -> None:
         """a member appends lies to its replies for a while, and truncates some"""
@@ -392,4 +457,7 @@ STEP_HANDLERS: dict[str, Callable[[SearchCluster, Random], None]] = {
     "answer": SearchCluster.lie_in_replies,
     "dial": SearchCluster.dial,
     "call": SearchCluster.send_request,
+    "accuse": SearchCluster.accuse,
+    "withhold": SearchCluster.withhold_refutations,
+    "refute": SearchCluster.flood_refutations,
 }

@@ -3,17 +3,19 @@
 - Every death is detected in time, and no live member is declared dead.
 - No honest node is penalised for what a liar did.
 - No event or query is delivered unless its sender sent it, and none is delivered twice.
-- Each node's requests, log volume and memory stay bounded.
+- Each node's requests, refutations, log volume and memory stay bounded.
 """
 
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from gossip.core import events as ev
+from gossip.core.effects import Output, SendLines, SendRequest
 from gossip.core.wire.address import Address
+from gossip.core.wire.messages import REFUTE
 from gossip.core.wire.record import RECORD_PREFIX
 from gossip.sim.invariants import InvariantViolation, SafetyChecker
 from gossip.sim.node import SimNode
@@ -25,8 +27,24 @@ _MINUTE_S = 60.0
 # Per node and minute.
 REQUESTS_MAX = 1500
 EVENTS_MAX = 6000
+REQUESTS_TO_MEMBER_MAX = 60  # to one honest node that is running
+REFUTATIONS_MAX = 15  # of one honest member, on one stream
+LIAR_REFUTATIONS_MAX = 135  # a liar signs as many as it likes, and two per second are forwarded
 OBJECTS_MAX = 60_000  # per node
 MessageReceived = ev.UserEventReceived | ev.AlertNoticeReceived | ev.QueryReceived
+
+
+class ObservedWorld(SimulatedWorld):
+    """A world that also passes each handler's output to the `on_output` listeners."""
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed)
+        self.on_output: list[Callable[[SimNode, Output], None]] = []
+
+    def apply_output(self, sim_node: SimNode, out: Output) -> None:
+        for listener in self.on_output:
+            listener(sim_node, out)
+        super().apply_output(sim_node, out)
 
 
 class SearchInvariants:
@@ -36,7 +54,7 @@ class SearchInvariants:
     those that left gracefully, and `sent` holds (sender, name, text) of each genuine message.
     """
 
-    def __init__(self, world: SimulatedWorld, liars: set[Address]) -> None:
+    def __init__(self, world: ObservedWorld, liars: set[Address]) -> None:
         self._world = world
         self._liars = liars
         self._safety = SafetyChecker(world, liars, strict=True)
@@ -46,12 +64,15 @@ class SearchInvariants:
         self._delivered: set[tuple[Address, int, Address, str, str]] = set()
         self._requests: Counter[Address] = Counter()
         self._events: Counter[Address] = Counter()
+        self._requests_by_link: Counter[tuple[Address, Address]] = Counter()
+        self._refutations: Counter[tuple[Address, int, Address]] = Counter()  # by sender, stream and subject
         self._counted_until = _MINUTE_S
         world.observe(self._on_blacklisted, ev.MemberBlacklisted)
         world.observe(self._on_strike, ev.StrikeGiven)
         world.observe(self._on_message, ev.UserEventReceived, ev.AlertNoticeReceived, ev.QueryReceived)
         world.observe(lambda sim_node, _, __: self._events.update([sim_node.address]))
         world.on_request.append(lambda sim_node, _: self._requests.update([sim_node.address]))
+        world.on_output.append(self._on_output)
 
     @property
     def honest(self) -> list[SimNode]:
@@ -81,6 +102,8 @@ class SearchInvariants:
                     if times > most and address not in self._liars:
                         raise InvariantViolation(f"{address} {what.format(times)} in a minute")
                 counted.clear()
+            self._requests_by_link.clear()
+            self._refutations.clear()
 
     def check_final_state(self) -> None:
         """Check that all honest tables are genuine, and that memory use is bounded."""
@@ -100,6 +123,30 @@ class SearchInvariants:
             objects = sum(1 for _ in reachable_objects(sim_node.node))
             if objects > OBJECTS_MAX:
                 raise InvariantViolation(f"{sim_node.address} holds {objects:,} things in its memory")
+
+    def _on_output(self, sim_node: SimNode, out: Output) -> None:
+        """Raise if an honest node floods a member with requests, or a stream with refutations."""
+        sender = sim_node.address
+        if sender in self._liars or sender not in self._world.nodes:
+            return
+        for effect in out.effects:
+            if isinstance(effect, SendRequest):
+                self._count_request(sender, effect.peer)
+            elif isinstance(effect, SendLines) and effect.data.startswith(REFUTE):
+                self._count_refutation(sender, effect)
+
+    def _count_request(self, sender: Address, peer: Address) -> None:
+        if peer not in self._liars and peer not in self.down:
+            self._requests_by_link[sender, peer] += 1
+            if self._requests_by_link[sender, peer] > REQUESTS_TO_MEMBER_MAX:
+                raise InvariantViolation(f"{sender} floods {peer} with requests")
+
+    def _count_refutation(self, sender: Address, effect: SendLines) -> None:
+        subject = Address.parse(effect.data.split(b" ")[1].decode("ascii"))
+        self._refutations[sender, effect.stream_id, subject] += 1
+        most = LIAR_REFUTATIONS_MAX if subject in self._liars else REFUTATIONS_MAX
+        if self._refutations[sender, effect.stream_id, subject] > most:
+            raise InvariantViolation(f"{sender} floods a stream with refutations of {subject}")
 
     def _on_blacklisted(self, sim_node: SimNode, event: ev.Event, now: float) -> None:
         """Raise if a live honest member is blacklisted, unless either node just started."""

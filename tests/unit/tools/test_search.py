@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from random import Random
 
 import pytest
 
+from gossip.core.detection import indirect_probe, refutation
 from gossip.core.detection.indirect_probe import IndirectProbes
+from gossip.core.detection.refutation import Refutations
 from gossip.core.effects import Output
 from gossip.core.events import MemberBlacklisted, QueryReceived, UserEventReceived
 from gossip.core.settings import Settings
@@ -17,9 +20,11 @@ from gossip.sim.roster import start_cluster
 from gossip.sim.world import SimulatedWorld
 from tools import search, search_invariants
 from tools.search_cluster import STEP_HANDLERS, Liar, LineCorpus, SearchStep
-from tools.search_invariants import SearchInvariants, reachable_objects
+from tools.search_invariants import ObservedWorld, SearchInvariants, reachable_objects
 
 ONE, OTHER = Address("10.0.0.1", 5001), Address("10.0.0.2", 5001)
+CLUSTER_SEED = 6  # two liars, and nodes that share no stream
+STEP_SEEDS = {"withhold": 1, "accuse": 1, "refute": 0}  # the longest attacks
 
 
 @pytest.mark.parametrize("seed", [1, 2])
@@ -38,6 +43,31 @@ def test_a_node_that_accepts_replayed_acks_is_caught(monkeypatch: pytest.MonkeyP
     assert search.main(["--seed", "1", "--steps", numbers]) == 1
 
 
+def accept_any_newer_refutation(_, member, line, __):
+    is_newer = line.uptime.ms > member.refutation_signed_at
+    member.refutation_signed_at = max(member.refutation_signed_at, line.uptime.ms)
+    return is_newer
+
+
+@pytest.mark.parametrize(
+    ("kind", "flaw", "violation"),
+    [
+        (
+            "withhold",
+            (Refutations, "try_accept", accept_any_newer_refutation),
+            "refutations of|after its death",
+        ),
+        ("accuse", (refutation, "_BURST", 1000), "floods a stream"),
+        ("accuse", (indirect_probe, "_PROBE_BURST", 1000), "with requests"),
+        ("refute", (refutation, "_MIN_ACCEPTED_INTERVAL_S", 0.001), "floods a stream"),
+    ],
+)
+def test_floods_and_withheld_refutations_are_caught(monkeypatch, kind, flaw, violation):
+    steps = [SearchStep(1, 10.0, kind, STEP_SEEDS[kind])]
+    monkeypatch.setattr(*flaw)
+    assert re.search(violation, search.find_violation(CLUSTER_SEED, steps).violation)
+
+
 def test_shrinking_keeps_only_the_necessary_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     steps = tuple(SearchStep(number, float(number), "crash", number) for number in range(40))
 
@@ -50,7 +80,7 @@ def test_shrinking_keeps_only_the_necessary_steps(monkeypatch: pytest.MonkeyPatc
 
 def make_checked_cluster() -> tuple[SimulatedWorld, SearchInvariants]:
     """Return an idle cluster of four nodes, the last a liar, and its invariant checker."""
-    world = SimulatedWorld(1)
+    world = ObservedWorld(1)
     checker = SearchInvariants(world, {Address("10.0.0.4", 5001)})
     start_cluster(world, Settings(), 4)
     world.run_until(40.0)
