@@ -43,8 +43,13 @@ class PeerRequests:
 
     def cancel(self, peer: Address) -> None:
         """Kill the request to `peer` if it is in a `cancellable` block. Never blocks."""
+
+        def kill(request: Greenlet) -> None:
+            if self._cancellable.get(peer) is request:  # it may have its reply by now
+                request.throw()
+
         if peer in self._cancellable:
-            self._cancellable[peer].kill(block=False)
+            gevent.get_hub().loop.run_callback(kill, self._cancellable[peer])
 
     def finish(self, within_s: float) -> None:
         """Wait up to `within_s` for the requests to finish, then kill all that are running or queued.

@@ -127,7 +127,7 @@ class Node:
             if saved.address != address:
                 self._leave_line = self._local.sign_leave_record(saved.address).line + b"\n"
 
-        self._refutations = Refutations(live, self._local, self.table, now)
+        self._refutations = Refutations(live, self._local, self.table.members, now)
         self._indirect_probes = IndirectProbes(live, self._local, self.membership, self._streams, signatures)
         self._requests = RequestScheduler(
             live, address, self.membership, self._hearsay, self._indirect_probes
@@ -284,7 +284,7 @@ class Node:
             self._convergence.observe_line(stream.peer, record.line, now)
         out = Output(events=merged.events)
         for line in new_lines:
-            if not line.startswith(RECORD_PREFIX):
+            if not line.startswith(RECORD_PREFIX) and self._streams.is_open(stream_id):
                 self._handle_control_line(line, stream_id, stream, out, now)
         self._broadcaster.forward(merged.records, merged.messages, out, now, skip=stream_id)
         if merged.has_forgery:
@@ -303,7 +303,7 @@ class Node:
         elif line.startswith(SUSPECT):
             self._refute_if_accused(line, stream, out, now)  # first, so that the ack finds no suspicion left
             self._indirect_probes.handle_indirect_probe(line, stream_id, out, now)
-        elif line.startswith(REFUTE):
+        elif line.startswith(REFUTE) and stream.is_authenticated:
             self._handle_refutation(line, stream_id, out, now)
         elif line.startswith(PULL):
             self.anti_entropy.answer_comparison(line, stream_id, stream, out, now)
@@ -394,7 +394,10 @@ class Node:
         if refutation is None or member is None:
             return
         self._indirect_probes.withdraw(member.address, stream_id)
-        if not self._refutations.try_accept(member, refutation, now):
+        verdict = self._refutations.judge(member, refutation, now)
+        if verdict == "invalid":  # no strike, because the member may have a new key
+            self._broadcaster.close_stream(stream_id, out, now)
+        if verdict != "accepted":
             return
         evidence = self.membership.detector.handle_refutation(member, now.mono)
         if evidence is not None:

@@ -11,9 +11,9 @@ from math import inf
 
 from msgspec import Struct, field
 
-from gossip.core.detection.uptime import UptimeBound
 from gossip.core.events import FIRST_HAND, Novelty, format_relayed_source
 from gossip.core.states import MemberState
+from gossip.core.uptime import UptimeBound
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import Record

@@ -369,7 +369,7 @@ class ReplyHandler:
             request = reply.request
             self._refutations.observe_reply(member, request.payload, reply.raw.data, request.began, now)
         if key is not None:  # a legacy peer's RTT includes waiting for the end of its table
-            self._membership.detector.timeouts.observe_rtt(peer, reply.request.began, now.mono)
+            self._membership.detector.observe_rtt(peer, reply.request.began, now.mono)
             self._streams.authenticate(peer, key)
         self._close_reply(reply, out, answered=True)
 

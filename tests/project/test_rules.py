@@ -57,13 +57,15 @@ FOUNDATION = {
     "text": "",
     "backoff": "",
     "bounded_dict": "",
+    "rate_limit": "bounded_dict",
     "redaction": "text",
     "wire": "text redaction",
     "settings": "",
     "events": "wire settings",
     "effects": "wire events",
     "states": "events",
-    "peers": "wire events states",
+    "uptime": "wire",
+    "peers": "wire events states uptime",
     "legacy": "wire settings effects peers",
 }
 CORE_LAYERS = FOUNDATION | {
@@ -75,7 +77,7 @@ CORE_LAYERS = FOUNDATION | {
     "views": "detection membership dissemination",
     "snapshot": "membership views user_messages",
     "merge": "membership dissemination user_messages",
-    "replies": "membership dissemination views merge",
+    "replies": "detection membership dissemination views merge",
     "node": "detection membership dissemination views user_messages snapshot merge replies",
     "adversarial_node": "adversary snapshot node",
 }

@@ -199,6 +199,10 @@ class FailureDetector:
 
     # Probe results.
 
+    def observe_rtt(self, member: Address, began: float, now: float) -> None:
+        """Record how long a native member took to reply."""
+        self.timeouts.observe_rtt(member, began, now, is_overloaded=self.congestion.allowance_s > 0)
+
     def clear_suspicion(self, member: Member) -> None:
         """Drop any suspicion of a member that has replied or is being removed."""
         if member.suspicion.unreachability is not None:
@@ -246,7 +250,7 @@ class FailureDetector:
         member.refuted_at = now
         if suspicion.unreachability is None:
             self.clear_suspicion(member)
-        elif suspicion.failing_since is not None:
+        elif suspicion.failed_probes:
             return self._count_ack_after_failure(member, now)
         return Evidence.REFUTATION
 
@@ -280,7 +284,7 @@ class FailureDetector:
             suspicion.next_probe_at = now + legacy.draw_reprobe_delay_s(self._settings.current, self._rng)
             is_dead = legacy.is_dead(self._settings.current, member)
         else:
-            suspicion.next_probe_at = now + self._reprobe_delay_s(reason, now)
+            suspicion.next_probe_at = now + self._reprobe_delay_s(member.address, reason, now)
             is_dead = self._has_timed_out(member, now)
             if not is_dead:
                 self.request_indirect_probe(member.address)
@@ -291,8 +295,7 @@ class FailureDetector:
         suspicion = member.suspicion
         failing_s = now - self.suspected_since(member.address)
         timeout_s = self._suspicion_timeout_s(member.address, now)
-        extension_s = self.timeouts.extension_s(member.address, now)
-        refused_s = self._settings.current.suspicion.refused_s + extension_s
+        refused_s = self._refusal_timeout_s(member.address, now)
         if suspicion.refusals >= _REFUSALS_UNTIL_DEAD and failing_s >= refused_s:
             return True
         if suspicion.failed_probes < 2 or now < self._relay_deadline(member.address, now):
@@ -305,14 +308,14 @@ class FailureDetector:
         wait_s = _RELAY_SHARE * self._settings.current.suspicion.silent_s
         return self._suspicion_of(member).relays_asked_at + wait_s + self.timeouts.extension_s(member, now)
 
-    def _reprobe_delay_s(self, reason: str, now: float) -> float:
+    def _reprobe_delay_s(self, member: Address, reason: str, now: float) -> float:
         """Return how long to wait before the next probe, after one that failed for `reason`."""
         settings = self._settings.current
         under_load_s = self.congestion.allowance_s / 2
         if reason == _TIMEOUT:  # leave time for an ack to arrive first
             return max(self.timeouts.probe_jitter_s(now), under_load_s)
         if reason == _REFUSED:
-            pause_s = settings.suspicion.refused_s / (_REFUSALS_UNTIL_DEAD - 1)
+            pause_s = self._refusal_timeout_s(member, now) / (_REFUSALS_UNTIL_DEAD - 1)
         else:
             pause_s = max(settings.suspicion.first_answer_s, under_load_s)
         return pause_s * self._rng.uniform(1.0, 1.15)
@@ -394,6 +397,10 @@ class FailureDetector:
         self._weak_links = {
             peer: at for peer, at in self._weak_links.items() if now - at < _WEAK_LINK_MEMORY_S
         } | {member: now}
+
+    def _refusal_timeout_s(self, member: Address, now: float) -> float:
+        """Return how long `member` may refuse connections before it is dead. A firewall may be refusing."""
+        return self._settings.current.suspicion.refused_s + self.timeouts.extension_s(member, now)
 
     def _suspicion_timeout_s(self, member: Address, now: float) -> float:
         """Return how long `member` may be silent before it is dead: longer under load or over a weak link."""

@@ -20,17 +20,15 @@ one accusation is enough to start a suspicion, whereas a prober with a broken li
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from hashlib import blake2b
 from math import inf
 from typing import NamedTuple, Protocol
 
 from gossip.core.detection.failure_detector import REFUTATION_SPREAD_S, FailureDetector
-from gossip.core.dissemination.streams import Stream
 from gossip.core.effects import Instant, Output, SendLines
 from gossip.core.events import Event
-from gossip.core.membership.table import MemberTable
-from gossip.core.peers import PeerProtocol
+from gossip.core.peers import Member, PeerProtocol
 from gossip.core.rate_limit import RateLimit
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
@@ -54,6 +52,7 @@ _DEFERRED_INTERVAL_S = 0.25  # longer than the target's own limit, so that jitte
 _RELAY_TTL_S = 10.0
 # Direct probes of one target for one host. The burst covers a prober's back-off until that reaches a minute.
 _PROBE_BURST, _MIN_PROBE_REFILL_S = 6, 30.0
+_HOST_BURST, _HOST_REFILL_S = 256, 0.5  # of all targets together; a prober may have lost a whole rack
 
 
 class _Challenge(NamedTuple):
@@ -69,14 +68,18 @@ class LocalIdentity(Protocol):
     record: Record
     secret: bytes
 
+    def sign(self, unsigned: bytes) -> bytes: ...
+
+    def verify(self, line: bytes, key: bytes) -> bool: ...
+
 
 class ProbedMembers(Protocol):
     """What `IndirectProbes` needs from the membership layer. `Membership` implements this."""
 
     detector: FailureDetector
-    table: MemberTable
 
-    def is_member(self, node: Address) -> bool: ...
+    @property
+    def members(self) -> Mapping[Address, Member]: ...
 
     def has_tombstone(self, node: Address) -> bool: ...
 
@@ -94,7 +97,7 @@ class OpenStreams(Protocol):
 
     def is_open(self, stream_id: int) -> bool: ...
 
-    def get(self, stream_id: int) -> Stream | None: ...
+    def authenticated_network(self, stream_id: int) -> str | None: ...
 
     def ids_for_peer(self, peer: Address) -> list[int]: ...
 
@@ -125,6 +128,7 @@ class IndirectProbes:
         self._last_sent_at: dict[int | Address, float] = {}  # acks by stream, relayed probes by target
         self._deferred: dict[Address, float] = {}  # when to relay the nonces that are still waiting
         self._probe_budget = RateLimit(_PROBE_BURST)
+        self._host_budget = RateLimit(_HOST_BURST)
 
     def ack_for_request(self, request: bytes, now: Instant) -> bytes:
         """Return the ack, with its newline, for an `#ask` request.
@@ -158,7 +162,7 @@ class IndirectProbes:
         if suspect == self._local.record.address:
             if self._try_send(stream_id, now.mono):
                 out.effects.append(SendLines(stream_id, self._sign_ack(nonces, now)))
-        elif suspect is not None and self._membership.is_member(suspect):
+        elif suspect is not None and suspect in self._membership.members:
             challenge = _Challenge(nonces[0] if nonces else b"", now.mono)
             # Drop the requests of closed streams, or a peer could add an entry with every reconnect.
             earlier = self._relays.get(suspect, {})
@@ -186,7 +190,7 @@ class IndirectProbes:
         """
         for target in [target for target, at in self._deferred.items() if at <= now.mono]:
             del self._deferred[target]
-            if not (self._relayed_nonces(target) and self._membership.is_member(target)):
+            if not (self._relayed_nonces(target) and target in self._membership.members):
                 continue
             if self._streams.ids_for_peer(target):
                 self._relay(target, out, now)
@@ -222,30 +226,28 @@ class IndirectProbes:
 
         Just after a refutation, wait until the peers that accept it have withdrawn their nonces.
         """
-        withdrawn_at = self._membership.table.members[target].refuted_at + REFUTATION_SPREAD_S
+        withdrawn_at = self._membership.members[target].refuted_at + REFUTATION_SPREAD_S
         due = self._deferred.get(target, now + _DEFERRED_INTERVAL_S)
         self._deferred[target] = max(due, withdrawn_at)
 
     def _can_reach(self, target: Address) -> bool:
         """Return whether a direct probe of a member is likely to fetch an ack."""
-        member = self._membership.table.members[target]
+        member = self._membership.members[target]
         is_failing = member.suspicion.failed_probes > 0 or member.suspicion.unreachability is not None
         return member.protocol is PeerProtocol.NATIVE and not is_failing
 
     def _take_probe_budget(self, target: Address, now: float) -> bool:
         """Charge a direct probe of `target` to a waiting member's host. Return False if none can afford it.
 
-        A malicious member can ask every node. So budgets refill more slowly in a large cluster, and all
-        nodes together send a victim at most one probe per second on its behalf.
+        A malicious member can ask every node. So budgets refill more slowly in a large cluster: after the
+        burst, all nodes together send a victim at most one probe per second on its behalf.
         """
-        refill_s = max(_MIN_PROBE_REFILL_S, len(self._membership.table))
-        waiting = (
-            self._streams.get(stream_id) for stream_id, each in self._relays[target].items() if each.nonce
-        )
+        refill_s = max(_MIN_PROBE_REFILL_S, len(self._membership.members))
+        waiting = (stream_id for stream_id, each in self._relays[target].items() if each.nonce)
         return any(
-            self._probe_budget.try_take((stream.network, target), refill_s, now)
-            for stream in waiting
-            if stream is not None and stream.is_authenticated
+            self._probe_budget.try_take((network, target), refill_s, now)
+            and self._host_budget.try_take(network, _HOST_REFILL_S, now)
+            for network in filter(None, map(self._streams.authenticated_network, waiting))
         )
 
     def _defer(self, target: Address, now: float) -> None:
@@ -292,6 +294,7 @@ class IndirectProbes:
             if not recent:
                 del self._relays[target]
         self._probe_budget.expire(now)
+        self._host_budget.expire(now)
         self._last_sent_at = {
             key: at for key, at in self._last_sent_at.items() if at > now - _MIN_SEND_INTERVAL_S
         }

@@ -7,23 +7,24 @@ spend its CPU on handshakes, and be declared dead for that reason. So, as in SWI
 refutation. Nodes that accept it drop their suspicion and cancel their probes.
 
 A malicious member can withhold a signed line and deliver it later. So a node accepts a refutation only if it
-can prove that the line is a few seconds old at most (`uptime.py`). A node that cannot, neither accepts nor
-forwards it, and relies on probes with nonces (`indirect_probe.py`).
+can prove that the line is a few seconds old at most (`core/uptime.py`). A node that cannot, neither accepts
+nor forwards it, and relies on probes with nonces (`indirect_probe.py`).
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from itertools import islice
 from math import inf
+from typing import Literal
 
 from gossip.core.bounded_dict import put_bounded
-from gossip.core.detection.uptime import tighten_bound
+from gossip.core.detection.indirect_probe import LocalIdentity
 from gossip.core.effects import Instant
-from gossip.core.membership.local_node import LocalNode
-from gossip.core.membership.table import MemberTable
 from gossip.core.peers import Member, PeerProtocol
 from gossip.core.rate_limit import RateLimit
 from gossip.core.settings import LiveSettings
+from gossip.core.uptime import tighten_bound
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import (
     Refutation,
@@ -44,14 +45,18 @@ _ASKED_PER_ROUND = 16
 _BOUND_RENEWAL_S = 300.0
 _MAX_SLEW_S = 1.0  # NTP corrects small errors by changing the rate of the monotonic clock too
 
+Verdict = Literal["accepted", "ignored", "invalid"]
+
 
 class Refutations:
     """Decide when this node refutes a suspicion, and which refutations of members are proof of life."""
 
-    def __init__(self, settings: LiveSettings, local: LocalNode, table: MemberTable, now: Instant) -> None:
+    def __init__(
+        self, settings: LiveSettings, local: LocalIdentity, members: Mapping[Address, Member], now: Instant
+    ) -> None:
         self._settings = settings
         self._local = local
-        self._table = table
+        self._members = members
         self._run = local.record.incarnation_ms
         self._started_at = now.mono
         self._accused_at: dict[Address, float] = {}  # by neighbour, since the last refutation
@@ -59,7 +64,8 @@ class Refutations:
         self._budget = RateLimit(_BURST)
         self._was_slow = False
         # Members that no request has asked for their uptime: restored ones, or admitted by a silent request.
-        self._unasked = dict.fromkeys(table)
+        self._unasked = dict.fromkeys(members)
+        self._wall_offset_s = now.wall - now.mono
 
     # This node as the suspect.
 
@@ -94,14 +100,14 @@ class Refutations:
 
     def needs_uptime(self, peer: Address, now: Instant) -> bool:
         """Return whether a pull from `peer` should ask for its uptime, because drift loosens the bound."""
-        member = self._table.get(peer)
+        member = self._members.get(peer)
         return member is None or member.uptime is None or now.mono - member.uptime.at > _BOUND_RENEWAL_S
 
     def list_unasked(self) -> list[Address]:
         """Return a few native members that should be probed for their uptime in this round."""
         due = list(islice(self._unasked, _ASKED_PER_ROUND))
         for address in due:
-            member = self._table.get(address)
+            member = self._members.get(address)
             del self._unasked[address]
             if member is not None and member.protocol is PeerProtocol.NATIVE:
                 self._unasked[address] = None  # to the back, until it has replied
@@ -109,6 +115,7 @@ class Refutations:
 
     def observe_reply(self, member: Member, request: bytes, reply: bytes, began: float, now: Instant) -> None:
         """Store the uptime, if any, in a member's own reply to a request that started at `began`."""
+        self._drop_bounds_after_suspend(now)
         reading = find_uptime(reply)
         if reading is not None:
             member.uptime = tighten_bound(member.uptime, reading, began, now.mono)
@@ -117,19 +124,29 @@ class Refutations:
         elif not request and member.record is not None:
             put_bounded(self._unasked, member.address, None, self._settings.current.gossip.max_members)
 
-    def try_accept(self, member: Member, refutation: Refutation, now: Instant) -> bool:
-        """Return whether a refutation is new, genuine and provably recent, and count it as seen if so."""
+    def judge(self, member: Member, refutation: Refutation, now: Instant) -> Verdict:
+        """Accept a refutation once, if it is genuine and provably recent. "invalid" means its signature."""
+        self._drop_bounds_after_suspend(now)
         signed_at = member.uptime.earliest_time(refutation.uptime) if member.uptime is not None else None
         if signed_at is None or member.record is None:
-            return False
+            return "ignored"
         is_new = signed_at >= member.refutation_signed_at + _MIN_ACCEPTED_INTERVAL_S
         is_recent = signed_at > now.mono - self._settings.current.suspicion.silent_s
-        if not (is_new and is_recent and self._local.verify(refutation.line, member.record.key)):
-            return False
-        if (
-            signed_at > now.mono + _MAX_SLEW_S
-        ):  # this node's clock must have stood still, so the bound is void
+        if not (is_new and is_recent):
+            return "ignored"
+        if not self._local.verify(refutation.line, member.record.key):
+            return "invalid"
+        if signed_at > now.mono + _MAX_SLEW_S:  # this node's clock must have stood still
             member.uptime = None
-            return False
+            return "ignored"
         member.refutation_signed_at = signed_at
-        return True
+        return "accepted"
+
+    def _drop_bounds_after_suspend(self, now: Instant) -> None:
+        """Forget all bounds if the wall clock has jumped forward: the monotonic one may have stood still."""
+        offset_s = now.wall - now.mono
+        if offset_s > self._wall_offset_s + _MAX_SLEW_S:
+            for member in self._members.values():
+                member.uptime = None
+            self._unasked = dict.fromkeys(self._members)
+        self._wall_offset_s = offset_s

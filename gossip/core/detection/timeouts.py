@@ -46,11 +46,15 @@ class AdaptiveTimeouts:
         self._local_lag_s = 0.0
         self._last_stall_at = -inf
 
-    def observe_rtt(self, peer: Address, began: float, now: float) -> None:
-        """Record the RTT of a request, unless the process stalled while it was open."""
+    def observe_rtt(self, peer: Address, began: float, now: float, *, is_overloaded: bool = False) -> None:
+        """Record the RTT of a request, unless the process stalled while it was open.
+
+        While this host is overloaded, an RTT says nothing about the peer's distance.
+        """
         if began >= self._last_stall_at:
             sample = _RttSample(peer, now - began)
-            self._min_rtt_s[peer] = min(sample.took_s, self._min_rtt_s.get(peer, inf))
+            if not is_overloaded or peer in self._min_rtt_s:
+                self._min_rtt_s[peer] = min(sample.took_s, self._min_rtt_s.get(peer, inf))
             self._samples.append(sample)
             self._median_rtt.add(peer, sample.took_s, now)
 
@@ -68,7 +72,7 @@ class AdaptiveTimeouts:
         self._min_rtt_s.pop(peer, None)
 
     def knows_distance(self, peer: Address) -> bool:
-        """Return whether `peer` has replied since this process started. If not, it may be far away."""
+        """Return whether the minimum RTT of `peer` has been measured. If not, it may be far away."""
         return peer in self._min_rtt_s
 
     def probe_timeout_s(self, peer: Address, now: float) -> float:

@@ -10,7 +10,7 @@ are retried at once. Methods return the events that they cause.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from math import inf
 from random import Random
 
@@ -391,8 +391,9 @@ class Membership:
         """Return the member or tombstone at an address. A candidate is unverified, and is not returned."""
         return self.table.get(node) or self.tombstones.get(node)
 
-    def is_member(self, node: Address) -> bool:
-        return node in self.table
+    @property
+    def members(self) -> Mapping[Address, Member]:
+        return self.table.members
 
     def has_tombstone(self, node: Address) -> bool:
         return node in self.tombstones
