@@ -53,6 +53,7 @@ CHECKS = (
     Check("limit", "liveness", "WITHOUT_HONEST_RELAY", "no honest path exists"),
     Check("limit", "liveness", "WITHOUT_TIMELY_RELAY CROWD=1", "the honest path is too slow"),
     Check("guarantee", "refutations", "TICKS=6", "only a recent refutation ends a suspicion"),
+    Check("guarantee", "refutations", "SUSPENDS TICKS=3", "the same, if the observer's host is suspended"),
     Check("safeguard", "refutations", "NO_SIGNATURE", "refutations are verified"),
     Check("safeguard", "refutations", "NO_AGE_CHECK", "a withheld refutation expires"),
     Check("safeguard", "refutations", "NO_READING", "only a first-hand uptime dates a refutation"),
@@ -61,7 +62,8 @@ CHECKS = (
     Check("safeguard", "refutations", "NO_REPEAT_CHECK", "a refutation is forwarded once"),
     Check("safeguard", "refutations", "NO_REFUSAL_RULE", "a refutation does not excuse a refused probe"),
     Check("safeguard", "refutations", "NO_FINAL_VERDICT", "a refutation does not revive the dead"),
-    Check("limit", "refutations", "WITHOUT_STEADY_CLOCK", "the observer's clock stands still"),
+    Check("safeguard", "refutations", "NO_SUSPEND_CHECK SUSPENDS", "a suspend voids all readings"),
+    Check("limit", "refutations", "WITHOUT_STEADY_CLOCK", "both clocks of the observer stand still"),
 )
 
 

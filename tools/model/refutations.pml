@@ -11,6 +11,7 @@
 
 #define AGE 2                   /* whole ticks within suspicion.silent_s */
 #define SILENT 3                /* ticks of failed probes until the target is dead */
+#define NEVER (-1000)
 
 #ifdef WARMUP                   /* a random run would otherwise spend its time with a dead target */
 short steps;
@@ -31,12 +32,12 @@ byte runs = 1;                  /* the target's processes so far */
 byte started[3], ended[3];      /* by run: its first tick, and its latest */
 
 mtype view = member;            /* the observer */
-byte missed;                    /* ticks for which its clock stood still */
+byte missed;                    /* ticks for which its monotonic clock stood still */
 #define CLOCK (now - missed)
 byte failing_since, refusals;
 byte known_run;                 /* of its last first-hand reading, or 0 */
 short origin;                   /* on its clock, that process started no earlier than this */
-short seen = -2;                /* on its clock, the earliest signing time of the last accepted refutation */
+short seen = NEVER;             /* on its clock, the earliest signing time of the last accepted refutation */
 
 short newest = -1;              /* for the assertions: the last uptime forwarded since that reading */
 short overdue_since = -1;       /* the first failed probe after the last refutation expired */
@@ -54,8 +55,8 @@ inline fail(is_refused) {
      view = dead; failing_since = 0; refusals = 0
   :: else
   fi;
-  if :: overdue_since < 0 && now - ended[runs] > AGE -> overdue_since = now :: else fi;
-  is_overdue = overdue_since >= 0 && now - overdue_since >= SILENT && view != dead
+  if :: overdue_since < 0 && now - ended[runs] > AGE -> overdue_since = CLOCK :: else fi;
+  is_overdue = overdue_since >= 0 && CLOCK - overdue_since >= SILENT && view != dead
 }
 
 /* The observer receives a refutation with this `signer` and `uptime`, whose signature it accepts. */
@@ -98,8 +99,15 @@ end:
       if
       /* The target and time. */
       :: now < TICKS -> printf("step tick"); pass(1)
+#ifdef SUSPENDS                 /* only the observer's wall clock advances */
+      :: now < TICKS ->
+         printf("step suspend"); pass(1); missed++;
+#ifndef NO_SUSPEND_CHECK
+         known_run = 0; origin = 0
+#endif
+#endif
 #ifdef WITHOUT_STEADY_CLOCK
-      :: now < TICKS -> printf("step suspend"); pass(1); missed++
+      :: now < TICKS -> printf("step stop_clocks"); pass(1); missed++
 #endif
       :: up && MAY_CRASH -> printf("step crash"); up = false
       :: !up && runs == 1 ->
@@ -112,7 +120,7 @@ end:
          if :: there = 0 :: now < TICKS -> there = 1 fi;
          if :: back = 0 :: now + there < TICKS -> back = 1 fi;
          printf("step answer %d %d", there, back);
-         if :: known_run != runs -> known_run = runs; origin = -TICKS :: else fi;
+         if :: known_run != runs -> known_run = runs; origin = NEVER :: else fi;
 #ifdef NO_EARLY_BOUND           /* as if the uptime had been read when the reply arrived */
          origin = started[runs] - missed + back;
 #else
@@ -149,7 +157,7 @@ end:
         fi;
         assert(!is_overdue);      /* the attacker gains AGE ticks at most */
         assert(!was_dead || view == dead);
-        if :: view == dead -> seen = -2; newest = -1; overdue_since = -1 :: else fi;    /* fewer states */
+        if :: view == dead -> seen = NEVER; newest = -1; overdue_since = -1 :: else fi;    /* fewer states */
         signer = 0; uptime = 0; there = 0; back = 0;
         counts = false; forwarded = false; is_forged = false; was_dead = false
       }

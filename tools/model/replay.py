@@ -23,8 +23,7 @@ from gossip.core.detection import indirect_probe
 from gossip.core.detection import refutation as refutation_rules
 from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.detection.indirect_probe import IndirectProbes
-from gossip.core.detection.refutation import Refutations
-from gossip.core.detection.uptime import UptimeBound, tighten_bound
+from gossip.core.detection.refutation import Refutations, Verdict
 from gossip.core.effects import Instant, Output, Schedule, SendLines, SendRequest, Timer
 from gossip.core.membership.lifecycle import Details, Membership
 from gossip.core.membership.local_node import LocalNode
@@ -33,6 +32,7 @@ from gossip.core.node import Node
 from gossip.core.peers import Member
 from gossip.core.settings import Settings, SuspicionSettings, TrustMode
 from gossip.core.states import Evidence
+from gossip.core.uptime import UptimeBound, tighten_bound
 from gossip.core.wire import messages
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
@@ -84,6 +84,7 @@ class _Host:
             streams=replace(settings.streams, dialled=0),  # the world opens all streams
         )
         self.address = address
+        self.wall: float = _WALL
         self.mono = 0.0
         self.node = Node(settings, address, Random(0), _ED, self.now)
         self.requests: set[Address] = set()
@@ -93,7 +94,7 @@ class _Host:
 
     @property
     def now(self) -> Instant:
-        return Instant(_WALL, self.mono)
+        return Instant(self.wall, self.mono)
 
     def run(self, handler: Callable[..., Output], *arguments: object) -> None:
         """Call one of the node's handlers, and note its effects."""
@@ -340,7 +341,8 @@ class RefutationsWorld:
         self._weakening = weakening
         self._observer = _Host(_OBSERVER, suspicion=_STEADY_SUSPICION)
         self._observer.reply(_SUBJECT, _record(_SUBJECT, 1, 0, 1).line)
-        self._from_attacker = self._observer.dial(_record(_attacker(0), 1, 0, _ATTACKER_KEY))
+        self._attackers = map(_attacker, count())
+        self._from_attacker = self._dial_attacker()
         self._now_s = 0.0
         self._started_at = [0.0]  # of each process; its run is its position, counted from 1
         self._answered_run = 0
@@ -361,8 +363,13 @@ class RefutationsWorld:
     def tick(self, ticks: int = 1) -> None:
         self._now_s += ticks * _LONG_TICK_S
         self._observer.mono += ticks * _LONG_TICK_S
+        self._observer.wall += ticks * _LONG_TICK_S
 
     def suspend(self) -> None:
+        self.stop_clocks()
+        self._observer.wall += _LONG_TICK_S
+
+    def stop_clocks(self) -> None:
         self._now_s += _LONG_TICK_S
 
     def crash(self) -> None:
@@ -405,6 +412,10 @@ class RefutationsWorld:
 
     def forge(self, run: int, ticks: int) -> None:
         self.is_violated |= self._deliver(Uptime(run, int(1000 * ticks * _LONG_TICK_S)), _ATTACKER_KEY)
+        self._from_attacker = self._dial_attacker()  # an invalid signature closes the stream
+
+    def _dial_attacker(self) -> int:
+        return self._observer.dial(_record(next(self._attackers), 1, 0, _ATTACKER_KEY))
 
     def _start_probe(self) -> None:
         """Open a request now, in place of any that the observer has opened by itself."""
@@ -456,9 +467,9 @@ def _revive_by_record() -> AbstractContextManager[Any]:
 
 def _skip_refutation_check(safeguard: str) -> AbstractContextManager[Any]:
     """Return a context in which every refutation passes one of the observer's checks."""
-    try_accept = Refutations.try_accept
+    judge = Refutations.judge
 
-    def accept(refutations: Refutations, member: Member, refutation: Refutation, now: Instant) -> bool:
+    def accept(refutations: Refutations, member: Member, refutation: Refutation, now: Instant) -> Verdict:
         bound = member.uptime
         if safeguard == "NO_REPEAT_CHECK":
             member.refutation_signed_at = -inf
@@ -469,10 +480,11 @@ def _skip_refutation_check(safeguard: str) -> AbstractContextManager[Any]:
         elif safeguard == "NO_RUN_CHECK" and bound is not None:
             refutation = refutation._replace(uptime=Uptime(bound.reading.run, refutation.uptime.ms))
         elif safeguard == "NO_AGE_CHECK" and bound is not None:
-            now = Instant(now.wall, bound.earliest_time(refutation.uptime) or 0.0)
-        return try_accept(refutations, member, refutation, now)
+            age_s = now.mono - (bound.earliest_time(refutation.uptime) or 0.0)
+            now = Instant(now.wall - age_s, now.mono - age_s)
+        return judge(refutations, member, refutation, now)
 
-    return patch.object(Refutations, "try_accept", accept)
+    return patch.object(Refutations, "judge", accept)
 
 
 def _date_uptime_on_arrival() -> AbstractContextManager[Any]:
@@ -514,6 +526,7 @@ def _weaken(safeguard: str) -> AbstractContextManager[Any]:
         ),  # the encoder keeps the last
         "NO_DEFERRAL": lambda: patch.object(IndirectProbes, "_defer"),
         "NO_PROOF_TO_REVIVE": _revive_by_record,
+        "NO_SUSPEND_CHECK": lambda: patch.object(Refutations, "_drop_bounds_after_suspend"),
         "NO_EARLY_BOUND": _date_uptime_on_arrival,
         "NO_FINAL_VERDICT": _revive_by_refutation,
     }

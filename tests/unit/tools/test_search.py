@@ -46,7 +46,7 @@ def test_a_node_that_accepts_replayed_acks_is_caught(monkeypatch: pytest.MonkeyP
 def accept_any_newer_refutation(_, member, line, __):
     is_newer = line.uptime.ms > member.refutation_signed_at
     member.refutation_signed_at = max(member.refutation_signed_at, line.uptime.ms)
-    return is_newer
+    return "accepted" if is_newer else "ignored"
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ def accept_any_newer_refutation(_, member, line, __):
     [
         (
             "withhold",
-            (Refutations, "try_accept", accept_any_newer_refutation),
+            (Refutations, "judge", accept_any_newer_refutation),
             "refutations of|after its death",
         ),
         ("accuse", (refutation, "_BURST", 1000), "floods a stream"),
