@@ -63,7 +63,7 @@ def accept_any_newer_refutation(_, member, line, __):
     ],
 )
 def test_floods_and_withheld_refutations_are_caught(monkeypatch, kind, flaw, violation):
-    steps = [SearchStep(1, 10.0, kind, STEP_SEEDS[kind])]
+    steps = [SearchStep(1, 10.0, kind, STEP_SEEDS[kind]), SearchStep(2, 45.0, "change", 1)]
     monkeypatch.setattr(*flaw)
     assert re.search(violation, search.find_violation(CLUSTER_SEED, steps).violation)
 
