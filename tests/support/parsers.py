@@ -38,6 +38,7 @@ from gossip.core.wire.record import (
     sign_record,
 )
 from gossip.core.wire.reply import ReplyEnd, ReplyReader
+from gossip.core.wire.signing import sign_line
 from gossip.deploy.settings_file import set_toml_values
 from gossip.discovery.templates import strip_managed_blocks
 from gossip.log.ship.http_transport import retry_after_s
@@ -101,6 +102,17 @@ def _request(data: bytes) -> None:
     message = parse_user_message(data)
     assert message is None or message.line == data
     assert messages.parse_cluster_name(data).isprintable()
+
+
+def _refutation(data: bytes) -> None:
+    """A reading has one spelling, and an uptime is found only in the last line."""
+    refutation = messages.parse_refutation(data)
+    if refutation is not None:
+        assert refutation.line == data
+        assert data.split(b" ")[2:4] == [b"%d" % number for number in refutation.uptime]
+    uptime = messages.find_uptime(data)
+    if uptime is not None:
+        assert data.split(b"\n")[-2].split(b" ")[:3] == messages.encode_uptime(uptime).split(b" ")
 
 
 def _dns(data: bytes) -> None:
@@ -267,8 +279,16 @@ PARSERS = {
             messages.encode_pull(range(64), range(64)),
             messages.encode_hello(A, B, 1_795_400_821_123, "", SECRET, ED),
             messages.encode_suspect(B),
+            messages.encode_relayed_probe(A, [b"17"]),
             messages.encode_cluster_header("prod"),
             b"#event 10.0.0.1:5001 1795400821123 deploy role=db Y8O2 " + b"A" * 43 + b" " + b"A" * 86,
+        ),
+    ),
+    "refutation": Parser(
+        _refutation,
+        (
+            sign_line(messages.encode_refutation(B, messages.Uptime(1_795_400_821_123, 0)), "", SECRET, ED),
+            b"#same\n#uptime 1795400821123 86400250 more\n",
         ),
     ),
     "dns": Parser(

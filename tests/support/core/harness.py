@@ -35,17 +35,22 @@ from gossip.core.wire.legacy_table import DecodedReply, EntryRules, decode_reply
 from gossip.core.wire.messages import (
     SAME,
     SUSPECT,
+    Uptime,
     encode_ack,
     encode_cluster_header,
     encode_hello,
+    encode_refutation,
+    encode_uptime,
     parse_suspect,
 )
 from gossip.core.wire.record import Record, sign_record
 from gossip.core.wire.reply import RawReply, ReplyEnd, ReplyReader, RequestFailure
+from gossip.core.wire.signing import sign_line
 from gossip.net.signatures import Ed25519
 
 WALL = 1_700_000_000
 SKEW_S = 60
+PEERS_HEAD_START_S = 1000  # the uptime of the scripted peers when `mono` is 0
 OWN = Address("10.0.0.1", 5001)
 A, B, C, D = (Address(f"10.0.1.{host}", 5001) for host in (1, 2, 3, 4))
 OUTSIDER = Address("203.0.113.9", 7000)
@@ -294,6 +299,18 @@ class NodeHarness:
         time_ms, cluster = round(1000 * (self.now.wall - age_s)), self.settings.node.cluster
         return encode_ack(peer, time_ms, cluster, secret_of(peer, life), ED, nonces)
 
+    def uptime(self, age_s: float = 0, run: int = 1) -> bytes:
+        """Return the `#uptime` line with what any peer's monotonic clock read `age_s` seconds ago."""
+        return encode_uptime(self._read_peer_clock(age_s, run))
+
+    def refutation(self, peer: Address, age_s: float = 0, life: int = 0, run: int = 1) -> bytes:
+        """Return a refutation that a peer signed `age_s` seconds ago."""
+        unsigned = encode_refutation(peer, self._read_peer_clock(age_s, run))
+        return sign_line(unsigned, self.settings.node.cluster, secret_of(peer, life), ED)
+
+    def _read_peer_clock(self, age_s: float, run: int) -> Uptime:
+        return Uptime(run, round(1000 * (self.mono + PEERS_HEAD_START_S - age_s)))
+
     @property
     def in_sync_reply(self) -> list[bytes]:
         """The reply of a peer in this cluster whose digests are equal."""
@@ -330,12 +347,31 @@ class NodeHarness:
         """Fail the open request to `peer`."""
         return self.node.handle_request_failure(peer, failure, self.now)
 
+    def lose(self, member: Address, failure: RequestFailure = REFUSED) -> Output:
+        """Fail one request to `member` per second until it is dead. Return the output of the last failure."""
+        assert member in self.node.table
+        for _ in range(60):
+            self.node.connect(member, self.now)
+            out = self.fail(member, failure)
+            if member in self.node.membership.tombstones:
+                return out
+            self.mono += 1.0
+        raise AssertionError(f"{member} has survived a minute of failed requests")
+
     def admit(self, *peers: Address) -> list[Record]:
         """Make these native peers members, and return their records."""
         records = [self.record(peer) for peer in peers]
         for record in records:
             self.connect_and_reply(record.address, record)
         return records
+
+    def admit_distant(self, peer: Address, rtt_s: float) -> None:
+        """Make a native peer a member, with replies that each take `rtt_s`. Then let those samples age."""
+        out = self.node.connect(peer, self.now)
+        while peer in requested_peers(out.effects):
+            self.mono += rtt_s
+            out = self.reply(peer, self.record(peer))
+        self.mono += 60.0
 
     def admit_legacy(self, *peers: Address) -> list[Entry]:
         """Make these legacy peers members, and return their entries."""

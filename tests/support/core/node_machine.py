@@ -7,6 +7,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from gossip.core import events as ev
 from gossip.core.effects import (
+    CancelRequest,
     CloseStream,
     OpenStream,
     Output,
@@ -23,7 +24,7 @@ from gossip.core.membership.table import MemberTable
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.messages import END, SAME, parse_ack, parse_pull, parse_suspect
+from gossip.core.wire.messages import END, SAME, parse_ack, parse_pull, parse_refutation, parse_suspect
 from gossip.core.wire.record import Record, parse_record
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
 from gossip.core.wire.signing import verify_line
@@ -50,7 +51,7 @@ PEERS = (*KEYED, *CLASSIC)
 LIVES = 2
 peers = st.sampled_from(PEERS)
 ages = st.sampled_from([-SKEW_S - 9, -SKEW_S, -5, 0, 1, 10, 500])
-kinds = st.sampled_from(["word", "word", "forged", "entry", "suspect", "alive", "leaving"])
+kinds = st.sampled_from(["word", "word", "forged", "entry", "suspect", "alive", "refute", "leaving"])
 claims = st.lists(st.tuples(kinds, st.sampled_from([*PEERS, OWN]), ages, st.integers(0, 2)), max_size=5)
 junk = st.lists(
     st.sampled_from([b"x", b"\xff", b"10.0.1.1:5001,1", b"#word", b"#suspect x", SAME, b"", b"1" * 200]),
@@ -132,6 +133,9 @@ class NodeMachine(RuleBasedStateMachine):
             match effect:
                 case SendRequest():
                     self.check_request(effect)
+                case CancelRequest(peer):
+                    assert self.open.pop(peer) is RequestPurpose.PROBE
+                    self.node.abandon_request(peer, self.world.now)
                 case OpenStream(peer, _):
                     assert peer in self.shown, "spoke first to a node that never showed a word"
                     assert peer not in self.dialling
@@ -165,7 +169,7 @@ class NodeMachine(RuleBasedStateMachine):
 
     def check_sent_line(self, line: bytes) -> None:
         """Check that the node forwards only accepted or signed data, and suspects only known nodes."""
-        record, sign = parse_record(line), parse_ack(line)
+        record, sign = parse_record(line), parse_ack(line) or parse_refutation(line)
         if sign is not None:
             keys = {self.world.node.local_record.key} if sign.address == OWN else self.shown[sign.address]
             assert any(verify_line(line, key, "", ED) for key in keys)
@@ -191,6 +195,8 @@ class NodeMachine(RuleBasedStateMachine):
                 return entry
             case "alive":
                 return self.world.ack(subject, age_s, life=state % LIVES)
+            case "refute":
+                return self.world.refutation(subject, age_s, life=state % LIVES)
             case "suspect":
                 return b"#suspect " + str(subject).encode("ascii")
         return self.world.record(subject, state, age_s, life=state % LIVES, leaving=kind == "leaving")
@@ -252,7 +258,8 @@ class NodeMachine(RuleBasedStateMachine):
     def reply_with(self, peer: Address, payloads: list[Payload], end: ReplyEnd = ReplyEnd.CLOSED) -> None:
         self.were_open = len(self.open)
         del self.open[peer]
-        data = b"".join(line_of(each) + b"\n" for each in payloads)
+        uptime = [self.world.uptime()] if peer in KEYED else []
+        data = b"".join(line_of(each) + b"\n" for each in [*payloads, *uptime])
         self.carry_out(self.node.handle_reply(peer, RawReply(data, end), self.world.now))
         self.were_open = 0
 

@@ -64,3 +64,35 @@ def test_finish_kills_running_and_queued_requests_to_one_peer(calls: PeerRequest
     calls.finish(0.0)
     assert [type(one.value) for one in made] == [gevent.GreenletExit] * 3
     assert calls.latest(PEER) is None
+
+
+def test_cancel_kills_only_the_current_request_to_that_peer(calls: PeerRequests, crashed: list[Greenlet]) -> None:
+    answered = Flag()
+
+    def request(peer: Address) -> object:
+        with calls.cancellable(peer):
+            return answered.wait()
+
+    current, queued, other = (calls.start(peer, partial(request, peer)) for peer in (PEER, PEER, OTHER))
+    gevent.idle()
+    calls.cancel(PEER)
+    assert isinstance(current.get(timeout=60), gevent.GreenletExit)
+    answered.set()
+    assert (queued.get(timeout=60), other.get(timeout=60), crashed) == (True, True, [])
+
+
+def test_cancel_spares_a_request_before_and_after_its_cancellable_block(calls: PeerRequests) -> None:
+    handled = Flag()
+
+    def request() -> object:
+        with calls.cancellable(PEER):
+            gevent.sleep(0)
+        return handled.wait()
+
+    greenlet = calls.start(PEER, request)
+    calls.cancel(PEER)
+    gevent.idle()
+    calls.cancel(PEER)
+    gevent.idle()
+    handled.set()
+    assert greenlet.get(timeout=60) is True

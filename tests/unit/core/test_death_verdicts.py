@@ -26,9 +26,10 @@ STEP_S = 1 / 16  # exact in binary, so that a probe can fail at the very end of 
 class Suspect:
     """A node whose stream to its member A has just ended. The first probe is in flight."""
 
-    def __init__(self):
+    def __init__(self, rtt_s=0.0):
         self.world = NodeHarness(streams={"dialled": 0})
-        self.world.admit(A, B)
+        self.world.admit_distant(A, rtt_s)
+        self.world.admit(B)
         self.relay = self.world.open_outbound(B)
         self.began = self.world.mono
         self.world.node.handle_stream_end(self.world.open_inbound(A)[0], self.world.now)
@@ -85,7 +86,22 @@ def test_another_failure_between_two_refusals_restarts_their_count():
 def test_one_failed_probe_is_never_a_death_however_long_it_took():
     suspect = Suspect()
     assert suspect.fail_at(30, RESET) == "suspect"
-    assert suspect.fail_at(31, RESET) == "dead"
+    assert suspect.fail_at(32, RESET) == "dead"
+
+
+@pytest.mark.parametrize(("early_s", "status"), [(STEP_S, "suspect"), (0, "dead")])
+def test_relays_get_two_seconds_after_the_first_failure(early_s, status):
+    suspect = Suspect()
+    suspect.fail_at(30, TIMED_OUT)
+    assert suspect.fail_at(32 - early_s, TIMED_OUT) == status
+
+
+@pytest.mark.parametrize(("failure", "dead_after_s"), [(REFUSED, 2 + 1), (TIMED_OUT, 5 + 1)])
+@pytest.mark.parametrize(("early_s", "status"), [(STEP_S, "suspect"), (0, "dead")])
+def test_both_periods_grow_with_the_members_distance(failure, dead_after_s, early_s, status):
+    suspect = Suspect(rtt_s=0.5)
+    suspect.fail_at(0, failure)
+    assert suspect.fail_at(dead_after_s - early_s, failure) == status
 
 
 def test_an_ack_restarts_the_timeout_and_the_second_makes_the_member_unreachable():

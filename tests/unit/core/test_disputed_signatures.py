@@ -55,8 +55,7 @@ def test_a_disputed_line_is_dropped_without_blame(how: str, what: str, path: str
     if what != "candidate":
         world.admit(B)
     if what == "dead member":
-        world.node.connect(B, world.now)
-        world.fail(B)
+        world.lose(B)
     stream = world.open_outbound(A)
     record = world.record(B, 7, age_s=0)
     unsigned = record.line.rpartition(b" ")[0]

@@ -10,7 +10,7 @@ from gossip.core.events import RequestPurpose
 from gossip.core.membership.lifecycle import Details
 from gossip.core.states import Evidence
 from gossip.core.wire.address import Address
-from gossip.core.wire.messages import ASK, SAME, encode_suspect
+from gossip.core.wire.messages import SAME, encode_ask, encode_suspect
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
 from tests.support.core.harness import (
     OUTSIDER,
@@ -167,7 +167,7 @@ def test_a_record_with_another_key_triggers_a_probe_and_only_the_reply_counts() 
     a, b = world.admit(A, B)
     restarted = world.record(B, 7, age_s=0, life=1)
     out = world.connect_and_reply(A, a, restarted)
-    assert requests_by_peer(out)[B].payload == ASK
+    assert requests_by_peer(out)[B].payload == encode_ask()
     assert world.accepted_records()[B] == b
     out = world.reply(B, restarted)
     assert events_of_type(out, ev.KeyChanged) == [ev.KeyChanged(B)]
@@ -248,8 +248,7 @@ def test_a_node_that_replaces_a_native_peer_gets_no_payload(fate: str) -> None:
         world.node.handle_stream_end(world.open_outbound(A), world.now)
         world.fail(A, RequestFailure(fate))
     elif fate == "dead":
-        world.node.connect(A, world.now)
-        world.fail(A)
+        world.lose(A)
     else:
         world.receive(world.open_outbound(B), world.record(A, age_s=0, leaving=True))
     entry, spoken = world.entry(A, age_s=0), []
@@ -304,8 +303,7 @@ def test_a_newer_record_of_a_dead_member_triggers_one_retry_and_is_forwarded() -
     world = NodeHarness()
     world.admit(A, B, C)
     source, other = world.open_outbound(A), world.open_outbound(C)
-    world.node.connect(B, world.now)
-    world.fail(B)
+    world.lose(B)
     assert world.blacklisted() == {B: "refused"}
     world.mono += 1.0
     new = world.record(B, 7, age_s=0)
@@ -332,8 +330,7 @@ def test_a_lost_member_rejoins_by_hello_with_its_key_but_not_with_another() -> N
     world = NodeHarness()
     world.admit(A, B)
     for peer in A, B:
-        world.node.connect(peer, world.now)
-        world.fail(peer)
+        world.lose(peer)
     world.mono += 1.0
     stream, out = world.open_inbound(A)
     assert [type(event) for event in events_of_type(out, ev.MemberRejoined)] == [ev.MemberRejoined]
@@ -458,7 +455,7 @@ def test_a_record_with_another_key_during_a_probe_triggers_another_probe() -> No
     (a,) = world.admit(A)
     world.node.connect(C, world.now)
     world.connect_and_reply(A, a, world.record(C, life=1))
-    assert requests_by_peer(world.reply(C, world.record(C)))[C].payload == ASK
+    assert requests_by_peer(world.reply(C, world.record(C)))[C].payload == encode_ask()
 
 
 @BOTH
@@ -596,8 +593,7 @@ def test_a_peer_that_still_lists_a_lost_member_triggers_occasional_indirect_prob
     world = NodeHarness()
     a, b = world.admit(A, B)
     to_a = world.open_outbound(A)
-    world.node.connect(B, world.now)
-    world.fail(B, TIMED_OUT)
+    world.lose(B, TIMED_OUT)
     assert B in world.blacklisted()
     wanted = []
     for _ in range(21):

@@ -108,8 +108,7 @@ def test_a_member_that_comes_or_is_back_is_pulled_as_soon_as_any_other(was_lost:
             world.admit(A)
             world.tick()  # it had its turn
             world.fail(A)
-            world.node.connect(A, world.now)
-            world.fail(A)
+            world.lose(A)
         world.admit(*(nth_address(number) for number in range(10)))
         pulled: list[Address] = []
         while A not in pulled:

@@ -49,18 +49,21 @@ def test_indirect_probes_from_closed_streams_do_not_accumulate():
     for number in range(100):
         stream_id, _ = world.open_inbound(B)
         world.receive(stream_id, encode_suspect(A, [b"%d" % number]))
-    assert world.node._indirect_probes.build_direct_probe(A) == b"#ask 99"
+    assert world.node._indirect_probes.build_direct_probe(A) == b"#ask 99 uptime"
 
 
 @pytest.mark.parametrize("departure", ["leaves", "is blocked"])
-def test_the_round_trip_time_of_a_departed_member_is_forgotten(departure):
+def test_the_round_trip_time_of_a_departed_member_is_forgotten_with_its_tombstone(departure):
     world = NodeHarness()
     world.admit(A, B)
     if departure == "leaves":
         world.connect_and_reply(A, world.record(A, age_s=0, leaving=True))
     else:
         world.node.block(A, world.now)
-    assert set(world.node.membership.detector.timeouts._min_rtt_s) == {B}
+    timeouts = world.node.membership.detector.timeouts
+    assert timeouts.knows_distance(A)
+    world.node.retire(A, world.now)
+    assert set(timeouts._min_rtt_s) == {B}
 
 
 def test_the_round_robin_order_forgets_departed_members():

@@ -131,8 +131,7 @@ def test_a_snapshot_holds_members_blacklist_and_blocks() -> None:
     world = NodeHarness(node=DATA)
     a, b, _ = world.admit(A, B, C)
     world.node.block(B, world.now)
-    world.node.connect(C, world.now)
-    world.fail(C)
+    world.lose(C)
     snapshot = world.node.snapshot(world.now)
     assert snapshot.address == OWN
     assert snapshot.identity.latest_ms == world.node.local_record.incarnation_ms
@@ -182,8 +181,7 @@ def test_blocks_and_retry_times_outlive_a_restart() -> None:
     world = NodeHarness(node=DATA)
     world.admit(A, B)
     world.node.block(B, world.now)
-    world.node.connect(A, world.now)
-    world.fail(A)
+    world.lose(A)
     world.node.membership.tombstones.get(A).retry_at = world.mono + 9.0  # type: ignore[union-attr]
     due = next(v.retry_in_s for v in world.node.views.tombstones(world.now) if v.entry.address == A)
     assert due is not None

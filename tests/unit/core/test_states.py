@@ -47,7 +47,7 @@ class Subject:
 
     def reply(self):
         self.open_request()
-        self.world.reply(A, self.world.record(A, name="web"))
+        self.world.reply(A, self.world.record(A, name="web"), self.world.uptime())
 
     def hello(self):
         self.world.open_inbound(A)
@@ -70,6 +70,9 @@ class Subject:
             self.ack()
             self.probe_failure()
             self.ack()
+
+    def refutation(self):
+        self.world.receive(self.stream, self.world.refutation(A))
 
     def probe_failure(self):
         self.open_request()

@@ -54,17 +54,17 @@ def fail_a_probe(world, relay, member=A):
     return nonces_sent(world.fail(member, TIMED_OUT), relay)
 
 
-def fail_a_request(world):
-    """Let a request to A fail. A member is lost at once, and for a lost member this is a failed retry."""
+def fail_a_retry(world):
+    """Let a request to the lost member A fail."""
     world.node.connect(A, world.now)
     return world.fail(A)
 
 
 def lose_and_retry(world, relay):
     """Lose A and fail one retry. Return the nonces of the indirect probe."""
-    fail_a_request(world)
+    world.lose(A)
     world.mono += 0.5
-    return nonces_sent(fail_a_request(world), relay)
+    return nonces_sent(fail_a_retry(world), relay)
 
 
 def status_of_a(world):
@@ -186,7 +186,7 @@ def test_an_ack_for_a_nonce_from_before_the_death_revives_nobody():
     world, relay = with_relay()
     held_back = world.ack(A, nonces=fail_a_probe(world, relay))
     world.mono += 0.1
-    fail_a_request(world)
+    world.lose(A)
     assert status_of_a(world) == "dead"
     assert world.receive(relay, held_back).events == []
     assert status_of_a(world) == "dead"
@@ -196,7 +196,7 @@ def test_an_ack_for_the_nonce_of_an_earlier_retry_revives_nobody():
     world, relay = with_relay()
     earlier = lose_and_retry(world, relay)
     world.mono += 0.1
-    assert nonces_sent(fail_a_request(world), relay) != earlier
+    assert nonces_sent(fail_a_retry(world), relay) != earlier
     world.receive(relay, world.ack(A, nonces=earlier))
     assert status_of_a(world) == "dead"
 

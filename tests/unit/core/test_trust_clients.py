@@ -92,8 +92,7 @@ def test_a_bad_signature_leads_to_a_probe_but_a_stale_hello_does_not():
 @pytest.mark.parametrize("fault", ["signature", "time", "server"])
 def test_an_invalid_hello_that_names_the_right_key_revives_nobody(fault):
     world = quiet_node()
-    world.node.connect(A, world.now)
-    world.fail(A)
+    world.lose(A)
     hellos = {
         "signature": world.hello(A)[:-128] + world.hello(A, life=1)[-128:],
         "time": world.hello(A, age_s=100),
@@ -108,8 +107,7 @@ def test_an_invalid_hello_that_names_the_right_key_revives_nobody(fault):
 
 def test_a_hello_does_not_revive_a_member_into_a_full_table():
     world = quiet_node(gossip={"max_members": 1})
-    world.node.connect(A, world.now)
-    world.fail(A)
+    world.lose(A)
     world.admit(B)
     stream, _ = dial(world, world.hello(A))
     assert list(world.accepted_records()) == [B]
@@ -177,8 +175,7 @@ def test_outbound_streams_are_limited_too():
 
 def test_a_dialled_stream_is_closed_if_its_peer_has_died_meanwhile():
     world = quiet_node()
-    world.node.connect(A, world.now)
-    world.fail(A)
+    world.lose(A)
     assert closed_streams(world.node.handle_outbound_stream(7, A, world.now)) == [7]
     assert not world.node.is_stream_authenticated(7)
 

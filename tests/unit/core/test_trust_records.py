@@ -32,11 +32,6 @@ def with_relay(**sections):
     return world, world.open_outbound(B), world.open_outbound(C)
 
 
-def lose(world, member):
-    world.node.connect(member, world.now)
-    world.fail(member)
-
-
 def strikes(out):
     return [(event.peer, event.reason) for event in events_of_type(out, ev.StrikeGiven)]
 
@@ -55,7 +50,7 @@ def with_wrong_signature(world, record):
 def test_a_forged_record_changes_nothing_goes_nowhere_and_earns_a_strike(is_lost, leaving, path):
     world, relay, onward = with_relay()
     if is_lost:
-        lose(world, A)
+        world.lose(A)
     before = (world.accepted_records(), world.blacklisted())
     forged = with_wrong_signature(world, world.record(A, 9, age_s=0, leaving=leaving))
     if path == "stream":
@@ -72,7 +67,7 @@ def test_a_forged_record_changes_nothing_goes_nowhere_and_earns_a_strike(is_lost
 def test_only_a_newer_leave_record_with_the_trusted_key_removes_a_member(is_lost):
     world, relay, onward = with_relay()
     if is_lost:
-        lose(world, A)
+        world.lose(A)
     before = world.blacklisted()
     for record in (world.record(A, age_s=0, leaving=True, life=1), world.record(A, age_s=51, leaving=True)):
         out = world.receive(relay, record)
@@ -85,7 +80,7 @@ def test_only_a_newer_leave_record_with_the_trusted_key_removes_a_member(is_lost
 
 def test_a_record_with_another_key_does_not_replace_the_key_of_a_lost_member():
     world, relay, onward = with_relay()
-    lose(world, A)
+    world.lose(A)
     out = world.receive(relay, world.record(A, age_s=0, life=1))
     assert (requested_peers(out.effects), sent_lines(out).get(onward)) == ([A], None)
     world.open_inbound(A, life=1)
@@ -157,7 +152,7 @@ def test_a_remote_peer_cannot_point_this_node_at_its_own_loopback(path):
 
 def test_the_key_of_a_lost_member_stays_trusted_on_inbound_streams():
     world, _, _ = with_relay()
-    lose(world, A)
+    world.lose(A)
     world.receive(world.open_inbound(B)[0], world.record(A, age_s=0, leaving=True))
     assert world.blacklisted() == {A: "left"}
 

@@ -85,8 +85,7 @@ def test_an_unexplained_key_needs_the_peers_table_unless_hearsay_may_have_replac
 ):
     world = node_with(A, gossip={"trust": trust})
     if is_lost:
-        world.node.connect(A, world.now)
-        world.fail(A, TIMED_OUT)
+        world.lose(A, TIMED_OUT)
         assert A in requests_by_peer(world.wake_after(2))
     else:
         probe(world, A)
@@ -98,8 +97,7 @@ def test_an_unexplained_key_needs_the_peers_table_unless_hearsay_may_have_replac
 
 def test_every_line_of_a_batch_is_reported_also_beside_a_forgery():
     world = node_with(A, B, C, *map(nth_address, range(3)))
-    world.node.connect(nth_address(0), world.now)
-    world.fail(nth_address(0))
+    world.lose(nth_address(0))
     lines = (
         world.record(B, 5, age_s=0),
         world.record(C, 6, age_s=0),

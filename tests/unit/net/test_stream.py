@@ -214,6 +214,14 @@ def test_a_silent_peer_ends_the_stream_in_time() -> None:
         assert QUICK.silent_s <= time.monotonic() - began < WAIT_TIMEOUT_S
 
 
+def test_a_silent_stream_stays_open_while_an_answer_is_awaited() -> None:
+    answers = [False, True, True]
+    with FakePeer(sends(b"#word\n", keep_open=True)) as peer:
+        stream = open_stream(peer.address, HELLO, QUICK, WAIT_TIMEOUT_S, None)
+        gevent.spawn(stream.run, len, awaits_answer=answers.pop).get(timeout=WAIT_TIMEOUT_S)
+    assert answers == []
+
+
 def test_pause_of_this_process_does_not_count_as_peer_silence() -> None:
     pause_s = 3 * QUICK.silent_s
     with (

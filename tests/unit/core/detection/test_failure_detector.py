@@ -15,7 +15,7 @@ from gossip.core.events import RequestPurpose
 from gossip.core.settings import LiveSettings, Settings
 from gossip.core.states import Evidence
 from gossip.core.wire.address import Address
-from gossip.core.wire.messages import ASK, SAME
+from gossip.core.wire.messages import SAME, encode_ask
 from gossip.core.wire.reply import RequestFailure
 from tests.support.core.harness import (
     REFUSED,
@@ -65,8 +65,8 @@ def test_a_member_whose_stream_ended_is_dead_after_a_few_probes(
     assert least <= len(probes) <= 21  # a peer that fails at once is not tried without pause
     # Where a connection was refused or broke, another program may answer next.
     assert [call.payload for call in probes] == [
-        ASK,
-        *[ASK if failure is TIMED_OUT else b""] * (len(probes) - 1),
+        encode_ask(),
+        *[encode_ask() if failure is TIMED_OUT else b""] * (len(probes) - 1),
     ]
     assert world.blacklisted() == {gone: failure.reason}
 
@@ -361,3 +361,21 @@ def test_an_unreachable_member_is_probed_with_back_off_whatever_peers_report() -
         world.wake_after(0.0)
     waits = [later - earlier for earlier, later in pairwise(called_at)]
     assert 7 <= len(waits) <= 10 and max(waits) > 48
+
+
+@pytest.mark.parametrize("outcome", ["reply", "ack", "death"])
+def test_a_silent_stream_is_needed_until_the_suspicion_is_settled(outcome: str) -> None:
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(A, B)
+    to_a, to_b = world.open_outbound(A), world.open_outbound(B)
+    world.node.handle_missed_heartbeat(to_a, world.now)
+    assert [world.node.awaits_answer_on(each) for each in (to_a, to_b, 99)] == [True, False, False]
+    world.fail(A, TIMED_OUT)
+    assert world.node.awaits_answer_on(to_a)
+    if outcome == "reply":
+        world.admit(A)
+    elif outcome == "ack":
+        world.receive(to_b, world.ack(A))
+    else:
+        world.lose(A, TIMED_OUT)
+    assert not world.node.awaits_answer_on(to_a)

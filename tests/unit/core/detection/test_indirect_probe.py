@@ -172,7 +172,7 @@ def test_a_direct_probe_fetches_an_ack_for_waiting_probers() -> None:
     to_b = world.open_outbound(B)
     world.receive(to_b, encode_suspect(A, [b"17"]))
     called = requests_by_peer(world.wake_after(0.1))[A]
-    assert called.payload == ASK + b" 17"
+    assert called.payload == ASK + b" 17 uptime"
     ack = world.ack(A, nonces=[b"17"])
     assert ack in sent_lines(world.reply(A, world.record(A), ack))[to_b]
     for request, nonces in (
@@ -183,7 +183,7 @@ def test_a_direct_probe_fetches_an_ack_for_waiting_probers() -> None:
     ):
         answer = world.node.reply_to(B.host, request, world.now)  # all at once
         assert isinstance(answer, bytes)
-        assert parse_ack(answer.splitlines()[-1]).nonces == nonces  # type: ignore[union-attr]
+        assert parse_ack(answer.splitlines()[1]).nonces == nonces  # type: ignore[union-attr]
 
 
 def test_relay_state_expires() -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.core import events as ev
-from gossip.core.wire.messages import SAME
+from gossip.core.wire.messages import ASK, SAME
 from tests.support.core.harness import (
     OWN,
     TIMED_OUT,
@@ -95,7 +95,7 @@ def test_skew_clears_when_the_clock_is_set_and_samples_expire():
 
 def test_only_a_peers_own_ack_is_a_clock_sample():
     world = NodeHarness()
-    world.admit(A, B)
+    world.admit(A)
     for teller, ahead_s in ((B, None), (A, 3600.0)):
         assert A in requests_by_peer(world.node.handle_stream_end(world.open_outbound(A), world.now))
         world.reply(A, world.record(A), world.ack(teller, age_s=3600))
@@ -109,3 +109,64 @@ def test_one_wrong_clock_among_the_others_says_nothing_about_this_one():
         world.node._self_check.observe_peer_clock(peer, world.now.wall - ahead_s, world.now)
     assert world.node.views.status().clock_ahead_s is None
     assert world.node.local_record.address == OWN
+
+
+@pytest.mark.parametrize(
+    ("members", "ahead_s", "blamed_s"),
+    [
+        (2, [900], None),
+        (2, [900, 900], 900),
+        (3, [-900, -900], -900),
+        (3, [900, -900, 0], None),
+        (9, [900, 900], None),
+        (9, [700, 900, 800], 800),
+        (9, [900] * 3 + [0] * 3, None),
+    ],
+)
+def test_the_clock_is_blamed_only_if_most_of_five_members_disagree_in_one_direction(members, ahead_s, blamed_s):
+    world = NodeHarness()
+    world.admit(*map(nth_address, range(members)))
+    for number, each in enumerate(ahead_s):
+        world.node._self_check.observe_peer_clock(nth_address(number), world.now.wall - each, world.now)
+    assert world.node.views.status().clock_ahead_s == blamed_s
+
+
+@pytest.mark.parametrize(("ahead_s", "witnesses"), [(0, 0), (900, 4)])
+def test_after_a_disagreement_further_members_are_asked_for_their_clocks_once(ahead_s, witnesses):
+    world = NodeHarness(streams={"dialled": 0})
+    members = [A, *map(nth_address, range(9))]
+    world.admit(*members)
+    world.node._self_check.observe_peer_clock(A, world.now.wall - ahead_s, world.now)
+    asked = []
+    for _ in range(3):
+        for peer, request in requests_by_peer(world.tick()).items():
+            is_probe = request.payload.startswith(ASK)
+            asked += [peer] * is_probe
+            world.reply(peer, world.record(peer), world.ack(peer) if is_probe else SAME)
+    assert len(asked) == len(set(asked) - {A}) == witnesses
+
+
+def test_open_streams_to_suspects_do_not_hide_a_partition():
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(A, B, C, D)
+    for member in (A, B, C, D):
+        world.node.handle_missed_heartbeat(world.open_outbound(member), world.now)
+    assert any(isinstance(event, ev.PartitionDetected) for event in lose_all(world, A, B, C, D))
+
+
+@pytest.mark.parametrize(
+    ("lost", "has_neighbour", "flapping"), [((A, B), False, 0), ((A, B), True, 2), ((A,), False, 1)]
+)
+def test_deaths_during_this_nodes_own_outage_are_no_flaps(lost, has_neighbour, flapping):
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(A, B, C)
+    for member in (*lost, *[C] * has_neighbour):
+        world.open_outbound(member)
+    for _ in range(3):
+        for member in lost:
+            world.node.connect(member, world.now)
+            world.fail(member, TIMED_OUT)
+        for member in lost:
+            world.lose(member, TIMED_OUT)
+        world.admit(*lost)
+    assert world.node.membership.flapping.flapping_count == flapping

@@ -23,11 +23,11 @@ def observe_replies(timeouts: AdaptiveTimeouts, took_s: float, ended: float, pee
 def test_a_slow_start_is_forgotten_within_seconds() -> None:
     timeouts = AdaptiveTimeouts(SETTINGS)
     observe_replies(timeouts, 0.8, 10.0, range(20))
-    assert timeouts.suspicion_timeout_s(10.0) == pytest.approx(5.0 + 2 * (3.2 - 0.5))
+    assert timeouts.extension_s(A, 10.0) == pytest.approx(2 * (3.2 - 0.5))
     assert timeouts.probe_timeout_s(nth_address(0), 10.0) == pytest.approx(3.2)
     observe_replies(timeouts, 0.001, 12.0, range(1))  # two rounds
     observe_replies(timeouts, 0.001, 15.0, range(2, 3))
-    assert timeouts.suspicion_timeout_s(15.1) == 5.0
+    assert timeouts.extension_s(A, 15.1) == 0
     assert timeouts.probe_jitter_s(15.1) == 0.05
     assert timeouts.probe_timeout_s(nth_address(1), 45.0) == pytest.approx(1.6)  # it may be far away
     assert timeouts.pull_timeout_s(nth_address(1), 45.0) == 2.0
@@ -48,7 +48,7 @@ def test_a_few_slow_peers_do_not_raise_the_timeouts_of_the_rest() -> None:
     observe_replies(timeouts, 2.0, 10.0, range(5, 9))
     assert timeouts.probe_timeout_s(nth_address(0), 10.0) == 0.15
     assert timeouts.probe_timeout_s(nth_address(5), 10.0) == 4.0
-    assert timeouts.suspicion_timeout_s(10.0) == 5.0
+    assert timeouts.extension_s(nth_address(0), 10.0) == 0
 
 
 def test_silence_is_counted_from_the_suspicion_that_caused_the_first_probe() -> None:
@@ -71,11 +71,16 @@ def test_silence_is_counted_from_the_suspicion_that_caused_the_first_probe() -> 
         )
 
 
-def test_a_member_that_acked_gets_a_longer_probe_timeout() -> None:
+@pytest.mark.parametrize(("has_replied", "acks", "timeout_s"), [(True, 1, 2.0), (False, 1, 5.0), (True, 2, 5.0)])
+def test_a_member_that_acked_gets_a_longer_probe_timeout(has_replied, acks, timeout_s) -> None:
+    """It gets `pull_timeout_s` if its distance is unknown, or may have grown."""
     detector = FailureDetector(SETTINGS, Random(1))
+    if has_replied:
+        detector.timeouts.observe_rtt(A, -0.001, 0.0)
     member = native_member(A)
     detector.suspect(member, 0.0)
     assert detector.probe_timeout_s(A, 0.0) == 0.15
-    assert detector.handle_probe_failure(member, "timeout", 0.0, 0.15) is Evidence.PROBE_FAILURE
-    detector.handle_ack(member, 0.2, 0.3)
-    assert detector.probe_timeout_s(A, 2.5) == 2.0
+    for at in range(acks):
+        assert detector.handle_probe_failure(member, "timeout", at, at + 0.15) is Evidence.PROBE_FAILURE
+        detector.handle_ack(member, at + 0.2, at + 0.3)
+    assert detector.probe_timeout_s(A, 2.5) == timeout_s

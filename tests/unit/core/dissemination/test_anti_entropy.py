@@ -129,7 +129,7 @@ def test_with_tls_required_every_request_has_a_payload() -> None:
     world = NodeHarness(tls=BY_TLS, node={"cluster": "prod"})
     join = requests_by_peer(world.node.handle_join([A], world.now))[A]
     ask = requests_by_peer(world.connect_and_reply(A, b"#cluster prod", world.record(A), world.record(B)))[B]
-    assert join.payload.startswith(b"#pull ") and ask.payload == b"#ask"
+    assert join.payload.startswith(b"#pull ") and ask.payload == b"#ask - uptime"
 
 
 def test_without_tls_candidates_get_no_payload() -> None:

@@ -48,17 +48,20 @@ def rounds_asked(world: NodeHarness, rounds: int) -> list[int]:
     return rounds_with_a_lookup
 
 
-def test_a_silent_seed_is_retried_with_exponential_back_off() -> None:
-    assert rounds_asked(joined_through_a(), 70) == [1, 3, 7, 15, 31, 63]
+@pytest.mark.parametrize(("base_rounds", "rounds"), [(4, [1, 3, 7, 11, 15, 19, 23]), (8, [1, 3, 7, 15, 23])])
+def test_the_back_off_for_a_silent_seed_is_capped_at_blacklist_base_s(base_rounds, rounds) -> None:
+    assert rounds_asked(joined_through_a(blacklist={"blacklist_base_s": base_rounds * ROUND_S}), 24) == rounds
 
 
-def test_the_back_off_is_capped_at_blacklist_max_s() -> None:
-    world = joined_through_a(blacklist={"blacklist_max_s": 4 * ROUND_S})
-    assert rounds_asked(world, 30) == [1, 3, 7, 11, 15, 19, 23, 27]
+def test_while_all_seeds_are_known_lookups_back_off_up_to_blacklist_max_s() -> None:
+    world = joined_through_a(blacklist={"blacklist_max_s": 16 * ROUND_S})
+    world.admit_legacy(B)
+    lookups = [number for number in range(1, 70) if ResolveJoinNames() in world.tick(ROUND_S).effects]
+    assert lookups == [1, 3, 7, 15, 31, 47, 63]
 
 
 def test_waits_are_never_shorter_than_a_round() -> None:
-    assert rounds_asked(joined_through_a(blacklist={"blacklist_max_s": 0.05}), 5) == [1, 2, 3, 4, 5]
+    assert rounds_asked(joined_through_a(blacklist={"blacklist_base_s": 0.05}), 5) == [1, 2, 3, 4, 5]
 
 
 def test_members_and_the_blacklisted_are_not_pulled_to_join_again() -> None:
@@ -83,9 +86,8 @@ def test_a_failed_try_after_joining_counts_for_nothing() -> None:
 
 def test_a_node_that_is_alone_again_tries_every_round_and_resets_its_back_off() -> None:
     world = joined_through_a()
-    assert rounds_asked(world, 20) == [1, 3, 7, 15]
-    world.node.connect(A, world.now)
-    world.fail(A)
+    assert rounds_asked(world, 20) == [1, 3, 7, 11, 15, 19]
+    world.lose(A)
     assert world.accepted_records() == {}
     assert [ResolveJoinNames() in world.tick(ROUND_S).effects for _ in range(2)] == [True] * 2
     world.node.handle_join([A], world.now)

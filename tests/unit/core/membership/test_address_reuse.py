@@ -11,6 +11,7 @@ from gossip.sim.world import SimulatedWorld
 from tests.support.core.harness import (
     OUTSIDER,
     OWN,
+    REFUSED,
     TIMED_OUT,
     A,
     B,
@@ -33,8 +34,7 @@ def without_a(how: str, **sections: dict) -> NodeHarness:
     if how == "left":
         world.connect_and_reply(A, world.record(A, age_s=10, leaving=True))
     else:
-        world.node.connect(A, world.now)
-        world.fail(A, TIMED_OUT) if how == "timed out" else world.fail(A)
+        world.lose(A, TIMED_OUT if how == "timed out" else REFUSED)
     return world
 
 
@@ -64,6 +64,26 @@ def test_a_node_of_another_cluster_is_refused_and_reported_once(how: str, tls: s
     assert outs[0].finished.against == "address_reused"
     assert set(world.accepted_records()) == {B}
     assert not any(events_of_type(out, ev.CandidateDiscovered) for out in outs)
+
+
+@pytest.mark.parametrize(
+    ("sections", "rejoins"),
+    [
+        ({"node": {"cluster": "prod"}}, True),
+        ({"tls": {"mode": "require", "secret": "secret.txt"}}, True),
+        ({"tls": {"mode": "prefer", "secret": "secret.txt"}}, False),
+    ],
+    ids=["name", "required secret", "optional secret"],
+)
+def test_a_site_that_restarted_without_data_rejoins_if_it_proves_its_cluster(sections, rejoins) -> None:
+    world = NodeHarness(streams={"dialled": 0}, **sections)
+    header = world.in_sync_reply[:-1]
+    for member in (A, B):
+        world.connect_and_reply(member, *header, world.record(member))
+    world.lose(A)
+    assert A in requested_peers(world.wake_after(10.0).effects)
+    world.reply(A, *header, *table_of_new_a(world, OUTSIDER))
+    assert (A in world.accepted_records()) is rejoins
 
 
 def test_a_legacy_peer_of_another_cluster_is_refused() -> None:

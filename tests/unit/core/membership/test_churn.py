@@ -146,8 +146,7 @@ def test_tombstones_do_not_crowd_suspects_out_of_a_pull_reply() -> None:
     world, _ = started()
     for address in map(nth_address, range(70)):
         world.admit(address)
-        world.node.connect(address, world.now)
-        world.fail(address)
+        world.lose(address)
     world.node.handle_stream_end(world.open_outbound(A), world.now)
     world.fail(A)
     lines = world.node.reply_to(B.host, encode_pull([0] * 64, []), world.now).splitlines()

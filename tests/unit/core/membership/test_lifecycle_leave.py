@@ -129,8 +129,7 @@ def test_a_node_that_moved_sends_a_leave_record_for_its_former_address(is_lost: 
     other.connect_and_reply(A, before.node.local_record)
     source, further = other.open_outbound(D), other.open_outbound(nth_address(1))
     if is_lost:
-        other.node.connect(A, other.now)
-        other.fail(A)
+        other.lose(A)
     assert (A in other.accepted_records()) is not is_lost
     assert sent_lines(other.receive(source, said)) == {further: [said.line]}
     assert (A in other.accepted_records(), other.blacklisted()) == (False, {A: "left"})

@@ -231,8 +231,7 @@ def test_false_hints_neither_postpone_nor_multiply_retries() -> None:
     world = NodeHarness()
     world.admit(A, B)
     liar = world.open_outbound(B)
-    world.node.connect(A, world.now)
-    world.fail(A)
+    world.lose(A)
     retried, began = [], world.mono
     while world.mono < began + 150.0:
         lie = world.record(A, age_s=0, secret=secret_of(B))
@@ -252,8 +251,7 @@ def test_a_hint_about_a_lost_member_that_comes_too_early_is_deferred() -> None:
     world = NodeHarness()
     world.admit(A, B, C)
     liar, honest = world.open_outbound(B), world.open_outbound(C)
-    world.node.connect(A, world.now)
-    world.fail(A)
+    world.lose(A)
     assert requested_peers(world.receive(liar, world.record(A, age_s=0, secret=secret_of(B))).effects) == [A]
     world.mono += 0.1
     world.receive(honest, world.record(A, age_s=0))  # while the request is open
@@ -287,8 +285,17 @@ def test_a_command_to_connect_takes_over_the_pull_under_way() -> None:
     world.admit_legacy(A)
     world.tick()
     assert world.node.connect(A, world.now) == Output()
-    world.fail(A)
-    assert world.blacklisted() == {A: "refused"}
+    assert world.fail(A).finished.purpose is RequestPurpose.USER
+
+
+@pytest.mark.parametrize("admit", [NodeHarness.admit, NodeHarness.admit_legacy])
+@pytest.mark.parametrize("reason", ["refused", "timeout"])
+def test_a_failed_command_to_connect_only_makes_a_member_suspect(admit, reason: str) -> None:
+    world = NodeHarness()
+    admit(world, A)
+    world.node.connect(A, world.now)
+    assert ev.MemberSuspected(A, 1) in world.fail(A, RequestFailure(reason)).events
+    assert world.blacklisted() == {}
 
 
 @pytest.mark.parametrize("purpose", ["round", "user"])
@@ -361,9 +368,7 @@ def test_unblock_lets_a_node_be_asked_and_admitted_again() -> None:
 def test_hearsay_does_not_resurrect_an_expired_tombstone() -> None:
     world = NodeHarness(blacklist={"forget_after_s": 60.0})
     world.admit_legacy(A, B)
-    for _ in range(6):
-        world.node.connect(A, world.now)
-        world.fail(A)
+    world.lose(A)
     assert ev.MemberForgotten(A) in world.tick(61.0).events
     out = world.connect_and_reply(B, world.entry(B, age_s=0), world.entry(A, age_s=0))
     assert request_purposes(out) == [(A, RequestPurpose.PROBE)]

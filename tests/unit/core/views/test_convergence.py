@@ -9,7 +9,7 @@ from gossip.core.views.convergence import ConvergenceTracker
 from gossip.core.views.models import ConvergenceView
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.messages import ASK, encode_suspect
+from gossip.core.wire.messages import encode_ask, encode_suspect
 from gossip.core.wire.record import Record
 from gossip.core.wire.reply import RawReply, ReplyEnd
 from tests.support.core.harness import (
@@ -99,7 +99,7 @@ def test_a_reply_with_only_the_peers_record_does_not_uncount_it() -> None:
     to_c = world.open_outbound(C)
     _reply_with(world, B, world.record(B), new)
     world.receive(to_c, encode_suspect(B))
-    assert requests_by_peer(world.wake_after(1.0))[B].payload == ASK
+    assert requests_by_peer(world.wake_after(1.0))[B].payload == encode_ask()
     world.reply(B, world.record(B))
     assert _known(world) == (4, 4)
 

@@ -10,6 +10,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.messages import (
     BUCKETS,
     MAX_REQUEST_BYTES,
+    Uptime, asks_for_uptime, encode_ask, encode_refutation, encode_relayed_probe, encode_uptime, find_uptime, is_relayed_probe, parse_nonces, parse_refutation,
     describe_cluster_mismatch,
     encode_cluster_header,
     encode_hello,
@@ -21,9 +22,11 @@ from gossip.core.wire.messages import (
     parse_pull,
     parse_suspect,
 )
+from gossip.core.wire.signing import sign_line
 from tests.support.core.harness import ED, OWN, A, addresses, secret_of
 
 digests = st.lists(st.integers(0, 2**32 - 1), min_size=BUCKETS, max_size=BUCKETS)
+uptimes = st.builds(Uptime, st.integers(1, 10**15 - 1), st.integers(0, 10**15 - 1))
 
 
 @given(addresses, addresses, st.integers(1, 10**15 - 1))
@@ -106,3 +109,52 @@ def test_extra_fields_of_later_versions_are_skipped() -> None:
     assert parse_suspect(encode_suspect(A) + b" more") == A
     assert parse_pull(encode_pull([1] * BUCKETS, [2] * BUCKETS) + b" more") == ([1] * BUCKETS, [2] * BUCKETS)
     assert parse_cluster_name(b"#cluster prod more\n") == "prod"
+
+
+@given(addresses, uptimes)
+def test_a_refutation_and_an_uptime_parse_back(member: Address, uptime: Uptime) -> None:
+    line = sign_line(encode_refutation(member, uptime), "", secret_of(member), ED)
+    assert parse_refutation(line) == (member, uptime, line)
+    assert find_uptime(encode_uptime(uptime) + b"\n") == uptime
+
+
+@pytest.mark.parametrize("reading", [b"0 5", b"01 5", b"1 05", b"1 -5", b"1 5.0", b"1  5", b"1", b"1 " + b"9" * 16])
+def test_a_malformed_reading_is_refused(reading: bytes) -> None:
+    assert find_uptime(b"#uptime " + reading + b"\n") is None
+    assert parse_refutation(sign_line(b"#refute 10.0.1.1:5001 " + reading, "", secret_of(A), ED)) is None
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_valid"),
+    [
+        (b"10.0.1.1:5001 1 5 more", True),
+        (b"10.0.1.1:5001 1 5" + b" more" * 200, False),
+        (b"10.0.1.\xff:5001 1 5", False),
+        (b"10.0.1.1 1 5", False),
+    ],
+    ids=["extra field", "too long", "not ASCII", "no port"],
+)
+def test_a_refutation_needs_an_address_and_may_have_extra_fields(fields: bytes, is_valid: bool) -> None:
+    assert (parse_refutation(sign_line(b"#refute " + fields, "", secret_of(A), ED)) is not None) is is_valid
+
+
+def test_only_a_whole_last_line_is_an_uptime() -> None:
+    assert find_uptime(b"#uptime 9 9\n#same\n#uptime 1 50 more\n") == (1, 50)
+    for reply in (b"", b"\n", b"#uptime 1 50", b"#uptime 1 50\n#same\n", b"#event x #uptime 1 50\n"):
+        assert find_uptime(reply) is None
+
+
+@pytest.mark.parametrize("nonces", [(), (b"17", b"4")])
+def test_the_uptime_and_relayed_flags_follow_the_nonces(nonces: tuple[bytes, ...]) -> None:
+    ask, relayed = encode_ask(nonces), encode_relayed_probe(A, nonces)
+    assert asks_for_uptime(ask + b" more") and is_relayed_probe(relayed + b" more")
+    assert (parse_nonces(ask), parse_nonces(relayed), parse_suspect(relayed)) == (nonces, nonces, A)
+    assert not asks_for_uptime(b"#ask uptime") and not is_relayed_probe(encode_suspect(A) + b" relayed")
+
+
+@given(digests, st.just([]) | digests)
+def test_a_pull_that_asks_for_the_uptime_always_has_event_digests(members: list[int], events: list[int]) -> None:
+    line = encode_pull(members, events, wants_uptime=True)
+    assert asks_for_uptime(line) and not asks_for_uptime(encode_pull(members, events))
+    assert parse_pull(line) == (members, events or [0] * BUCKETS)
+    assert len(line) < MAX_REQUEST_BYTES

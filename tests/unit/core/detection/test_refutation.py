@@ -1,0 +1,125 @@
+"""This node as the suspect: when it reports its uptime, and when it refutes."""
+
+import pytest
+
+from gossip.core.effects import Timer
+from gossip.core.wire.messages import (
+    BUCKETS,
+    REFUTE,
+    encode_ask,
+    encode_pull,
+    encode_relayed_probe,
+    encode_suspect,
+    find_uptime,
+    parse_refutation,
+)
+from tests.support.core.harness import OWN, TIMED_OUT, A, B, C, NodeHarness, sent_lines
+
+ACCUSATION = encode_suspect(OWN, [b"17"])
+
+
+class Accused(NodeHarness):
+    """A node with streams to its members A and B."""
+
+    def __init__(self):
+        super().__init__(streams={"dialled": 0})
+        self.admit(A, B)
+        self.to_a = self.open_outbound(A)
+        self.to_b = self.open_outbound(B)
+
+    def refutes(self, stream, line=ACCUSATION):
+        return any(each.startswith(REFUTE) for each in sent_lines(self.receive(stream, line)).get(stream, []))
+
+    def refutes_both_after(self, after_s):
+        self.mono += after_s
+        return [self.refutes(self.to_a), self.refutes(self.to_b)].count(True)
+
+
+def test_two_accusers_get_one_refutation_that_another_node_accepts():
+    world = Accused()
+    observer = NodeHarness(own=C, mono=7.0)
+    observer.admit(A)
+    observer.connect_and_reply(OWN, world.node.local_record)
+    observer.connect_and_reply(OWN, *world.node.reply_to(C.host, encode_ask(), world.now).splitlines())
+    world.mono += 20.0
+    observer.mono += 20.0
+    observer.node.handle_dial_failure(OWN, observer.now)
+    observer.fail(OWN, TIMED_OUT)
+
+    assert not world.refutes(world.to_a)
+    sent = sent_lines(world.receive(world.to_b, ACCUSATION))
+    (line,) = sent[world.to_a]
+    assert sent[world.to_b][0] == line  # before the ack
+    assert parse_refutation(line).uptime.ms == 20_000
+    observer.receive(observer.open_outbound(A), line)
+    assert OWN not in observer.node.membership.detector
+
+
+@pytest.mark.parametrize("second", ["same neighbour", "relay", "unauthenticated", "about another member"])
+def test_only_a_second_members_own_accusation_counts(second):
+    world = Accused()
+    stream, line = {
+        "same neighbour": lambda: (world.open_inbound(A)[0], ACCUSATION),
+        "relay": lambda: (world.to_b, encode_relayed_probe(OWN, [b"17"])),
+        "unauthenticated": lambda: (world.open_inbound(C)[0], ACCUSATION),
+        "about another member": lambda: (world.to_b, encode_suspect(A, [b"17"])),
+    }[second]()
+    assert not world.refutes(world.to_a)
+    assert not world.refutes(stream, line)
+    assert world.refutes(world.to_b)
+
+
+@pytest.mark.parametrize(("apart_s", "refutes"), [(2.875, True), (3.0, False)])
+def test_an_accusation_counts_for_three_seconds(apart_s, refutes):
+    world = Accused()
+    world.refutes(world.to_a)
+    world.mono += apart_s
+    assert world.refutes(world.to_b) is refutes
+
+
+def test_the_next_refutation_needs_a_second_and_two_new_accusations():
+    world = Accused()
+    assert [world.refutes_both_after(after_s) for after_s in (0, 0.875)] == [1, 0]
+    world.mono += 0.125
+    assert [world.refutes(world.to_a), world.refutes(world.to_b)] == [False, True]
+
+
+def test_malicious_neighbours_get_five_refutations_and_then_one_per_minute():
+    world = Accused()
+    assert [second for second in range(150) if world.refutes_both_after(1)] == [0, 1, 2, 3, 4, 60, 120]
+
+
+@pytest.mark.parametrize(("late_s", "free"), [(0.125, 0), (0.25, 1)])
+def test_a_late_timer_earns_one_refutation_beyond_the_budget(late_s, free):
+    world = Accused()
+    assert sum(world.refutes_both_after(1) for _ in range(6)) == 5
+    world.node._wake_at = world.mono - late_s
+    world.node.handle_timer(Timer.WAKE, world.now)
+    world.wake_after(0)  # a punctual timer does not take it back
+    assert sum(world.refutes_both_after(1) for _ in range(3)) == free
+
+
+@pytest.mark.parametrize("kind", ["ask", "pull in sync", "pull that differs"])
+@pytest.mark.parametrize("wants_uptime", [False, True])
+def test_a_reply_ends_with_the_uptime_only_on_request(kind, wants_uptime):
+    world = Accused()
+    world.mono += 1.5
+    digests = world.node.table.digests if kind == "pull in sync" else [1] * BUCKETS
+    request = encode_pull(digests, wants_uptime=wants_uptime)
+    if kind == "ask":
+        request = encode_ask() if wants_uptime else b"#ask"
+    uptime = find_uptime(world.node.reply_to(A.host, request, world.now))
+    assert (uptime and uptime.ms) == (1500 if wants_uptime else None)
+
+
+def test_the_run_changes_with_a_restart_and_not_with_a_new_record():
+    world = Accused()
+
+    def read_run():
+        return find_uptime(world.node.reply_to(A.host, encode_ask(), world.now)).run
+
+    first = read_run()
+    world.node.set_state(1, world.now)
+    assert read_run() == first
+    world.node = world.new_node(saved=world.node.snapshot(world.now))
+    assert read_run() != first

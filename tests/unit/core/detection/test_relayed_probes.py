@@ -1,0 +1,118 @@
+"""A relay without a stream to the target probes it directly, within a budget."""
+
+import pytest
+
+from gossip.core.wire.address import Address
+from gossip.core.wire.messages import encode_suspect, is_relayed_probe, parse_nonces
+from tests.support.core.harness import (
+    TIMED_OUT,
+    A,
+    B,
+    C,
+    D,
+    NodeHarness,
+    nth_address,
+    requests_by_peer,
+    sent_lines,
+)
+
+
+def relay_with(*members):
+    """Return a node and its stream to B, whose accusations of A and C are already in back-off."""
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(A, B, C, *members)
+    stream = world.open_outbound(B)
+    for target in (A, C):
+        accuse(world, stream, target)
+    return world, stream
+
+
+def accuse(world, stream, target=A):
+    """Use up the accusation that a peer is allowed, so that only the relay's budget causes further probes."""
+    world.receive(stream, encode_suspect(target))
+    world.wake_after(0.125)
+    if target in world.node._requests:
+        world.reply(target, world.record(target), world.ack(target))
+
+
+def is_relayed(world, stream, target=A, nonces=(b"17",)):
+    """Ask for an indirect probe, let the target answer any direct one, and return whether there was one."""
+    world.receive(stream, encode_suspect(target, nonces))
+    probe = requests_by_peer(world.wake_after(0.125)).get(target)
+    if probe is not None:
+        ack = world.ack(target, nonces=parse_nonces(probe.payload))
+        assert ack in sent_lines(world.reply(target, world.record(target), ack))[stream]
+    return probe is not None
+
+
+def test_a_prober_gets_six_probes_of_each_target_at_once():
+    world, stream = relay_with()
+    for target in (A, C):
+        assert [is_relayed(world, stream, target) for _ in range(7)] == [True] * 6 + [False]
+        world.node._indirect_probes.withdraw(target, stream)
+
+
+def test_members_on_one_host_share_a_budget():
+    same_host = Address(B.host, 5002)
+    world, stream = relay_with(same_host, D)
+    others = [world.open_outbound(peer) for peer in (same_host, D)]
+    for other in others:
+        accuse(world, other)
+    assert all(is_relayed(world, stream) for _ in range(6))
+    assert [is_relayed(world, other) for other in others] == [False, True]
+
+
+@pytest.mark.parametrize(("members", "refill_s"), [(3, 30), (50, 50)])
+@pytest.mark.parametrize(("early_s", "has_token"), [(0.5, False), (0, True)])
+def test_the_budget_refills_more_slowly_in_a_large_cluster(members, refill_s, early_s, has_token):
+    world, stream = relay_with(*map(nth_address, range(members - 3)))
+    began = world.mono
+    assert all(is_relayed(world, stream) for _ in range(6))
+    world.mono = began + refill_s - early_s - 0.125
+    accuse(world, stream)
+    assert [is_relayed(world, stream) for _ in range(2)] == [has_token, False]
+
+
+def test_a_line_without_a_nonce_gets_no_probe():
+    world, stream = relay_with()
+    assert not is_relayed(world, stream, nonces=())
+
+
+def test_an_unauthenticated_stream_gets_no_probe():
+    world, _ = relay_with()
+    stream, _ = world.open_inbound(D)
+    accuse(world, stream)
+    assert not is_relayed(world, stream)
+
+
+def test_a_legacy_peer_is_not_probed_for_an_ack():
+    world, stream = relay_with()
+    world.admit_legacy(D)
+    assert not is_relayed(world, stream, D)
+
+
+@pytest.mark.parametrize("has_acked", [False, True])
+def test_a_relay_whose_own_probes_fail_leaves_the_nonce_to_their_schedule(has_acked):
+    world, stream = relay_with()
+    world.node.handle_dial_failure(A, world.now)
+    world.fail(A, TIMED_OUT)
+    if has_acked:
+        world.receive(stream, world.ack(A))
+    world.receive(stream, encode_suspect(A, [b"17"]))
+    assert world.node._indirect_probes.next_due() == float("inf")
+
+
+def test_a_nonce_that_missed_the_probe_in_flight_gets_the_next():
+    world, stream = relay_with()
+    world.node.handle_dial_failure(A, world.now)
+    world.receive(stream, encode_suspect(A, [b"17"]))
+    world.reply(A, world.record(A), world.ack(A, nonces=[]))
+    world.wake_after(0.25)
+    assert parse_nonces(requests_by_peer(world.wake_after(0.125))[A].payload) == (b"17",)
+
+
+def test_a_relay_with_a_stream_marks_its_line_so_that_it_accuses_nobody():
+    world, stream = relay_with()
+    to_a = world.open_outbound(A)
+    (line,) = sent_lines(world.receive(stream, encode_suspect(A, [b"17"])))[to_a]
+    assert is_relayed_probe(line)

@@ -1,0 +1,263 @@
+"""Which refutations an observer accepts as proof of life, and what follows from one."""
+
+import pytest
+
+from gossip.core import events as ev
+from gossip.core.effects import CancelRequest, Output
+from gossip.core.wire.messages import SAME, encode_suspect, parse_nonces
+from tests.support.core.harness import (
+    OWN,
+    REFUSED,
+    TIMED_OUT,
+    A,
+    B,
+    C,
+    D,
+    NodeHarness,
+    events_of_type,
+    requested_peers,
+    requests_by_peer,
+    sent_lines,
+)
+
+
+class Observer(NodeHarness):
+    """A node with streams to B and C. It has none to its member A, whose uptime it knows."""
+
+    def __init__(self, knows_uptime=True):
+        super().__init__(streams={"dialled": 0})
+        self.admit(A, B, C)
+        if knows_uptime:
+            self.connect_and_reply(A, self.record(A), self.uptime())
+        self.to_b = self.open_outbound(B)
+        self.to_c = self.open_outbound(C)
+        self.mono += 10.0
+
+    def start_probe(self):
+        assert requested_peers(self.node.handle_dial_failure(A, self.now).effects) == [A]
+        self.mono += 0.125
+
+    def suspect(self, failure=TIMED_OUT):
+        self.start_probe()
+        self.fail(A, failure)
+
+    def accepts(self, line):
+        """Deliver a line from B. Return whether it was flooded, which must also have ended any suspicion."""
+        was_suspect = self.status == "suspect"
+        out = self.receive(self.to_b, line)
+        is_flooded = line in sent_lines(out).get(self.to_c, [])
+        assert (ev.SuspicionCleared(A) in out.events) is (was_suspect and is_flooded)
+        return is_flooded
+
+    @property
+    def status(self):
+        return (self.node.views.member(A, self.now) or self.node.views.tombstone(A, self.now)).status
+
+
+def cancelled_peers(out):
+    return [effect.peer for effect in out.effects if isinstance(effect, CancelRequest)]
+
+
+# Acceptance.
+
+
+def test_a_refutation_ends_the_suspicion_and_goes_out_on_all_streams():
+    world = Observer()
+    world.suspect()
+    line = world.refutation(A)
+    out = world.receive(world.to_b, line)
+    assert out.events == [ev.SuspicionCleared(A)]
+    assert sent_lines(out) == {world.to_b: [line], world.to_c: [line]}
+    assert requested_peers(world.wake_after(5.0).effects) == []
+
+
+@pytest.mark.parametrize(("age_s", "is_accepted"), [(4.9, True), (5.0, False), (3600 / 4, False)])
+@pytest.mark.parametrize("wall_ahead", [0, -3600, 3600])
+def test_a_withheld_refutation_expires_after_silent_s_whatever_the_wall_clock_says(age_s, is_accepted, wall_ahead):
+    world = Observer()
+    world.wall_ahead = wall_ahead
+    world.suspect()
+    assert world.accepts(world.refutation(A, age_s)) is is_accepted
+
+
+@pytest.mark.parametrize(("later_s", "is_accepted"), [(-1, False), (0, False), (0.4, False), (0.6, True)])
+def test_a_further_refutation_must_be_half_a_second_newer_than_the_last(later_s, is_accepted):
+    world = Observer()
+    first, further = world.refutation(A, age_s=1), world.refutation(A, age_s=1 - later_s)
+    assert world.accepts(first)
+    world.suspect()
+    assert world.accepts(further) is is_accepted
+
+
+@pytest.mark.parametrize("fault", ["another key", "another process", "changed uptime", "far future"])
+def test_an_invalid_refutation_is_ignored_and_does_not_block_the_genuine_one(fault):
+    world = Observer()
+    world.suspect()
+    genuine = world.refutation(A)
+    invalid = {
+        "another key": world.refutation(A, life=1),
+        "another process": world.refutation(A, run=2),
+        "changed uptime": genuine.rpartition(b" ")[0] + b" " + world.refutation(A, 9).rpartition(b" ")[2],
+        "far future": world.refutation(A, age_s=-100, life=1),
+    }[fault]
+    assert not world.accepts(invalid)
+    assert world.accepts(genuine)
+
+
+def test_a_refutation_that_is_malformed_or_not_about_a_member_has_no_effect():
+    world = Observer()
+    assert world.receive(world.to_b, b"#refute x", world.refutation(D), world.refutation(OWN)) == Output()
+
+
+@pytest.mark.parametrize("source", ["nobody", "a stream", "another member's reply"])
+def test_a_refutation_needs_an_uptime_from_the_members_own_reply(source):
+    world = Observer(knows_uptime=False)
+    if source == "a stream":
+        world.receive(world.to_b, world.uptime())
+    elif source == "another member's reply":
+        world.connect_and_reply(B, world.record(B), world.record(A), world.uptime())
+    world.suspect()
+    assert not world.accepts(world.refutation(A))
+
+
+@pytest.mark.parametrize(("age_s", "is_accepted"), [(0.9, True), (1.1, False)])
+def test_a_delayed_reply_does_not_make_a_refutation_look_younger(age_s, is_accepted):
+    world = Observer(knows_uptime=False)
+    world.start_probe()
+    world.mono += 3.875
+    world.reply(A, world.record(A), world.uptime())
+    assert world.accepts(world.refutation(A, age_s)) is is_accepted
+
+
+def test_after_a_restart_only_the_new_process_can_refute():
+    world = Observer()
+    world.connect_and_reply(A, world.record(A, age_s=0), world.uptime(run=2))
+    assert not world.accepts(world.refutation(A, run=1))
+    assert world.accepts(world.refutation(A, run=2))
+
+
+def test_withheld_refutations_that_are_released_one_by_one_gain_at_most_silent_s():
+    """A signs one per second and dies. B releases each as late as it can, and then repeats them all."""
+    world = Observer()
+    withheld = [world.refutation(A, age_s) for age_s in (4, 3, 2, 1, 0)]
+    died_at = world.mono
+    world.failing[A] = TIMED_OUT
+    accepted = []
+    for line in withheld * 3:
+        world.apply_output(world.node.handle_dial_failure(A, world.now))
+        world.run(0.99)
+        out = world.receive(world.to_b, line)
+        world.apply_output(out)
+        accepted.append(line in sent_lines(out).get(world.to_c, []))
+    assert accepted == [True] * 5 + [False] * 10
+    assert world.death_time(A) - died_at < 2 * 5 + 3
+
+
+@pytest.mark.parametrize(("ahead_s", "is_accepted"), [(0.9, True), (1.1, False)])
+def test_a_clock_may_run_ahead_by_a_second(ahead_s, is_accepted):
+    world = Observer()
+    assert world.accepts(world.refutation(A, age_s=-ahead_s)) is is_accepted
+
+
+def test_after_this_nodes_suspend_no_refutation_counts_until_the_member_has_replied_again():
+    """The local clock stood still for a minute, so a line from the start of that minute would look fresh."""
+    world = Observer()
+    assert not world.accepts(world.refutation(A, age_s=-60))
+    assert not world.accepts(world.refutation(A))
+    world.connect_and_reply(A, world.record(A), world.uptime(age_s=-60))
+    assert not world.accepts(world.refutation(A))
+    assert world.accepts(world.refutation(A, age_s=-60))
+
+
+def test_a_refutation_does_not_explain_a_refused_connection():
+    world = Observer()
+    world.suspect(REFUSED)
+    assert not world.accepts(world.refutation(A))
+
+
+def test_a_refutation_revives_no_tombstone():
+    world = Observer()
+    world.lose(A, TIMED_OUT)
+    assert not world.accepts(world.refutation(A))
+    assert world.status == "dead"
+
+
+# Probes.
+
+
+def test_a_refutation_cancels_the_probe_in_flight_and_no_other_follows():
+    world = Observer()
+    world.start_probe()
+    assert cancelled_peers(world.receive(world.to_b, world.refutation(A))) == [A]
+    world.node.abandon_request(A, world.now)
+    assert requested_peers(world.wake_after(5.0).effects) == []
+
+
+def test_a_probe_that_could_not_be_cancelled_fails_without_consequence():
+    world = Observer()
+    world.start_probe()
+    world.receive(world.to_b, world.refutation(A))
+    assert sent_lines(world.fail(A, TIMED_OUT)) == {}
+    assert world.status == "ok"
+    world.suspect()
+    assert world.status == "suspect"
+
+
+@pytest.mark.parametrize("kind", ["taken over by the operator", "verifies a report", "pull"])
+def test_a_request_that_has_another_purpose_is_not_cancelled(kind):
+    world = Observer()
+    if kind == "taken over by the operator":
+        world.start_probe()
+        world.node.connect(A, world.now)
+    elif kind == "verifies a report":
+        world.receive(world.to_b, world.record(A, age_s=0, life=1))
+    else:
+        world.node.handle_outbound_stream(world.next_stream(), A, world.now)
+    assert A in world.node._requests
+    out = world.receive(world.to_b, world.refutation(A))
+    assert sent_lines(out) and cancelled_peers(out) == []
+
+
+def test_a_refutation_does_not_vouch_for_a_link_that_has_needed_an_ack():
+    world = Observer()
+    world.suspect()
+    world.receive(world.to_b, world.ack(A))
+    assert requested_peers(world.wake_after(3.0).effects) == [A]
+    world.fail(A, TIMED_OUT)
+    assert requested_peers(world.wake_after(0.125).effects) == [A]
+    out = world.receive(world.to_b, world.refutation(A))
+    assert events_of_type(out, ev.MemberUnreachable) and cancelled_peers(out) == []
+
+
+@pytest.mark.parametrize(("after_s", "counts"), [(1.125, False), (1.25, True)])
+def test_suspicions_that_may_predate_a_refutation_cause_no_probe(after_s, counts):
+    world = Observer()
+    world.receive(world.to_b, world.refutation(A))
+    world.mono += after_s
+    world.receive(world.to_c, encode_suspect(A, [b"17"]))
+    assert (A in world.node.membership.detector) is counts
+
+
+@pytest.mark.parametrize(("echoes", "nonces"), [("", (b"1", b"2")), ("b", (b"2",)), ("bc", None)])
+def test_an_echo_withdraws_only_its_senders_nonce_and_the_rest_are_relayed_later(echoes, nonces):
+    world = Observer()
+    streams = {"b": world.to_b, "c": world.to_c}
+    world.receive(world.to_b, encode_suspect(A, [b"1"]))
+    world.receive(world.to_c, encode_suspect(A, [b"2"]))
+    line = world.refutation(A)
+    for stream in (world.open_inbound(D)[0], *map(streams.get, echoes)):
+        world.receive(stream, line)
+    assert requested_peers(world.wake_after(1.0).effects) == []
+    world.wake_after(0.25)
+    probe = requests_by_peer(world.wake_after(0.125)).get(A)
+    assert (probe and parse_nonces(probe.payload)) == nonces
+
+
+def test_a_pull_asks_for_the_uptime_only_if_it_is_unknown_or_five_minutes_old():
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(A)
+    asked = []
+    for after_s in (3, 3, 297, 3):
+        asked.append(requests_by_peer(world.tick(after_s))[A].payload.endswith(b" uptime"))
+        world.reply(A, SAME, *[world.uptime()] * asked[-1])
+    assert asked == [True, False, False, True]
