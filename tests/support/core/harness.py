@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from gossip.core.effects import (
+    CancelRequest,
     CloseStream,
     Effect,
     Instant,
@@ -436,6 +437,9 @@ class NodeHarness:
                     self.requests.append((self.mono, effect))
                     takes_s = timeout_s if self.failing.get(peer) == TIMED_OUT else 0.001
                     self.open_requests.append((self.mono + takes_s, len(self.requests), effect))
+                case CancelRequest(peer):
+                    self.open_requests = [each for each in self.open_requests if each[2].peer != peer]
+                    self.node.abandon_request(peer, self.now)
 
     def run(self, for_s: float) -> None:
         """Advance time. Peers reply `#same`, unless they are in `failing` or `replaced`."""

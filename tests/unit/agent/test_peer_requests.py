@@ -66,7 +66,9 @@ def test_finish_kills_running_and_queued_requests_to_one_peer(calls: PeerRequest
     assert calls.latest(PEER) is None
 
 
-def test_cancel_kills_only_the_current_request_to_that_peer(calls: PeerRequests, crashed: list[Greenlet]) -> None:
+def test_cancel_kills_only_the_current_request_to_that_peer(
+    calls: PeerRequests, crashed: list[Greenlet]
+) -> None:
     answered = Flag()
 
     def request(peer: Address) -> object:

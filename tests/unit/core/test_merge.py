@@ -433,6 +433,9 @@ def test_one_request_settles_all_reports_about_its_subject() -> None:
     assert requested_peers(world.connect_and_reply(B, b, rumour).effects) == []
     assert set(requested_peers(world.reply(C, rumour).effects)) <= {C}
     world.reply_to_all()
+    assert len(world.node.membership.probe_queue) == 0
+    world.tick()  # asks the new members for their uptimes
+    world.reply_to_all()
     checks = [
         call for call in requests_by_peer(world.tick(60.0)).values() if call.purpose is RequestPurpose.PROBE
     ]

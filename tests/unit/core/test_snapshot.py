@@ -130,13 +130,13 @@ def test_a_snapshot_round_trips(kept: Snapshot, later_s: int, mono: float) -> No
 def test_a_snapshot_holds_members_blacklist_and_blocks() -> None:
     world = NodeHarness(node=DATA)
     a, b, _ = world.admit(A, B, C)
-    world.node.block(B, world.now)
     world.lose(C)
+    world.node.block(B, world.now)
     snapshot = world.node.snapshot(world.now)
     assert snapshot.address == OWN
     assert snapshot.identity.latest_ms == world.node.local_record.incarnation_ms
     assert snapshot.members == (PersistedMember(a.entry, a, "user"),)
-    by_hand, refused = snapshot.tombstones
+    refused, by_hand = snapshot.tombstones
     assert by_hand == PersistedTombstone(B, "blocked", world.now.wall, None, 0, b.entry, b)
     assert (refused.address, refused.reason, refused.retries) == (C, "refused", 0)
     assert refused.retry_at is not None

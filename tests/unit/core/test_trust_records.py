@@ -56,7 +56,7 @@ def test_a_forged_record_changes_nothing_goes_nowhere_and_earns_a_strike(is_lost
     if path == "stream":
         out = world.receive(relay, forged)
     else:
-        out = world.connect_and_reply(B, world.record(B), forged)
+        out = world.connect_and_reply(B, before[0][B], forged)
     assert (world.accepted_records(), world.blacklisted()) == before
     assert strikes(out) == [(B, "forged_word")]
     assert onward not in sent_lines(out)
@@ -66,10 +66,11 @@ def test_a_forged_record_changes_nothing_goes_nowhere_and_earns_a_strike(is_lost
 @pytest.mark.parametrize("is_lost", [False, True])
 def test_only_a_newer_leave_record_with_the_trusted_key_removes_a_member(is_lost):
     world, relay, onward = with_relay()
+    older = world.record(A, age_s=51, leaving=True)
     if is_lost:
         world.lose(A)
     before = world.blacklisted()
-    for record in (world.record(A, age_s=0, leaving=True, life=1), world.record(A, age_s=51, leaving=True)):
+    for record in (world.record(A, age_s=0, leaving=True, life=1), older):
         out = world.receive(relay, record)
         assert (world.blacklisted(), sent_lines(out), requested_peers(out.effects)) == (before, {}, [])
     leave = world.record(A, age_s=0, leaving=True)

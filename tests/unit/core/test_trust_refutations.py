@@ -4,7 +4,7 @@ import pytest
 
 from gossip.core import events as ev
 from gossip.core.effects import CancelRequest, Output
-from gossip.core.wire.messages import SAME, encode_suspect, parse_nonces
+from gossip.core.wire.messages import SAME, asks_for_uptime, encode_suspect, parse_nonces
 from tests.support.core.harness import (
     OWN,
     REFUSED,
@@ -15,6 +15,7 @@ from tests.support.core.harness import (
     D,
     NodeHarness,
     events_of_type,
+    nth_address,
     requested_peers,
     requests_by_peer,
     sent_lines,
@@ -73,7 +74,9 @@ def test_a_refutation_ends_the_suspicion_and_goes_out_on_all_streams():
 
 @pytest.mark.parametrize(("age_s", "is_accepted"), [(4.9, True), (5.0, False), (3600 / 4, False)])
 @pytest.mark.parametrize("wall_ahead", [0, -3600, 3600])
-def test_a_withheld_refutation_expires_after_silent_s_whatever_the_wall_clock_says(age_s, is_accepted, wall_ahead):
+def test_a_withheld_refutation_expires_after_silent_s_whatever_the_wall_clock_says(
+    age_s, is_accepted, wall_ahead
+):
     world = Observer()
     world.wall_ahead = wall_ahead
     world.suspect()
@@ -248,9 +251,43 @@ def test_an_echo_withdraws_only_its_senders_nonce_and_the_rest_are_relayed_later
     for stream in (world.open_inbound(D)[0], *map(streams.get, echoes)):
         world.receive(stream, line)
     assert requested_peers(world.wake_after(1.0).effects) == []
-    world.wake_after(0.25)
-    probe = requests_by_peer(world.wake_after(0.125)).get(A)
+    probe = requests_by_peer(world.wake_after(0.25)).get(A)
     assert (probe and parse_nonces(probe.payload)) == nonces
+
+
+@pytest.mark.parametrize(
+    ("after_s", "is_reported", "timeout_s"), [(9, False, 2.0), (9, True, 0.15), (10, False, 0.15)]
+)
+def test_a_member_that_has_just_refuted_gets_a_long_first_probe_unless_a_peer_accuses_it(
+    after_s, is_reported, timeout_s
+):
+    world = Observer()
+    world.receive(world.to_b, world.refutation(A))
+    world.mono += after_s
+    if is_reported:
+        world.receive(world.to_b, encode_suspect(A))
+    assert requests_by_peer(world.node.handle_dial_failure(A, world.now))[A].timeout_s == timeout_s
+
+
+# Learning the uptime.
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_members_that_were_never_asked_for_their_uptime_are_probed_once_and_sixteen_per_round(is_restored):
+    world = NodeHarness(streams={"dialled": 0}, attention={"max_open_pulls": 64})
+    members = [nth_address(number) for number in range(24)]
+    for member in members:
+        world.node.handle_stream_end(world.open_inbound(member)[0], world.now)
+        world.reply(member, world.record(member))
+    if is_restored:
+        world.node = world.new_node(saved=world.node.snapshot(world.now))
+    counts = []
+    for _ in range(3):
+        requests = requests_by_peer(world.tick())
+        counts.append(sum(asks_for_uptime(request.payload) for request in requests.values()))
+        for peer in requests:
+            world.reply(peer, SAME)  # as from a release that has no uptime
+    assert 16 <= counts[0] <= 17 and sum(counts[:2]) >= 24 and counts[2] <= 1  # one is the round's pull
 
 
 def test_a_pull_asks_for_the_uptime_only_if_it_is_unknown_or_five_minutes_old():

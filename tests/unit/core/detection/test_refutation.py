@@ -13,7 +13,7 @@ from gossip.core.wire.messages import (
     find_uptime,
     parse_refutation,
 )
-from tests.support.core.harness import OWN, TIMED_OUT, A, B, C, NodeHarness, sent_lines
+from tests.support.core.harness import OWN, A, B, C, NodeHarness, sent_lines
 
 ACCUSATION = encode_suspect(OWN, [b"17"])
 
@@ -38,13 +38,14 @@ class Accused(NodeHarness):
 def test_two_accusers_get_one_refutation_that_another_node_accepts():
     world = Accused()
     observer = NodeHarness(own=C, mono=7.0)
+    observer.wall_ahead = 90.0
     observer.admit(A)
     observer.connect_and_reply(OWN, world.node.local_record)
     observer.connect_and_reply(OWN, *world.node.reply_to(C.host, encode_ask(), world.now).splitlines())
     world.mono += 20.0
     observer.mono += 20.0
     observer.node.handle_dial_failure(OWN, observer.now)
-    observer.fail(OWN, TIMED_OUT)
+    assert OWN in observer.node.membership.detector
 
     assert not world.refutes(world.to_a)
     sent = sent_lines(world.receive(world.to_b, ACCUSATION))

@@ -5,7 +5,6 @@ import pytest
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import encode_suspect, is_relayed_probe, parse_nonces
 from tests.support.core.harness import (
-    TIMED_OUT,
     A,
     B,
     C,
@@ -18,27 +17,16 @@ from tests.support.core.harness import (
 
 
 def relay_with(*members):
-    """Return a node and its stream to B, whose accusations of A and C are already in back-off."""
+    """Return a node and a stream from B. It is inbound, so B's accusations cause no probes of their own."""
     world = NodeHarness(streams={"dialled": 0})
     world.admit(A, B, C, *members)
-    stream = world.open_outbound(B)
-    for target in (A, C):
-        accuse(world, stream, target)
-    return world, stream
-
-
-def accuse(world, stream, target=A):
-    """Use up the accusation that a peer is allowed, so that only the relay's budget causes further probes."""
-    world.receive(stream, encode_suspect(target))
-    world.wake_after(0.125)
-    if target in world.node._requests:
-        world.reply(target, world.record(target), world.ack(target))
+    return world, world.open_inbound(B)[0]
 
 
 def is_relayed(world, stream, target=A, nonces=(b"17",)):
     """Ask for an indirect probe, let the target answer any direct one, and return whether there was one."""
     world.receive(stream, encode_suspect(target, nonces))
-    probe = requests_by_peer(world.wake_after(0.125)).get(target)
+    probe = requests_by_peer(world.wake_after(0.25)).get(target)
     if probe is not None:
         ack = world.ack(target, nonces=parse_nonces(probe.payload))
         assert ack in sent_lines(world.reply(target, world.record(target), ack))[stream]
@@ -49,28 +37,24 @@ def test_a_prober_gets_six_probes_of_each_target_at_once():
     world, stream = relay_with()
     for target in (A, C):
         assert [is_relayed(world, stream, target) for _ in range(7)] == [True] * 6 + [False]
-        world.node._indirect_probes.withdraw(target, stream)
 
 
 def test_members_on_one_host_share_a_budget():
     same_host = Address(B.host, 5002)
     world, stream = relay_with(same_host, D)
-    others = [world.open_outbound(peer) for peer in (same_host, D)]
-    for other in others:
-        accuse(world, other)
+    others = [world.open_inbound(peer)[0] for peer in (same_host, D)]
     assert all(is_relayed(world, stream) for _ in range(6))
     assert [is_relayed(world, other) for other in others] == [False, True]
 
 
 @pytest.mark.parametrize(("members", "refill_s"), [(3, 30), (50, 50)])
-@pytest.mark.parametrize(("early_s", "has_token"), [(0.5, False), (0, True)])
+@pytest.mark.parametrize(("early_s", "has_token"), [(0.125, False), (0, True)])
 def test_the_budget_refills_more_slowly_in_a_large_cluster(members, refill_s, early_s, has_token):
     world, stream = relay_with(*map(nth_address, range(members - 3)))
     began = world.mono
     assert all(is_relayed(world, stream) for _ in range(6))
-    world.mono = began + refill_s - early_s - 0.125
-    accuse(world, stream)
-    assert [is_relayed(world, stream) for _ in range(2)] == [has_token, False]
+    world.wake_after(began + refill_s - early_s - world.mono)
+    assert is_relayed(world, stream) is has_token
 
 
 def test_a_line_without_a_nonce_gets_no_probe():
@@ -81,7 +65,6 @@ def test_a_line_without_a_nonce_gets_no_probe():
 def test_an_unauthenticated_stream_gets_no_probe():
     world, _ = relay_with()
     stream, _ = world.open_inbound(D)
-    accuse(world, stream)
     assert not is_relayed(world, stream)
 
 
@@ -95,11 +78,21 @@ def test_a_legacy_peer_is_not_probed_for_an_ack():
 def test_a_relay_whose_own_probes_fail_leaves_the_nonce_to_their_schedule(has_acked):
     world, stream = relay_with()
     world.node.handle_dial_failure(A, world.now)
-    world.fail(A, TIMED_OUT)
+    world.fail(A)
     if has_acked:
         world.receive(stream, world.ack(A))
-    world.receive(stream, encode_suspect(A, [b"17"]))
+    assert not is_relayed(world, stream)
     assert world.node._indirect_probes.next_due() == float("inf")
+
+
+def test_a_relay_leaves_half_of_its_slots_free_and_probes_when_there_is_room():
+    world, stream = relay_with()
+    busy = [nth_address(number) for number in range(world.settings.attention.max_open_pulls // 2)]
+    for address in busy:
+        world.node.connect(address, world.now)
+    assert not is_relayed(world, stream)
+    world.fail(busy[0])
+    assert A in requests_by_peer(world.wake_after(0.25))
 
 
 def test_a_nonce_that_missed_the_probe_in_flight_gets_the_next():
@@ -107,8 +100,7 @@ def test_a_nonce_that_missed_the_probe_in_flight_gets_the_next():
     world.node.handle_dial_failure(A, world.now)
     world.receive(stream, encode_suspect(A, [b"17"]))
     world.reply(A, world.record(A), world.ack(A, nonces=[]))
-    world.wake_after(0.25)
-    assert parse_nonces(requests_by_peer(world.wake_after(0.125))[A].payload) == (b"17",)
+    assert parse_nonces(requests_by_peer(world.wake_after(0.25))[A].payload) == (b"17",)
 
 
 def test_a_relay_with_a_stream_marks_its_line_so_that_it_accuses_nobody():

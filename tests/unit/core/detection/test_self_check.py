@@ -123,7 +123,9 @@ def test_one_wrong_clock_among_the_others_says_nothing_about_this_one():
         (9, [900] * 3 + [0] * 3, None),
     ],
 )
-def test_the_clock_is_blamed_only_if_most_of_five_members_disagree_in_one_direction(members, ahead_s, blamed_s):
+def test_the_clock_is_blamed_only_if_most_of_five_members_disagree_in_one_direction(
+    members, ahead_s, blamed_s
+):
     world = NodeHarness()
     world.admit(*map(nth_address, range(members)))
     for number, each in enumerate(ahead_s):

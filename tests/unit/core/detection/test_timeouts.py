@@ -71,7 +71,9 @@ def test_silence_is_counted_from_the_suspicion_that_caused_the_first_probe() -> 
         )
 
 
-@pytest.mark.parametrize(("has_replied", "acks", "timeout_s"), [(True, 1, 2.0), (False, 1, 5.0), (True, 2, 5.0)])
+@pytest.mark.parametrize(
+    ("has_replied", "acks", "timeout_s"), [(True, 1, 2.0), (False, 1, 5.0), (True, 2, 5.0)]
+)
 def test_a_member_that_acked_gets_a_longer_probe_timeout(has_replied, acks, timeout_s) -> None:
     """It gets `pull_timeout_s` if its distance is unknown, or may have grown."""
     detector = FailureDetector(SETTINGS, Random(1))

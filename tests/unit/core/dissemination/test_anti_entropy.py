@@ -33,6 +33,12 @@ def settled(members: int = 8, **sections: dict[str, object]) -> tuple[NodeHarnes
     return world, streams
 
 
+def ask_for_uptimes(world: NodeHarness) -> None:
+    """Run the round in which the node probes the members that it admitted by a request without a payload."""
+    world.tick()
+    world.reply_to_all()
+
+
 def asked_on(out: Output) -> list[int]:
     """Return the streams on which the node sends a `#pull`."""
     return [
@@ -58,6 +64,7 @@ def test_most_rounds_need_no_request_and_each_member_has_its_turn() -> None:
 
 def test_without_tls_each_round_is_a_request() -> None:
     world, _ = settled()
+    ask_for_uptimes(world)
     for _ in range(8):
         out = world.tick()
         assert len(requested_peers(out.effects)) == 1
@@ -68,6 +75,7 @@ def test_without_tls_each_round_is_a_request() -> None:
 def test_each_round_is_a_request_while_a_member_is_legacy() -> None:
     world, _ = settled(tls={"mode": "prefer"})
     world.admit_legacy(A)
+    ask_for_uptimes(world)
     for _ in range(8):
         out = world.tick()
         assert len(requested_peers(out.effects)) == 1

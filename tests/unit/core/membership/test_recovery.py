@@ -29,7 +29,7 @@ def run_rounds(world, rounds, listed=(), pushed=()):
 
     Return the rounds in which such a request began.
     """
-    stream, _ = world.open_inbound(B) if pushed else (0, None)
+    stream = world.open_outbound(B) if pushed else 0
     probed = []
     for number in range(rounds):
         outs = [world.tick(1.0), world.receive(stream, *pushed)]
@@ -45,7 +45,11 @@ def run_rounds(world, rounds, listed=(), pushed=()):
 def test_a_candidate_that_a_rounds_pull_lists_is_probed_every_blacklist_base_s_and_reported_once():
     world = with_member_b()
     assert run_rounds(world, 35, listed=[world.record(OUTSIDER)]) == [0, 10, 20, 30]
-    reports = [type(event) for _, event in world.events if isinstance(event, ev.CandidateDiscovered | ev.CandidateRefused)]
+    reports = [
+        type(event)
+        for _, event in world.events
+        if isinstance(event, ev.CandidateDiscovered | ev.CandidateRefused)
+    ]
     assert reports == [ev.CandidateDiscovered, ev.CandidateRefused]
 
 
@@ -92,7 +96,10 @@ def test_a_member_that_left_and_returned_is_retried_while_a_rounds_pull_lists_it
     assert run_rounds(world, 35, **{how: [back]}) == retries
 
 
-@pytest.mark.parametrize(("is_seed", "status", "is_steady"), [(True, "dead", True), (True, "left", True), (False, "left", False), (True, "misbehaving", False)])
+@pytest.mark.parametrize(
+    ("is_seed", "status", "is_steady"),
+    [(True, "dead", True), (True, "left", True), (False, "left", False), (True, "misbehaving", False)],
+)
 def test_a_seed_is_retried_about_every_blacklist_base_s_unless_it_is_banned(is_seed, status, is_steady):
     world = NodeHarness(streams={"dialled": 0}, blacklist={"strikes_to_blacklist": 1})
     world.admit(A, B)
@@ -104,7 +111,9 @@ def test_a_seed_is_retried_about_every_blacklist_base_s_unless_it_is_banned(is_s
         line = world.record(A, age_s=0, leaving=True) if status == "left" else world.forged_record(B)
         world.receive(world.open_inbound(A)[0], line)
     tombstones = world.node.membership.tombstones
-    delays = [tombstones.handle_retry_failure(A, world.mono, cycle_s=600.0) for _ in range(20)]
+    delays = [
+        tombstones.handle_retry_failure(A, tombstones.get(A).retry_at, cycle_s=600.0) for _ in range(20)
+    ]
     assert (max(delays) <= 1.5 * BASE_S) is is_steady
     assert min(delays) >= 0.5 * BASE_S
 

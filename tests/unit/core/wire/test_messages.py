@@ -10,16 +10,25 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.messages import (
     BUCKETS,
     MAX_REQUEST_BYTES,
-    Uptime, asks_for_uptime, encode_ask, encode_refutation, encode_relayed_probe, encode_uptime, find_uptime, is_relayed_probe, parse_nonces, parse_refutation,
+    Uptime,
+    asks_for_uptime,
     describe_cluster_mismatch,
+    encode_ask,
     encode_cluster_header,
     encode_hello,
     encode_pull,
+    encode_refutation,
+    encode_relayed_probe,
     encode_suspect,
+    encode_uptime,
+    find_uptime,
     is_cluster_name,
+    is_relayed_probe,
     parse_cluster_name,
     parse_hello,
+    parse_nonces,
     parse_pull,
+    parse_refutation,
     parse_suspect,
 )
 from gossip.core.wire.signing import sign_line
@@ -118,7 +127,9 @@ def test_a_refutation_and_an_uptime_parse_back(member: Address, uptime: Uptime) 
     assert find_uptime(encode_uptime(uptime) + b"\n") == uptime
 
 
-@pytest.mark.parametrize("reading", [b"0 5", b"01 5", b"1 05", b"1 -5", b"1 5.0", b"1  5", b"1", b"1 " + b"9" * 16])
+@pytest.mark.parametrize(
+    "reading", [b"0 5", b"01 5", b"1 05", b"1 -5", b"1 5.0", b"1  5", b"1", b"1 " + b"9" * 16]
+)
 def test_a_malformed_reading_is_refused(reading: bytes) -> None:
     assert find_uptime(b"#uptime " + reading + b"\n") is None
     assert parse_refutation(sign_line(b"#refute 10.0.1.1:5001 " + reading, "", secret_of(A), ED)) is None
@@ -153,7 +164,9 @@ def test_the_uptime_and_relayed_flags_follow_the_nonces(nonces: tuple[bytes, ...
 
 
 @given(digests, st.just([]) | digests)
-def test_a_pull_that_asks_for_the_uptime_always_has_event_digests(members: list[int], events: list[int]) -> None:
+def test_a_pull_that_asks_for_the_uptime_always_has_event_digests(
+    members: list[int], events: list[int]
+) -> None:
     line = encode_pull(members, events, wants_uptime=True)
     assert asks_for_uptime(line) and not asks_for_uptime(encode_pull(members, events))
     assert parse_pull(line) == (members, events or [0] * BUCKETS)
