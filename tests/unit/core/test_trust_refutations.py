@@ -4,7 +4,8 @@ import pytest
 
 from gossip.core import events as ev
 from gossip.core.effects import CancelRequest, Output
-from gossip.core.wire.messages import SAME, asks_for_uptime, encode_suspect, parse_nonces
+from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
+from gossip.core.wire.messages import SAME, asks_for_uptime, encode_ask, encode_suspect, parse_nonces
 from tests.support.core.harness import (
     OWN,
     REFUSED,
@@ -72,7 +73,7 @@ def test_a_refutation_ends_the_suspicion_and_goes_out_on_all_streams():
     assert requested_peers(world.wake_after(5.0).effects) == []
 
 
-@pytest.mark.parametrize(("age_s", "is_accepted"), [(4.9, True), (5.0, False), (3600 / 4, False)])
+@pytest.mark.parametrize(("age_s", "is_accepted"), [(4.9, True), (5.0, False), (900, False)])
 @pytest.mark.parametrize("wall_ahead", [0, -3600, 3600])
 def test_a_withheld_refutation_expires_after_silent_s_whatever_the_wall_clock_says(
     age_s, is_accepted, wall_ahead
@@ -201,9 +202,19 @@ def test_a_probe_that_could_not_be_cancelled_fails_without_consequence():
     world.start_probe()
     world.receive(world.to_b, world.refutation(A))
     assert sent_lines(world.fail(A, TIMED_OUT)) == {}
-    assert world.status == "ok"
+    assert A not in world.node.membership.detector
     world.suspect()
     assert world.status == "suspect"
+
+
+def test_a_probe_from_before_a_refutation_does_not_count_towards_a_new_suspicion():
+    world = Observer()
+    world.start_probe()
+    world.receive(world.to_b, world.refutation(A))
+    world.node.handle_dial_failure(A, world.now)
+    world.fail(A, TIMED_OUT)
+    assert world.status == "ok"
+    assert requested_peers(world.wake_after(3.0).effects) == [A]
 
 
 @pytest.mark.parametrize("kind", ["taken over by the operator", "verifies a report", "pull"])
@@ -213,7 +224,8 @@ def test_a_request_that_has_another_purpose_is_not_cancelled(kind):
         world.start_probe()
         world.node.connect(A, world.now)
     elif kind == "verifies a report":
-        world.receive(world.to_b, world.record(A, age_s=0, life=1))
+        world.node.membership.queue_probe(PendingProbe(A, B, ProbeReason.HINT, world.mono + 1))
+        world.start_probe()
     else:
         world.node.handle_outbound_stream(world.next_stream(), A, world.now)
     assert A in world.node._requests
@@ -288,6 +300,21 @@ def test_members_that_were_never_asked_for_their_uptime_are_probed_once_and_sixt
         for peer in requests:
             world.reply(peer, SAME)  # as from a release that has no uptime
     assert 16 <= counts[0] <= 17 and sum(counts[:2]) >= 24 and counts[2] <= 1  # one is the round's pull
+
+
+@pytest.mark.parametrize(
+    ("work", "is_asked"), [("none", True), ("queued probe", False), ("congestion", False)]
+)
+def test_asking_for_uptimes_waits_for_more_urgent_work(work, is_asked):
+    world = NodeHarness(streams={"dialled": 0})
+    for member in (A, B):
+        world.open_inbound(member)
+        world.reply(member, world.record(member))
+    if work == "queued probe":
+        world.node.membership.queue_probe(PendingProbe(D, B, ProbeReason.CANDIDATE, world.mono + 10))
+    elif work == "congestion":
+        world.node.membership.detector.congestion.window = 1.0
+    assert (encode_ask() in [each.payload for each in requests_by_peer(world.tick()).values()]) is is_asked
 
 
 def test_a_pull_asks_for_the_uptime_only_if_it_is_unknown_or_five_minutes_old():

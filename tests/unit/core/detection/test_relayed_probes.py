@@ -57,9 +57,10 @@ def test_the_budget_refills_more_slowly_in_a_large_cluster(members, refill_s, ea
     assert is_relayed(world, stream) is has_token
 
 
-def test_a_line_without_a_nonce_gets_no_probe():
+def test_a_line_without_a_nonce_gets_no_probe_and_pays_for_none():
     world, stream = relay_with()
     assert not is_relayed(world, stream, nonces=())
+    assert not is_relayed(world, world.open_inbound(D)[0])
 
 
 def test_an_unauthenticated_stream_gets_no_probe():

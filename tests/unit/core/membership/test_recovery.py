@@ -3,6 +3,7 @@
 import pytest
 
 from gossip.core import events as ev
+from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.wire.address import Address
 from tests.support.core.harness import (
     OUTSIDER,
@@ -58,6 +59,23 @@ def test_a_record_that_a_peer_pushes_ends_no_back_off():
     assert run_rounds(world, 35, pushed=[world.record(OUTSIDER)]) == [0]
 
 
+@pytest.mark.parametrize(("how", "is_probed"), [("listed", True), ("pushed", False)])
+def test_only_a_listed_record_ends_the_back_off_of_a_network(how, is_probed):
+    world = with_member_b()
+    for _ in range(20):
+        world.node.membership.candidates.count_miss(OUTSIDER, world.mono)
+    world.mono += BASE_S
+    assert run_rounds(world, 1, **{how: [world.record(OUTSIDER)]}) == [0] * is_probed
+
+
+@pytest.mark.parametrize("listed_first", [False, True])
+def test_a_waiting_probe_is_listed_if_any_of_its_reports_was(listed_first):
+    queue = NodeHarness().node.membership.probe_queue
+    for is_listed in (listed_first, not listed_first):
+        queue.add(PendingProbe(OUTSIDER, B, ProbeReason.CANDIDATE, 0.0, is_listed=is_listed))
+    assert [probe.is_listed for probe in queue.take_for(OUTSIDER)] == [True]
+
+
 def test_an_unsigned_entry_ends_no_back_off():
     world = with_member_b()
     assert len(run_rounds(world, 35, listed=[world.entry(OUTSIDER)])) == 1
@@ -77,8 +95,7 @@ def test_listing_many_ports_of_a_victim_gains_one_probe_per_blacklist_base_s():
     world = with_member_b()
     records = [world.record(Address(OUTSIDER.host, port)) for port in range(1, 21)]
     probed = run_rounds(world, 65, listed=records)
-    assert [number for number in probed if number > 35] != []
-    assert len([number for number in probed if number > 35]) <= 3
+    assert 1 <= sum(number > 35 for number in probed) <= 3  # by then, ordinary back-off is longer
 
 
 @pytest.mark.parametrize(("how", "retries"), [("listed", [9, 19, 29]), ("pushed", [])])
