@@ -164,7 +164,7 @@ def test_a_clock_may_run_ahead_by_a_second(ahead_s, is_accepted):
 
 
 def test_after_this_nodes_suspend_no_refutation_counts_until_the_member_has_replied_again():
-    """The local clock stood still for a minute, so a line from the start of that minute would look fresh."""
+    """The local clock paused for a minute, so a line from the start of that minute would look fresh."""
     world = Observer()
     assert not world.accepts(world.refutation(A, age_s=-60))
     assert not world.accepts(world.refutation(A))
@@ -305,7 +305,7 @@ def test_members_that_were_never_asked_for_their_uptime_are_probed_once_and_sixt
 @pytest.mark.parametrize(
     ("work", "is_asked"), [("none", True), ("queued probe", False), ("congestion", False)]
 )
-def test_asking_for_uptimes_waits_for_more_urgent_work(work, is_asked):
+def test_asking_for_uptimes_waits_for_more_urgent_work(work, is_asked, monkeypatch):
     world = NodeHarness(streams={"dialled": 0})
     for member in (A, B):
         world.open_inbound(member)
@@ -313,7 +313,7 @@ def test_asking_for_uptimes_waits_for_more_urgent_work(work, is_asked):
     if work == "queued probe":
         world.node.membership.queue_probe(PendingProbe(D, B, ProbeReason.CANDIDATE, world.mono + 10))
     elif work == "congestion":
-        world.node.membership.detector.congestion.window = 1.0
+        monkeypatch.setattr(type(world.node.membership.detector.congestion), "is_congested", True)
     assert (encode_ask() in [each.payload for each in requests_by_peer(world.tick()).values()]) is is_asked
 
 

@@ -26,7 +26,7 @@ def test_a_reading_of_another_process_has_no_time():
         (BOUND, 2, 57.0, 61.0, 57.0),
         (BOUND, 1, 57.0, 59.0, 57.0),
     ],
-    ids=["first reply", "slow reply", "quick reply", "another process", "this clock stood still"],
+    ids=["first reply", "slow reply", "quick reply", "another process", "this clock paused"],
 )
 def test_a_reply_leaves_the_tightest_bound_that_can_be_true(bound, run, began, now, at):
     reading = Uptime(run, 10_010_000)
