@@ -83,6 +83,23 @@ def test_cancel_kills_only_the_current_request_to_that_peer(
     assert (queued.get(timeout=60), other.get(timeout=60), crashed) == (True, True, [])
 
 
+def test_cancel_spares_a_request_whose_reply_is_already_on_its_way(calls: PeerRequests) -> None:
+    answered, handled = Flag(), Flag()
+
+    def request() -> object:
+        with calls.cancellable(PEER):
+            answered.wait()
+        return handled.wait()
+
+    greenlet = calls.start(PEER, request)
+    gevent.idle()
+    answered.set()
+    calls.cancel(PEER)
+    gevent.idle()
+    handled.set()
+    assert greenlet.get(timeout=60) is True
+
+
 def test_cancel_spares_a_request_before_and_after_its_cancellable_block(calls: PeerRequests) -> None:
     handled = Flag()
 

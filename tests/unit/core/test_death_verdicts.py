@@ -101,6 +101,9 @@ def test_relays_get_two_seconds_after_the_first_failure(early_s, status):
 def test_both_periods_grow_with_the_members_distance(failure, dead_after_s, early_s, status):
     suspect = Suspect(rtt_s=0.5)
     suspect.fail_at(0, failure)
+    suspect.world.mono = suspect.began + dead_after_s - early_s
+    suspect.world.node.connect(A, suspect.world.now)  # serves as the next probe
+    suspect.is_probing = True
     assert suspect.fail_at(dead_after_s - early_s, failure) == status
 
 

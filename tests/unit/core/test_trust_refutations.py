@@ -15,6 +15,7 @@ from tests.support.core.harness import (
     C,
     D,
     NodeHarness,
+    closed_streams,
     events_of_type,
     nth_address,
     requested_peers,
@@ -26,8 +27,9 @@ from tests.support.core.harness import (
 class Observer(NodeHarness):
     """A node with streams to B and C. It has none to its member A, whose uptime it knows."""
 
-    def __init__(self, knows_uptime=True):
+    def __init__(self, knows_uptime=True, wall_ahead=0):
         super().__init__(streams={"dialled": 0})
+        self.wall_ahead = wall_ahead
         self.admit(A, B, C)
         if knows_uptime:
             self.connect_and_reply(A, self.record(A), self.uptime())
@@ -78,8 +80,7 @@ def test_a_refutation_ends_the_suspicion_and_goes_out_on_all_streams():
 def test_a_withheld_refutation_expires_after_silent_s_whatever_the_wall_clock_says(
     age_s, is_accepted, wall_ahead
 ):
-    world = Observer()
-    world.wall_ahead = wall_ahead
+    world = Observer(wall_ahead=wall_ahead)
     world.suspect()
     assert world.accepts(world.refutation(A, age_s)) is is_accepted
 
@@ -104,7 +105,9 @@ def test_an_invalid_refutation_is_ignored_and_does_not_block_the_genuine_one(fau
         "changed uptime": genuine.rpartition(b" ")[0] + b" " + world.refutation(A, 9).rpartition(b" ")[2],
         "far future": world.refutation(A, age_s=-100, life=1),
     }[fault]
-    assert not world.accepts(invalid)
+    out = world.receive(world.open_inbound(B)[0], invalid)
+    assert (sent_lines(out), world.status) == ({}, "suspect")
+    assert bool(closed_streams(out)) is (fault != "another process")
     assert world.accepts(genuine)
 
 
@@ -171,6 +174,32 @@ def test_after_this_nodes_suspend_no_refutation_counts_until_the_member_has_repl
     world.connect_and_reply(A, world.record(A), world.uptime(age_s=-60))
     assert not world.accepts(world.refutation(A))
     assert world.accepts(world.refutation(A, age_s=-60))
+
+
+@pytest.mark.parametrize(("jump_s", "is_accepted"), [(-3600, True), (1, True), (1.125, False)])
+def test_a_forward_jump_of_the_wall_clock_may_be_a_suspend_and_voids_the_uptime(jump_s, is_accepted):
+    world = Observer()
+    world.wall_ahead = jump_s
+    assert world.accepts(world.refutation(A)) is is_accepted
+    world.connect_and_reply(A, world.record(A), world.uptime())
+    world.mono += 1
+    assert world.accepts(world.refutation(A))
+
+
+def test_a_refutation_on_an_unauthenticated_stream_is_ignored():
+    world = Observer()
+    assert world.receive(world.open_inbound(D)[0], world.refutation(A)) == Output()
+
+
+def test_a_refutation_after_a_local_stall_leaves_no_failed_probe_behind():
+    world = Observer()
+    world.suspect()
+    world.receive(world.to_b, world.ack(A))
+    world.wake_after(3.0)
+    world.fail(A, TIMED_OUT)
+    world.node.membership.detector.observe_timer_lag(1.5, world.mono)
+    world.receive(world.to_b, world.refutation(A))
+    assert world.node.membership.detector.suspects() == []
 
 
 def test_a_refutation_does_not_explain_a_refused_connection():
@@ -260,7 +289,7 @@ def test_an_echo_withdraws_only_its_senders_nonce_and_the_rest_are_relayed_later
     world.receive(world.to_b, encode_suspect(A, [b"1"]))
     world.receive(world.to_c, encode_suspect(A, [b"2"]))
     line = world.refutation(A)
-    for stream in (world.open_inbound(D)[0], *map(streams.get, echoes)):
+    for stream in (world.open_inbound(B)[0], *map(streams.get, echoes)):
         world.receive(stream, line)
     assert requested_peers(world.wake_after(1.0).effects) == []
     probe = requests_by_peer(world.wake_after(0.25)).get(A)

@@ -39,6 +39,22 @@ def test_a_prober_gets_six_probes_of_each_target_at_once():
         assert [is_relayed(world, stream, target) for _ in range(7)] == [True] * 6 + [False]
 
 
+def test_a_host_has_one_budget_for_all_targets_together():
+    targets = [nth_address(number) for number in range(50)]
+    world, stream = relay_with(*targets)
+    began = world.mono
+    probes = 0
+    for group in [targets[first : first + 10] for first in range(0, 50, 10)] * 6:
+        outs = [
+            world.receive(stream, *(encode_suspect(each, [b"17"]) for each in group)),
+            world.wake_after(0.25),
+        ]
+        for target in [target for out in outs for target in requests_by_peer(out)]:
+            world.reply(target, world.record(target), world.ack(target, nonces=[b"17"]))
+            probes += 1
+    assert 256 <= probes <= 256 + 2 * (world.mono - began) < 50 * 6
+
+
 def test_members_on_one_host_share_a_budget():
     same_host = Address(B.host, 5002)
     world, stream = relay_with(same_host, D)

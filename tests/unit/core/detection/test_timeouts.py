@@ -42,6 +42,16 @@ def test_a_distant_peer_is_given_its_time_whenever_it_was_asked_last() -> None:
     assert timeouts.probe_timeout_s(nth_address(1), 3600.0) == 0.15
 
 
+def test_a_reply_under_local_overload_can_lower_a_known_distance_but_not_set_one() -> None:
+    timeouts = AdaptiveTimeouts(SETTINGS)
+    timeouts.observe_rtt(A, 0.0, 2.0, is_overloaded=True)
+    assert not timeouts.knows_distance(A)
+    timeouts.observe_rtt(A, 2.0, 3.0)
+    timeouts.observe_rtt(A, 3.0, 3.5, is_overloaded=True)
+    observe_replies(timeouts, 0.001, 10.0, range(10))
+    assert timeouts.extension_s(A, 10.0) == 1.0
+
+
 def test_a_few_slow_peers_do_not_raise_the_timeouts_of_the_rest() -> None:
     timeouts = AdaptiveTimeouts(SETTINGS)
     observe_replies(timeouts, 0.001, 10.0, range(5))

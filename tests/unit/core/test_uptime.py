@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.core.detection.uptime import UptimeBound, tighten_bound
+from gossip.core.uptime import UptimeBound, tighten_bound
 from gossip.core.wire.messages import Uptime
 
 BOUND = UptimeBound(Uptime(1, 10_000_000), 50.0)
