@@ -35,6 +35,7 @@ MAX_NODES = 200
 _SIZES = {(3, 6): 36, (7, 16): 32, (17, 49): 20, (50, 100): 9, (101, 200): 3}
 _ROUND_TRIPS_S = (0.002, 0.03, 0.08, 0.15, 0.3, 0.5)
 _FIRST_FAULT_S = 40.0  # after the first check of recovery
+_SINGLE_INCIDENT_EVERY = 4  # seeds
 _UNREPAIRED_SHARE = 0.15
 _HOURS_UP_TO_NODES = 5
 _OFTEN_MINUTES_UP_TO_NODES = 16
@@ -246,7 +247,11 @@ def generate_plan(seed: int, sizes: Sequence[int] = (), incidents: Collection[st
     if nodes >= _LARGE_NODES:  # such a cluster is expensive to form, so try what only its size can show
         kinds = [*dict.fromkeys([*kinds, *(name for name in ("cpu", "links") if name in allowed)])]
     at_s = _FIRST_FAULT_S
-    for number in range(rng.randint(len(kinds), 6)):
+    count = rng.randint(len(kinds), 6)
+    # A later incident often repairs what an earlier one broke, as a restart ends a back-off.
+    if nodes < _LARGE_NODES and seed % _SINGLE_INCIDENT_EVERY == 0:
+        count = 1
+    for number in range(count):
         faults += INCIDENTS[kinds[number % len(kinds)]](draw, at_s)
         at_s = round(at_s + rng.choice((1, 5, 20, 45)) * rng.uniform(0.5, 1.5), 1)
     return Plan(

@@ -86,7 +86,7 @@ _Kind = TypeVar("_Kind", bound=Fault)
 
 
 class Plan(Struct, frozen=True, kw_only=True):
-    """A cluster with default settings, whose nodes start one after the other within `START_S`.
+    """A cluster with default settings, whose nodes start one at a time within `START_S`.
 
     A node joins through its entry in `seeds`, or else through node 1, which has no seeds by default. The run
     ends `tail_s` after the last fault has begun or was repaired.
