@@ -178,9 +178,11 @@ class _Draw:
             yield WrongClock((self._node(),), at_s, for_s, offset_s=offset_s)
 
     def restart(self, at_s: float) -> Iterator[Fault]:
-        """Restart one node, which is often the first."""
-        node = 1 if self._rng.random() < 0.4 else self._node()
-        yield self._restart((node,), at_s, self._duration_s())
+        """Restart one node. Often the first node, usually a seed, leaves for minutes and keeps no data."""
+        if self._rng.random() < 0.4 and len(self._all) < _LARGE_NODES:
+            yield Restart((1,), at_s, self._between(60, 300), how="leave")
+        else:
+            yield self._restart((self._node(),), at_s, self._duration_s())
 
     def site(self, at_s: float) -> Iterator[Fault]:
         """Restart a group or the whole cluster. The group's uplink may return later than its nodes."""
