@@ -396,7 +396,8 @@ class SearchCluster:
         uptime = find_uptime(reply) if isinstance(reply, bytes) else None
         assert uptime is not None
         secret = sim_node.node.snapshot(now).identity.secret
-        line = sign_line(encode_refutation(sim_node.address, uptime), "", secret, self.world.signatures)
+        unsigned = encode_refutation(sim_node.address, uptime, sim_node.node.local_record.key)
+        line = sign_line(unsigned, "", secret, self.world.signatures)
         self._corpus.add(line)
         return line + b"\n"
 

@@ -395,7 +395,7 @@ class Node:
             return
         self._indirect_probes.withdraw(member.address, stream_id)
         verdict = self._refutations.judge(member, refutation, now)
-        if verdict == "invalid":  # no strike, because the member may have a new key
+        if verdict == "forged":  # or a peer could keep this node busy with signatures
             self._broadcaster.close_stream(stream_id, out, now)
         if verdict != "accepted":
             return

@@ -287,7 +287,12 @@ PARSERS = {
     "refutation": Parser(
         _refutation,
         (
-            sign_line(messages.encode_refutation(B, messages.Uptime(1_795_400_821_123, 0)), "", SECRET, ED),
+            sign_line(
+                messages.encode_refutation(B, messages.Uptime(1_795_400_821_123, 0), ED.public_key(SECRET)),
+                "",
+                SECRET,
+                ED,
+            ),
             b"#same\n#uptime 1795400821123 86400250 more\n",
         ),
     ),

@@ -433,7 +433,9 @@ class RefutationsWorld:
     def _deliver(self, uptime: Uptime, key: int) -> bool:
         """Deliver a refutation, and return whether the observer forwarded it or changed its view."""
         observer = self._observer
-        line = sign_line(messages.encode_refutation(_SUBJECT, uptime), "", _secret(key), _ED)
+        trusted = observer.node.membership.last_record_of(_SUBJECT)
+        assert trusted is not None
+        line = sign_line(messages.encode_refutation(_SUBJECT, uptime, trusted.key), "", _secret(key), _ED)
         before = _status_of_subject(observer.node)
         observer.outbox.clear()
         observer.receive(self._from_attacker, line)

@@ -308,8 +308,8 @@ def _accusation_cases() -> list[Case]:
 def _refutations() -> Case:
     """Return refutations for an observer that got the uptime 60 s in reply to a request sent 40 s ago."""
 
-    def refute(ms: int | str, run: int = _NOW, **signing: Any) -> str:
-        return _sign(f"#refute {_NODE} {run} {ms}", **signing)
+    def refute(ms: int | str, run: int = _NOW, key: bytes = b"", **signing: Any) -> str:
+        return _sign(f"#refute {_NODE} {run} {ms} {_base64(key or _key())}", **signing)
 
     lines = [
         ("just signed", refute(100_000), True),
@@ -324,6 +324,7 @@ def _refutations() -> Case:
         ("a leading zero", refute("0100000"), False),
         ("an altered uptime", refute(90_000).replace(" 90000 ", " 100000 "), False),
         ("signed with another key", refute(100_000, seed=_OTHER_SEED), False),
+        ("names another key", refute(100_000, key=_key(_OTHER_SEED), seed=_OTHER_SEED), False),
         ("signed for another cluster", refute(100_000, cluster="test"), False),
         ("a disputed signature", refute(100_000, sign=sign_with_identity_commitment), False),
     ]

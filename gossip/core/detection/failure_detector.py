@@ -399,7 +399,12 @@ class FailureDetector:
         } | {member: now}
 
     def _refusal_timeout_s(self, member: Address, now: float) -> float:
-        """Return how long `member` may refuse connections before it is dead. A firewall may be refusing."""
+        """Return how long `member` may refuse connections before it is dead.
+
+        If it has needed acks before, a firewall is probably refusing, which says no more than silence does.
+        """
+        if not self.is_reachable(member):
+            return max(self._settings.current.suspicion.refused_s, self._suspicion_timeout_s(member, now))
         return self._settings.current.suspicion.refused_s + self.timeouts.extension_s(member, now)
 
     def _suspicion_timeout_s(self, member: Address, now: float) -> float:

@@ -72,6 +72,8 @@ class LocalIdentity(Protocol):
 
     def verify(self, line: bytes, key: bytes) -> bool: ...
 
+    def is_forged(self, line: bytes, key: bytes) -> bool: ...
+
 
 class ProbedMembers(Protocol):
     """What `IndirectProbes` needs from the membership layer. `Membership` implements this."""

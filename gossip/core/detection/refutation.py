@@ -1,6 +1,6 @@
 """Refutations: a suspect answers the whole cluster with one signature.
 
-    #refute 10.0.0.7:5001 1795400821123 86400250 SIGNATURE    its address, run and uptime
+    #refute 10.0.0.7:5001 1795400821123 86400250 KEY SIGNATURE    its address, run and uptime
 
 A suspicion spreads to every node. If each needed its own proof of life, a member that was only slow would
 spend its CPU on handshakes, and be declared dead for that reason. So, as in SWIM, the suspect floods a
@@ -45,7 +45,7 @@ _ASKED_PER_ROUND = 16
 _BOUND_RENEWAL_S = 300.0
 _MAX_SLEW_S = 1.0  # NTP corrects small errors by changing the rate of the monotonic clock too
 
-Verdict = Literal["accepted", "ignored", "invalid"]
+Verdict = Literal["accepted", "ignored", "forged"]
 
 
 class Refutations:
@@ -91,7 +91,8 @@ class Refutations:
         self._was_slow = False
         self._accused_at = {}
         self._refuted_at = now.mono
-        return self._local.sign(encode_refutation(self._local.record.address, self._read_uptime(now)))
+        own = self._local.record
+        return self._local.sign(encode_refutation(own.address, self._read_uptime(now), own.key))
 
     def _read_uptime(self, now: Instant) -> Uptime:
         return Uptime(self._run, int(1000 * (now.mono - self._started_at)))
@@ -125,17 +126,17 @@ class Refutations:
             put_bounded(self._unasked, member.address, None, self._settings.current.gossip.max_members)
 
     def judge(self, member: Member, refutation: Refutation, now: Instant) -> Verdict:
-        """Accept a refutation once, if it is genuine and provably recent. "invalid" means its signature."""
+        """Accept a refutation once, if it is genuine and provably recent."""
         self._drop_bounds_after_suspend(now)
         signed_at = member.uptime.earliest_time(refutation.uptime) if member.uptime is not None else None
-        if signed_at is None or member.record is None:
+        if signed_at is None or member.record is None or refutation.key != member.record.key:
             return "ignored"
         is_new = signed_at >= member.refutation_signed_at + _MIN_ACCEPTED_INTERVAL_S
         is_recent = signed_at > now.mono - self._settings.current.suspicion.silent_s
         if not (is_new and is_recent):
             return "ignored"
-        if not self._local.verify(refutation.line, member.record.key):
-            return "invalid"
+        if not self._local.verify(refutation.line, refutation.key):
+            return "forged" if self._local.is_forged(refutation.line, refutation.key) else "ignored"
         if signed_at > now.mono + _MAX_SLEW_S:  # this node's clock must have stood still
             member.uptime = None
             return "ignored"

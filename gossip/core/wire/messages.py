@@ -13,7 +13,7 @@ A *request* is one line on a short TCP connection. A *stream* stays open and car
     #word ...                         a record (`record.py`)
     #suspect ADDRESS NONCES [relayed] indirect probe
     #alive ADDRESS TIME NONCES SIG    ack
-    #refute ADDRESS RUN MS SIG        a suspect's proof of life for all nodes
+    #refute ADDRESS RUN MS KEY SIG    a suspect's proof of life for all nodes
     #pull, #compared same|other       anti-entropy without a new connection
     #end                              the sender has replaced this stream
 
@@ -55,7 +55,15 @@ from typing import Final, NamedTuple
 from gossip.core.text import printable
 from gossip.core.wire.address import Address, try_parse_address
 from gossip.core.wire.record import EXTRA_FIELDS_PATTERN
-from gossip.core.wire.signing import SIGNATURE_PATTERN, SignatureScheme, sign_line, signing_input
+from gossip.core.wire.signing import (
+    KEY_PATTERN,
+    SIGNATURE_PATTERN,
+    SignatureScheme,
+    decode_base64,
+    encode_base64,
+    sign_line,
+    signing_input,
+)
 
 ASK: Final = b"#ask"
 SAME: Final = b"#same"
@@ -84,7 +92,9 @@ _NO_NONCES = b"-"
 _RELAYED, _WANTS_UPTIME = b"relayed", b"uptime"
 _READING = rb"([1-9][0-9]{0,14}) (0|[1-9][0-9]{0,14})"
 _UPTIME = re.compile(rb"#uptime " + _READING + rb"(?: .*)?")
-_REFUTATION = re.compile(rb"#refute (\S+) " + _READING + EXTRA_FIELDS_PATTERN + b" " + SIGNATURE_PATTERN)
+_REFUTATION = re.compile(
+    rb"#refute (\S+) " + _READING + EXTRA_FIELDS_PATTERN + b" (" + KEY_PATTERN + b") " + SIGNATURE_PATTERN
+)
 
 
 class StreamHello(NamedTuple):
@@ -253,12 +263,13 @@ class Refutation(NamedTuple):
 
     address: Address
     uptime: Uptime
+    key: bytes
     line: bytes
 
 
-def encode_refutation(address: Address, uptime: Uptime) -> bytes:
+def encode_refutation(address: Address, uptime: Uptime, key: bytes) -> bytes:
     """Build a `#refute` line, which the caller must sign."""
-    return REFUTE + b"%s %d %d" % (str(address).encode("ascii"), *uptime)
+    return REFUTE + f"{address} {uptime.run} {uptime.ms} {encode_base64(key)}".encode("ascii")
 
 
 def parse_refutation(line: bytes) -> Refutation | None:
@@ -267,7 +278,7 @@ def parse_refutation(line: bytes) -> Refutation | None:
     address = try_parse_address(fields[1].decode("ascii", "replace")) if fields is not None else None
     if fields is None or address is None:
         return None
-    return Refutation(address, Uptime(int(fields[2]), int(fields[3])), line)
+    return Refutation(address, Uptime(int(fields[2]), int(fields[3])), decode_base64(fields[4]), line)
 
 
 def encode_cluster_header(name: str) -> bytes:

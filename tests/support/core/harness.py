@@ -306,7 +306,9 @@ class NodeHarness:
 
     def refutation(self, peer: Address, age_s: float = 0, life: int = 0, run: int = 1) -> bytes:
         """Return a refutation that a peer signed `age_s` seconds ago."""
-        unsigned = encode_refutation(peer, self._read_peer_clock(age_s, run))
+        unsigned = encode_refutation(
+            peer, self._read_peer_clock(age_s, run), ED.public_key(secret_of(peer, life))
+        )
         return sign_line(unsigned, self.settings.node.cluster, secret_of(peer, life), ED)
 
     def _read_peer_clock(self, age_s: float, run: int) -> Uptime:

@@ -42,7 +42,7 @@ _RECORD = re.compile(
 _HELLO = re.compile(rf"(#stream (\S+) (\S+) {_TIME}{_LATER} ([0-9a-f]{{64}})) ([0-9a-f]{{128}})")
 _ACK = re.compile(rf"#alive \S+ {_TIME} (\S+){_LATER} {_SIGNATURE}", re.ASCII)
 _READING = rf"{_TIME} (0|[1-9][0-9]{{0,14}})"
-_REFUTATION = re.compile(rf"#refute \S+ {_READING}{_LATER} {_SIGNATURE}", re.ASCII)
+_REFUTATION = re.compile(rf"#refute \S+ {_READING}{_LATER} [\w-]{{43}} {_SIGNATURE}", re.ASCII)
 _INVALID = "0.0.0.0/8 224.0.0.0/4 255.255.255.255 :: fe80::/10 ff00::/8 ::ffff:0:0/96"
 _P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 
@@ -206,7 +206,7 @@ def accuses(line: str, own: str) -> bool:
 
 
 def write_refutation(own: str, run: int, ms: int, seed: bytes, cluster: str) -> str:
-    unsigned = f"#refute {own} {run} {ms}"
+    unsigned = f"#refute {own} {run} {ms} {_text(bytes(SigningKey(seed).verify_key))}"
     return f"{unsigned} {_text(_sign(unsigned, seed, cluster))}"
 
 
@@ -227,7 +227,9 @@ class RefutationJudge:
         elapsed_ms = int(found[2]) - self._reading["ms"]
         age_ms = self._requested_ms_ago - elapsed_ms + abs(elapsed_ms) * 200 / 1_000_000
         is_timely = -1000 <= age_ms < 5000 and age_ms <= self._last_age_ms - 500
-        if not is_timely or _judge_line(line, self._key, self._cluster) != "valid":
+        if not is_timely or _key(line) != _text(self._key):
+            return False
+        if _judge_line(line, self._key, self._cluster) != "valid":
             return False
         self._last_age_ms = age_ms
         return True

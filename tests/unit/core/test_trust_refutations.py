@@ -103,11 +103,11 @@ def test_an_invalid_refutation_is_ignored_and_does_not_block_the_genuine_one(fau
         "another key": world.refutation(A, life=1),
         "another process": world.refutation(A, run=2),
         "changed uptime": genuine.rpartition(b" ")[0] + b" " + world.refutation(A, 9).rpartition(b" ")[2],
-        "far future": world.refutation(A, age_s=-100, life=1),
+        "far future": world.refutation(A, -100).rpartition(b" ")[0] + b" " + genuine.rpartition(b" ")[2],
     }[fault]
     out = world.receive(world.open_inbound(B)[0], invalid)
     assert (sent_lines(out), world.status) == ({}, "suspect")
-    assert bool(closed_streams(out)) is (fault != "another process")
+    assert bool(closed_streams(out)) is (fault in ("changed uptime", "far future"))
     assert world.accepts(genuine)
 
 

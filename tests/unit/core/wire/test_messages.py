@@ -31,7 +31,7 @@ from gossip.core.wire.messages import (
     parse_refutation,
     parse_suspect,
 )
-from gossip.core.wire.signing import sign_line
+from gossip.core.wire.signing import encode_base64, sign_line
 from tests.support.core.harness import ED, OWN, A, addresses, secret_of
 
 digests = st.lists(st.integers(0, 2**32 - 1), min_size=BUCKETS, max_size=BUCKETS)
@@ -120,10 +120,16 @@ def test_extra_fields_of_later_versions_are_skipped() -> None:
     assert parse_cluster_name(b"#cluster prod more\n") == "prod"
 
 
+def sign_refutation(fields):
+    key = encode_base64(ED.public_key(secret_of(A))).encode()
+    return sign_line(b"#refute %s %s" % (fields, key), "", secret_of(A), ED)
+
+
 @given(addresses, uptimes)
 def test_a_refutation_and_an_uptime_parse_back(member: Address, uptime: Uptime) -> None:
-    line = sign_line(encode_refutation(member, uptime), "", secret_of(member), ED)
-    assert parse_refutation(line) == (member, uptime, line)
+    key = ED.public_key(secret_of(member))
+    line = sign_line(encode_refutation(member, uptime, key), "", secret_of(member), ED)
+    assert parse_refutation(line) == (member, uptime, key, line)
     assert find_uptime(encode_uptime(uptime) + b"\n") == uptime
 
 
@@ -132,7 +138,7 @@ def test_a_refutation_and_an_uptime_parse_back(member: Address, uptime: Uptime) 
 )
 def test_a_malformed_reading_is_refused(reading: bytes) -> None:
     assert find_uptime(b"#uptime " + reading + b"\n") is None
-    assert parse_refutation(sign_line(b"#refute 10.0.1.1:5001 " + reading, "", secret_of(A), ED)) is None
+    assert parse_refutation(sign_refutation(b"10.0.1.1:5001 " + reading)) is None
 
 
 @pytest.mark.parametrize(
@@ -146,7 +152,7 @@ def test_a_malformed_reading_is_refused(reading: bytes) -> None:
     ids=["extra field", "too long", "not ASCII", "no port"],
 )
 def test_a_refutation_needs_an_address_and_may_have_extra_fields(fields: bytes, is_valid: bool) -> None:
-    assert (parse_refutation(sign_line(b"#refute " + fields, "", secret_of(A), ED)) is not None) is is_valid
+    assert (parse_refutation(sign_refutation(fields)) is not None) is is_valid
 
 
 def test_only_a_whole_last_line_is_an_uptime() -> None:
