@@ -35,6 +35,7 @@ MAX_NODES = 200
 _SIZES = {(3, 6): 36, (7, 16): 32, (17, 49): 20, (50, 100): 9, (101, 200): 3}
 _ROUND_TRIPS_S = (0.002, 0.03, 0.08, 0.15, 0.3, 0.5)
 _FIRST_FAULT_S = 40.0  # after the first check of recovery
+_SINGLE_INCIDENT_EVERY = 4  # seeds
 _UNREPAIRED_SHARE = 0.15
 _HOURS_UP_TO_NODES = 5
 _OFTEN_MINUTES_UP_TO_NODES = 16
@@ -177,9 +178,11 @@ class _Draw:
             yield WrongClock((self._node(),), at_s, for_s, offset_s=offset_s)
 
     def restart(self, at_s: float) -> Iterator[Fault]:
-        """Restart one node, which is often the first."""
-        node = 1 if self._rng.random() < 0.4 else self._node()
-        yield self._restart((node,), at_s, self._duration_s())
+        """Restart one node. Often the first node, usually a seed, leaves for minutes and keeps no data."""
+        if self._rng.random() < 0.4 and len(self._all) < _LARGE_NODES:
+            yield Restart((1,), at_s, self._between(60, 300), how="leave")
+        else:
+            yield self._restart((self._node(),), at_s, self._duration_s())
 
     def site(self, at_s: float) -> Iterator[Fault]:
         """Restart a group or the whole cluster. The group's uplink may return later than its nodes."""
@@ -246,7 +249,11 @@ def generate_plan(seed: int, sizes: Sequence[int] = (), incidents: Collection[st
     if nodes >= _LARGE_NODES:  # such a cluster is expensive to form, so try what only its size can show
         kinds = [*dict.fromkeys([*kinds, *(name for name in ("cpu", "links") if name in allowed)])]
     at_s = _FIRST_FAULT_S
-    for number in range(rng.randint(len(kinds), 6)):
+    count = rng.randint(len(kinds), 6)
+    # A later incident often repairs what an earlier one broke, as a restart ends a back-off.
+    if nodes < _LARGE_NODES and seed % _SINGLE_INCIDENT_EVERY == 0:
+        count = 1
+    for number in range(count):
         faults += INCIDENTS[kinds[number % len(kinds)]](draw, at_s)
         at_s = round(at_s + rng.choice((1, 5, 20, 45)) * rng.uniform(0.5, 1.5), 1)
     return Plan(

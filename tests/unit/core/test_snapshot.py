@@ -130,14 +130,13 @@ def test_a_snapshot_round_trips(kept: Snapshot, later_s: int, mono: float) -> No
 def test_a_snapshot_holds_members_blacklist_and_blocks() -> None:
     world = NodeHarness(node=DATA)
     a, b, _ = world.admit(A, B, C)
+    world.lose(C)
     world.node.block(B, world.now)
-    world.node.connect(C, world.now)
-    world.fail(C)
     snapshot = world.node.snapshot(world.now)
     assert snapshot.address == OWN
     assert snapshot.identity.latest_ms == world.node.local_record.incarnation_ms
     assert snapshot.members == (PersistedMember(a.entry, a, "user"),)
-    by_hand, refused = snapshot.tombstones
+    refused, by_hand = snapshot.tombstones
     assert by_hand == PersistedTombstone(B, "blocked", world.now.wall, None, 0, b.entry, b)
     assert (refused.address, refused.reason, refused.retries) == (C, "refused", 0)
     assert refused.retry_at is not None
@@ -182,8 +181,7 @@ def test_blocks_and_retry_times_outlive_a_restart() -> None:
     world = NodeHarness(node=DATA)
     world.admit(A, B)
     world.node.block(B, world.now)
-    world.node.connect(A, world.now)
-    world.fail(A)
+    world.lose(A)
     world.node.membership.tombstones.get(A).retry_at = world.mono + 9.0  # type: ignore[union-attr]
     due = next(v.retry_in_s for v in world.node.views.tombstones(world.now) if v.entry.address == A)
     assert due is not None

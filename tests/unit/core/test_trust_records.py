@@ -32,11 +32,6 @@ def with_relay(**sections):
     return world, world.open_outbound(B), world.open_outbound(C)
 
 
-def lose(world, member):
-    world.node.connect(member, world.now)
-    world.fail(member)
-
-
 def strikes(out):
     return [(event.peer, event.reason) for event in events_of_type(out, ev.StrikeGiven)]
 
@@ -55,13 +50,13 @@ def with_wrong_signature(world, record):
 def test_a_forged_record_changes_nothing_goes_nowhere_and_earns_a_strike(is_lost, leaving, path):
     world, relay, onward = with_relay()
     if is_lost:
-        lose(world, A)
+        world.lose(A)
     before = (world.accepted_records(), world.blacklisted())
     forged = with_wrong_signature(world, world.record(A, 9, age_s=0, leaving=leaving))
     if path == "stream":
         out = world.receive(relay, forged)
     else:
-        out = world.connect_and_reply(B, world.record(B), forged)
+        out = world.connect_and_reply(B, before[0][B], forged)
     assert (world.accepted_records(), world.blacklisted()) == before
     assert strikes(out) == [(B, "forged_word")]
     assert onward not in sent_lines(out)
@@ -71,10 +66,11 @@ def test_a_forged_record_changes_nothing_goes_nowhere_and_earns_a_strike(is_lost
 @pytest.mark.parametrize("is_lost", [False, True])
 def test_only_a_newer_leave_record_with_the_trusted_key_removes_a_member(is_lost):
     world, relay, onward = with_relay()
+    older = world.record(A, age_s=51, leaving=True)
     if is_lost:
-        lose(world, A)
+        world.lose(A)
     before = world.blacklisted()
-    for record in (world.record(A, age_s=0, leaving=True, life=1), world.record(A, age_s=51, leaving=True)):
+    for record in (world.record(A, age_s=0, leaving=True, life=1), older):
         out = world.receive(relay, record)
         assert (world.blacklisted(), sent_lines(out), requested_peers(out.effects)) == (before, {}, [])
     leave = world.record(A, age_s=0, leaving=True)
@@ -85,7 +81,7 @@ def test_only_a_newer_leave_record_with_the_trusted_key_removes_a_member(is_lost
 
 def test_a_record_with_another_key_does_not_replace_the_key_of_a_lost_member():
     world, relay, onward = with_relay()
-    lose(world, A)
+    world.lose(A)
     out = world.receive(relay, world.record(A, age_s=0, life=1))
     assert (requested_peers(out.effects), sent_lines(out).get(onward)) == ([A], None)
     world.open_inbound(A, life=1)
@@ -157,7 +153,7 @@ def test_a_remote_peer_cannot_point_this_node_at_its_own_loopback(path):
 
 def test_the_key_of_a_lost_member_stays_trusted_on_inbound_streams():
     world, _, _ = with_relay()
-    lose(world, A)
+    world.lose(A)
     world.receive(world.open_inbound(B)[0], world.record(A, age_s=0, leaving=True))
     assert world.blacklisted() == {A: "left"}
 
