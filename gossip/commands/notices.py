@@ -79,7 +79,7 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
         case events.MemberBlacklisted(reason="left"):
             return f"{_member_label(event.member, event.name)} has left"
         case events.MemberBlacklisted():
-            what = "blacklisted" if event.reason == "misbehaving" else "dead"
+            what = "banned" if event.reason == "misbehaving" else "dead"
             cause = member_text.format_failure_cause(event.reason)
             why = f"{cause}; next retry in {format_duration(event.retry_in_s)}"
             return f"{_member_label(event.member, event.name)} is {what}: {why}"
@@ -93,12 +93,8 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
         case events.MemberFlapping():
             what = _member_label(event.member, event.name)
             return f"{what} is flapping: its status changed {event.changes} times in 5 minutes"
-        case events.MemberUnhealthy():
-            why = member_text.format_health_change(event)
-            return f"{_member_label(event.member, event.name)} {escape_text(why or f'is {event.why}')}"
-        case events.MemberHealthy():
-            member = _member_label(event.member, event.name)
-            return f"{member} is healthy again after {format_duration(event.after_s)}"
+        case events.MemberUnhealthy() | events.MemberHealthy():
+            return f"{_member_label(event.member, event.name)} {_describe_health_change(event)}"
         case events.MemberStable():
             member = _member_label(event.member, event.name)
             return f"{member} stopped flapping after {format_duration(event.after_s)}"
@@ -114,6 +110,15 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
             return f"{label_of(event.member)} was forgotten"
         case _:
             return _misbehaviour_notice(event, label_of)
+
+
+def _describe_health_change(event: events.MemberUnhealthy | events.MemberHealthy) -> str:
+    """Return the predicate for a change of a host's health. The end of a drain is not called a recovery."""
+    if isinstance(event, events.MemberUnhealthy):
+        return escape_text(member_text.format_health_change(event) or f"is {event.why}")
+    if event.undrained:
+        return "is no longer drained"
+    return f"is healthy again after {format_duration(event.after_s)}"
 
 
 def _misbehaviour_notice(event: events.Event, label_of: Callable[[Address], str]) -> str | None:

@@ -59,15 +59,22 @@ LABELS_BY_SEVERITY: Final = (
     "well",
 )
 _LABEL_WORDS: Final = {  # the other labels are shown as they are
-    "dead": "down",
-    "cut off": "unreachable",
-    "silent": "unresponsive",
+    "cut off": "dead",
+    "silent": "dead",
     "shut out": "banned",
     "failing": "unhealthy",
     "unsteady": "flapping",
-    "out of reach": "reachable only indirectly",
+    "out of reach": "unreachable",
     "in doubt": "suspect",
-    "away": "out of the cluster",
+    "away": "left",
+    "well": "healthy",
+}
+# The symbol, a colour and a shape, that the web UI draws for each label. The others get "other".
+_MARKS: Final = {
+    **dict.fromkeys(DOWN_LABELS, "dead"),
+    "failing": "unhealthy",
+    "unsteady": "unhealthy",
+    "drained": "drained",
     "well": "healthy",
 }
 # Why a request failed; then what each cause means.
@@ -90,8 +97,8 @@ _BANNED = "It sent false information and is ignored: another program or an attac
 _DISTRUSTED = (
     "It sent false information: it is malicious or has a wrong clock. Its reports on others are ignored."
 )
-_SUSPECT = "It is not responding to probes: within seconds it will recover or be declared down."
-_FLAPPING = "It keeps going down and coming back: check for a crash loop, a faulty link or overload."
+_SUSPECT = "It is not responding to probes: within seconds it will recover or be declared dead."
+_FLAPPING = "It keeps dying and coming back: check for a crash loop, a faulty link or overload."
 _HISTORY_TEMPLATES: Final = {
     "started": "started",
     "joined": "joined",
@@ -114,14 +121,19 @@ _PLURAL: Final = {"is": "are", "was": "were", "it": "them", "its": "their"}
 _TIMES: Final = {1: "once", 2: "twice"}
 _DISRUPTIONS: Final[Mapping[HistoryKind, str]] = {
     "restarted": "was restarted",
-    "dead": "went down",
+    "dead": "died",
     "left": "left",
 }
 
 
 def format_label(label: str) -> str:
-    """Return a `Condition.label` in words that fit after "is" or "has been", such as "healthy"."""
+    """Return a `Condition.label` as a word, such as "healthy". All but "left" fit after "has been"."""
     return _LABEL_WORDS.get(label, label)
+
+
+def choose_mark(label: str) -> str:
+    """Return the web UI's symbol for a `Condition.label`: healthy, unhealthy, drained, dead or other."""
+    return _MARKS.get(label, "other")
 
 
 def describe_tombstone(status: TombstoneStatus, reason: str) -> Condition:
@@ -132,7 +144,7 @@ def describe_tombstone(status: TombstoneStatus, reason: str) -> Condition:
         return Condition("blocked", "by an operator", "An operator blocked it.")
     why = printable(reason, _REASON_MAX)
     if status == "left" and reason not in ("", LEFT):
-        return Condition("away", f"was {why}", f"It went down and was {why}, which now has its name.")
+        return Condition("away", f"was {why}", f"It died and was {why}, which now has its name.")
     if status == "left":
         return Condition("away", "left", "It left the cluster gracefully.")
     note = _CAUSES.get(reason, f"probe failed: {why}")
@@ -160,7 +172,7 @@ def describe_condition(view: MemberView) -> Condition:
         checks = _name_checks(_explain_checks(view.failing), view.more_failing)
         return Condition("failing", why, f"The host is up, but is failing {checks}.")
     if view.unsteady_s is not None:
-        return Condition("unsteady", "keeps going down", _FLAPPING)
+        return Condition("unsteady", "keeps dying and returning", _FLAPPING)
     if view.starting:
         checks = _name_checks(_explain_checks(each for each in view.starting if each.name), 0)
         is_partial = all(each.affects is not None for each in view.starting)
@@ -257,6 +269,8 @@ def format_health_change(change: MemberUnhealthy | HistoryEntry, *, plural: bool
     verb = "are" if plural else "is"
     drained = change.drained
     parts = [] if drained is None else [f"{verb} drained{drained and f': {drained}'}"]
+    if change.undrained:
+        parts.append(f"{verb} no longer drained")
     if change.failing or change.more_failing:
         explained = {name: add_scope(why, change.affects.get(name)) for name, why in change.failing.items()}
         parts.append(f"{verb} failing {_name_checks(explained, change.more_failing)}")
@@ -319,6 +333,8 @@ def format_member_report(
     who += ", this node," if view.is_own else ""
     state = format_label(condition.label)
     lasts = f"is {state}" if lasts_s is None else f"has been {state} for {format_rough_duration(lasts_s)}"
+    if condition.label == "away":
+        lasts = "has left" if lasts_s is None else f"left {format_rough_duration(lasts_s)} ago"
     kinds = Counter(each.kind for each in report.history)
     # The current condition was just described, so do not count it again.
     if condition.label in DOWN_LABELS:
@@ -342,11 +358,11 @@ def format_history_entry(entry: HistoryEntry, *, plural: bool = False) -> str:
     grammar = _PLURAL if plural else _SINGULAR
     lasted = "" if entry.after_s is None else format_rough_duration(entry.after_s)
     if kind == "dead":
-        return f"{grammar['is']} down: {format_failure_cause(detail)}"
-    if kind == "ill":
+        return f"{grammar['is']} dead: {format_failure_cause(detail)}"
+    if kind == "ill" or entry.undrained:
         return format_health_change(entry, plural=plural)
     if kind == "restarted":
-        return f"restarted (down for {lasted})" if lasted else "restarted"
+        return f"restarted (stopped for {lasted})" if lasted else "restarted"
     if kind == "unblocked" and detail:
         return f"{grammar['was']} forgotten by an operator"
     if kind == "state":

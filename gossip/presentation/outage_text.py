@@ -26,7 +26,7 @@ Escaper = Callable[..., str]  # makes untrusted text safe to show; takes an opti
 
 
 def format_outage(outage: Outage, escape: Escaper = printable, *, identify_host: bool = False) -> str:
-    """Describe an outage: "Rack c has been unreachable since 18:40 UTC: db-2, web-2."
+    """Describe an outage: "Rack c has been unresponsive since 18:40 UTC: db-2, web-2."
 
     With `identify_host`, the name of a single affected host is followed by its role and address.
     """
@@ -70,16 +70,16 @@ def describe_outage(
         return f"{survivors} {'have' if is_plural else 'has'} been unable to reach {target} {since}", names
     if kind == "stopped":
         where = f"in {domain}" if domain else f"on {who}"
-        details = "the host is still reachable" if is_one else f"the hosts are still reachable: {names}"
-        return f"gossipd {where} has been down {since}", details
+        details = "the host is still up" if is_one else f"the hosts are still up: {names}"
+        return f"gossipd {where} has been dead {since}", details
     if kind == "left":
         left = f"left the cluster at {member_text.format_time_with_age(outage.since, outage.wall)}"
         subject = who if is_one else capitalize_first(domain or who)
         return f"{subject} {left} and {'has' if is_one or domain else 'have'} not returned", names
-    state = member_text.format_label(kind)
+    state = "unresponsive" if kind == "cut off" else member_text.format_label(kind)
     if is_one:
-        is_down_now = kind == "unsteady" and outage.reason
-        details = f"it is currently down ({outage.reason})" if is_down_now else outage.reason
+        is_dead_now = kind == "unsteady" and outage.reason
+        details = f"it is currently dead ({outage.reason})" if is_dead_now else outage.reason
         return f"{who} has been {state} {since}", details
     if domain:
         return f"{capitalize_first(domain)} has been {state} {since}", names
@@ -158,7 +158,7 @@ def format_recovery(outage: Outage, lasted: str, escape: Escaper = printable) ->
         survivors, _ = _format_survivors(outage, escape)
         return f"{survivors} can reach {who} again {end}"
     subject = capitalize_first(who) if domain else who
-    return f"{subject} {'is' if is_one or domain else 'are'} back up {end}"
+    return f"{subject} {'is' if is_one or domain else 'are'} back {end}"
 
 
 def _format_survivors(outage: Outage, escape: Escaper) -> tuple[str, bool]:

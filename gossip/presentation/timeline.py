@@ -34,7 +34,7 @@ class TimelineLine(Struct, frozen=True):
         at: Its time in Unix seconds.
         who, what: The subject and the predicate of the sentence.
         about: The addresses of the hosts concerned.
-        kind: The `HistoryKind` of the entries.
+        kind: The `HistoryKind` of the entries, or "undrained" for the end of a drain.
     """
 
     number: int
@@ -82,14 +82,13 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
                 find_failure_domains(lost, [view for view in hosts if view.address not in named]), lost
             )
             is_silent = {each.detail for each in entries} <= {*NO_RESPONSE_REASONS}
-            partitioned = f"is unreachable: no response from {len(named)} hosts"
+            partitioned = f"is unresponsive: no response from {len(named)} hosts"
             if domain:
                 who = capitalize_first(domain)
                 what = partitioned if is_silent else member_text.format_history_entry(first)
+        kind = "undrained" if first.undrained else first.kind
         lines.append(
-            TimelineLine(
-                number=number, at=round(first.at), who=who, what=what, about=[*named], kind=first.kind
-            )
+            TimelineLine(number=number, at=round(first.at), who=who, what=what, about=[*named], kind=kind)
         )
     return lines
 
@@ -97,5 +96,5 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
 def _can_merge(one: HistoryEntry, other: HistoryEntry) -> bool:
     """Return whether two history entries have the same kind and cause, and are close in time."""
     is_same = one.detail == other.detail or {one.detail, other.detail} <= {*NO_RESPONSE_REASONS}
-    is_same = is_same and one.affects == other.affects
+    is_same = is_same and one.affects == other.affects and one.undrained == other.undrained
     return is_same and one.kind == other.kind and abs(other.at - one.at) < _MERGE_WINDOW_S

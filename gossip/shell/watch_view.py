@@ -21,7 +21,7 @@ from gossip.shell.toolkit import rendered_width
 
 ScreenLine = list[tuple[str, str]]  # prompt_toolkit's (style, text) fragments
 FILTER_MAX = 60
-_KEYS = "s sort  r reverse  / filter  Enter explain  b gone  ? keys  q quit"
+_KEYS = "s sort  r reverse  / filter  Enter explain  b former  ? keys  q quit"
 _FIXED_LINES = ("title", "header", "keys", "spread", "position")  # on a short screen, dropped from the end
 _PAGE_KEYS = "arrows, PgUp, PgDn scroll  Esc or q close"
 HELP = (
@@ -172,7 +172,7 @@ def render_frame(
     position = [
         f"{view.top + 1 if rows else 0} to {last} of {len(rows)}",
         f"by {view.sort}{', reversed' if view.is_reversed else ''}",
-        "gone only" if view.only_blacklisted else "",
+        "former only" if view.only_blacklisted else "",
         view.filter and f"filter {view.filter}",
     ]
     keys = ("filter", f"/{view.filter}_") if view.is_filtering else ("keys", _KEYS)

@@ -77,7 +77,7 @@ def test_a_screen_of_80_by_24() -> None:
         "08:00:00 old",
         "08:00:01 new",
         *[""] * 4,
-        "s sort  r reverse  / filter  Enter explain  b gone  ? keys  q quit",
+        "s sort  r reverse  / filter  Enter explain  b former  ? keys  q quit",
     ]
 
 
