@@ -7,7 +7,7 @@ implements both; the protocols let those layers work without importing it.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Literal, Protocol
 
 from msgspec import Struct
 
@@ -87,6 +87,9 @@ class NodeApi(Protocol):
 
     def explain(self, address: Address) -> MemberReport:
         """Return everything that the node knows about `address`, and how it learned that."""
+
+    def own_problems(self) -> Sequence[Problem]:
+        """Return the problems of the node itself. Never blocks. `commands.problems` adds those of hosts."""
 
     def plaintext_members(self) -> Sequence[Address] | None:
         """Return the members not known to use TLS, or None if this node has TLS off."""
@@ -197,6 +200,64 @@ class RunningNode(NodeApi, Protocol):
 
     def send_to_notifiers(self, name: str, text: str) -> None:
         """Broadcast an internal event to all nodes that have `notify.urls`. Raise ValueError if refused."""
+
+
+# The most severe first. A node is ready unless it has a critical problem. A warning may need no action.
+ProblemSeverity = Literal["critical", "error", "warning"]
+_NodeProblemKind = Literal[
+    "stopping",
+    "clock_skew",
+    "certificate",
+    "seed_failing",
+    "no_peers",
+    "no_inbound",
+    "internal_error",
+    "unsaved",
+    "log_sink",
+    "receiver",
+    "exhaustion",
+    "peer_refused",
+    "source_ip_hidden",
+]
+_HostProblemKind = Literal["check_failing", "starting", "drained", "name_conflict"]
+_MemberProblemKind = Literal[
+    "partitioned",
+    "member_dead",
+    "member_flapping",
+    "member_banned",
+    "member_unhealthy",
+    "member_unreachable",
+    "member_distrusted",
+    "member_starting",
+    "member_drained",
+    "member_blocked",
+]
+ProblemKind = Literal[_NodeProblemKind, _HostProblemKind, _MemberProblemKind]
+
+
+class Problem(Struct, frozen=True):
+    """One current problem of a node. The field names are the keys of `problems` in `status --json`.
+
+    Attributes:
+        subject: What has the problem, such as a seed, a sink, a health check or some hosts.
+        summary, detail: What is wrong, and the cause or "". Both are safe to print.
+        since: When the problem began, in Unix seconds, if that is known.
+        readyz: For a critical problem, the reason that /readyz gives.
+    """
+
+    kind: ProblemKind
+    severity: ProblemSeverity
+    subject: str
+    summary: str
+    detail: str
+    remedy: str
+    since: int | None = None
+    readyz: str = ""
+
+    @property
+    def message(self) -> str:
+        """The summary and the detail as one line."""
+        return f"{self.summary}: {self.detail}" if self.detail else self.summary
 
 
 class JoinReport(Struct, frozen=True):

@@ -14,7 +14,7 @@ import time
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import partial
 from itertools import count
 from random import Random, SystemRandom
 from typing import TYPE_CHECKING
@@ -32,7 +32,7 @@ from gossip.agent.reload import ConfigReloader
 from gossip.agent.restore import restore_snapshot
 from gossip.agent.snapshot_store import SnapshotStore, SnapshotWriter
 from gossip.agent.tls_setup import load_tls, reload_tls
-from gossip.api import JoinReport, QueryResponse, TableReadResult, build_join_report
+from gossip.api import JoinReport, Problem, QueryResponse, TableReadResult, build_join_report
 from gossip.config.loader import SettingsLoader, advertised_address
 from gossip.core import effects
 from gossip.core.adversarial_node import AdversarialNode
@@ -60,6 +60,7 @@ from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.log import daemon_events
 from gossip.log.logger import NodeLog
 from gossip.monitoring.health import NodeHealth
+from gossip.monitoring.problem_tracker import ProblemTracker
 from gossip.net.client import send_request
 from gossip.net.connection import Connection
 from gossip.net.fast_path import FastPathListener
@@ -103,7 +104,9 @@ class Daemon:
         self._host = host.strip("[]")
         address = advertised_address(settings)
         self._source_ip = choose_source_ip(self._host, address)
-        self.tls = load_tls(settings.tls, address, log.emit, allow_invalid_dates=True)
+        self.health = NodeHealth(self, self._settings)
+        self._problems = ProblemTracker(self, self.health)
+        self.tls = load_tls(settings.tls, address, self._log_fault, allow_invalid_dates=True)
         if self.tls is not None:
             self.config.add_reload_hook(partial(reload_tls, self.tls))
         store = SnapshotStore(settings.node.data_dir, address) if settings.node.data_dir else None
@@ -125,11 +128,14 @@ class Daemon:
         self._stream_ids = count(1)
         self._resolver = ResolverCache()
         self._joining: Greenlet | None = None
-        self._watchers: list[Callable[[Event], None]] = []
+        self._watchers: list[Callable[[Event], None]] = [
+            self.health.handle_event,
+            self._problems.handle_event,
+        ]
         self._is_down = False
         self._is_silent = False  # shut down without announcing the leave
         self._is_halted = False  # between `halt` and `restart`
-        self.report_exhaustion = exhaustion_reporter(log.emit)
+        self.report_exhaustion = exhaustion_reporter(self._log_fault)
         self.stopping = Flag()
         self.exit_status = 0
 
@@ -309,12 +315,8 @@ class Daemon:
     def certificate_problem(self) -> str | None:
         return None if self.tls is None else self.tls.certificate_problem()
 
-    @cached_property
-    def health(self) -> NodeHealth:
-        """This node's liveness and readiness. It is created on first use, and sees only later events."""
-        health = NodeHealth(self, self._settings)
-        self.watch(health.handle_event)
-        return health
+    def own_problems(self) -> Sequence[Problem]:
+        return self._problems.list_own()
 
     def watch(self, watcher: Callable[[Event], None]) -> Callable[[], None]:
         self._watchers.append(watcher)
@@ -326,6 +328,11 @@ class Daemon:
         self.history.handle_event(event, time.time())
         for watcher in self._watchers:
             watcher(event)
+
+    def _log_fault(self, event: Event) -> None:
+        """Log an event that watchers do not get, but that may begin or end one of the node's problems."""
+        self._log.emit(event)
+        self._problems.handle_event(event)
 
     def status(self) -> NodeStatus:
         return self._node.views.status()
@@ -517,6 +524,8 @@ class Daemon:
 
     def _on_timer(self, timer: Timer) -> None:
         self._execute(self._node.handle_timer(timer, _now()))
+        if timer is Timer.ROUND:
+            self._problems.list_own()  # notes when each problem began
 
     # Requests, streams and queries.
 

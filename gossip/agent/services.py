@@ -29,6 +29,7 @@ from gossip.core.wire.address import Address, is_in_networks
 from gossip.log import daemon_events
 from gossip.log.logger import NodeLog
 from gossip.log.router import LogRouter
+from gossip.monitoring.problem_tracker import CachedProblems
 from gossip.monitoring.systemd import SystemdNotifier, pop_service_manager
 from gossip.net.queries import QueryError
 from gossip.util.program import default_program_command
@@ -72,6 +73,7 @@ def open_http(
         is_ready=lambda: health.why_not_ready() is None,
         lines_dropped=lambda: 0 if router is None else router.dropped,
         shipping=lambda: () if router is None else router.shipper_views(),
+        problems=CachedProblems(daemon).list_all,
         certificate_expiry=lambda: None if daemon.tls is None else daemon.tls.certificate_expiry(),
     )
     site = cache(

@@ -160,19 +160,23 @@ def _find_long_departed(members: Sequence[MemberView]) -> dict[str, str]:
     return kinds
 
 
-def format_name_conflicts(members: Iterable[MemberView]) -> list[StyledLine]:
-    """Return one warning line for each name that several live members share."""
+def find_name_conflicts(members: Iterable[MemberView]) -> dict[str, list[str]]:
+    """Return the addresses of the live members that share a name, by that name."""
     by_name: dict[str, list[str]] = {}
     for member in in_slices(members):
         if member.name and member.tombstone_status is None:
-            by_name.setdefault(member.name, []).append(str(member.entry.address))
+            by_name.setdefault(member.name, []).append(member.address)
+    return {name: addresses for name, addresses in by_name.items() if len(addresses) > 1}
+
+
+def format_name_conflicts(members: Iterable[MemberView]) -> list[StyledLine]:
+    """Return one warning line for each name that several live members share."""
     return [
         StyledLine(
             f"{len(addresses)} members are named {escape_text(name)}: {escape_text(', '.join(addresses))}",
             SUSPECT,
         )
-        for name, addresses in by_name.items()
-        if len(addresses) > 1
+        for name, addresses in find_name_conflicts(members).items()
     ]
 
 
@@ -257,7 +261,7 @@ def format_live_health(member: MemberView) -> str:
     if member.unreachable_s is not None:
         return f"unreachable for {format_duration(member.unreachable_s)}"
     if member.unsteady_s is not None:
-        return f"unsteady for {format_duration(member.unsteady_s)}"
+        return f"flapping for {format_duration(member.unsteady_s)}"
     if member.ill is not None or member.failing:
         at = member.ill_since or 0
         clock = "%H:%M" if time() - at < _DAY_S else "%Y-%m-%d %H:%M"
@@ -369,25 +373,25 @@ def format_setting_details(view: SettingRow) -> list[str]:
     ]
 
 
-def format_toolbar(status: NodeStatus, *, has_round: bool = False) -> str:
+def format_toolbar(status: NodeStatus, *, is_ready: bool = True) -> str:
     """Summarise the local node and its problems in one line, with parts separated by ` | `.
 
-    The least important parts come last, because narrow terminals drop them. `has_round` adds the round
-    number, which changes constantly.
+    The least important parts come last, because narrow terminals drop them.
     """
     parts = (
         format_state(status.own),
         format_count(status.members, "member", "members"),
         format_tombstone_counts(status.tombstones),
+        "" if is_ready else "not ready",
         escape_text(status.unhealthy_reason or ""),
         "" if status.is_reachable else "no inbound connections",
         "partitioned" if status.is_partitioned else "",
         "" if status.clock_ahead_s is None else "clock skew",
         *format_lab_modes(status.strategy, status.trust),
-        f"round {status.round}" if has_round else "",
     )
     is_healthy = (
-        status.is_reachable
+        is_ready
+        and status.is_reachable
         and not (status.is_partitioned or status.unhealthy_reason)
         and status.clock_ahead_s is None
     )
@@ -416,10 +420,7 @@ def style_event_line(event: events.Event, text: str) -> StyledLine:
     return StyledLine(text, kind, tuple(str(each) for each in subjects if each))
 
 
-def format_clock_skew(ahead_s: float) -> str:
+def format_clock_skew(ahead_s: float, subject: str = "this host's clock") -> str:
     """Warn that the local clock is `ahead_s` seconds ahead of the peers' clocks, or behind if negative."""
     where = "ahead of" if ahead_s > 0 else "behind"
-    return (
-        f"this host's clock is {format_duration(abs(ahead_s))} {where} its peers' clocks, "
-        "so they reject this node"
-    )
+    return f"{subject} is {format_duration(abs(ahead_s))} {where} its peers' clocks, so they reject this node"

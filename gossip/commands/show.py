@@ -10,6 +10,7 @@ from typing import Any
 from gossip.api import NodeApi
 from gossip.commands import as_json, as_text, completion, explain
 from gossip.commands.arguments import parse_tag_argument, resolve_node
+from gossip.commands.problems import read_alerting_state
 from gossip.commands.registry import (
     ANY,
     MAYBE_ONE,
@@ -20,17 +21,18 @@ from gossip.commands.registry import (
     command,
 )
 from gossip.commands.selection import has_tag, matches_pattern, select_members
+from gossip.commands.status import format_status, is_ready, status_fields
 from gossip.core.settings import resolve_checks
-from gossip.core.text import normalize_text, printable
-from gossip.core.views.models import MemberView, filter_former_members, round_seconds
+from gossip.core.text import normalize_text
+from gossip.core.views.models import MemberView, filter_former_members
 from gossip.presentation import member_text
 from gossip.presentation.member_text import add_scope
-from gossip.presentation.outage_text import count_unnamed_checks, format_more_services, format_outage
 from gossip.util.slices import in_slices, yield_if_due
 from gossip.util.tables import align_columns
 from gossip.util.typos import find_quote_typo, find_tag_typo
 
 _HISTORY_LINES = 20  # fits on most screens
+_HEALTH_SYNONYMS = {"unsteady": "flapping"}  # the former word still selects members
 _STATE = CommandOption(
     "state", "only nodes in this state; repeatable", "DIGIT", tuple("0123456789"), repeatable=True
 )
@@ -80,7 +82,7 @@ def _table(node: NodeApi, args: list[str], *, state: Sequence[str] = (), json: b
 
 @command(
     "members [NAME|KEY=VALUE ...]",
-    "list members, including dead and departed ones",
+    "list members, including those that died or left",
     arity=ANY,
     completer=completion.complete_name_or_tag,
     options=(
@@ -145,7 +147,8 @@ def _members(
         members = select_members(members, text) or [
             view
             for view in in_slices(members)
-            if as_text.format_health(view).startswith(text) or text == view.tombstone_status
+            if as_text.format_health(view).startswith(_HEALTH_SYNONYMS.get(text, text))
+            or text == view.tombstone_status
         ]
     if not members and (typo := next(filter(None, [find_quote_typo(name), *map(find_tag_typo, tag)]), "")):
         wanted = " and ".join(map(as_text.escape_input, filter(None, [name, *tag])))
@@ -244,51 +247,13 @@ def _trace(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResu
     example="status --json",
 )
 def _status(node: NodeApi, args: list[str], *, brief: bool = False, json: bool = False) -> CommandResult:
-    """Run `status`: show the toolbar line and, unless `brief`, current outages and local problems."""
-    status = node.status()
+    """Run `status`: summarise the node and list its problems or, if `brief`, show only the toolbar line."""
     if brief and not json:
-        return CommandResult((as_text.format_toolbar(status),))
-    outages = [] if brief else explain.read_cluster_state(node, time()).outages
+        return CommandResult((as_text.format_toolbar(node.status(), is_ready=is_ready(node)),))
     if json:
-        plaintext = node.plaintext_members()
-        checks = resolve_checks(node.config.current.checks, node.config.current.health)
-        fields = {
-            **as_json.status_fields(status),
-            "is_called": status.is_reachable,
-            "is_cut_off": status.is_partitioned,
-            "clock_ahead_s": round_seconds(status.clock_ahead_s),
-            "failing_sinks": node.failing_sinks,
-            "failing_receivers": node.failing_receivers,
-            "checks": [*checks],
-            "advisory_checks": [name for name, check in checks.items() if check.affects == ()],
-            "redirected_checks": node.redirected_checks,
-            "unsaved": node.save_error or None,
-            "secrets": node.secrets,
-            "refused": node.certificate_problem(),
-            "in_plain_text": None if plaintext is None else [*map(str, plaintext)],
-            "outages": [
-                {
-                    "is": each.kind,
-                    "service": each.service or None,
-                    "place": each.failure_domain or None,
-                    "since": int(each.since),
-                    "why": each.reason,
-                    "machines": [view.address for view in each.hosts],
-                    "sentence": format_outage(each),
-                }
-                for each in outages
-            ],
-        }
-        return CommandResult((as_json.encode_line(fields),))
-    unsaved = node.save_error and f"changes can't be saved, so a restart would undo them: {node.save_error}"
-    problems = [
-        node.certificate_problem() or "",
-        *map(format_outage, outages),
-        format_more_services(count_unnamed_checks(outages)),
-    ]
-    problems += [] if brief else [printable(unsaved)]
-    problem_lines = [as_text.StyledLine(each, as_text.BAD) for each in problems if each]
-    return CommandResult((as_text.format_toolbar(status, has_round=True), *problem_lines))
+        state = None if brief else read_alerting_state(node, time())
+        return CommandResult((as_json.encode_line(status_fields(node, state)),))
+    return CommandResult(tuple(format_status(node, read_alerting_state(node, time()))))
 
 
 @command(

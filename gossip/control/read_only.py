@@ -23,6 +23,7 @@ _READABLE = (
     "failing_sinks",
     "history",
     "members",
+    "own_problems",
     "plaintext_members",
     "redirected_checks",
     "save_error",

@@ -3,14 +3,19 @@
 Each `why_...` method returns a one-line reason, or None if there is no problem:
 
     why_unhealthy          liveness, for /healthz and the systemd watchdog
-    why_not_ready          readiness, for /readyz
+    why_not_ready          readiness, for /readyz: the first critical problem of `find_readiness_problems`
     why_incomplete         whether the member list is complete, for the control socket
     why_not_discoverable   the same but stricter, for DNS and /sd
 """
 
 from __future__ import annotations
 
-from gossip.api import RunningNode
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from gossip.api import Problem, RunningNode
+from gossip.commands import own_problems
 from gossip.commands.as_text import format_clock_skew
 from gossip.core.events import Event, JoinFailed, JoinRecovered, PullFailed, PullFinished
 from gossip.core.settings import LiveSettings
@@ -21,6 +26,7 @@ TICK_S = 1.0
 _STALL_S_MIN = 10.0
 _STALL_ROUNDS = 3
 _SYNC_ROUNDS = 3
+_STOPPING = "the node is stopping"
 _TLS_REASONS = frozenset(TlsReason)
 _REDISCOVERY_S = 30.0  # peers retry a node that they have lost within this time
 
@@ -37,13 +43,14 @@ class NodeHealth:
         self._joined_round: int | None = None  # the round of the first reply from a member
         self._is_synced = False
         self._join_error = self._tls_error = ""
+        self._failed_seeds: dict[str, Problem] = {}  # by their entry in `node.join`
         self._round = -1
         self._stalled_s = 0.0
 
     @property
     def _seeds(self) -> list[str]:
         """The entries of `node.join` other than this node's address; a first node may list only itself."""
-        own = str(self._node.status().own.address)
+        own = str(self._node.address)
         return [name for name in self._settings.current.node.join if name != own]
 
     @property
@@ -58,16 +65,22 @@ class NodeHealth:
     def handle_event(self, event: Event) -> None:
         """Record the first successful pull and the latest join and TLS errors. Never blocks."""
         match event:
-            case PullFailed(reason=reason, detail=detail) if reason in _TLS_REASONS:
-                self._tls_error = f": {detail}"
+            case PullFailed(peer=peer, reason=reason, detail=detail):
+                if reason in _TLS_REASONS:
+                    self._tls_error = detail or reason
+                if self._failed_seeds and (name := str(peer)) in self._failed_seeds:
+                    # JoinFailed does not repeat a reason, so it may not give the latest.
+                    self._failed_seeds[name] = own_problems.describe_failed_seed(name, reason, detail)
             case PullFinished(against=None):
                 self._tls_error = ""
                 if self._joined_round is None:
                     self._joined_round = self._node.status().round
             case JoinFailed(name, reason, detail):
-                self._join_error = f": {name}: {detail or reason}"
-            case JoinRecovered():
+                self._join_error = f"{name}: {detail or reason}"
+                self._failed_seeds[name] = own_problems.describe_failed_seed(name, reason, detail)
+            case JoinRecovered(name):
                 self._join_error = ""
+                self._failed_seeds.pop(name, None)
 
     def tick(self, elapsed_s: float = TICK_S) -> None:
         """Add `elapsed_s` to the stall time, or reset that time if a new gossip round has begun."""
@@ -85,34 +98,54 @@ class NodeHealth:
         return None
 
     def why_not_ready(self) -> str | None:
-        """Return why the node is not ready, or None if it is.
+        """Return why the node is not ready, or None if it is."""
+        critical = (each for each in self.find_readiness_problems() if each.severity == "critical")
+        return next((each.readyz for each in critical), None)
+
+    def find_readiness_problems(self) -> Iterator[Problem]:
+        """Yield the critical problems, the likeliest cause first, and a warning for other failing seeds.
 
         A node with seeds is ready once it knows a member and one has replied, or if the seeds lead only to
         itself. No node is ready while it is stopping, while peers reject its clock or certificate, or while
         no peer connects to it.
         """
+        own = self._node.address
+        if self._node.stopping.is_set():
+            yield replace(own_problems.describe_stopping(own), readyz=_STOPPING)
+            return
         status = self._node.status()
-        if status.clock_ahead_s is not None and not self._node.stopping.is_set():
-            return format_clock_skew(status.clock_ahead_s)
-        if (refused := self._node.certificate_problem()) and not self._node.stopping.is_set():
-            return refused
-        is_alone = status.is_bootstrap and status.members < 2 and not self._node.stopping.is_set()
-        if not is_alone and (problem := self._why_not_joined()):
-            return problem
-        if not status.is_reachable:
-            return f"no member connects to this node{self._tls_error or '; run `doctor` to diagnose'}"
-        return None
+        if (ahead_s := status.clock_ahead_s) is not None:
+            yield replace(own_problems.describe_skewed_clock(own, ahead_s), readyz=format_clock_skew(ahead_s))
+        if refused := self._node.certificate_problem():
+            yield replace(own_problems.describe_invalid_certificate(own, refused), readyz=refused)
+        failed_seeds = [self._failed_seeds[name] for name in self._seeds if name in self._failed_seeds]
+        is_alone = status.is_bootstrap and status.members < 2
+        if not is_alone and (why := self._why_not_joined()):
+            had_peers = self._joined_round is not None
+            causes = failed_seeds or [
+                own_problems.describe_no_peers(own, self._tls_error, had_peers=had_peers)
+            ]
+            yield from (replace(each, severity="critical", readyz=why) for each in causes)
+        else:
+            yield from failed_seeds
+        # Peers do not connect to a node that they reject, so an open port would not help.
+        if not status.is_reachable and ahead_s is None and not refused:
+            advice = f": {self._tls_error}" if self._tls_error else "; run `doctor` to diagnose"
+            why = f"no member connects to this node{advice}"
+            yield replace(own_problems.describe_no_inbound(own, self._tls_error), readyz=why)
 
     def _why_not_joined(self) -> str | None:
         """Return why the node has not joined through its seeds, or is stopping; otherwise None."""
         if self._node.stopping.is_set():
-            return "the node is stopping"
+            return _STOPPING
         if self._seeds and self._node.status().members < 2:
             names = format_count(len(self._seeds), "name", "names")
             error = self._join_error or self._tls_error
-            return f"the node knows no other member yet; node.join has {names}{error}"
+            return f"the node knows no other member yet; node.join has {names}{error and f': {error}'}"
         if self._seeds and self._joined_round is None:
-            return f"no member from the snapshot has responded yet{self._tls_error}"
+            return (
+                f"no member from the snapshot has responded yet{self._tls_error and f': {self._tls_error}'}"
+            )
         return None
 
     def why_incomplete(self) -> str | None:

@@ -25,7 +25,7 @@ from prometheus_client.core import (
 )
 from prometheus_client.utils import floatToGoString
 
-from gossip.api import RunningNode
+from gossip.api import Problem, RunningNode
 from gossip.core import events as ev
 from gossip.core.events import RequestPurpose
 from gossip.core.membership.tombstones import TOMBSTONE_STATUSES
@@ -102,6 +102,7 @@ _INVALID_REPLIES = ("no_own_entry", "rejected_lines", "cluster_mismatch")
 REFUSALS = (*_INVALID_REPLIES, "table_full", "too_many_on_ip", "not_allowed", *FAILURES)
 TOMBSTONE_REASONS = ("misbehaving", "left", "cluster_mismatch", "address_reused", *FAILURES)
 
+_PROBLEMS_MAX = 100  # each is a time series
 _PULL_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
 _LAG_S = (1, 2, 3, 5, 7, 10, 15, 20, 30, 60, 120, 300, 900, 3600)
 _LOOP_S = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5)
@@ -360,12 +361,14 @@ class StateMetrics(Struct, frozen=True, eq=False):
     lines_dropped: Callable[[], int]
     shipping: Callable[[], Sequence[ShipperView]] = tuple
     certificate_expiry: Callable[[], float | None] = lambda: None
+    problems: Callable[[], Sequence[Problem]] = tuple
 
     def collect(self) -> Iterator[Metric]:
         """Yield all metric families; called by the registry at each scrape."""
         yield from self._node_metrics()
         yield from collect_local_checks(self.settings().checks, self.node.health_failure)
         yield from collect_out_of_service(self.node.out_of_service())
+        yield _problem_gauge(self.problems())
         yield from self._process_metrics()
         yield from self._shipper_metrics()
 
@@ -400,7 +403,7 @@ class StateMetrics(Struct, frozen=True, eq=False):
         yield _gauge("state", "This node's state, one digit.", now.own.state)
         yield _gauge("adversarial", "1 while adversarial gossip is enabled.", now.strategy is not None)
         yield _gauge(
-            "called", "0 while no member connects to this node, which may be unreachable.", now.is_reachable
+            "called", "0 while no member connects to this node, as behind a firewall.", now.is_reachable
         )
         yield _gauge("cut_off", "1 while this node is partitioned from all its peers.", now.is_partitioned)
         yield _gauge("open_pulls", "Pulls in progress.", stats.open_pulls)
@@ -463,6 +466,20 @@ def _tombstone_gauge(status: str, meaning: str, rows: Iterable[MemberView]) -> G
     for row in islice(rows, MAX_DEAD_IN_METRICS):
         since.add_metric([row.address, row.name or ""], round(time.time() - (row.gone_s or 0.0)))
     return since
+
+
+def _problem_gauge(problems: Sequence[Problem]) -> GaugeMetricFamily:
+    """Return a gauge with a series for each of the first `problems`."""
+    gauge = GaugeMetricFamily(
+        "gossipd_problem",
+        f"1 for each problem that `status` lists (the {_PROBLEMS_MAX} most severe only).",
+        labels=["kind", "severity", "subject"],
+    )
+    for labels in dict.fromkeys(
+        (each.kind, each.severity, each.subject) for each in problems[:_PROBLEMS_MAX]
+    ):
+        gauge.add_metric(labels, 1)
+    return gauge
 
 
 def _gauge(name: str, help_text: str, value: float) -> GaugeMetricFamily:

@@ -10,7 +10,7 @@ from gevent.event import Event as Flag
 from msgspec.structs import replace
 
 from gossip.agent.reload import ConfigReloader
-from gossip.api import JoinReport, QueryResponse, TableReadResult
+from gossip.api import JoinReport, Problem, QueryResponse, TableReadResult
 from gossip.core.events import Event
 from gossip.core.settings import Settings
 from gossip.core.views.history import History
@@ -30,6 +30,8 @@ from gossip.core.wire.legacy_table import EntryRules
 from gossip.core.wire.record import merge_tags
 from gossip.core.wire.reply import RawReply, ReplyEnd
 from gossip.log.logger import EventLog
+from gossip.monitoring.health import NodeHealth
+from gossip.monitoring.problem_tracker import ProblemTracker
 
 OWN = Address("127.0.0.1", 5001)
 PEER = Address("128.84.213.13", 5678)
@@ -94,6 +96,11 @@ class FakeNodeApi:
         self.is_first = False
         self.refused: str | None = None
         self.fake_stats = NodeStats(1, 3, 8, 4, 500, 6, 700)
+        self.health = NodeHealth(self, self.config.live)
+        self.problem_tracker = ProblemTracker(self, self.health)
+
+    def own_problems(self) -> Sequence[Problem]:
+        return self.problem_tracker.list_own()
 
     def status(self) -> NodeStatus:
         tombstones: Counter[Any] = Counter(row.status for row in self.blocked)

@@ -135,12 +135,12 @@ def test_toolbar() -> None:
     honest = NodeStatus(Entry(A, 1, 3), 12, 5, {"dead": 1, "left": 2, "blocked": 0}, None, "verify")
     assert as_text.format_toolbar(honest) == "127.0.0.1:5001 --> 3 | 5 members | 1 dead, 2 left"
     unreached = NodeStatus(Entry(A, 1, 3), 12, 5, {}, None, "verify", is_reachable=False)
-    assert "5 members | no inbound connections | round" in as_text.format_toolbar(unreached, has_round=True)
+    assert as_text.format_toolbar(unreached, is_ready=False).endswith("| not ready | no inbound connections")
     ill = NodeStatus(Entry(A, 1, 3), 12, 5, {}, None, "verify", unhealthy_reason="drained: new disk")
     assert as_text.format_toolbar(ill).endswith("5 members | drained: new disk")
     liar = NodeStatus(Entry(A, 1, 3), 12, 1, {}, "rubbish", "hearsay")
-    assert as_text.format_toolbar(liar, has_round=True) == (
-        "127.0.0.1:5001 --> 3 | 1 member | ADVERSARIAL: rubbish | trust hearsay | round 12"
+    assert as_text.format_toolbar(liar) == (
+        "127.0.0.1:5001 --> 3 | 1 member | ADVERSARIAL: rubbish | trust hearsay"
     )
 
 
@@ -159,7 +159,7 @@ def test_toolbar() -> None:
         ),
         (
             events.MemberBlacklisted(A, "misbehaving", 10),
-            "127.0.0.1:5001 is blacklisted: misbehaving; next retry in 10s",
+            "127.0.0.1:5001 is banned: misbehaving; next retry in 10s",
         ),
         (events.MemberBlacklisted(A, "left", 10), "127.0.0.1:5001 has left"),
         (events.QueryReceived(A, "gossipd:retire", str(B)), "127.0.0.1:5001 is retiring [::1]:5002"),

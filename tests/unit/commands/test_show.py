@@ -50,7 +50,7 @@ def fake_node() -> FakeNodeApi:
 
 
 def test_former_member_is_listed_as_dead(fake_node: FakeNodeApi) -> None:
-    assert run_command(fake_node, f"explain {LOST}").lines[0] == f"{LOST} has been down for a few seconds."
+    assert run_command(fake_node, f"explain {LOST}").lines[0] == f"{LOST} has been dead for a few seconds."
 
 
 def _addresses(fake_node: FakeNodeApi, line: str) -> list[str]:
@@ -314,7 +314,7 @@ def test_every_named_command_has_a_valid_example(found: Any) -> None:
 
 def test_the_status_says_why_others_refuse_the_nodes_certificate() -> None:
     fake_node = FakeNodeApi()
-    assert len(run_command(fake_node, "status").lines) == 1
+    assert run_command(fake_node, "status").lines[-1] == "problems    none"
     fake_node.refused = "the certificate of CN=n1 expired"
-    assert run_command(fake_node, "status").lines[1:] == (fake_node.refused,)
+    assert fake_node.refused in run_command(fake_node, "status").lines[-1]
     assert json.loads(run_command(fake_node, "status --json").lines[0])["refused"] == fake_node.refused

@@ -8,9 +8,10 @@ from hypothesis import strategies as st
 from msgspec import to_builtins
 from msgspec.structs import replace
 
-from gossip.cli.doctor_health import check_service
 from gossip.client.members import FailingCheck, member_from_row
 from gossip.commands.as_text import format_health
+from gossip.commands.explain import ClusterState
+from gossip.commands.problems import find_host_problems
 from gossip.config.lint import find_setting_warnings
 from gossip.config.loader import load_config, load_settings
 from gossip.core import events as ev
@@ -173,7 +174,7 @@ def test_every_view_shows_what_a_failure_affects(affects, wording, finding, labe
     (own,) = world.node.views.members(world.now)
     assert format_health(own).startswith(f"disk fails: full; {wording}, since ")
     assert describe_condition(own).note == f"disk fails: full; {wording}"
-    assert finding in str([*check_service(["disk"], [own])])
+    assert finding in f"{find_host_problems(ClusterState([own], (), (), world.now.wall))[0].message}:"
     member = member_from_row(to_builtins(own))
     assert member.failing == (FailingCheck("disk", "full", affects),)
     assert bool(member.ill) == bool(affects) != own.usable

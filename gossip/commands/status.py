@@ -1,0 +1,122 @@
+"""The output of `status`: what an operator asks first about a node, and then the node's problems."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import msgspec
+
+from gossip import __version__
+from gossip.api import NodeApi, Problem
+from gossip.commands import as_json, as_text
+from gossip.commands.as_text import StyledLine
+from gossip.commands.explain import ClusterState, read_cluster_state
+from gossip.commands.overview import local_name
+from gossip.commands.problems import find_host_problems, list_problems
+from gossip.config.lint import find_setting_warnings
+from gossip.core.settings import resolve_checks
+from gossip.core.text import format_count
+from gossip.core.views.models import round_seconds
+from gossip.presentation import member_text
+from gossip.presentation.outage_text import format_outage
+from gossip.util.slices import in_slices
+from gossip.util.tables import align_columns
+
+
+def is_ready(node: NodeApi) -> bool:
+    """Return whether the node is ready, as /readyz would answer. Never blocks."""
+    return all(each.severity != "critical" for each in node.own_problems())
+
+
+def format_status(node: NodeApi, state: ClusterState) -> list[str]:
+    """Format `status`: five labelled lines about the node, the number of problems, and a line for each."""
+    status = node.status()
+    problems = list_problems(node, find_host_problems(state))
+    name = as_text.escape_text(local_name(node))
+    identity = [name, str(status.own.address), f"state {status.own.state}", f"round {status.round}"]
+    identity += as_text.format_lab_modes(status.strategy, status.trust)
+    counts = ", ".join(f"{number} {health}" for health, number in count_by_health(state).items())
+    rows = [
+        ("node", ", ".join(filter(None, identity))),
+        ("version", __version__),
+        ("ready", "yes" if is_ready(node) else "no"),
+        ("encryption", _describe_encryption(node)),
+        ("members", counts),
+        ("problems", str(len(problems) or "none")),
+    ]
+    first, *others = align_columns(rows)
+    heading = StyledLine(first, "" if status.strategy is None else as_text.BAD)
+    return [heading, *others, *(_format_problem(each, state.wall) for each in problems)]
+
+
+def count_by_health(state: ClusterState) -> dict[str, int]:
+    """Count the current and former members by the word for their condition, the healthy ones first."""
+    views = in_slices([*state.members, *state.tombstones])
+    labels = Counter(member_text.describe_condition(view).label for view in views)
+    order = ("well", *member_text.LABELS_BY_SEVERITY)
+    return {member_text.format_label(label): labels[label] for label in order if label in labels}
+
+
+def _describe_encryption(node: NodeApi) -> str:
+    """Say whether gossip is encrypted, and with which kind of credential."""
+    tls = node.config.current.tls
+    if tls.mode == "off":
+        return "off"
+    credential = "certificates" if tls.cert else "a cluster secret"
+    if tls.mode == "require":
+        return f"on, with {credential}"
+    plaintext = format_count(len(node.plaintext_members() or ()), "member uses", "members use")
+    return f"optional, with {credential}; {plaintext} plain text"
+
+
+def _format_problem(problem: Problem, wall: float) -> StyledLine:
+    """Format a problem as one line: its severity, its age, what is wrong, and the remedy."""
+    age = "" if problem.since is None else f" ({as_text.format_duration(max(0.0, wall - problem.since))})"
+    text = f"  {problem.severity}{age}: {member_text.end_sentence(problem.message)} Fix: {problem.remedy}"
+    return StyledLine(text, as_text.SUSPECT if problem.severity == "warning" else as_text.BAD)
+
+
+def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObject:
+    """Return the object of `status --json`. Without `state`, leave out what depends on the members."""
+    status = node.status()
+    settings = node.config.current
+    plaintext = node.plaintext_members()
+    checks = resolve_checks(settings.checks, settings.health)
+    problems = list_problems(node, [] if state is None else find_host_problems(state))
+    outages = () if state is None else state.outages
+    if state is not None and any(view.starting for view in state.members):
+        outages = read_cluster_state(node, state.wall).outages  # as released: with checks that are starting
+    return {
+        **as_json.status_fields(status),
+        "name": local_name(node) or None,
+        "version": __version__,
+        "is_ready": is_ready(node),
+        "tls_mode": settings.tls.mode,
+        "health": None if state is None else count_by_health(state),
+        "problems": msgspec.to_builtins(problems),
+        "setting_warnings": [*find_setting_warnings(settings)],
+        "is_called": status.is_reachable,
+        "is_cut_off": status.is_partitioned,
+        "clock_ahead_s": round_seconds(status.clock_ahead_s),
+        "failing_sinks": node.failing_sinks,
+        "failing_receivers": node.failing_receivers,
+        "checks": [*checks],
+        "advisory_checks": [name for name, check in checks.items() if check.affects == ()],
+        "redirected_checks": node.redirected_checks,
+        "unsaved": node.save_error or None,
+        "secrets": node.secrets,
+        "refused": node.certificate_problem(),
+        "in_plain_text": None if plaintext is None else [*map(str, plaintext)],
+        "outages": [
+            {
+                "is": each.kind,
+                "service": each.service or None,
+                "place": each.failure_domain or None,
+                "since": int(each.since),
+                "why": each.reason,
+                "machines": [view.address for view in each.hosts],
+                "sentence": format_outage(each),
+            }
+            for each in outages
+        ],
+    }
