@@ -1,8 +1,8 @@
 """`gossipd doctor`: diagnose a running node, or a planned one that given options would start.
 
-The doctor reads a running node's settings and status from its control socket. It then contacts the seeds in
-`node.join` and a few members, as any node would, and runs a series of checks that each yield findings.
-Replies are used only for the report; the doctor changes nothing.
+The doctor reads a running node's settings and its list of problems from the control socket. It then adds
+active tests: it contacts the seeds in `node.join` and a few members, as any node would, and examines files
+and limits. Replies are used only for the report; the doctor changes nothing.
 """
 
 from __future__ import annotations
@@ -32,12 +32,19 @@ from gossip.agent.check_config import (
 )
 from gossip.agent.start_error import listen_error
 from gossip.agent.tls_setup import load_tls
+from gossip.api import Problem
 from gossip.cli.doctor_health import check_alerts, check_receivers, check_redirects, check_service
-from gossip.cli.findings import Finding, Severity
-from gossip.commands.as_text import format_clock_skew, format_duration
+from gossip.cli.doctor_stopped import StoppedNode, find_stopped_nodes, find_stopped_service
+from gossip.cli.findings import Finding, Severity, report_problem
+from gossip.commands import own_problems
+from gossip.commands.as_text import format_duration
+from gossip.commands.explain import ClusterState
+from gossip.commands.own_problems import HIDDEN_SOURCE_REMEDY, SET_CLOCK, find_join_remedy
+from gossip.commands.problems import find_host_problems
 from gossip.config.arguments import CommandLineParser
+from gossip.config.lint import find_setting_warnings
 from gossip.config.loader import ConfigError, advertised_address, load_settings, with_values
-from gossip.config.sinks import is_local_sink, needs_spool
+from gossip.config.sinks import needs_spool
 from gossip.control.client import LIVE_STATUSES, ControlClient
 from gossip.control.progress import progress_note
 from gossip.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
@@ -51,6 +58,7 @@ from gossip.core.wire.legacy_table import EntryRules
 from gossip.core.wire.messages import ASK, parse_ack, parse_cluster_name
 from gossip.core.wire.record import RECORD_PREFIX
 from gossip.core.wire.reply import RequestFailure
+from gossip.deploy import layout
 from gossip.log.router import spool_directory
 from gossip.net.client import send_request
 from gossip.net.resolver import resolve_all
@@ -69,7 +77,6 @@ _REPLY_TIMEOUT_S = 3.0
 _MEMBERS_CONTACTED = 3
 _MEMBERS_NAMED = 5
 _CLOCK_TOLERANCE_S = 5  # a timestamp may be some seconds ahead after several changes in one second
-_SET_CLOCK = "with NTP; check `chronyc tracking` or `timedatectl`"
 _MTIME_TOLERANCE_S = 86_400  # another time zone can put file times this far in the future
 _DATA_BYTES = 64 * 1024 * 1024  # several times the space that 10,000 members need
 _REDACTED_URL_SETTINGS = {"log.sinks", "notify.urls"}
@@ -86,7 +93,6 @@ class RunningNodeStatus(NamedTuple):
     failing_sinks: Mapping[str, str] = {}  # the reason for each sink that accepts no events
     is_contacted: bool = True  # whether other members connect to it
     clock_ahead_s: float | None = None  # its clock skew, if peers reject it for that
-    name_conflicts: Mapping[str, Sequence[str]] = {}  # addresses by shared name
     save_error: str = ""  # why its data directory cannot be written
     is_other_user: bool = False  # it runs as another user, whose files may be unreadable here
     others_notify: bool = False  # another live member can send alerts
@@ -97,6 +103,9 @@ class RunningNodeStatus(NamedTuple):
     checks: Sequence[str] = ()  # the names of its health checks; empty for older versions
     failing_receivers: Mapping[str, str] = {}  # why the latest alert to each was not delivered
     redirected_checks: Mapping[str, str] = {}  # the redirect that each of these checks saw last
+    dead: Mapping[Address, str] = {}  # the members that it considers dead, each with the reason
+    problems: Sequence[Problem] | None = None  # None for older versions, which have no such list
+    setting_warnings: Sequence[str] = ()  # as `--check-config` prints them; empty for older versions
 
 
 class PeerReport(NamedTuple):
@@ -134,9 +143,13 @@ def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings])
         args.socket = options[0]
         options = []
     with progress_note(lambda: "contacting members and the seeds in node.join"):
-        settings, running = _find_node(parser, args.socket, load_planned(options), is_planned=bool(options))
-        findings = list(examine(settings, running))
-        own = str(advertised_address(settings))
+        settings, running, stopped = _find_node(parser, args.socket, load_planned(options), options)
+        findings = [each.finding for each in stopped]
+        if stopped and running is None and not options:  # the default settings say nothing about that node
+            own = stopped[0].name
+        else:
+            own = str(advertised_address(settings))
+            findings += examine(settings, running)
     if args.json:
         listed = [finding.to_json() for finding in findings]
         print_lines([json.dumps({"node": own, "runs": running is not None, "findings": listed})])
@@ -146,27 +159,34 @@ def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings])
 
 
 def _find_node(
-    parser: CommandLineParser, where: str | None, settings: Settings, *, is_planned: bool
-) -> tuple[Settings, RunningNodeStatus | None]:
-    """Return the settings and status of the running node, or `(settings, None)` if it is not running.
+    parser: CommandLineParser, where: str | None, settings: Settings, options: Sequence[str]
+) -> tuple[Settings, RunningNodeStatus | None, list[StoppedNode]]:
+    """Return a node's settings, its status or None if it is not running, and the nodes that have stopped.
 
-    The node is the one that `settings` describe if `is_planned`, and otherwise `where` or the default node.
-    Changes to the node's working directory. Exits with status 2 if `where` is not found, the choice is
-    ambiguous, or the default node belongs to another user.
+    The node is the one that `settings` describe if there are `options`, and otherwise `where` or the default
+    node. Changes to the node's working directory. Exits with status 2 if there is no trace of `where`, the
+    choice is ambiguous, or the default node belongs to another user.
     """
     chosen = settings.control.socket
     planned = str(advertised_address(settings)) if chosen in ("", "auto") else chosen
+    target = planned if options else where
     try:
-        with closing(ControlClient(connect_to_node(planned if is_planned else where))) as node:
-            result = _read_running_node(node)
+        with closing(ControlClient(connect_to_node(target))) as node:
+            settings, running = _read_running_node(node)
+            stopped = [*find_stopped_nodes(target, has_answered=True)]
             with suppress(OSError):  # so that relative paths mean what they mean to the node
                 os.chdir(node.directory or ".")
-            return result
+            return settings, running, stopped
     except SocketError as error:
-        is_forbidden = not is_planned and isinstance(error.__cause__, PermissionError)
-        if where or is_forbidden or isinstance(error, AmbiguousNodeError):
+        is_forbidden = not options and isinstance(error.__cause__, PermissionError)
+        if is_forbidden or isinstance(error, AmbiguousNodeError):
             parser.exit(2, f"gossipd: {error}\n")
-    return settings, None
+        stopped = [*find_stopped_nodes(target, has_answered=False)]
+        if where and not stopped:
+            parser.exit(2, f"gossipd: {error}\n")
+    if layout.SETTINGS_FILE in options and os.path.exists(layout.DATA_DIR):  # the service has run before
+        stopped += find_stopped_service()
+    return settings, None, stopped
 
 
 def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus]:
@@ -185,9 +205,6 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
     options = {key: ("the running node", value) for key, value in values.items()}
     live = [row for row in rows if row["status"] in LIVE_STATUSES]
     others = [row for row in live if not row["is_own"]]
-    named: dict[str, list[str]] = {}
-    for row in live:
-        named.setdefault(row["name"], []).append(row["address"])
     running = RunningNodeStatus(
         pid=node.pid,
         members=[Address.parse(row["address"]) for row in others],
@@ -195,7 +212,6 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         failing_sinks=status.get("failing_sinks", {}),
         is_contacted=status.get("is_called", True),
         clock_ahead_s=status.get("clock_ahead_s"),
-        name_conflicts={name: addresses for name, addresses in named.items() if name and len(addresses) > 1},
         save_error=status.get("unsaved") or "",
         is_other_user=_belongs_to_other_user(node.pid),
         others_notify=any(row.get("notifies") for row in others),
@@ -206,6 +222,9 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         checks=status.get("checks", ()),
         redirected_checks=status.get("redirected_checks", {}),
         failing_receivers=status.get("failing_receivers", {}),
+        setting_warnings=status.get("setting_warnings", ()),
+        dead={Address.parse(row["address"]): row["blacklisted"] for row in rows if row["status"] == "dead"},
+        problems=msgspec.convert(status.get("problems"), list[Problem] | None),
     )
     # The environment of this process may name a secret, and that of the node another one, or none.
     tls = [("tls.secret", tuple(values.get("tls.secret", ()))), ("tls.mode", values.get("tls.mode", "off"))]
@@ -222,11 +241,41 @@ def _belongs_to_other_user(pid: int) -> bool:
 
 
 def examine(settings: Settings, running: RunningNodeStatus | None) -> Iterator[Finding]:
-    """Run all checks and yield their findings. `running` is None for a planned node.
+    """Yield a running node's problems, then the findings of all tests. `running` is None for a planned node.
 
-    If a planned node's settings are invalid, that is the only finding.
+    If a planned node's settings are invalid, that is the only finding. A test that passes is not reported if
+    the node has a problem of the same topic that needs fixing.
     """
+    problems = [] if running is None else _list_problems(advertised_address(settings), running)
+    known = [*map(report_problem, problems)]
+    yield from known
+    failed_topics = {each.topic for each in known if each.severity == "mend"}
+    for finding in _run_tests(settings, running, problems):
+        if finding.severity != "ok" or finding.topic not in failed_topics:
+            yield finding
+
+
+def _list_problems(own: Address, running: RunningNodeStatus) -> Sequence[Problem]:
+    """Return a running node's list of problems, or for an older version what its status reveals of them."""
+    if running.problems is not None:
+        return running.problems
+    found = []
+    if running.clock_ahead_s is not None:
+        found.append(own_problems.describe_skewed_clock(own, running.clock_ahead_s))
+    if running.certificate_rejection:
+        found.append(own_problems.describe_invalid_certificate(own, running.certificate_rejection))
+    found += own_problems.describe_faults(
+        running.save_error, running.failing_sinks, running.failing_receivers
+    )
+    return found + (find_host_problems(ClusterState(running.live, (), (), time())) if running.live else [])
+
+
+def _run_tests(
+    settings: Settings, running: RunningNodeStatus | None, problems: Sequence[Problem]
+) -> Iterator[Finding]:
+    """Run the doctor's own tests, except for those that would only repeat one of the node's `problems`."""
     own = advertised_address(settings)
+    kinds = {each.kind for each in problems}
     certificates = list[Event]()
     try:
         check_settings(settings)
@@ -242,6 +291,9 @@ def examine(settings: Settings, running: RunningNodeStatus | None) -> Iterator[F
         yield Finding(
             "ok", "settings", f"valid; {format_count(changed, 'differs', 'differ')} from the defaults"
         )
+    # A running node does not reveal its health checks, so it reports the warnings itself.
+    for warning in find_setting_warnings(settings) if running is None else running.setting_warnings:
+        yield Finding("note", "settings", warning, "correct the setting, unless this is intended")
     reports = list[PeerReport]()
     could_contact = False
     with suppress(ConfigError):  # already reported above
@@ -255,12 +307,12 @@ def examine(settings: Settings, running: RunningNodeStatus | None) -> Iterator[F
     if could_contact:
         yield from _check_seeds(settings, own, reports, running)
     yield from _check_cluster_name(settings, own, reports)
-    yield from _check_clock(reports, running)
+    if "clock_skew" not in kinds:
+        yield from _check_clock(reports)
     yield from _check_secrets(certificates, running)
     yield from _check_security(settings, own, certificates, running)
     if running is not None:
-        if running.live:
-            yield from check_service(running.checks, running.live)
+        yield from check_service(running.checks, problems)
         yield from check_redirects(running.redirected_checks)
         yield from check_alerts(
             settings,
@@ -269,12 +321,10 @@ def examine(settings: Settings, running: RunningNodeStatus | None) -> Iterator[F
             has_peers=bool(running.members),
             others_notify=running.others_notify,
         )
-        yield from _check_names_and_sinks(settings, running)
+        if needs_spool(settings.log.sinks):
+            yield Finding("ok", "log", "all collectors are accepting events")  # unless a problem says not
     else:
         yield from check_receivers(settings.notify.urls, {})
-    if running is not None and running.save_error:
-        do = "free disk space or fix the permissions; the node retries automatically"
-        yield Finding("mend", "disk", f"changes will be lost on restart: {running.save_error}", do)
     yield from _check_disk(settings)
     yield from _check_descriptor_limit(settings, running)
     if settings.adversary.on:
@@ -285,8 +335,11 @@ def examine(settings: Settings, running: RunningNodeStatus | None) -> Iterator[F
 def _contact_peers(
     settings: Settings, own: Address, tls: TlsPolicy | None, running: RunningNodeStatus | None
 ) -> list[PeerReport]:
-    """Contact all seeds in `node.join` and a few members concurrently; return a report for each."""
-    members = running.members[:_MEMBERS_CONTACTED] if running else ()
+    """Contact all seeds in `node.join` and a few members concurrently; return a report for each.
+
+    Dead members are tried if there are too few live ones, because even a refused connection is evidence.
+    """
+    members = [*running.members, *running.dead][:_MEMBERS_CONTACTED] if running else []
     names = {member: str(member) for member in members}
     unresolved = []
     for name, resolved in resolve_all(settings.node.join).items():
@@ -360,13 +413,32 @@ def _leads_to(own: Address, sock: socket.socket) -> bool:
     return False
 
 
-def _tls_remedy(silent: Sequence[PeerReport]) -> str:
-    """Return advice if any of these peers failed because of a secret or certificate, otherwise ""."""
-    reasons = {each.reason for each in silent}
-    page = manual_page_reference("SECURITY.md")
-    if reasons & {TlsReason.OTHER_SECRET, TlsReason.REQUIRED}:
-        return f"copy the cluster's secret to this host, then `reload` or start with --secret: {page}"
-    return "" if reasons.isdisjoint(TlsReason) else f"see {page}"
+def _diagnose_silence(own: Address, silent: Sequence[PeerReport]) -> str:
+    """Return advice for a node to which no peer replies. Only if no host reacts is the network suspect."""
+    if tls_reason := next((each.reason for each in silent if each.reason in set(TlsReason)), ""):
+        return find_join_remedy(tls_reason)
+    if refusing := [each.name for each in silent if each.reason in ("refused", "reset")]:
+        return (
+            f"start gossipd at {', '.join(refusing)}; the network works, as the connection is refused there"
+        )
+    return f"check this host's network, and that it has the IP {own.host}"
+
+
+def _diagnose_no_inbound(own: Address, answered: Sequence[PeerReport], running: RunningNodeStatus) -> str:
+    """Return advice for a node that can connect to the peers that `answered`, but is unknown to them."""
+    if any(each.has_no_source_ip and not each.lists_us for each in answered):
+        return (
+            f"this node cannot connect to those peers from {own.host}: "
+            "set gossip.trust_advertised on the peers, or advertise another IP"
+        )
+    if any(each.kind == "source_ip_hidden" for each in running.problems or ()):
+        return (
+            "connections arrive from another IP, as through a proxy: set gossip.trust_advertised on all nodes"
+        )
+    return (
+        f"this node can connect to them, so check that no firewall blocks connections to {own}; "
+        f"{HIDDEN_SOURCE_REMEDY} on the peers; also check node.advertise, and their gossip.allow"
+    )
 
 
 def _check_reachability(
@@ -377,16 +449,12 @@ def _check_reachability(
     missing = [each.name for each in answered if not each.lists_us]
     if missing:
         message = f"{own} is unknown to {len(missing)} of {len(answered)} peers checked: {', '.join(missing)}"
-        remedy = "check node.advertise, firewalls, the clock, and gossip.allow on those peers"
-        if any(each.has_no_source_ip and not each.lists_us for each in answered):
-            remedy = (
-                f"this node cannot connect to those peers from {own.host}: "
-                "set gossip.trust_advertised on the peers, or advertise another IP"
-            )
+        remedy = _diagnose_no_inbound(own, answered, running)
         yield Finding("mend" if 2 * len(missing) > len(answered) else "note", "address", message, remedy)
     elif answered and not running.is_contacted:
-        message = f"peers list {own}, but none connects to this node: another node may have that address"
-        yield Finding("mend", "address", message, "set a unique address with --listen or node.advertise")
+        message = f"this node can connect to its peers, and they list {own}, but none connects to it"
+        remedy = f"open TCP port {own.port} in the firewall; otherwise another node may have that address"
+        yield Finding("mend", "address", message, remedy)
     elif answered:
         yield Finding("ok", "address", f"{own} is known to {len(answered)} of {len(answered)} peers checked")
     elif (running.members or running.certificate_rejection) and not reports:
@@ -396,7 +464,8 @@ def _check_reachability(
         yield Finding("note", "address", f"could not contact peers to check that {own} is reachable", remedy)
     elif running.members or running.lost:
         message = f"no other member responds{(running.lost and f'; {running.lost} did before') or ''}"
-        remedy = _tls_remedy(reports) or f"check this host's network, and that it has the IP {own.host}"
+        known = [PeerReport(str(peer), reason=reason) for peer, reason in running.dead.items()]
+        remedy = _diagnose_silence(own, reports or known[:_MEMBERS_NAMED])
         yield Finding("mend", "address", message, remedy)
     else:
         remedy = f"start another node with --join {own}, then run doctor again"
@@ -406,24 +475,27 @@ def _check_reachability(
 def _check_seeds(
     settings: Settings, own: Address, reports: Sequence[PeerReport], running: RunningNodeStatus | None
 ) -> Iterator[Finding]:
-    """Check the seeds in `node.join`. An unresponsive seed needs fixing only if no other peer replied."""
+    """Check the seeds in `node.join`. An unresponsive seed needs fixing only if no other peer replied.
+
+    The seeds that the running node already reports as failing are left out.
+    """
+    problems = (running.problems or ()) if running else ()
+    reported = {each.subject for each in problems if each.kind == "seed_failing"}
     seeds = [each for each in reports if each.name in settings.node.join]
     answered = {each.name for each in seeds if not each.problem}
-    silent = {each.name: each for each in seeds if each.name not in answered}
+    silent = {each.name: each for each in seeds if each.name not in answered | reported}
     far = [each.name for each in seeds if not (each.problem or each.is_loopback)]
     if far and own.is_loopback:
         message = f"{', '.join(far)} cannot connect back to this node at {own}"
         yield Finding("mend", "seeds", message, "set --listen to an IP that the seeds can reach")
     elif silent:
         listed = ", ".join(f"{name} ({printable(each.problem)})" for name, each in silent.items())
-        remedy = (
-            _tls_remedy([*silent.values()]) or "start the seed, open its port, or remove it from node.join"
-        )
+        remedy = "; ".join(dict.fromkeys(find_join_remedy(each.reason) for each in silent.values()))
         is_alone = all(each.problem for each in reports)
         yield Finding("mend" if is_alone else "note", "seeds", f"no answer: {listed}", remedy)
     elif answered:
         yield Finding("ok", "seeds", f"{', '.join(sorted(answered))} answered")
-    elif running is None or not running.members:
+    elif not reported and (running is None or not running.members):
         remedy = "pass --join with a member's address, unless this is the first node"
         yield Finding("note", "seeds", "node.join lists no peer: this node waits for others to join", remedy)
 
@@ -448,33 +520,29 @@ def _check_cluster_name(settings: Settings, own: Address, reports: Sequence[Peer
         )
 
 
-def _check_clock(reports: Sequence[PeerReport], running: RunningNodeStatus | None) -> Iterator[Finding]:
+def _check_clock(reports: Sequence[PeerReport]) -> Iterator[Finding]:
     """Compare this host's clock with the peers' clocks, and with the time at which gossipd was installed."""
     answered = [each for each in reports if not each.problem]
     wrong = [each for each in answered if abs(each.ahead_s) > _CLOCK_TOLERANCE_S]
     early_s = Path(__file__).stat().st_mtime - time()
-    if running is not None and running.clock_ahead_s is not None:
-        yield Finding(
-            "mend", "clock", format_clock_skew(running.clock_ahead_s), f"set the clock {_SET_CLOCK}"
-        )
-    elif wrong:
+    if wrong:
         worst = max(wrong, key=lambda each: abs(each.ahead_s))
         where = "ahead of" if worst.ahead_s > 0 else "behind"
         found = f"the clock of {worst.name} is {format_duration(abs(worst.ahead_s))} {where} this host's"
         is_majority = 2 * len(wrong) > len(answered)
         is_sure = len(answered) > 1 or early_s > _MTIME_TOLERANCE_S
         whose = "the peer's clock" if not is_majority else "this clock" if is_sure else "both clocks"
-        yield Finding("mend" if is_majority else "note", "clock", found, f"set {whose} {_SET_CLOCK}")
+        yield Finding("mend" if is_majority else "note", "clock", found, f"set {whose} {SET_CLOCK}")
     elif early_s > _MTIME_TOLERANCE_S:
         found = f"this host's clock is {format_duration(early_s)} behind the time when gossipd was installed"
-        yield Finding("mend", "clock", found, f"set the clock {_SET_CLOCK}")
+        yield Finding("mend", "clock", found, f"set the clock {SET_CLOCK}")
     elif answered:
         found = f"in sync with {format_count(len(answered), 'peer', 'peers')}"
         yield Finding("ok", "clock", found)
     else:
         now = strftime("%Y-%m-%d %H:%M", gmtime())
         found = f"{now} UTC; no peer is available for comparison"
-        yield Finding("note", "clock", found, f"set the clock {_SET_CLOCK}")
+        yield Finding("note", "clock", found, f"set the clock {SET_CLOCK}")
 
 
 def _secret_number(secret: str) -> int:
@@ -502,9 +570,6 @@ def _check_security(
     settings: Settings, own: Address, certificates: Sequence[Event], running: RunningNodeStatus | None
 ) -> Iterator[Finding]:
     """Report on certificates, exposed key files, and who can join the cluster or read its table."""
-    if running is not None and running.certificate_rejection:
-        do = f"run `reload` if the certificate files have changed: {manual_page_reference('SECURITY.md')}"
-        yield Finding("mend", "tls", running.certificate_rejection, do)
     for event in certificates:
         match event:
             case TlsCertificateExpiring(days_left=days):
@@ -547,22 +612,6 @@ def _check_security(
             "anyone who can reach this node can read its member list",
             adapt_references(SECURE_CLUSTER_HINT),
         )
-
-
-def _check_names_and_sinks(settings: Settings, running: RunningNodeStatus) -> Iterator[Finding]:
-    """Report name conflicts and failing log sinks."""
-    for name, addresses in running.name_conflicts.items():
-        members = format_count(len(addresses), "member is", "members are")
-        found = f"{members} named {name}: {', '.join(addresses)}"
-        yield Finding("mend", "names", printable(found), "give each node a unique node.name")
-    for sink, why in running.failing_sinks.items():
-        page = manual_page_reference("LOGGING.md")
-        do = f"fix the collector or log.sinks; until then events wait in the spool: {page}"
-        if is_local_sink(sink):
-            do = "free disk space or log elsewhere; until then events are lost"
-        yield Finding("mend", "log", f"{sink} is not accepting events: {why}", do)
-    if needs_spool(settings.log.sinks) and not running.failing_sinks:
-        yield Finding("ok", "log", "all collectors are accepting events")
 
 
 def _check_disk(settings: Settings) -> Iterator[Finding]:
@@ -608,7 +657,10 @@ def _check_descriptor_limit(settings: Settings, running: RunningNodeStatus | Non
 
 def _format_report(own: str, running: RunningNodeStatus | None, findings: Sequence[Finding]) -> Iterator[str]:
     """Yield the lines of the text report: a heading, each finding with its remedy, and a summary."""
-    yield f"{own} is running" if running else f"{own} is not running, or is running as another user"
+    if running is None and any(finding.topic == "process" for finding in findings):
+        yield f"{own} should be running, but does not answer"
+    else:
+        yield f"{own} is running" if running else f"{own} is not running, or is running as another user"
     for severity, topic, message, remedy in findings:
         label = "fail" if severity == "mend" else severity
         yield f"  {label:4}  {topic:9}  {message}"

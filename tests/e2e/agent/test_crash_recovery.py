@@ -284,15 +284,13 @@ def test_unsaved_change_is_reported_at_once_and_saved_later(
         assert json.loads(_asked(node, "tags a=c --json")["lines"][0]) == {"tags": {"a": "c"}, "unsaved": why}
         for line in ("state", "tags", "event deploy"):
             assert "unsaved" not in _asked(node, line), "it changes nothing that is kept"
-        assert (
-            _asked(node, "status")["lines"][1]
-            == f"changes can't be saved, so a restart would undo them: {why}"
-        )
+        problem = f"This node cannot save its state, so a restart would undo changes: {why}"
+        assert problem in "\n".join(_asked(node, "status")["lines"])
         assert json.loads(_asked(node, "status --json")["lines"][0])["unsaved"] == why
         found = subprocess.run(
             [*GOSSIPD, "doctor", node.address], env=environment(node.home), capture_output=True
         )
-        assert f"changes will be lost on restart: {why}" in found.stdout.decode()
+        assert problem in found.stdout.decode()
         page = urllib.request.urlopen(f"http://{HOST}:{http}/metrics").read()
         assert b"\ngossipd_unsaved 1.0\n" in page
         with Cluster.attach(str(Path(RUNTIME.name) / "gossipd" / f"{HOST}_{port}.sock")) as cluster:

@@ -7,11 +7,9 @@ import socket
 
 import pytest
 
-from gossip.cli.doctor_health import check_alerts, check_service
+from gossip.cli.doctor_health import check_alerts
 from gossip.cli.main import main
 from gossip.config.loader import load_settings
-from gossip.core.views.models import MemberView
-from gossip.core.wire.health_tags import FailingCheck
 from tests.support.processes import HOST, Node, Spawn, free_ports, settings
 
 
@@ -30,25 +28,11 @@ def test_doctor_names_the_check_the_drain_and_the_receiver(
     node.ask("drain new disk")
     assert main(["doctor", node.address, "--json"]) == 1
     found = {each["about"]: each for each in json.loads(capsys.readouterr().out)["findings"]}
-    assert found["health"]["found"].endswith("shop has not passed since the start: refuses connections")
+    assert found["health"]["found"].startswith("Health check shop has not passed since the start: refuses c")
     assert "drained (new disk)" in found["drain"]["found"] and "undrain" in found["drain"]["do"]
-    assert found["notify"]["found"] == "the latest alert to exec:false was not delivered: exit status 1"
+    assert found["notify"]["found"] == "The latest alert to exec:false was not delivered: exit status 1"
     node.ask("reload")
     assert json.loads(node.ask("status --json")[0])["failing_receivers"] == {}
-
-
-@pytest.mark.parametrize(
-    ("fields", "severity", "text"),
-    [
-        ({}, "ok", "1 check passes"),
-        ({"failing": (FailingCheck("web", 9, "HTTP 503"),)}, "mend", "web fails: HTTP 503"),
-        ({"more_failing": 2}, "mend", "2 health checks fail"),
-        ({"starting": (FailingCheck("web", 9),)}, "note", "until health check web passes"),
-    ],
-)
-def test_each_health_state_has_a_finding(fields: dict[str, object], severity: str, text: str) -> None:
-    (finding,) = check_service(["web"], [MemberView("a:1", is_own=True, **fields)])
-    assert finding.severity == severity and text in finding.message
 
 
 def test_a_receiver_is_tried_without_sending_it_anything() -> None:
@@ -72,8 +56,9 @@ def test_the_receivers_of_a_planned_node_are_tried(capsys: pytest.CaptureFixture
 def test_passing_checks_without_any_sender_of_alerts_get_a_note(
     spawn: Spawn, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    node: Node = spawn(Node, *free_ports(1), *settings(checks__web="exec:true"))
+    node: Node = spawn(Node, *free_ports(1), *settings(checks__web="exec:true && true"))
     node.ask("checks")
     assert main(["doctor", node.address]) == 0
     report = capsys.readouterr().out
     assert "1 check passes" in report and "no member has notify.urls" in report
+    assert "checks.web: && is passed to the program as text" in report

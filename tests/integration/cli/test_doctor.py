@@ -22,10 +22,13 @@ from gossip.cli.doctor import (
     examine,
 )
 from gossip.cli.main import main
+from gossip.commands.own_problems import describe_hidden_source
 from gossip.config import secret_file
 from gossip.config.loader import load_settings
 from gossip.core.settings import TlsSettings
+from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
+from gossip.core.wire.health_tags import FailingCheck
 from gossip.net.tls.events import TlsCertificate
 from tests.support.peers import FakePeer, free_addresses
 from tests.support.processes import HOST, HeadlessNode, Spawn, free_ports, settings
@@ -125,12 +128,12 @@ def test_native_peers_report_their_time(ahead_s: int, how: str) -> None:
 def test_without_peers_the_clock_is_compared_with_the_installation_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    (finding,) = _check_clock([], None)
+    (finding,) = _check_clock([])
     assert finding.severity == "note" and "no peer is available for comparison" in finding.message
     monkeypatch.setattr(doctor, "time", lambda: 0.0)
-    (finding,) = _check_clock([], None)
+    (finding,) = _check_clock([])
     assert finding.severity == "mend" and "behind the time when gossipd was installed" in finding.message
-    (finding,) = _check_clock([PeerReport("n1", ahead_s=1.8e9)], None)
+    (finding,) = _check_clock([PeerReport("n1", ahead_s=1.8e9)])
     assert finding.remedy.startswith("set this clock with NTP")
 
 
@@ -229,12 +232,52 @@ def test_a_known_but_never_contacted_node_may_share_its_address() -> None:
         Address(HOST, 5001), [PeerReport("n1", lists_us=True)], RunningNodeStatus(1, [], is_contacted=False)
     )
     assert (finding.severity, finding.topic) == ("mend", "address")
-    assert "another node may have that address" in finding.message
+    assert "firewall" in finding.remedy and "another node may have that address" in finding.remedy
 
 
 def test_a_node_rejected_for_clock_skew_is_reported() -> None:
-    (finding,) = _check_clock([PeerReport("n1")], RunningNodeStatus(1, [], clock_ahead_s=3600.0))
-    assert finding.severity == "mend" and "clock is 1h00m ahead" in finding.message
+    findings = examine(load_settings(), RunningNodeStatus(1, [], clock_ahead_s=3600.0))
+    (finding,) = (each for each in findings if each.topic == "clock")
+    assert finding.severity == "mend" and "is 1h00m ahead" in finding.message
+
+
+@pytest.mark.parametrize(
+    ("fields", "severity", "text"),
+    [
+        ({}, "ok", "1 check passes"),
+        ({"failing": (FailingCheck("web", 9, "HTTP 503"),)}, "mend", "web fails: HTTP 503"),
+        ({"more_failing": 2}, "mend", "2 health checks fail"),
+        ({"starting": (FailingCheck("web", 9),)}, "note", "Health check web has not passed yet"),
+    ],
+)
+def test_the_health_of_an_older_node_is_read_from_its_row(fields, severity, text):
+    running = RunningNodeStatus(1, [], live=[MemberView(f"{HOST}:1", is_own=True, **fields)], checks=["web"])
+    (finding,) = (each for each in examine(load_settings(), running) if each.topic == "health")
+    assert finding.severity == severity and text in finding.message
+
+
+def test_a_dead_member_that_refuses_connections_shows_that_the_network_works() -> None:
+    own, dead = free_addresses(2)
+    running = RunningNodeStatus(1, [], 1, dead={dead: "timeout"})
+    findings = examine(load_settings(sets=[f"node.listen={own}"]), running)
+    (finding,) = (each for each in findings if each.topic == "address")
+    assert finding.remedy.startswith(f"start gossipd at {dead}; the network works")
+    # If the doctor cannot contact peers, it relies on what the node saw.
+    assert [*_check_reachability(own, [], running._replace(dead={dead: "refused"}))] == [finding]
+
+
+def test_a_node_that_can_connect_but_is_unknown_suspects_a_firewall_or_a_proxy() -> None:
+    own, asked = Address(HOST, 5001), [PeerReport("n1")]
+    (finding,) = _check_reachability(own, asked, RunningNodeStatus(1, []))
+    assert "firewall" in finding.remedy and "gossip.trust_advertised" in finding.remedy
+    proxied = RunningNodeStatus(1, [], problems=[describe_hidden_source(Address(HOST, 5002), "127.0.0.6")])
+    (finding,) = _check_reachability(own, asked, proxied)
+    assert "firewall" not in finding.remedy and "gossip.trust_advertised" in finding.remedy
+
+
+def test_the_warnings_of_check_config_are_notes() -> None:
+    finding = found("checks.web=exec:true | true")["settings"]
+    assert finding.severity == "note" and "no shell interprets it" in finding.message
 
 
 def test_a_running_node_is_judged_by_its_members(
@@ -318,7 +361,7 @@ def test_a_rejected_certificate_is_reported_even_if_its_files_are_now_valid(tmp_
         for each in examine(node, RunningNodeStatus(1, [], certificate_rejection="it expired"))
         if each.topic == "tls"
     ]
-    assert (reported[0].severity, reported[0].message) == ("mend", "it expired")
+    assert reported[0].severity == "mend" and reported[0].message.endswith("certificate: it expired")
     assert reported[0].remedy.startswith("run `reload` if")
 
 
