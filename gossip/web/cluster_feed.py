@@ -15,10 +15,10 @@ import msgspec
 from gevent.lock import Semaphore
 from msgspec.structs import replace
 
-from gossip.api import RunningNode
+from gossip.api import Problem, ProblemSeverity, RunningNode
 from gossip.commands.explain import ClusterState
+from gossip.commands.problems import find_host_problems, list_problems, read_alerting_state
 from gossip.core.text import format_count
-from gossip.core.views.models import MemberView, filter_former_members
 from gossip.presentation import member_text, outage, outage_text
 from gossip.presentation.timeline import TimelineLine, build_timeline
 from gossip.util.slices import in_slices
@@ -26,7 +26,7 @@ from gossip.util.slices import in_slices
 _POLL_S = 1.0
 _REFRESH_TIME_SHARE = 0.2  # the largest share of time spent on refreshes, which are slow at 10,000 members
 _HEARTBEAT_S = 5.0
-_DETAILS_MAX = 3  # outages described besides the first; also limits the hosts in special states
+_LISTED_MAX = 8  # problems below the headline
 _UNREMARKABLE = ("well", "in doubt")  # a suspicion is settled within seconds
 
 
@@ -36,6 +36,7 @@ class HostRow(msgspec.Struct, frozen=True):
     Attributes:
         health: One of `member_text.LABELS_BY_SEVERITY`, which scripts match on.
         health_text: The word to show for `health`. It fits after "has been".
+        mark: The symbol to draw for `health`; see `member_text.choose_mark`.
         rank: The severity; lower is worse.
         is_unhealthy: The host needs attention.
         since: When `health` last changed, in Unix seconds by this node's clock.
@@ -47,19 +48,35 @@ class HostRow(msgspec.Struct, frozen=True):
     state: int
     health: str
     health_text: str
+    mark: str
     rank: int
     is_unhealthy: bool = msgspec.field(name="is_ill")
     since: int | None = None
     note: str = ""
 
 
+class ProblemItem(msgspec.Struct, frozen=True):
+    """One item in the list of problems below the headline."""
+
+    severity: ProblemSeverity
+    message: str
+    remedy: str
+
+
 class ClusterSummary(msgspec.Struct, frozen=True):
-    """The cluster's health: a one-sentence `headline`, `detail` sentences, and the browser tab's `title`."""
+    """The cluster's health: a one-sentence `headline`, `detail` sentences, and the browser tab's `title`.
+
+    `remedy` belongs to the headline. `problems` lists the other problems, and `more_problems` counts those
+    that did not fit.
+    """
 
     headline: str
     detail: Sequence[str]
     title: str
     is_unhealthy: bool = msgspec.field(default=False, name="is_ill")
+    remedy: str = ""
+    problems: Sequence[ProblemItem] = ()
+    more_problems: int = 0
 
 
 class ClusterFeed:
@@ -69,7 +86,8 @@ class ClusterFeed:
         self._node = node
         self._invitation = invitation
         self._refresh_lock = Semaphore()
-        self._version = -1
+        self._version = -1  # grows with each refresh
+        self._inputs: tuple[int, Sequence[Problem]] | None = None  # the history's version, and own problems
         self._next_refresh_at = 0.0
         self._summary: ClusterSummary | None = None
         self._hosts: Mapping[str, HostRow] = {}
@@ -107,11 +125,11 @@ class ClusterFeed:
             gevent.sleep(_POLL_S)
 
     def _refresh(self) -> None:
-        """Rebuild the state that all browsers share, if the history has changed. Rate-limited."""
+        """Rebuild the state that all browsers share, if its inputs have changed. Rate-limited."""
         with self._refresh_lock:
-            version = self._node.history.version
+            inputs = self._node.history.version, self._node.own_problems()
             began = time.monotonic()
-            if version == self._version or began < self._next_refresh_at:
+            if inputs == self._inputs or began < self._next_refresh_at:
                 return
             now = read_alerting_state(self._node, time.time())
             entries = self._node.history.entries_by_id()
@@ -119,29 +137,16 @@ class ClusterFeed:
             self._lines = {
                 line.number: line for line in build_timeline(entries, [*now.members, *now.tombstones])
             }
-            self._summary = summarize_cluster(now, self._hosts, [*self._lines.values()])
-            self._version = version
+            problems = list_problems(self._node, find_host_problems(now))
+            self._summary = summarize_cluster(now, self._hosts, [*self._lines.values()], problems)
+            self._inputs = inputs
+            self._version += 1
             self._next_refresh_at = time.monotonic() + (time.monotonic() - began) / _REFRESH_TIME_SHARE
 
     def _encode_event(self, fields: Mapping[str, object]) -> bytes:
         """Return `fields` as a server-sent event, adding this node's time and address."""
         own = {"now": round(time.time(), 3), "own": str(self._node.address)}
         return b"data: %s\n\n" % msgspec.json.encode({**own, **fields})
-
-
-def read_alerting_state(node: RunningNode, wall: float) -> ClusterState:
-    """Read the cluster's state as alerts judge it: a check within `health.startup_s` is no outage."""
-    members = [_without_excused_checks(view) if view.excused else view for view in node.members()]
-    tombstones = filter_former_members(node.blacklist())
-    outages = outage.detect_outages(
-        members, tombstones, wall, node.history.entries_for, is_partitioned=node.status().is_partitioned
-    )
-    return ClusterState(members, tombstones, outages, wall)
-
-
-def _without_excused_checks(view: MemberView) -> MemberView:
-    failing = tuple(check for check in view.failing if check.name not in view.excused)
-    return replace(view, failing=failing, excused=())
 
 
 def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[str, HostRow]:
@@ -162,6 +167,7 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
             state=view.entry.state,
             health=condition.label,
             health_text=member_text.format_label(condition.label),
+            mark=member_text.choose_mark(condition.label),
             rank=member_text.LABELS_BY_SEVERITY.index(condition.label),
             is_unhealthy=condition.label in member_text.PROBLEM_LABELS,
             since=None if since is None else round(since),
@@ -171,36 +177,60 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
 
 
 def summarize_cluster(
-    now: ClusterState, hosts: Mapping[str, HostRow], lines: Sequence[TimelineLine]
+    now: ClusterState,
+    hosts: Mapping[str, HostRow],
+    lines: Sequence[TimelineLine],
+    problems: Sequence[Problem],
 ) -> ClusterSummary:
-    """Summarise the cluster's health in the wording of alerts. `lines` is the history, oldest first."""
-    views = [*now.members, *(view for view in now.tombstones if view.tombstone_status != "left")]
-    special = [each for each in hosts.values() if not (each.is_unhealthy or each.health in _UNREMARKABLE)]
-    if not now.outages:
-        kinds = Counter(each.health_text for each in special)
-        healthy = format_count(len(hosts) - len(special), "host is", "hosts are")
-        counts = [f"{healthy} healthy", *(f"{number} {health}" for health, number in kinds.items())]
-        headline = f"{', '.join(counts)}."
-        if not special:
-            headline = f"All {format_count(len(hosts), 'host', 'hosts')} are healthy."
-        # Mention the last outage, to explain an alert that the reader may just have received.
-        last = [each for each in lines if each.kind in ("back", "well")][-1:]
-        before = [
-            f"The last outage ended at {member_text.format_utc_clock(line.at)} UTC: {line.who} {line.what}."
-            for line in last
-        ]
-        return ClusterSummary(
-            headline,
-            [*before, *(_describe_host(each, now.wall) for each in special[:_DETAILS_MAX])],
-            f"{kinds['starting']} starting" if kinds["starting"] else "All healthy",
-        )
-    first, *others = now.outages
+    """Summarise the result of `list_problems`. `lines` is the history, oldest first.
+
+    The first problem is the headline, unless it is only a warning. The others are listed below it.
+    """
+    if not problems or problems[0].severity == "warning":
+        summary, listed = _summarize_health(hosts, lines), problems
+    else:
+        first, *listed = problems
+        if now.outages and first.severity != "critical":  # outages come before the other errors
+            summary = _summarize_outage(now, hosts)
+        else:
+            detail = member_text.end_sentence(first.detail) if first.detail else ""
+            title = "Not ready" if first.severity == "critical" else "Needs attention"
+            summary = ClusterSummary(f"{first.summary}.", [outage_text.capitalize_first(detail)], title)
+        not_ready = ["The node is not ready."] if first.severity == "critical" else []
+        detail_sentences = [*filter(None, summary.detail), *not_ready]
+        summary = replace(summary, detail=detail_sentences, is_unhealthy=True, remedy=first.remedy)
+    items = [
+        ProblemItem(each.severity, member_text.end_sentence(each.message), each.remedy)
+        for each in listed[:_LISTED_MAX]
+    ]
+    return replace(summary, problems=items, more_problems=len(listed) - len(items))
+
+
+def _summarize_health(hosts: Mapping[str, HostRow], lines: Sequence[TimelineLine]) -> ClusterSummary:
+    """Summarise a cluster without an outage, by counting the hosts in each condition."""
+    special = Counter(each.health_text for each in hosts.values() if each.health not in _UNREMARKABLE)
+    counts = Counter({"healthy": len(hosts) - special.total()}) + special
+    (word, number), *others = counts.items()
+    parts = [f"{format_count(number, 'host is', 'hosts are')} {word}", *(f"{n} {each}" for each, n in others)]
+    headline = f"{', '.join(parts)}." if special or number == 1 else f"All {parts[0]}."
+    # Mention the last outage, to explain an alert that the reader may just have received.
+    last = [each for each in lines if each.kind in ("back", "well")][-1:]
+    before = [
+        f"The last outage ended at {member_text.format_utc_clock(line.at)} UTC: {line.who} {line.what}."
+        for line in last
+    ]
+    title = ", ".join(f"{number} {word}" for word, number in special.items()) or "All healthy"
+    return ClusterSummary(headline, before, title)
+
+
+def _summarize_outage(now: ClusterState, hosts: Mapping[str, HostRow]) -> ClusterSummary:
+    """Summarise the first outage in the wording of alerts, and what all outages leave in service."""
+    first = now.outages[0]
     headline, which = outage_text.describe_outage(first)
     if first.kind == "silent":
         own_name = outage_text.format_host_name(now.members[0])
-        perhaps = f"{own_name} itself may be partitioned. Check the web UI of another host."
-        return ClusterSummary(f"{headline}.", [perhaps], "Partitioned?", is_unhealthy=True)
-    more = len(others) - _DETAILS_MAX
+        return ClusterSummary(f"{headline}.", [f"{own_name} itself may be partitioned."], "Partitioned?")
+    views = [*now.members, *(view for view in now.tombstones if view.tombstone_status != "left")]
     works = sum(each.health not in member_text.OUT_OF_SERVICE_LABELS for each in hosts.values())
     roles = {view.tags.get("role") for view in views}  # with one role, its sentence already gives the total
     shows_total = (len(roles) > 1 or None in roles) and any(each.kind != "stopped" for each in now.outages)
@@ -211,20 +241,10 @@ def summarize_cluster(
         if which
         else "",
         outage_text.format_host_details(first),
-        *map(outage_text.format_outage, others[:_DETAILS_MAX]),
-        f"{format_count(more, 'more outage is', 'more outages are')} not shown." if more > 0 else "",
-        outage_text.format_more_services(outage_text.count_unnamed_checks(now.outages)),
         *outage_text.format_remaining_capacity(now.outages, views),
         total if shows_total else "",
-        *(_describe_host(each, now.wall) for each in special[:_DETAILS_MAX]),
     ]
     unhealthy = sum(each.is_unhealthy for each in hosts.values())
-    title = f"{unhealthy} unhealthy: {outage_text.format_affected(first)}"
-    return ClusterSummary(f"{headline}.", [*filter(None, detail)], title, is_unhealthy=True)
-
-
-def _describe_host(host: HostRow, wall: float) -> str:
-    """Return a sentence about a host that is neither healthy nor unhealthy, such as a drained one."""
-    since = f" since {member_text.format_time_with_age(host.since, wall)}" if host.since is not None else ""
-    verb = "has been" if since else "is"
-    return member_text.end_sentence(f"{host.name} {verb} {host.health_text}{since}: {host.note}")
+    return ClusterSummary(
+        f"{headline}.", detail, f"{unhealthy} unhealthy: {outage_text.format_affected(first)}"
+    )

@@ -19,8 +19,9 @@ from msgspec.structs import replace
 
 from gossip.api import RunningNode
 from gossip.core.events import Event
-from gossip.core.views.models import ConvergenceView, filter_former_members
+from gossip.core.views.models import ConvergenceView, MemberView, filter_former_members
 from gossip.log.logger import EventLog, NodeLog, format_timestamp
+from gossip.presentation.member_text import describe_condition
 from gossip.presentation.timeline import build_timeline
 from gossip.util.slices import in_slices
 
@@ -161,12 +162,18 @@ def _encode_picture(node: RunningNode) -> bytes:
     members = node.members()
     seen = [*members, *filter_former_members(node.blacklist())] if node.is_up else members[:1]
     rows = [
-        (view.address, view.state, view.timestamp, view.status, view.name or "", view.tags)
+        (view.address, view.state, view.timestamp, view.status, view.name or "", view.tags, _health_of(view))
         for view in in_slices(seen)
     ]
     strategy = status.strategy if node.is_up else None
     runs = {"runs": node.is_up, "strategy": strategy, "trust": status.trust}
     return _encode_line("picture", node, {**runs, "rows": rows})
+
+
+def _health_of(view: MemberView) -> str:
+    """Return a member's health as the ring shows it, in the values of `healthOf` in `state.js`."""
+    label = describe_condition(view).label
+    return {"failing": "unhealthy", "starting": "starting", "drained": "drained"}.get(label, "ok")
 
 
 def _encode_line(event: str, node: RunningNode, fields: Mapping[str, object]) -> bytes:

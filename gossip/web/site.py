@@ -17,15 +17,14 @@ import msgspec
 from gevent.lock import Semaphore
 
 from gossip.api import RunningNode
-from gossip.commands import explain
 from gossip.commands.survey import survey_members
 from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import escape_bytes
 from gossip.monitoring.http_pages import HttpResponse
-from gossip.presentation import member_text
 from gossip.presentation.disagreement_text import describe_survey
 from gossip.web.cluster_feed import ClusterFeed
 from gossip.web.event_feed import EventFeed
+from gossip.web.host_report import describe_host
 
 _CACHE_S = 5.0  # how long a poll of the members is reused
 
@@ -143,11 +142,7 @@ class WebSite:
             raise RequestRefused("400 Bad Request", "expected an address") from None
         report = node.explain(address)
         if resource == "story":
-            among = explain.outage_condition(node, report)
-            lines = [str(line) for line in explain.format_report(report, among)]
-            return json_page(
-                {"lines": lines, "said": member_text.format_member_report(report, inferred=among)}
-            )
+            return json_page(describe_host(node, report))
         if report.row is None:
             raise RequestRefused("404 Not Found", "no such member")
         if report.row.tombstone_status is not None:

@@ -5,7 +5,7 @@ import { Timeline, describeEntry } from "./news.js";
 import { LivePlayer } from "./player.js";
 import { ReplayPlayer } from "./reel.js";
 import { draw, drawMember, nodeAt, nodesInOrder, innerDiameter } from "./ring.js";
-import { visible } from "./state.js";
+import { MEMBER_STATUSES, visible } from "./state.js";
 import { theme } from "./theme.js";
 import { utc } from "./time.js";
 
@@ -15,6 +15,9 @@ const TEXT_WIDTH = 240; // pixels needed by the text in the centre of the ring
 const PACES = [0.2, 0.5, 1, 3, 10];
 const STATUS = {
   ok: "alive",
+  unhealthy: "unhealthy",
+  starting: "starting",
+  drained: "drained",
   suspect: "suspected (not responding)",
   liar: "lying",
   misbehaving: "banned for lying",
@@ -100,8 +103,9 @@ function renderText() {
     const { status } = state.appearance(node);
     statuses[status] = (statuses[status] ?? 0) + 1;
   }
-  const here = (statuses.ok ?? 0) + (statuses.suspect ?? 0) + (statuses.liar ?? 0);
+  const here = MEMBER_STATUSES.reduce((sum, status) => sum + (statuses[status] ?? 0), 0);
   const parts = [count(here, "member", "members")];
+  for (const health of ["unhealthy", "starting", "drained"]) if (statuses[health]) parts.push(`${statuses[health]} ${health}`);
   if (statuses.suspect) parts.push(`${statuses.suspect} suspected`);
   if (statuses.dead) parts.push(`${statuses.dead} dead`);
   if (statuses.left) parts.push(`${statuses.left} left`);
@@ -189,7 +193,7 @@ function renderMember() {
     return;
   }
   const { state: digit, status } = state.appearance(chosen);
-  const isHere = ["ok", "suspect", "liar"].includes(status);
+  const isHere = MEMBER_STATUSES.includes(status);
   const sentence = isHere && digit !== null ? `In state ${digit}, ${STATUS[status]}` : STATUS[status];
   $("member-name").textContent = chosen.name ? `${visible(chosen.name)} ${chosen.address}` : chosen.address;
   $("member-status").textContent = sentence[0].toUpperCase() + sentence.slice(1);
@@ -345,7 +349,8 @@ function describeBelief({ believer, subject }) {
 
 function drawLegend() {
   const colours = theme();
-  const signs = [["ok", "alive; the digit is the node’s state"], ["suspect", "suspected (not responding)"], ["dead", "dead"], ["left", "left"],
+  const signs = [["ok", "healthy; the digit is the node’s state"], ["unhealthy", "unhealthy: a health check fails"], ["drained", "drained"],
+    ["starting", "starting"], ["suspect", "suspected (not responding)"], ["dead", "dead"], ["left", "left"],
     ["unreachable", "unreachable, but reachable by peers"], ["liar", "lying"], ["misbehaving", "banned for lying"],
     ["invented", "invented by a liar; does not exist"]];
   $("legend").replaceChildren(

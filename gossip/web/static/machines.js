@@ -1,7 +1,8 @@
 // The cluster page. It shows whether all hosts are healthy and, if not, which host has failed, since when and why.
+import { renderChecks, renderStrip } from "./details.js";
 import { renderHistoryLine, renderHistory } from "./happened.js";
 import { renderRows, refresh, updateRow, updateColumns, view } from "./table.js";
-import { duration, byId, formatClock, joinWithAnd, makeElement, typeset, setText, setUnbrokenText } from "./words.js";
+import { count, duration, byId, formatClock, joinWithAnd, makeElement, renderRemedy, typeset, setText, setUnbrokenText } from "./words.js";
 
 const TICK_MS = 1000;
 const SILENT_S = 12; // the node sends a heartbeat every 5 seconds
@@ -20,6 +21,7 @@ let source = null;
 let triedAt = 0;
 let isBroken = false;
 let announcedKey = null;
+let problemsKey = "";
 
 const now = () => (lastMessage ? lastMessage.at + Math.min(SILENT_S, (performance.now() - lastMessage.here) / 1000) : Date.now() / 1000);
 const silence = () => (lastMessage ? (performance.now() - lastMessage.here) / 1000 : 0);
@@ -112,8 +114,22 @@ async function pollPeers() {
 
 const isOnLoopback = (address) => /^(127\.|\[::1\])/.test(address);
 
+/** Show the headline's remedy and list the other problems. Unless they have changed, a text selection survives. */
+function showProblems({ remedy = "", problems = [], more_problems: more = 0 }) {
+  const key = JSON.stringify([remedy, problems, more]);
+  if (key === problemsKey) return;
+  problemsKey = key;
+  byId("remedy").hidden = !remedy;
+  byId("remedy").replaceChildren(...renderRemedy(remedy));
+  const items = problems.map((each) => makeElement("li", { "data-mark": each.severity === "warning" ? "other" : "error" },
+    typeset(each.message), " ", makeElement("span", { class: "remedy" }, ...renderRemedy(each.remedy))));
+  if (more) items.push(makeElement("li", { class: "soft" }, `and ${count(more, "more problem")}; the status command lists all`));
+  byId("problems").replaceChildren(...items);
+}
+
 /** Show the summary on the page and in the tab. Screen readers announce it only when `what` changes. */
-function showSummary({ headline, detail, title, isUnhealthy = false }, what = headline) {
+function showSummary({ headline, detail, title, isUnhealthy = false, ...rest }, what = headline) {
+  showProblems(rest);
   setUnbrokenText(byId("headline"), headline);
   setUnbrokenText(byId("detail"), typeset(detail.join(" ")));
   setText(document.querySelector("title"), `${title} · gossipd`);
@@ -130,13 +146,14 @@ function show() {
   if (!lastMessage) return;
   const me = hosts.get(own);
   setText(byId("from"), `gossipd, as seen from ${me.name}`);
-  const isAlone = hosts.size === 1 && !summary.is_ill; // the invitation must not hide a failing check
+  const isAlone = hosts.size === 1 && !summary.is_ill && me.health === "well"; // the invitation must not hide a problem or a drain
   document.querySelector("main").hidden = isAlone;
   byId("invitation").hidden = !isAlone;
   setText(byId("command"), invitation);
   setText(byId("doctor"), `${invitation.split(" --")[0]} doctor`);
+  setText(byId("how"), isOnLoopback(own) ? "This node listens on loopback only. To add a node, run this command in another terminal:" : "To add a host, run this command there, with that host’s IP address:");
   const seen = isAlone
-    ? { headline: "No other host has joined yet.", detail: [isOnLoopback(own) ? "This node listens on loopback only. To add a node, run this command in another terminal:" : "To add a host, run this command there, with that host’s IP address:"], title: "No peers" }
+    ? { ...summary, headline: "No other host has joined yet.", detail: [], title: "No peers" }
     : { ...summary, isUnhealthy: summary.is_ill };
   const isStale = silence() > (isBroken ? BROKEN_S : SILENT_S); // a stale page must never claim that all hosts are healthy
   document.body.classList.toggle("lost", isStale);
@@ -146,7 +163,7 @@ function show() {
     showSummary({ headline: `No updates for ${duration(silence())}.`, detail, title: "No updates", isUnhealthy: true }, "lost");
   } else {
     const unhealthy = all().filter((each) => each.is_ill);
-    showSummary(seen, isAlone ? "alone" : unhealthy.map((each) => each.name + each.health).sort().join());
+    showSummary(seen, isAlone ? "alone" : summary.title + unhealthy.map((each) => each.name + each.health).sort().join());
   }
   refresh((host) => updateRow(host, latest.get(host.address), now()));
   byId("changes").hidden = !document.querySelector("tr.changed");
@@ -154,17 +171,17 @@ function show() {
 
 // User input.
 
-const report = { key: "", sentences: [] }; // the latest report on the expanded host
+const report = { key: "", said: [], checks: [], strip: [] }; // the latest report on the expanded host
 
 /** Fetch the report on a host, as the shell's `explain` prints it, unless the current one is up to date. */
 async function fetchReport(host) {
-  const key = [host.address, host.health, latest.get(host.address)?.number].join();
+  const key = [host.address, host.health, host.note, latest.get(host.address)?.number].join();
   if (report.key === key) return;
-  if (!report.key.startsWith(`${host.address},`)) report.sentences = [];
+  if (!report.key.startsWith(`${host.address},`)) Object.assign(report, { said: [], checks: [], strip: [] });
   report.key = key;
   const response = await fetch(`page/story?${new URLSearchParams({ node: own, of: host.address })}`).catch(() => null);
   if (!response?.ok || report.key !== key) return;
-  report.sentences = (await response.json()).said;
+  Object.assign(report, await response.json());
   renderTable();
 }
 
@@ -174,7 +191,9 @@ function renderDetails(host) {
   const hostLines = lines.filter(({ about }) => about.includes(host.address));
   const tags = joinWithAnd(Object.entries(host.tags).map((tag) => tag.join(" ")));
   return makeElement("tr", { class: "story", role: "row" }, makeElement("td", { role: "cell" },
-    makeElement("p", {}, typeset(report.sentences.slice(1).join(" "))), // the host's row already shows the first sentence
+    makeElement("p", {}, typeset(report.said.slice(1).join(" "))), // the host's row already shows the first sentence
+    ...renderChecks(report.checks, now()),
+    ...renderStrip(report.strip, now()),
     makeElement("ol", { class: "events" }, ...hostLines.map((line) => renderHistoryLine(line, false, confirmationsOf(line), false))),
     makeElement("p", { class: "soft" }, [host.address, tags].filter(Boolean).join(": "))));
 }

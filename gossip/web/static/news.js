@@ -1,5 +1,5 @@
 // The timeline of the ring page. Identical reports from several nodes are merged into one entry with a count.
-import { visible } from "./state.js";
+import { healthOf, visible } from "./state.js";
 import { parseTimestamp } from "./time.js";
 
 const ENTRIES_MAX = 40;
@@ -13,6 +13,8 @@ const SENTENCES = {
   member_suspected: (name, line) => [line.member, `${name(line.member)} is not responding`],
   member_forgiven: (name, line) => [line.member, `${name(line.member)} rejoined`],
   member_unreachable: (name, line) => [line.member, `${name(line.member)} is unreachable, but reachable by peers`],
+  member_ill: (name, line) => [line.member, `${name(line.member)} is ${healthOf(line)}`],
+  member_well: (name, line) => [line.member, `${name(line.member)} is ${line.undrained ? "no longer drained" : "healthy"}`],
   member_blacklisted(name, line) {
     const why = { left: "left", misbehaving: "was banned for lying" }[line.reason] ?? "is dead";
     return [line.member, `${name(line.member)} ${why}`];

@@ -1,6 +1,7 @@
 // Draws the members on a ring, or on concentric rings if there are many, and the messages between them.
 //
 // Colour is never the only cue: a member's state is shown as a digit, and its status as a shape.
+import { MEMBER_STATUSES } from "./state.js";
 import { theme } from "./theme.js";
 
 const TAU = 2 * Math.PI;
@@ -274,24 +275,32 @@ class Ring {
   }
 }
 
+// The corners of the statuses that are not round, in units of a member's radius.
+const DIAMOND = [[0, -1.3], [1.3, 0], [0, 1.3], [-1.3, 0]];
+const CORNERS = {
+  liar: DIAMOND,
+  misbehaving: DIAMOND,
+  unhealthy: [[0, -1.4], [1.3, 0.85], [-1.3, 0.85]],
+  drained: [[-0.9, -0.9], [0.9, -0.9], [0.9, 0.9], [-0.9, 0.9]],
+};
+
 /** Draw a member: a disc if it is healthy, and a distinct shape for every other status. */
 export function drawMember(ctx, x, y, size, digit, status, colours) {
-  const isMember = status === "ok" || status === "suspect" || status === "liar";
-  const fill = digit === null ? colours.paper : colours.states[digit];
-  ctx.lineWidth = Math.max(1, size / 8);
+  const isMember = MEMBER_STATUSES.includes(status);
+  const solid = { liar: colours.wrong, unhealthy: colours.unhealthy, drained: colours.drained }[status];
+  const isHollow = !isMember || digit === null || status === "starting";
   ctx.beginPath();
-  if (status === "liar" || status === "misbehaving") {
-    const far = size * 1.3;
-    ctx.moveTo(x, y - far);
-    for (const [dx, dy] of [[far, 0], [0, far], [-far, 0]]) ctx.lineTo(x + dx, y + dy);
+  if (status in CORNERS) {
+    for (const [dx, dy] of CORNERS[status]) ctx.lineTo(x + dx * size, y + dy * size);
     ctx.closePath();
   } else {
     ctx.arc(x, y, isMember ? size : size * 0.8, 0, TAU);
   }
-  ctx.fillStyle = !isMember ? colours.paper : status === "liar" ? colours.wrong : fill;
+  ctx.fillStyle = solid ?? (isHollow ? colours.paper : colours.states[digit]);
   ctx.fill();
-  if (status !== "ok" && status !== "liar") {
-    ctx.strokeStyle = { suspect: colours.suspect, misbehaving: colours.wrong, invented: colours.wrong }[status] ?? colours.faint;
+  if (status !== "ok" && !solid) {
+    const isWrong = ["dead", "misbehaving", "invented"].includes(status);
+    ctx.strokeStyle = isWrong ? colours.wrong : isMember ? colours.suspect : colours.faint;
     if (status === "suspect" || status === "invented") ctx.setLineDash([size / 3, size / 4]);
     ctx.lineWidth = Math.max(1.2, size / 6);
     ctx.stroke();
@@ -308,7 +317,7 @@ export function drawMember(ctx, x, y, size, digit, status, colours) {
     }
     ctx.stroke();
   } else if (isMember && digit !== null && size >= 6) {
-    ctx.fillStyle = status === "liar" ? colours.onWrong : colours.onStates[digit];
+    ctx.fillStyle = solid ? colours.onWrong : isHollow ? colours.ink : colours.onStates[digit];
     ctx.fillText(digit, x, y + size * 0.07);
   }
 }

@@ -4,8 +4,8 @@
 // belief can be compared with the truth, and gets a verdict: right, late or wrong.
 //
 // `handleLine(line)` accepts the events of docs/EVENTS.md in chronological order, and these synthetic events:
-//   {event: "picture", node, ts, runs, strategy, trust, rows: [[address, state, timestamp, status, name, tags], …]}
-//     a snapshot of the node's member table; the first row is the node itself
+//   {event: "picture", node, ts, runs, strategy, trust, rows: [[address, state, timestamp, status, name, tags, health], …]}
+//     a snapshot of the node's member table; the first row is the node itself, and `health` is optional
 //   {event: "past", node, ts, lines: [{at, about, text}, …]}
 //     the history from before the browser connected, oldest first
 //   {event: "spread", node, ts, address, state, timestamp, known, members, took_s}
@@ -16,6 +16,8 @@
 import { parseTimestamp } from "./time.js";
 
 const REMOVED = new Set(["dead", "left", "unreachable", "misbehaving", "blocked"]);
+/** The statuses in `State.appearance` of a node that is a member. */
+export const MEMBER_STATUSES = ["ok", "unhealthy", "starting", "drained", "suspect", "liar"];
 const SIGNED = "signed, through ";
 const FLIGHTS_MAX = 2000;
 const CHANGES_MAX = 20;
@@ -24,12 +26,20 @@ const ANNOUNCEMENTS_MAX = 50;
 /** Return whether a log line declares a member dead, as opposed to departed or banned. */
 export const isDeath = ({ event, reason }) => event === "member_blacklisted" && !["left", "misbehaving"].includes(reason);
 
+/** Return the health that a "member_ill" line reports: "drained", "starting" or "unhealthy". */
+export function healthOf({ drained, failing, more_failing: more, starting }) {
+  if (typeof drained === "string") return "drained";
+  const isFailing = more > 0 || Object.keys(failing ?? {}).length > 0;
+  return !isFailing && Object.keys(starting ?? {}).length > 0 ? "starting" : "unhealthy";
+}
+
 /** A node that some log line mentions. If `hasLog`, its own log is available, so its true state is known. */
 class Node {
   constructor(address) {
     this.address = address;
     this.name = "";
     this.tags = {};
+    this.health = "ok"; // or "unhealthy", "starting" or "drained", as the node reports it
     this.hasLog = false;
     this.runs = true;
     this.end = "dead"; // or "left": how the node stopped, if `runs` is false
@@ -113,6 +123,13 @@ export class State {
     this.version++;
   }
 
+  /** Record the health that `reporter` logged for a node, unless that node's own log is there to tell. */
+  setHealth(reporter, address, health) {
+    const node = this.node(address);
+    if (node === reporter || !node.hasLog) node.health = health;
+    this.version++;
+  }
+
   /** Apply one log line. An event without a handler only advances the time and registers its node. */
   handleLine(line) {
     this.now = Math.max(this.now, parseTimestamp(line));
@@ -137,12 +154,12 @@ export class State {
   appearance(node) {
     if (node.hasLog) {
       const isLiar = node.strategy !== null;
-      const status = !node.runs ? node.end : isLiar ? "liar" : node.suspectedBy.size ? "suspect" : "ok";
+      const status = !node.runs ? node.end : isLiar ? "liar" : node.suspectedBy.size ? "suspect" : node.health;
       return { state: node.state, status };
     }
     if (this.stage) return { state: null, status: "invented" };
     const belief = this.observer?.beliefs.get(node.address);
-    return belief ? { state: belief.state, status: belief.status } : { state: null, status: "unknown" };
+    return belief ? { state: belief.state, status: belief.status === "ok" ? node.health : belief.status } : { state: null, status: "unknown" };
   }
 
   /** Judge one node's belief about another: "right", "late", "wrong", or "none" if it has no belief. */
@@ -320,7 +337,8 @@ const HANDLERS = {
     for (const address of [...node.beliefs.keys()]) if (!known.has(address)) state.forget(node, address);
     Object.assign(node, { runs: line.runs, strategy: line.strategy, hasLied: node.hasLied || line.strategy !== null });
     state.trust = line.trust ?? state.trust;
-    for (const [address, digit, timestamp, status, name, tags] of line.rows) {
+    for (const [address, digit, timestamp, status, name, tags, health] of line.rows) {
+      if (health) state.setHealth(node, address, health);
       if (!state.node(address).hasLog || address === node.address) state.setNameAndTags(state.node(address), name, tags);
       if (address !== node.address) state.setBelief(node, address, { state: digit, timestamp, status, via: "" });
       else if (node.state !== digit || !node.announcements.length) node.announce(digit, timestamp);
@@ -340,6 +358,7 @@ const HANDLERS = {
     if (isFirst) for (const each of state.nodes.values()) state.recountBeliefsAbout(each);
   },
   listener_started(state, node, line) {
+    if (!node.runs) node.health = "ok"; // a restarted node logs what is still wrong
     node.runs = true;
     state.trust = line.trust;
     if ("state" in line) node.announce(line.state, line.timestamp);
@@ -382,6 +401,8 @@ const HANDLERS = {
     if (setting === "node.name") state.setNameAndTags(node, value, node.tags);
     if (tag) state.setNameAndTags(node, node.name, { ...node.tags, [tag]: value });
   },
+  member_ill: (state, node, line) => state.setHealth(node, line.member, healthOf(line)),
+  member_well: (state, node, line) => state.setHealth(node, line.member, "ok"),
   member_suspected: (state, node, line) => state.setBelief(node, line.member, { status: "suspect" }),
   member_blacklisted(state, node, line) {
     state.setBelief(node, line.member, { status: isDeath(line) ? "dead" : line.reason });

@@ -36,7 +36,7 @@ export function updateColumns(hosts) {
   const needed = columnsFor(hosts);
   const letters = (column) => hosts.reduce((most, host) => Math.max(most, valueOf(host, column).length), column.length);
   const widthOf = (column) => {
-    if (column === "health") return "minmax(0, 15rem)"; // columns shrink in a narrow window
+    if (column === "health") return "minmax(0, 17rem)"; // columns shrink in a narrow window
     if (column === "note") return "minmax(8.2rem, 1fr)";
     const most = Math.min(letters(column), column === "address" ? 47 : 20); // a long name wraps
     return `minmax(0, ${Math.max(most * (column === "name" ? 1.1 : 0.92), Math.min(most, 6)) + 1.8}ch)`; // allow for bold names and wide digits
@@ -73,8 +73,9 @@ export function updateRow(host, latest, now) {
   if (row.renderedHost === host && row.key === key) return row; // the common case, which must be fast for 1,000 rows
   Object.assign(row, { renderedHost: host, key });
   const isHealthy = host.health === "well";
-  const signs = { ill: host.is_ill, aside: !host.is_ill && !isHealthy, well: isHealthy, changed: isNew, open: view.open === host.address };
+  const signs = { ill: host.is_ill, well: isHealthy, changed: isNew, open: view.open === host.address };
   for (const [name, isOn] of Object.entries(signs)) row.classList.toggle(name, isOn);
+  row.querySelector(".health").dataset.mark = host.mark;
   columns.forEach((column, index) => setText(column === "name" ? row.cells[index].firstChild : row.cells[index], texts[column] ?? valueOf(host, column)));
   return row;
 }

@@ -13,7 +13,7 @@ export function theme() {
 function readColours(name, isDark) {
   const style = getComputedStyle(document.documentElement);
   const colours = { name, font: style.getPropertyValue("--font") || "sans-serif" };
-  for (const each of ["paper", "ink", "soft", "faint", "line", "accent", "suspect", "wrong", "on-wrong"]) {
+  for (const each of ["paper", "ink", "soft", "faint", "line", "accent", "suspect", "unhealthy", "drained", "wrong", "on-wrong"]) {
     colours[each === "on-wrong" ? "onWrong" : each] = style.getPropertyValue(`--${each}`).trim() || "#888";
   }
   // The shades differ in lightness, so that they can be distinguished without colour vision.

@@ -44,6 +44,9 @@ export function groupBy(items, keyOf) {
   return groups;
 }
 
+/** Return the nodes for a remedy: "Fix: ", then its text, with the parts in backquotes as code. */
+export const renderRemedy = (text) => ["Fix: ", ...text.split("`").map((part, index) => (index % 2 ? makeElement("code", {}, part) : typeset(part)))];
+
 /** Create an element. Strings become text nodes, because members control their own names and tags. */
 export function makeElement(tag, attributes = {}, ...children) {
   const element = document.createElement(tag);

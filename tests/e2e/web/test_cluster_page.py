@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Browser, Page, Route
 
-from gossip.presentation.member_text import LABELS_BY_SEVERITY
+from gossip.presentation.member_text import LABELS_BY_SEVERITY, choose_mark
 from tests.support.processes import DEADLINE_S, ROOT
 
 STATIC = ROOT / "gossip" / "web" / "static"
@@ -28,6 +28,22 @@ _BROKEN = """() => [...document.querySelectorAll("h1 .whole")].filter((each) => 
 }).map((each) => each.textContent)"""
 
 
+_DETAILS = {
+    "said": [],
+    "checks": [{"name": "web", "why": "HTTP 503", "since": 900}],
+    "strip": [
+        {"start": 1000 - 86_400, "end": 1000 - 21_600, "health": "healthy"},
+        {"start": 1000 - 21_600, "end": 1000, "health": "dead"},
+    ],
+}
+_SYMBOLS = """(marks) => marks.map((mark) => {
+    const cell = document.querySelector("td.health");
+    cell.dataset.mark = mark;
+    const { backgroundColor, clipPath } = getComputedStyle(cell, "::before");
+    return [backgroundColor, clipPath];
+})"""
+
+
 def _host_row(number: int) -> dict[str, Any]:
     health = "dead" if number == _DEAD else "well"
     return {
@@ -36,7 +52,8 @@ def _host_row(number: int) -> dict[str, Any]:
         "tags": {"http": "8080", "rack": f"r{number // 40}", "role": "web", "version": "1.4.2"},
         "state": number % 10,
         "health": health,
-        "health_text": "down" if number == _DEAD else "healthy",
+        "health_text": "dead" if number == _DEAD else "healthy",
+        "mark": choose_mark(health),
         "rank": LABELS_BY_SEVERITY.index(health),
         "is_ill": number == _DEAD,
         "is_lost": number == _DEAD,
@@ -53,13 +70,15 @@ def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
     machines = [_host_row(number) for number in getattr(request, "param", range(_MEMBERS))]
     news = {"now": 1000, "own": machines[0]["address"], "is_all": True, "invitation": "gossipd"}
     verdict = {"headline": f"web-{_DEAD} is dead.", "detail": [], "title": "1 unhealthy", "is_ill": True}
+    verdict["problems"] = [{"severity": "error", "message": text, "remedy": "run `it`"} for text in "AB"]
+    machines[-1]["tags"] = {"role": "db"}
     seen = {"verdict": verdict, "machines": machines, "gone": [], "lines": [], "past": []}
     told = json.dumps(news | seen)
 
     def answer(route: Route) -> None:
         name = urlsplit(route.request.url).path.removeprefix("/").removeprefix("page/") or "machines.html"
         if name == "story":
-            route.fulfill(json={"said": []})
+            route.fulfill(json=_DETAILS)
         elif name == "machines":
             route.fulfill(content_type="text/event-stream", body=f"retry: 600000\n\ndata: {told}\n\n")
         else:
@@ -79,7 +98,7 @@ def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
 def test_the_dead_host_of_a_thousand_is_listed_first_and_nothing_is_clipped(page: Page) -> None:
     rows = page.locator("tbody tr[id]")
     assert "web-700" in rows.first.inner_text()
-    assert rows.first.locator(".health").inner_text() == "down for 1 minute"
+    assert rows.first.locator(".health").inner_text() == "dead for 1 minute"
     assert "web-700 is dead" in page.inner_text("h1")
     assert rows.count() == 500  # a browser needs seconds for 10,000
     assert page.text_content("tr.more") == "and 500 more; use the filter to find them"
@@ -96,6 +115,27 @@ def test_the_problem_of_a_lone_host_is_shown_instead_of_the_invitation(page: Pag
     page.locator("tbody tr[id]").wait_for(state="attached")
     assert "web-700" in page.inner_text("h1")
     assert page.is_visible("main") and page.is_hidden("#invitation")
+
+
+@pytest.mark.parametrize("page", [[1, _DEAD]], indirect=True)
+def test_problems_are_a_list_and_details_show_checks_and_the_last_day(page: Page) -> None:
+    page.click("tbody a:text('web-700')")
+    assert page.inner_text(".checks li") == "web: HTTP 503 for 1 minute"
+    assert page.locator("#problems li").all_text_contents() == ["A Fix: run it", "B Fix: run it"]
+    healthy, dead = (bar.bounding_box() for bar in page.locator(".strip span").all())
+    assert healthy["width"] == pytest.approx(3 * dead["width"], rel=0.02)
+    assert healthy["height"] < dead["height"]
+
+
+@pytest.mark.parametrize("page", [[1, _DEAD]], indirect=True)
+def test_each_health_has_its_own_colour_and_shape_and_a_phone_shows_only_own_tags(page: Page) -> None:
+    page.locator("tbody tr[id]").first.wait_for()
+    for scheme in ("light", "dark"):
+        page.emulate_media(color_scheme=scheme)
+        symbols = page.evaluate(_SYMBOLS, ["healthy", "unhealthy", "drained", "dead"])
+        assert [len({*each}) for each in zip(*symbols, strict=True)] == [4, 4]
+    page.set_viewport_size({"width": 390, "height": 700})
+    assert page.locator("tr.ill td.tag:visible").all_inner_texts() == ["db"]
 
 
 def test_the_filter_finds_a_host_beyond_the_row_limit(page: Page) -> None:

@@ -101,8 +101,8 @@ def test_kill_takes_a_host_down_and_the_alert_comes_when_the_page_says(visitor: 
 
 def test_the_buttons_partition_a_rack_and_fail_a_service(visitor: Visitor) -> None:
     visitor.click("Partition rack b")
-    visitor.reads("#headline", "Rack b has been unreachable since")
-    visitor.reads("#messages", "Rack b has been unreachable since .*: [a-z]+-[0-9], [a-z]+-[0-9]")
+    visitor.reads("#headline", "Rack b has been unresponsive since")
+    visitor.reads("#messages", "Rack b has been unresponsive since .*: [a-z]+-[0-9], [a-z]+-[0-9]")
     visitor.click("heal rack b")
     visitor.reads("#headline", "All 5 hosts are healthy")
     visitor.click("Fail a check on db-2")

@@ -104,7 +104,7 @@ def test_a_node_is_killed_and_revived_from_the_page(demo: Demo) -> None:
     demo.sees("#member-status", "Dead")
     demo.sees("#summary", "3 members · 1 dead")
     demo.terminal.wait_line(r".* web-2 \(.*\) is dead: (?!.*refuse).*")  # the whole host is gone
-    demo.sees("#story", re.compile("down (for|since)"))  # without another click
+    demo.sees("#story", re.compile("dead (for|since)"))  # without another click
     demo.page.click("#read")
     demo.sees("#table", "No longer contacted: dead")
     demo.page.click("text=Revive host")
@@ -194,11 +194,11 @@ def test_behind_nginx_the_page_updates_live_and_reconnects(
     expect(headline).to_have_text("All 2 hosts are healthy.", timeout=1000 * DEADLINE_S)
     other.kill()
     expect(headline).to_have_text(
-        re.compile("gossipd on web-2 has been down since ..:.. UTC"), timeout=1000 * DEADLINE_S
+        re.compile("gossipd on web-2 has been dead since ..:.. UTC"), timeout=1000 * DEADLINE_S
     )
     page.keyboard.press("j")
     page.keyboard.press("Enter")
-    expect(page.locator(".story")).to_contain_text("is down: connection refused")
+    expect(page.locator(".story")).to_contain_text("is dead: connection refused")
     context.close()
 
 
@@ -216,6 +216,21 @@ def in_browser(page: Page, script: str) -> Any:
         const verdict = (one, other) => state.verdict(state.node(one), state.node(other));
     """
     return page.evaluate(f"{start} {script} }}")
+
+
+def test_the_ring_shows_the_health_that_members_report(demo: Demo) -> None:
+    found = in_browser(
+        demo.page,
+        """
+        line(A, "member_added", { member: B, state: 1, timestamp: 10 });
+        const reports = [{ failing: { web: "" } }, { drained: "" }, { starting: { web: "" } }, null];
+        return reports.map((fields) => {
+            line(A, fields ? "member_ill" : "member_well", { member: B, ...fields });
+            return state.appearance(state.node(B)).status;
+        });
+        """,
+    )
+    assert found == ["unhealthy", "drained", "starting", "ok"]
 
 
 def test_the_reducer_knows_who_is_wrong(demo: Demo) -> None:

@@ -24,8 +24,9 @@ from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.presentation import member_text, outage, outage_text
-from gossip.web.cluster_feed import build_host_rows, build_timeline, read_alerting_state, summarize_cluster
+from gossip.web.cluster_feed import build_host_rows, build_timeline
 from tests.support.fake_node import FakeNodeApi
+from tests.support.problems import read_outages_in_status, summarize_page
 
 AGO_S = 720.0
 WALL = time()
@@ -107,31 +108,31 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
 @pytest.mark.parametrize(
     ("found", "headline", "more"),
     [
-        (dead(5), f"m5 has been down {T}", ["no response", "Still healthy: web 9/10."]),
-        (dead(5, why="refused"), f"gossipd on m5 has been down {T}", ["The host is still reachable."]),
-        (dead(5, 6, 7, 8), f"Rack b has been unreachable {T}", ["m5, m6, m7, m8."]),
-        (dead(5, 6, 7, 8, why="reset"), f"Rack b has been down {T}", ["m5, m6, m7, m8."]),
-        (dead(3, 4), f"2 of 12 hosts have been down {T}", ["m3, m4", "No healthy db hosts remain."]),
+        (dead(5), f"m5 has been dead {T}", ["no response", "Still healthy: web 9/10."]),
+        (dead(5, why="refused"), f"gossipd on m5 has been dead {T}", ["The host is still up."]),
+        (dead(5, 6, 7, 8), f"Rack b has been unresponsive {T}", ["m5, m6, m7, m8."]),
+        (dead(5, 6, 7, 8, why="reset"), f"Rack b has been dead {T}", ["m5, m6, m7, m8."]),
+        (dead(3, 4), f"2 of 12 hosts have been dead {T}", ["m3, m4", "No healthy db hosts remain."]),
         (
             dead(5, 6, 7, 8, 12),
-            f"5 of 12 hosts have been down {T}",
+            f"5 of 12 hosts have been dead {T}",
             ["m5, m6, m7, m8, m12. This includes every host in rack b."],
         ),
         (
             [*dead(5, 6, 7, 8, why="reset"), *dead(9, ago_s=120)],
-            f"m9 has been down {LATER}",
-            [f"Rack b has been down {T}: m5, m6, m7, m8.", "Still healthy: web 5/10."],
+            f"m9 has been dead {LATER}",
+            [f"Rack b has been dead {T}: m5, m6, m7, m8.", "Still healthy: web 5/10."],
         ),
         (dead(*range(5, 13)), f"Rack a has been unable to reach 8 other hosts {T}", []),
         (
             dead(5, ago_s=30, unsteady_s=90.0),
             f"m5 has been flapping {LATELY}",
-            ["t is currently down (no response)"],
+            ["t is currently dead (no response)"],
         ),
         (
             dead(5, ago_s=30, unsteady_s=30.0),
             f"m5 has been flapping {JUST}",
-            ["t is currently down (no response)"],
+            ["t is currently dead (no response)"],
         ),
         (
             [failing(2, web="HTTP 503")],
@@ -165,8 +166,8 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
         ),
         (
             [view for each in range(6, 13) for view in dead(each, ago_s=90_000 * each)],  # one a day
-            f"m6 has been down since {member_text.format_time_with_age(WALL - 540_000, WALL)}",
-            ["m7 has been down since"],
+            f"m6 has been dead since {member_text.format_time_with_age(WALL - 540_000, WALL)}",
+            ["m7 has been dead since"],
         ),
         (
             [replace(view, status="misbehaving") for view in dead(5, why="misbehaving")],
@@ -180,10 +181,10 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
                 *dead(7, 8, why="reset", ago_s=31),
             ],
             f"m9 has been flapping since {member_text.format_utc_clock(WALL - 32)} UTC",
-            [f"Rack b has been down since {member_text.format_utc_clock(WALL - 33)} UTC: m5, m6, m7, m8."],
+            [f"Rack b has been dead since {member_text.format_utc_clock(WALL - 33)} UTC: m5, m6, m7, m8."],
         ),
-        (dead(5, why="no gossip"), f"m5 has been down {T}", ["probe failed: no gossip"]),
-        (dead(5, ago_s=90_000), f"m5 has been down {LONG_AGO}", ["no response"]),
+        (dead(5, why="no gossip"), f"m5 has been dead {T}", ["probe failed: no gossip"]),
+        (dead(5, ago_s=90_000), f"m5 has been dead {LONG_AGO}", ["no response"]),
         (
             [failing(2, web="", db="")],
             f"Health check web has been failing on m2 {T}",
@@ -196,16 +197,16 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
             f"Health check db has been failing on all 12 hosts {T}",
             ["slow"],
         ),
-        (dead(3), f"m3 has been down {T}", ["Still healthy: db 1/2."]),
+        (dead(3), f"m3 has been dead {T}", ["Still healthy: db 1/2."]),
         (
             [*dead(5, 6), *dead(9, 10, 11, 12, why="refused", ago_s=AGO_S - 30)],
-            f"gossipd in rack c has been down since {member_text.format_utc_clock(WALL - AGO_S + 30)} UTC",
+            f"gossipd in rack c has been dead since {member_text.format_utc_clock(WALL - AGO_S + 30)} UTC",
             [
-                "The hosts are still reachable: m9, m10, m11, m12.",
-                f"2 of 12 hosts have been down {T}: m5, m6.",
+                "The hosts are still up: m9, m10, m11, m12.",
+                f"2 of 12 hosts have been dead {T}: m5, m6.",
             ],
         ),
-        (dead(5, ago_s=72_000), f"m5 has been down {AGES}", ["no response"]),
+        (dead(5, ago_s=72_000), f"m5 has been dead {AGES}", ["no response"]),
     ],
     ids=count(),  # the sentences have the time, and all workers must find the same tests
 )
@@ -216,18 +217,19 @@ def test_alerts_web_ui_and_shell_agree(
     node = Node(found)
     now = read_cluster_state(node, WALL)
     hosts = build_host_rows(node, now, WALL)  # type: ignore[arg-type]
-    page = summarize_cluster(now, hosts, [])
-    text, status = strip_identity(format_alert(node)), " ".join(run_command(node, "status").lines[1:])
+    page = summarize_page(node, WALL)
+    text, status = strip_identity(format_alert(node)), read_outages_in_status(node)
     assert page.headline == f"{headline}." and page.is_unhealthy
     assert text.startswith(headline) and status.startswith(headline)
+    below = " ".join([*page.detail, *(each.message for each in page.problems)])
     for each in more:
         assert each in text
-        assert outage_text.capitalize_first(each) in " ".join(page.detail) or each in " ".join(page.detail)
+        assert outage_text.capitalize_first(each) in below or each in below
     if len(found) == 1:
         (only,) = found
         assert f"{only.name} (role {only.tags['role']}, {only.address})" in format_alert(node)
         assert f"Role: {only.tags['role']}. Address: {only.address}." in page.detail
-    assert "M3" not in " ".join(page.detail)  # it is called m3
+    assert "M3" not in below  # it is called m3
     for view in found:
         output = run_command(node, f"explain {view.address}").lines[0]
         assert f" {member_text.format_label(hosts[view.address].health)} " in output, (
@@ -264,9 +266,8 @@ def test_alerts_web_ui_and_shell_agree_for_arbitrary_conditions(monkeypatch: pyt
     for seed in range(300):
         rng = Random(seed)
         node = Node([arbitrary_host(rng, number) for number in rng.sample(range(2, 13), rng.randint(1, 7))])
-        now = read_cluster_state(node, WALL)
-        page = summarize_cluster(now, build_host_rows(node, now, WALL), [])  # type: ignore[arg-type]
-        status = " ".join(run_command(node, "status").lines[1:])
+        page = summarize_page(node, WALL)
+        status = read_outages_in_status(node)
         if any(map(causes_alert, node.found)):
             output = page.headline.removesuffix(".")
             assert status.startswith(output) and strip_identity(format_alert(node)).startswith(output), seed
@@ -282,7 +283,7 @@ def test_history_reads_the_same_in_the_web_ui_and_the_shell() -> None:
     node.history._add(HistoryEntry(WALL + 100, "dead", make_host(9).entry.address, "m9", "refused"))
     everyone = [*node.members(), *node.gone]
     lines = [f"{each.who} {each.what}" for each in build_timeline(node.history.entries_by_id(), everyone)]
-    assert lines == ["Rack b is unreachable: no response from 4 hosts", "m9 is down: connection refused"]
+    assert lines == ["Rack b is unresponsive: no response from 4 hosts", "m9 is dead: connection refused"]
     shown = [" ".join(line.split()[1:]) for line in run_command(node, "history").lines]
     assert shown == lines
 
@@ -294,7 +295,7 @@ def test_history_distinguishes_shared_names_and_forgotten_from_blocked() -> None
     for member in (a, b, c):
         node.history.handle_event(MemberUnblocked(member), WALL + 60)
     assert [" ".join(line.split()[1:]) for line in run_command(node, "history").lines] == [
-        "m5 (10.0.0.5:5001) and m5 (10.0.0.6:5001) are down: connection refused",
+        "m5 (10.0.0.5:5001) and m5 (10.0.0.6:5001) are dead: connection refused",
         "c was blocked by an operator",
         "m5 (10.0.0.5:5001) and m5 (10.0.0.6:5001) were forgotten by an operator",
         "c is no longer blocked",
@@ -326,10 +327,10 @@ def test_history_distinguishes_shared_names_and_forgotten_from_blocked() -> None
 )
 def test_the_web_ui_reports_a_healthy_cluster(fields: dict[str, Any], headline: str, more: list[str]) -> None:
     node = Node([make_host(5, **fields)])
-    now = read_cluster_state(node, WALL)
-    page = summarize_cluster(now, build_host_rows(node, now, WALL), [])  # type: ignore[arg-type]
-    assert (page.headline, page.detail, page.is_unhealthy) == (headline, more, False)
-    assert len(run_command(node, "status").lines) == 1
+    page = summarize_page(node, WALL)
+    assert (page.headline, page.detail, page.is_unhealthy) == (headline, [], False)
+    assert [each.message for each in page.problems] == more
+    assert not read_outages_in_status(node)
     output = run_command(node, "explain 10.0.0.5:5001").lines[0]
     assert ("drained" in output) == ("drained" in headline)
 
@@ -352,10 +353,9 @@ def test_the_web_ui_shows_a_starting_host_but_not_as_an_outage(
     others: list[MemberView], headline: str, title: str
 ) -> None:
     node: Any = Node([starting(5), *others])
-    now = read_alerting_state(node, WALL)
-    page = summarize_cluster(now, build_host_rows(node, now, WALL), [])
+    page = summarize_page(node, WALL)
     assert (page.headline, page.title, page.is_unhealthy) == (headline, title, bool(others))
-    assert page.detail[-1] == f"m5 has been starting {T}: waiting for health check web (HTTP 503)."
+    assert page.problems[-1].message == f"m5 has been starting {T}: waiting for health check web (HTTP 503)."
 
 
 def test_an_alert_does_not_name_a_starting_host() -> None:
@@ -370,8 +370,8 @@ def test_an_alert_does_not_name_a_starting_host() -> None:
 def test_an_ambiguous_name_comes_with_the_address() -> None:
     old, new = dead(5)[0], replace(dead(6)[0], name="m5")
     assert format_alert(Node([old, new])).startswith(
-        f"2 of 12 hosts have been down {T}: m5 (10.0.0.5:5001), m5 (10."
+        f"2 of 12 hosts have been dead {T}: m5 (10.0.0.5:5001), m5 (10."
     )
     node = Node([new])
     node.gone.append(replace(old, status="left"))
-    assert format_alert(node).startswith(f"m5 (role web, 10.0.0.6:5001) has been down {T}: no response. ")
+    assert format_alert(node).startswith(f"m5 (role web, 10.0.0.6:5001) has been dead {T}: no response. ")

@@ -19,7 +19,6 @@ from gossip.alerts import notifier as notifier_module
 from gossip.alerts.formatting import compose_alert
 from gossip.alerts.notifier import Notifier
 from gossip.commands import show
-from gossip.commands.explain import read_cluster_state
 from gossip.commands.registry import run_command
 from gossip.config.loader import flatten_tables, load_settings
 from gossip.core.effects import Instant
@@ -30,8 +29,8 @@ from gossip.sim.network import isolate
 from gossip.sim.node import SimNode
 from gossip.sim.world import SimulatedWorld
 from gossip.util.program import FROM_PYTHON_OPTION
-from gossip.web.cluster_feed import build_host_rows, summarize_cluster
 from tests.support.fake_node import FakeNodeApi
+from tests.support.problems import read_outages_in_status, summarize_page
 
 _CHAT = "exec:true"
 
@@ -153,12 +152,11 @@ class AlertingCluster:
         return [re.sub(r" \(role \w+, [\d.:]+\)", "", text) for _, text in self.posts]
 
     def status(self, at: int = 1) -> str:
-        return " ".join(run_command(self.nodes[self.address(at)], "status").lines[1:])
+        return read_outages_in_status(self.nodes[self.address(at)])
 
     def page(self, at: int = 1) -> str:
         console, wall = self.nodes[self.address(at)], self.instant().wall
-        now = read_cluster_state(console, wall)
-        verdict = summarize_cluster(now, build_host_rows(console, now, wall), [])
+        verdict = summarize_page(console, wall)
         return " ".join([verdict.headline, *verdict.detail])
 
     def history(self, at: int = 1) -> list[str]:

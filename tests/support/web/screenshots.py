@@ -24,20 +24,22 @@ _SIZE = {"width": 1200, "height": 700}
 def _save(page: Page, name: str) -> None:
     """Write what a page shows to docs/. With few colours, the file has a third of the size."""
     picture = Image.open(BytesIO(page.screenshot())).convert("RGB")
-    picture.quantize(128, dither=Image.Dither.NONE).save(ROOT / "docs" / f"{name}.png", optimize=True)
+    picture.quantize(256, dither=Image.Dither.NONE).save(ROOT / "docs" / f"{name}.png", optimize=True)
 
 
 def take_cluster(browser: Browser, home: Path) -> None:
-    """Show what `make run` opens, after a host has been killed and the alert has been sent."""
+    """Show what `make run` opens, after a check has failed, a host has died and the alerts have been sent."""
     demo = Terminal(home, (*GOSSIPD, "demo", "--listen", f"{HOST}:5001", "--change-every-s", "0"))
     try:
         page = browser.new_page(
-            viewport={"width": 1280, "height": 560}, device_scale_factor=1.5, color_scheme="light"
+            viewport={"width": 1280, "height": 730}, device_scale_factor=1.5, color_scheme="light"
         )
         page.goto(demo.wait_line(r"web UI:  (\S+)")[1])
         page.wait_for_selector("text=All 5 hosts are healthy")
-        page.click("[aria-label='Kill web-2']")
+        page.click("[aria-label='Fail a check on db-1']")
         page.wait_for_selector("#messages li", timeout=120_000)
+        page.click("[aria-label='Kill web-2']")
+        page.wait_for_selector("#messages li:has-text('web-2')", timeout=120_000)
         page.wait_for_selector("text=confirmed by")
         _save(page, "cluster")
     finally:

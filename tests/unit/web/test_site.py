@@ -134,7 +134,7 @@ def test_the_cluster_feed_sends_all_hosts_then_differences_then_heartbeats(
     gone = news()
     assert gone["gone"] == [str(PEER)] and not gone["machines"]
     (line,) = gone["lines"]  # simultaneous events are one line
-    assert (line["who"], line["what"]) == (f"{PEER} and {BAD}", "are down: connection refused")
+    assert (line["who"], line["what"]) == (f"{PEER} and {BAD}", "are dead: connection refused")
 
 
 def test_a_browser_can_ask_where_members_disagree() -> None:
@@ -151,7 +151,7 @@ def test_a_browser_gets_the_history_from_before_it_connected() -> None:
     batches = event_feed.EventFeed([node]).stream()
     next(batches)
     past, picture = lines_of(batches)
-    assert past["lines"] == [{"at": 2, "about": str(PEER), "text": f"{PEER} is down: connection refused"}]
+    assert past["lines"] == [{"at": 2, "about": str(PEER), "text": f"{PEER} is dead: connection refused"}]
     assert picture["event"] == "picture"
 
 
