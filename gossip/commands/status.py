@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 
 import msgspec
 
@@ -16,7 +17,7 @@ from gossip.commands.problems import find_host_problems, list_problems
 from gossip.config.lint import find_setting_warnings
 from gossip.core.settings import resolve_checks
 from gossip.core.text import format_count
-from gossip.core.views.models import round_seconds
+from gossip.core.views.models import MemberView, round_seconds
 from gossip.presentation import member_text
 from gossip.presentation.outage_text import format_outage
 from gossip.util.slices import in_slices
@@ -35,13 +36,13 @@ def format_status(node: NodeApi, state: ClusterState) -> list[str]:
     name = as_text.escape_text(local_name(node))
     identity = [name, str(status.own.address), f"state {status.own.state}", f"round {status.round}"]
     identity += as_text.format_lab_modes(status.strategy, status.trust)
-    counts = ", ".join(f"{number} {health}" for health, number in count_by_health(state).items())
+    members = f"{format_count(len(state.members), 'member', 'members')} ({_format_counts(state.members)})"
     rows = [
         ("node", ", ".join(filter(None, identity))),
         ("version", __version__),
         ("ready", "yes" if is_ready(node) else "no"),
         ("encryption", _describe_encryption(node)),
-        ("members", counts),
+        ("cluster", ", ".join(filter(None, [members, _format_counts(state.tombstones)]))),
         ("problems", str(len(problems) or "none")),
     ]
     first, *others = align_columns(rows)
@@ -49,10 +50,14 @@ def format_status(node: NodeApi, state: ClusterState) -> list[str]:
     return [heading, *others, *(_format_problem(each, state.wall) for each in problems)]
 
 
-def count_by_health(state: ClusterState) -> dict[str, int]:
-    """Count the current and former members by the word for their condition, the healthy ones first."""
-    views = in_slices([*state.members, *state.tombstones])
-    labels = Counter(member_text.describe_condition(view).label for view in views)
+def _format_counts(views: Sequence[MemberView]) -> str:
+    """Format the number of hosts in each condition: `3 healthy, 1 drained`."""
+    return ", ".join(f"{number} {health}" for health, number in _count_by_health(views).items())
+
+
+def _count_by_health(views: Sequence[MemberView]) -> dict[str, int]:
+    """Count current or former members by the word for their condition, the healthy ones first."""
+    labels = Counter(member_text.describe_condition(view).label for view in in_slices(views))
     order = ("well", *member_text.LABELS_BY_SEVERITY)
     return {member_text.format_label(label): labels[label] for label in order if label in labels}
 
@@ -92,7 +97,7 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
         "version": __version__,
         "is_ready": is_ready(node),
         "tls_mode": settings.tls.mode,
-        "health": None if state is None else count_by_health(state),
+        "health": None if state is None else _count_by_health([*state.members, *state.tombstones]),
         "problems": msgspec.to_builtins(problems),
         "setting_warnings": [*find_setting_warnings(settings)],
         "is_called": status.is_reachable,

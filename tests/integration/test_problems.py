@@ -230,7 +230,7 @@ def test_a_healthy_node_has_no_problem_in_any_view():
         f"version     {read_status(node)['version']}",
         "ready       yes",
         "encryption  off",
-        "members     3 healthy",
+        "cluster     3 members (3 healthy)",
         "problems    none",
     )
     page = read_page(ClusterFeed(node, "").stream())
