@@ -17,6 +17,7 @@ from gossip.commands.completion import Suggestion
 from gossip.commands.line_completion import complete_line
 from gossip.commands.overview import NodeOverview
 from gossip.commands.registry import CommandResult, run_command
+from gossip.commands.status import is_ready
 from gossip.commands.trace import format_traced_event
 from gossip.core.events import Event
 from gossip.util.slices import enable_time_slicing
@@ -97,7 +98,7 @@ class LocalShell:
 
     def toolbar(self) -> str:
         """Return the status line under the prompt. Never blocks."""
-        return as_text.format_toolbar(self._node.status())
+        return as_text.format_toolbar(self._node.status(), is_ready=is_ready(self._node))
 
     def fetch_overview(self) -> NodeOverview | None:
         """Return the node's overview. Only `RemoteShell` ever returns None."""

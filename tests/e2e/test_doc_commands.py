@@ -86,7 +86,7 @@ def test_the_cluster_of_the_readme(tmp_path: Path) -> None:
     starts = re.findall(r"^    (python .*)", text, re.MULTILINE)
     (table,) = re.findall(r"(?:^    (?!python ).*\n)+", text, re.MULTILINE)
     started = "".join(f"    $ {start} &\n" for start in starts)
-    met = "    web-1> status\n    ... 3 members ...\n"
+    met = "    web-1> status\n    ... 3 members ...\n    ...\n"
     killed = f"    $ kill -9 %3\n    web-1> members\n{table}"
     follow_in(tmp_path, typed_steps(started + met + killed))
 
@@ -99,6 +99,7 @@ def test_the_members_in_the_shell(tmp_path: Path) -> None:
     $ python gossipd.py --listen 127.0.0.1:5005 --name db-05 --tag role=db --join :5001 &
     lb-01> status
     ... 4 members ...
+    ...
     $ kill -9 %3; kill %4
 """
     steps = typed_steps(before.replace("join :", "join 127.0.0.1:") + part("docs/SHELL.md", "The shell"))

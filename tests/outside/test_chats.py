@@ -109,7 +109,7 @@ def test_ntfy_delivers_a_death_and_dozens_of_failing_services(
     nodes[-1].kill()
     wait_until(lambda: len(heard) > 0, lambda: nodes[0].log()[-3000:])
     assert re.fullmatch(
-        rf"gossipd on web-{MACHINES}-ü+…ü+ \(.*\) has been down since .*\.", heard[0]["message"]
+        rf"gossipd on web-{MACHINES}-ü+…ü+ \(.*\) has been dead since .*\.", heard[0]["message"]
     )
     assert heard[0]["priority"] == 5
     broken.touch()

@@ -48,7 +48,7 @@ MAY_IMPORT = {
     "demo": "core util config net log web agent sim",
     "testing": "core util config api commands client sim",
     "cli": "core presentation util config net log commands control shell discovery alerts web agent deploy "
-    "sim load demo",
+    "api sim load demo",
 }
 MAY_IMPORT_NODE = {"gossip.core.adversarial_node", "gossip.agent.daemon", "gossip.sim", "tools"}
 

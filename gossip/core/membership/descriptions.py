@@ -61,6 +61,7 @@ def health_events(before: Record | None, record: Record) -> list[ev.Event]:
     if previous == failure:
         return []
     name = record_name(record)
+    was_drained = previous is not None and previous.drained is not None
     if failure is not None:
         reasons = {check.name: check.why for check in failure.failing}
         return [
@@ -74,8 +75,9 @@ def health_events(before: Record | None, record: Record) -> list[ev.Event]:
                 drained=failure.drained,
                 starting={check.name: check.why for check in failure.starting},
                 affects=failure.scopes,
+                undrained=was_drained and failure.drained is None,
             )
         ]
     assert previous is not None
     unhealthy_s = max(0, record.incarnation_ms // 1000 - previous.since)
-    return [ev.MemberHealthy(record.address, unhealthy_s, name)]
+    return [ev.MemberHealthy(record.address, unhealthy_s, name, undrained=was_drained)]

@@ -51,6 +51,7 @@ class HistoryEntry(Struct, frozen=True):
         after_s: How long the preceding condition lasted, such as an absence or flapping.
         failing, more_failing, drained, affects: Why the host is unhealthy, as in `MemberUnhealthy`.
         is_renamed: Whether `detail` begins with the member's new name.
+        undrained: Whether a drain ended with this "ill" or "well" entry.
     """
 
     at: float
@@ -64,6 +65,7 @@ class HistoryEntry(Struct, frozen=True):
     drained: str | None = None
     is_renamed: bool = False
     affects: Mapping[str, tuple[str, ...]] = {}
+    undrained: bool = False
 
 
 class History:
@@ -195,6 +197,9 @@ class History:
                 self.append("false", member, at)
             case ev.MemberUnhealthy(failing=failing, more_failing=0, drained=None) if not failing:
                 self.version += 1  # it is only starting, which is part of its join or restart
+                if event.undrained:
+                    name = self._get_name(event.member)
+                    self._add(HistoryEntry(at, "well", event.member, name, undrained=True))
             case ev.MemberHealthy(member) if not self._has_open_health_entry(member):
                 self._healthy_since[member] = at
                 self.version += 1
@@ -209,10 +214,12 @@ class History:
                     more_failing=event.more_failing,
                     drained=event.drained,
                     affects=event.affects,
+                    undrained=event.undrained,
                 )
                 self._add(entry)
-            case ev.MemberHealthy(member, after_s):
-                self.append("well", member, at, after_s=after_s)
+            case ev.MemberHealthy(member, after_s, undrained=undrained):
+                name = self._get_name(member)
+                self._add(HistoryEntry(at, "well", member, name, after_s=after_s, undrained=undrained))
             case ev.MemberBlocked(member):
                 self.append("blocked", member, at)
             case ev.MemberUnblocked(member):
@@ -290,7 +297,7 @@ class History:
                     return  # its return is already logged; the new record came a moment later
             elif last.kind == new.kind == "ill" and _failure_signature(last) == _failure_signature(new):
                 # Only a check's output changed. Some checks print a different number each time.
-                self._log.replace(new.member, entry_id, replace(new, at=last.at))
+                self._log.replace(new.member, entry_id, replace(new, at=last.at, undrained=last.undrained))
                 self.version += 1
                 return
             elif last.kind == new.kind and new.kind in _COALESCED_KINDS:

@@ -86,7 +86,7 @@ def test_one_death_causes_one_alert_and_the_webhook_secret_stays_hidden(spawn: S
         sent = messages(tmp_path)[1]
         assert (
             str(sent["text"]).startswith("gossipd on web-3 (")
-            and ") has been down since " in str(sent["text"])
+            and ") has been dead since " in str(sent["text"])
             and sent["alive"] == 3
         )
         wait_until(

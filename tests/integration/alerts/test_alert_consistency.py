@@ -9,7 +9,7 @@ from tests.support.alerts.simulated_cluster import AlertingCluster
 
 def test_alert_status_and_page_agree_on_a_host_that_dies_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     site = AlertingCluster(monkeypatch, 5)
-    for headline in ("m5 has been down since", "m5 has been flapping since"):
+    for headline in ("m5 has been dead since", "m5 has been flapping since"):
         site.kill(5)
         site.wait(12)
         assert site.status().startswith(headline)
@@ -34,8 +34,8 @@ def test_replacing_a_dead_host_causes_a_recovery_alert(monkeypatch: pytest.Monke
     site.add(5, name="m2")
     site.wait(60)
     assert [text.partition(" since")[0] for text in site.chat()] == [
-        "m2 has been down",
-        "m2 (10.0.0.5:5001) is back up after 20 seconds.",
+        "m2 has been dead",
+        "m2 (10.0.0.5:5001) is back after 20 seconds.",
     ]
 
 
@@ -46,12 +46,12 @@ def test_a_dead_process_is_reported_as_a_dead_host_once_the_host_goes_silent(
     site.kill(2, silent=False)
     site.wait(30)
     assert (
-        site.chat()[-1].startswith("gossipd on m2 has been down since ")
-        and "host is still reachable" in site.status()
+        site.chat()[-1].startswith("gossipd on m2 has been dead since ")
+        and "host is still up" in site.status()
     )
     site.kill(2)
     site.wait(300)
-    assert site.status() in site.chat()[-1] and "m2 has been down since" in site.status()
+    assert site.status() in site.chat()[-1] and "m2 has been dead since" in site.status()
     assert site.status().endswith("no response.")
 
 
@@ -116,7 +116,7 @@ def test_a_host_that_flapped_long_ago_is_reported_as_dead(
     site.wait(700)
     site.kill(2)
     site.wait(20)
-    assert site.chat()[-1].startswith("m2 has been down since") and site.status() in site.chat()[-1]
+    assert site.chat()[-1].startswith("m2 has been dead since") and site.status() in site.chat()[-1]
 
 
 def test_no_reminder_for_a_service_that_recovered_while_peers_restarted(

@@ -38,7 +38,7 @@ def test_one_alert_and_one_all_clear_whichever_nodes_have_the_setting(monkeypatc
     assert alerts(site) == [LEFT]
     site.revive(2)
     site.wait(90)
-    assert (alerts(site), absent(site)) == ([LEFT, "m2 is back up after 2 minutes."], [])
+    assert (alerts(site), absent(site)) == ([LEFT, "m2 is back after 2 minutes."], [])
 
 
 def test_the_alert_is_off_by_default(monkeypatch):
@@ -82,10 +82,10 @@ def test_a_replacement_ends_the_alert_and_its_death_does_not_revive_it(site):
     site.wait(90)
     site.add(102, name="m2")
     site.wait(60)
-    assert alerts(site)[1:] == ["m2 (10.0.0.102:5001) is back up after 1 minute."]
+    assert alerts(site)[1:] == ["m2 (10.0.0.102:5001) is back after 1 minute."]
     site.kill(102)
     site.wait(90)
-    assert len(alerts(site)) == 3 and "has been down" in alerts(site)[2] and absent(site) == []
+    assert len(alerts(site)) == 3 and "has been dead" in alerts(site)[2] and absent(site) == []
 
 
 @pytest.mark.parametrize("is_retired", [False, True])

@@ -37,7 +37,7 @@ def test_a_failure_that_a_drain_hid_gets_no_recovery_alert() -> None:
 def test_a_host_that_returns_with_a_failing_check_is_no_all_clear() -> None:
     story = run_steps(1, [FAILS, (20, "crash", (2, True)), (50, "boot", (2,)), PASSES], end_s=60)
     host, check = story.chat()[2:]
-    assert host.startswith("m2 is back up") and host.endswith("Health checks are failing on m2.")
+    assert host.startswith("m2 is back") and host.endswith("Health checks are failing on m2.")
     assert check.startswith("Health check web is passing again on m2")
 
 
@@ -50,4 +50,4 @@ def test_a_host_whose_tombstone_was_removed_gets_a_recovery_alert(monkeypatch: p
     site.wait(30)
     site.revive(2)
     site.wait(60)
-    assert [text[:13] for text in site.chat()] == ["m2 has been d", "m2 is back up"]
+    assert [text[:16] for text in site.chat()] == ["m2 has been dead", "m2 is back after"]

@@ -192,7 +192,7 @@ def test_report_uses_local_time(zone: None) -> None:
     found = MemberReport(A, tombstone_view(A, "refused", 240, 7.5, 2, _member(A)), (), NOW, HAPPENED)
     lines = explain.format_report(found)
     assert "In the last 24 hours it joined at 00:23 and was restarted twice." in lines
-    assert lines[-1] == "  02:49  is down: connection refused"
+    assert lines[-1] == "  02:49  is dead: connection refused"
     assert "it joined at 21:23 UTC" in " ".join(member_text.format_member_report(found))
 
 
@@ -200,14 +200,14 @@ def test_report_uses_local_time(zone: None) -> None:
 def test_report_of_a_dead_host(zone: None) -> None:
     row = tombstone_view(A, "refused", 240, 7.5, 2, replace(_member(A), name="web-7", tags={"rack": "d"}))
     assert explain.format_report(MemberReport(A, row, (), NOW, HAPPENED)) == [
-        "web-7 (127.0.0.1:5001) has been down for 4 minutes.",
+        "web-7 (127.0.0.1:5001) has been dead for 4 minutes.",
         "Connections are refused: the host is up, but gossipd is not running.",
         "In the last 24 hours it joined at 21:23 and was restarted twice.",
         "state 7, rack=d",
         "  21:23  joined",
-        "  22:30  restarted (down for a few seconds)",
+        "  22:30  restarted (stopped for a few seconds)",
         "  22:46  restarted",
-        "  23:49  is down: connection refused",
+        "  23:49  is dead: connection refused",
     ]
 
 
@@ -230,9 +230,9 @@ def test_many_user_events_do_not_hide_the_hosts_condition() -> None:
         ({"contradicts": True}, "is distrusted. It sent false information:"),
         (
             {"unreachable_s": 60.0},
-            "has been reachable only indirectly for 1 minute. Other members can reach it,",
+            "has been unreachable for 1 minute. Other members can reach it,",
         ),
-        ({"unsteady_s": 600.0}, "has been flapping for 10 minutes. It keeps going down and coming back"),
+        ({"unsteady_s": 600.0}, "has been flapping for 10 minutes. It keeps dying and coming back"),
         (
             {"ill": "", "ill_since": NOW - 660, "failing": (FailingCheck("web", 1, "HTTP 503"),)},
             "has been unhealthy for 11 minutes. The host",
@@ -261,7 +261,7 @@ def test_history_of_all_members() -> None:
     fake_node.history.append("dead", BAD, time.time(), "refused")
     more, *latest = run_command(fake_node, "history").lines
     assert (more, len(latest)) == ("(5 earlier; --all shows them)", 20)
-    assert re.fullmatch(rf"\d\d:\d\d  {BAD} +is down: connection refused", latest[-1])
+    assert re.fullmatch(rf"\d\d:\d\d  {BAD} +is dead: connection refused", latest[-1])
     assert len(run_command(fake_node, "history --all").lines) == 25
     assert len(run_command(fake_node, f"history {PEER.port} --all").lines) == 24
     (death,) = run_command(fake_node, "history dead").lines

@@ -21,7 +21,7 @@ from tests.support.processes import settings, wait_until
 
 _SIZE = 12
 _RACK = 4
-_HOST_DOWN = r"web-7 \(\S+\) has been down"
+_HOST_DOWN = r"web-7 \(\S+\) has been dead"
 _FOUND = ("member_blacklisted", "member_ill")
 
 
@@ -220,7 +220,7 @@ def freeze_process(site: HostCluster) -> None:
 OUTAGES = (
     OutageScenario("process", "a process is killed", kill_process, _HOST_DOWN),
     OutageScenario("machine", "a host is offline", disconnect_host, _HOST_DOWN),
-    OutageScenario("rack", "a rack is partitioned", partition_rack, "Rack b has been unreachable"),
+    OutageScenario("rack", "a rack is partitioned", partition_rack, "Rack b has been unresponsive"),
     OutageScenario(
         "half",
         "half of the network is partitioned from the other",

@@ -92,19 +92,19 @@ RACK_B = [view(number, "timeout") for number in range(5, 9)]
         (
             [view(number) for number in range(5, 9)],
             {"kind": "back"},
-            "Rack b is back up after 12 minutes: web-5, web-6, web-7, web-8.",
+            "Rack b is back after 12 minutes: web-5, web-6, web-7, web-8.",
         ),
-        ([view(3), view(5)], {"kind": "back"}, "2 hosts are back up after 12 minutes: web-3, web-5."),
+        ([view(3), view(5)], {"kind": "back"}, "2 hosts are back after 12 minutes: web-3, web-5."),
         (
             [view(3, "timeout")],
             {"suppressed": {view(4).entry.address: 2, view(5).entry.address: 1}},
-            "web-3 (role web, 10.0.0.3:5001) has been down since 08:00 UTC: no response. "
+            "web-3 (role web, 10.0.0.3:5001) has been dead since 08:00 UTC: no response. "
             "Still healthy: web 11/12. Rate limiting suppressed 3 other failures on web-4, web-5.",
         ),
         (
             RACK_B,
             {"kind": "again", "first_sender": view(1).entry.address},
-            "Unresolved after 12 minutes: Rack b has been unreachable since 08:00 UTC: web-5, web-6, "
+            "Unresolved after 12 minutes: Rack b has been unresponsive since 08:00 UTC: web-5, web-6, "
             "web-7, web-8. Still healthy: web 8/12. "
             "This is a reminder; web-1 was responsible for the first alert.",
         ),
@@ -117,7 +117,7 @@ def test_an_alert_names_the_cause(lost: list[MemberView], more: dict[str, object
 @pytest.mark.parametrize(
     ("service", "often", "now"),
     [
-        ("", f"{WEB_3} has been flapping since", f"{WEB_3} has been down since"),
+        ("", f"{WEB_3} has been flapping since", f"{WEB_3} has been dead since"),
         (
             "web",
             f"Health check web has been flapping on {WEB_3} since",
@@ -201,7 +201,7 @@ def test_an_alert_fits_all_size_limits_and_counts_what_it_omits(kind: str, rest:
     text = alert_for([view(2, "timeout"), *lost], kind, **more)
     assert len(text.encode()) <= 2000
     first, *others = re.split(r"(?<=\.) ", text.removeprefix("Unresolved after 12 minutes: "))
-    assert first.startswith("web-2 is back up" if kind == "back" else "web-2 (role web, 10.0.0.2:5001) has")
+    assert first.startswith("web-2 is back" if kind == "back" else "web-2 (role web, 10.0.0.2:5001) has")
     assert next(each for each in others if " on " in each).startswith("Health check all")
     found = re.search(rf" (\d+) more health checks are {rest}\.", text)
     assert found is not None
@@ -223,7 +223,7 @@ def test_the_backlog_of_an_unreachable_receiver_fits_into_one_alert(mark: str) -
     text = compose_alert(PendingAlert("lost", incidents), context).text
     found = re.search(r"(\d+) more hosts are affected\. Still healthy: web 1/40\.", text)
     assert len(text.encode()) <= 2000 and text.startswith("1-") and found is not None
-    assert text.count(" has been down since ") + int(found[1]) == len(dead)
+    assert text.count(" has been dead since ") + int(found[1]) == len(dead)
 
 
 def listed_hosts(text: str) -> list[str]:

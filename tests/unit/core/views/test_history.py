@@ -32,7 +32,7 @@ def test_death_and_rejoin_are_logged_with_cause_and_duration() -> None:
     history.handle_event(ev.MemberBlacklisted(A, "refused", 1.0), BEGAN + 1)
     history.handle_event(ev.MemberRejoined(A, 0, 190.0), BEGAN + 191)
     assert format_entries(history) == [
-        "web-1 is down: connection refused",
+        "web-1 is dead: connection refused",
         "web-1 is back after 3 minutes",
     ]
     assert history.healthy_since(A) == BEGAN + 191
@@ -42,7 +42,7 @@ def test_an_address_that_never_was_a_member_does_not_die() -> None:
     history, _ = make_history(was_member=lambda member: member == A)
     for member in (B, A):
         history.handle_event(ev.MemberBlacklisted(member, "refused", 1.0), BEGAN)
-    assert format_entries(history) == ["web-1 is down: connection refused"]
+    assert format_entries(history) == ["web-1 is dead: connection refused"]
     history.handle_event(ev.MemberRejoined(B, 0, 9.0), BEGAN + 9)
     assert format_entries(history)[1:] == [f"{B} joined"]
 
@@ -52,7 +52,7 @@ def test_a_drained_hosts_death_is_logged_as_a_leave() -> None:
     records[A].health_failure = SimpleNamespace(drained="new disk")
     history.handle_event(ev.MemberBlacklisted(A, "timeout", 1.0), BEGAN)
     history.handle_event(ev.MemberRejoined(A, 0, 700.0), BEGAN + 700)
-    assert format_entries(history) == ["web-1 restarted (down for 11 minutes)"]
+    assert format_entries(history) == ["web-1 restarted (stopped for 11 minutes)"]
 
 
 def test_health_changes_are_logged() -> None:
@@ -60,10 +60,14 @@ def test_health_changes_are_logged() -> None:
     for number in range(3):
         history.handle_event(ev.MemberUnhealthy(A, "", 1, failing={"web": f"HTTP 50{number}"}), BEGAN)
     history.handle_event(ev.MemberUnhealthy(A, "", 1, drained="new disk"), BEGAN)
-    history.handle_event(ev.MemberHealthy(A, 700.0), BEGAN + 700)
+    history.handle_event(ev.MemberHealthy(A, 700.0, undrained=True), BEGAN + 700)
+    history.handle_event(ev.MemberUnhealthy(A, "", 1, failing={"web": ""}), BEGAN + 700)
+    history.handle_event(ev.MemberHealthy(A, 700.0), BEGAN + 1400)
     assert format_entries(history) == [
         "web-1 is failing health check web (HTTP 502)",
         "web-1 is drained: new disk",
+        "web-1 is no longer drained",
+        "web-1 is failing health check web",
         "web-1 is healthy again after 11 minutes",
     ]
 
@@ -101,7 +105,7 @@ def test_restarts_are_detected_with_and_without_a_leave() -> None:
     history.handle_event(ev.EntryRefreshed(A, 0, 1_000_100, "first-hand"), BEGAN + 100)
     history.handle_event(ev.MemberBlacklisted(A, "left", 1.0), BEGAN + 200)
     history.handle_event(ev.MemberRejoined(A, 0, 24.0), BEGAN + 224)
-    assert format_entries(history) == ["web-1 restarted", "web-1 restarted (down for 20 seconds)"]
+    assert format_entries(history) == ["web-1 restarted", "web-1 restarted (stopped for 20 seconds)"]
 
 
 def test_changes_of_a_record_are_described_in_plain_language() -> None:
@@ -130,7 +134,7 @@ def test_a_noisy_member_cannot_evict_the_history_of_others() -> None:
         history.handle_event(ev.MemberUnreachable(member, B), BEGAN)
         for number in range(MAX_HISTORY_ENTRIES):
             history.handle_event(ev.UserEventReceived(member, "deploy", str(number)), BEGAN)
-    assert format_entries(history)[0] == f"{B} is down: no response"
+    assert format_entries(history)[0] == f"{B} is dead: no response"
     for member in loud:
         first, *_, last = history.entries_for(member)
         assert (first.kind, last.detail) == ("unreachable", "deploy 499"), "nor what happened to itself"
