@@ -63,7 +63,7 @@ def check_receivers(urls: Sequence[str], failing: Mapping[str, str]) -> Iterator
             is_certain = urlsplit(receiver.url).scheme == "http" or isinstance(
                 error.__cause__, ConnectionRefusedError
             )
-            found = f"cannot reach {receiver.name} ({error.stage}): {error.reason}"
+            found = f"cannot connect to {receiver.name} ({error.stage}): {error.reason}"
             do = f"check notify.urls, the network and https_proxy, then confirm with {test}"
             yield Finding("mend" if is_certain else "note", "notify", found, do)
 

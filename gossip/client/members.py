@@ -271,7 +271,7 @@ class NodeFailed(GossipError):
 
 
 class NodeGone(GossipError):
-    """The node is unreachable or has exited, or the Cluster is closed."""
+    """The node does not respond or has exited, or the Cluster is closed."""
 
 
 class Refused(GossipError):

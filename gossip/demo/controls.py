@@ -94,7 +94,7 @@ class DemoControls:
         """Like `_find_node`, but also raise ValueError if the node is dead."""
         node = self._find_node(params)
         if not node.is_up:
-            raise ValueError(f"{node.display_name} is down; revive it first")
+            raise ValueError(f"{node.display_name} is not running; revive it first")
         return node
 
     def _set_state(self, params: ActionParams) -> None:

@@ -289,7 +289,7 @@ class HostUpdate:
                     if session.has_events or not lost_at:
                         lost_at = time.monotonic()
                     if time.monotonic() > lost_at + limit_s:
-                        problem = f"the command may still be running, but the host is unreachable: {error}"
+                        problem = f"the command may still be running, but the host does not respond: {error}"
                         raise DeployError(self._describe_timeout(problem, limit_s)) from None
             self._show_progress("connection lost; reconnecting")
             self._pause(_RECHECK_S)

@@ -61,7 +61,7 @@ def build_parser() -> CommandLineParser:
     add(
         "--force",
         action="store_true",
-        help="proceed even if other hosts are down or a host still gets traffic",
+        help="proceed even if other hosts are dead or a host still gets traffic",
     )
     add("--dry-run", action="store_true", help="only print the order of the hosts and check SSH access")
     add("--json", action="store_true", help="print one line of JSON per host")

@@ -66,6 +66,7 @@ class Refutations:
         # Members that no request has asked for their uptime: restored ones, or admitted by a silent request.
         self._unasked = dict.fromkeys(members)
         self._wall_offset_s = now.wall - now.mono
+        self._resumed_at = -inf  # after a possible suspend
 
     # This node as the suspect.
 
@@ -118,9 +119,9 @@ class Refutations:
         """Store the uptime, if any, in a member's own reply to a request that started at `began`."""
         self._drop_bounds_after_suspend(now)
         reading = find_uptime(reply)
-        if reading is not None:
+        if reading is not None and began >= self._resumed_at:
             member.uptime = tighten_bound(member.uptime, reading, began, now.mono)
-        if asks_for_uptime(request):
+        if asks_for_uptime(request) and began >= self._resumed_at:
             self._unasked.pop(member.address, None)
         elif not request and member.record is not None:
             put_bounded(self._unasked, member.address, None, self._settings.current.gossip.max_members)
@@ -150,4 +151,5 @@ class Refutations:
             for member in self._members.values():
                 member.uptime = None
             self._unasked = dict.fromkeys(self._members)
+            self._resumed_at = now.mono
         self._wall_offset_s = offset_s
