@@ -50,7 +50,7 @@ def test_the_receivers_of_a_planned_node_are_tried(capsys: pytest.CaptureFixture
     port, closed = free_ports(2)
     own = settings(notify__urls=f"http://{HOST}:{closed}/hook")
     assert main(["doctor", "--listen", f"{HOST}:{port}", *own]) == 1
-    assert f"cannot reach http://{HOST}:{closed}/" in capsys.readouterr().out
+    assert f"cannot connect to http://{HOST}:{closed}/" in capsys.readouterr().out
 
 
 def test_passing_checks_without_any_sender_of_alerts_get_a_note(
