@@ -379,7 +379,7 @@ class Node:
     def _refute_if_accused(self, line: bytes, stream: Stream, out: Output, now: Instant) -> None:
         """Flood a refutation if a `#suspect` line shows that several neighbours suspect this node."""
         is_accusation = parse_suspect(line) == self.local_record.address and not is_relayed_probe(line)
-        if is_accusation and stream.is_authenticated:
+        if is_accusation:  # on any stream: a busy seed has had no time to verify its clients
             refutation = self._refutations.answer_accusation(stream.peer, now)
             if refutation is not None:
                 self._broadcaster.broadcast(out, refutation)
@@ -394,12 +394,13 @@ class Node:
         if refutation is None or member is None:
             return
         self._indirect_probes.withdraw(member.address, stream_id)
-        verdict = self._refutations.judge(member, refutation, now)
+        detector = self.membership.detector
+        verdict = self._refutations.judge(member, refutation, detector.congestion.allowance_s, now)
         if verdict == "forged":  # or a peer could keep this node busy with signatures
             self._broadcaster.close_stream(stream_id, out, now)
         if verdict != "accepted":
             return
-        evidence = self.membership.detector.handle_refutation(member, now.mono)
+        evidence = detector.handle_refutation(member, now.mono)
         if evidence is not None:
             out.events += self.membership.change_state(member.address, evidence, now)
             self._requests.cancel_liveness_probe(member.address, out)

@@ -21,7 +21,7 @@ While the window is small, the node also skips most anti-entropy pulls.
 Failure detection never waits for the window and ignores peer delay, so a member cannot slow it down by
 replying late. It depends on local delay alone, through the *allowance*: extra time, which is 0 unless this
 node's own host is overloaded. The allowance lengthens the death timeout, spreads out the probes that
-suspicions trigger, and delays the next dial after a failed one.
+suspicions trigger, extends the life of a refutation, and delays the next dial after a failed one.
 
 An overloaded listener *sheds* load: it closes new connections before the TLS handshake. That halves the
 window, and the request is repeated with back-off instead of counting against the peer. Anybody can close a

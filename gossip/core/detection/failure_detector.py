@@ -51,7 +51,7 @@ _ACK_GRACE_S = 20.0  # for this long after an ack, peers' suspicions do not shor
 _MAX_REPORTS_PER_PEER = 8  # unconfirmed suspicions accepted from one peer
 _REPORT_BACKOFF_S, _REPORT_BACKOFF_MAX_S = 10.0, 600.0  # exponential back-off for a repeated suspicion
 _ACK_WAIT_S = 1.0  # how long to wait for an ack before probing an unreachable member that a peer suspects
-REFUTATION_SPREAD_S = 1.25  # for this long after a refutation, peers' suspicions may be older than it
+_REFUTATION_SPREAD_S = 1.25  # a trip to the farthest neighbour and back
 _SLOW_MEMORY_S = 10.0  # for this long after its refutation, a member is expected to reply late
 _MAX_BACKDATE_S = 1.0  # how much silence before the first probe counts towards the timeout
 _RELAY_SHARE = 0.4  # of `suspicion.silent_s`: the least time that relays get
@@ -137,7 +137,7 @@ class FailureDetector:
         suspicion = member.suspicion
         reports = self._peer_reports.setdefault(source, {})
         has_recent_ack = suspicion.unreachability is not None and now - suspicion.last_ack_at < _ACK_GRACE_S
-        if suspicion.failed_probes or has_recent_ack or now < member.refuted_at + REFUTATION_SPREAD_S:
+        if suspicion.failed_probes or has_recent_ack or now < self.refutation_spread_at(member):
             return False
         previous = reports.get(member.address)
         if previous is None:
@@ -157,6 +157,10 @@ class FailureDetector:
             suspicion.next_probe_at = now + _ACK_WAIT_S
             self.request_indirect_probe(member.address)
         return True
+
+    def refutation_spread_at(self, member: Member) -> float:
+        """Return until when peers' suspicions of a member may be older than its last refutation."""
+        return member.refuted_at + _REFUTATION_SPREAD_S + self.congestion.allowance_s / 2
 
     def due_probes(self, now: float) -> list[Address]:
         """Return the members whose next probe is due."""
@@ -242,7 +246,7 @@ class FailureDetector:
         """Judge a recent refutation. Return None if it explains nothing: a slow member refuses no connection.
 
         The refutation says nothing about this node's own link, so a member that has needed acks before is
-        probed again, as after another ack.
+        probed again, as after another ack, once it has had time to recover.
         """
         suspicion = member.suspicion
         if suspicion.refusals:
@@ -250,9 +254,12 @@ class FailureDetector:
         member.refuted_at = now
         if suspicion.unreachability is None:
             self.clear_suspicion(member)
-        elif suspicion.failed_probes:
-            return self._count_ack_after_failure(member, now)
-        return Evidence.REFUTATION
+            return Evidence.REFUTATION
+        evidence = self._count_ack_after_failure(member, now) if suspicion.failed_probes else None
+        rested_at = now + _SLOW_MEMORY_S + self._rng.uniform(0, _SLOW_MEMORY_S + self.congestion.allowance_s)
+        suspicion.unreachability.retry_at = max(suspicion.unreachability.retry_at, rested_at)
+        member.suspicion.next_probe_at = suspicion.unreachability.retry_at
+        return evidence or Evidence.REFUTATION
 
     def handle_rejoin_by_ack(self, member: Member, now: float) -> None:
         """Probe a member that an ack revived. One more failure and ack will make it unreachable."""
@@ -382,7 +389,7 @@ class FailureDetector:
         if unreachability.is_confirmed:
             self._mark_weak_link(member.address, now)
             self.version += member.state is not MemberState.UNREACHABLE
-        wait_s = backoff_s(_RETRY_S, unreachability.acks, _RETRY_MAX_S)
+        wait_s = backoff_s(_RETRY_S, unreachability.acks, _RETRY_MAX_S) + self.congestion.allowance_s
         unreachability.retry_at = now + jitter(wait_s, 0.2, self._rng)
         member.suspicion = Suspicion(
             next_probe_at=unreachability.retry_at,

@@ -25,7 +25,7 @@ from hashlib import blake2b
 from math import inf
 from typing import NamedTuple, Protocol
 
-from gossip.core.detection.failure_detector import REFUTATION_SPREAD_S, FailureDetector
+from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.effects import Instant, Output, SendLines
 from gossip.core.events import Event
 from gossip.core.peers import Member, PeerProtocol
@@ -228,15 +228,16 @@ class IndirectProbes:
 
         Just after a refutation, wait until the peers that accept it have withdrawn their nonces.
         """
-        withdrawn_at = self._membership.members[target].refuted_at + REFUTATION_SPREAD_S
-        due = self._deferred.get(target, now + _DEFERRED_INTERVAL_S)
+        detector = self._membership.detector
+        withdrawn_at = detector.refutation_spread_at(self._membership.members[target])
+        due = self._deferred.get(target, now + _DEFERRED_INTERVAL_S + detector.congestion.allowance_s / 4)
         self._deferred[target] = max(due, withdrawn_at)
 
     def _can_reach(self, target: Address) -> bool:
         """Return whether a direct probe of a member is likely to fetch an ack."""
         member = self._membership.members[target]
-        is_failing = member.suspicion.failed_probes > 0 or member.suspicion.unreachability is not None
-        return member.protocol is PeerProtocol.NATIVE and not is_failing
+        is_available = self._membership.detector.is_available(target) and not member.suspicion.failed_probes
+        return member.protocol is PeerProtocol.NATIVE and is_available
 
     def _take_probe_budget(self, target: Address, now: float) -> bool:
         """Charge a direct probe of `target` to a waiting member's host. Return False if none can afford it.

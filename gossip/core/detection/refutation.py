@@ -126,14 +126,17 @@ class Refutations:
         elif not request and member.record is not None:
             put_bounded(self._unasked, member.address, None, self._settings.current.gossip.max_members)
 
-    def judge(self, member: Member, refutation: Refutation, now: Instant) -> Verdict:
-        """Accept a refutation once, if it is genuine and provably recent."""
+    def judge(self, member: Member, refutation: Refutation, allowance_s: float, now: Instant) -> Verdict:
+        """Accept a refutation once, if it is genuine and provably recent.
+
+        An overload delays both the line and the request that dates it, so `allowance_s` extends the limit.
+        """
         self._drop_bounds_after_suspend(now)
         signed_at = member.uptime.earliest_time(refutation.uptime) if member.uptime is not None else None
         if signed_at is None or member.record is None or refutation.key != member.record.key:
             return "ignored"
         is_new = signed_at >= member.refutation_signed_at + _MIN_ACCEPTED_INTERVAL_S
-        is_recent = signed_at > now.mono - self._settings.current.suspicion.silent_s
+        is_recent = signed_at > now.mono - self._settings.current.suspicion.silent_s - allowance_s
         if not (is_new and is_recent):
             return "ignored"
         if not self._local.verify(refutation.line, refutation.key):
