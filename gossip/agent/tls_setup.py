@@ -50,6 +50,8 @@ def load_tls(
 
 def watch_expiry(tls: TlsPolicy, stopping: Flag) -> None:
     """Run `TlsPolicy.check_expiry` regularly, with or without traffic. Blocks until `stopping` is set."""
+    if not (tls.settings.cert or tls.settings.ca):  # secrets and passes never expire, so save the wake-ups
+        return
     enable_time_slicing()  # for a large CRL
     while not stopping.wait(_EXPIRY_CHECK_INTERVAL_S):
         tls.check_expiry()
