@@ -89,6 +89,7 @@ from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.core.wire.signing import SignatureScheme
 
 _MIN_WAKE_DELAY_S = 0.02
+_MAX_SUSPECTS_PER_DIAL = 64
 
 
 class Node:
@@ -205,7 +206,8 @@ class Node:
         self.membership.detector.observe_timer_lag(late_s, now.mono)
         self._refutations.observe_timer_lag(late_s)
         if late_s > self._settings.current.streams.silent_s:
-            # Peers may have declared this node dead. A new incarnation makes them retry.
+            # Peers suspect this node, or have declared it dead. A new incarnation makes the latter retry.
+            self._broadcaster.broadcast(out, self._refutations.refute(now))
             self._broadcaster.announce(out, now)
         if timer is Timer.ROUND:
             self._begin_round(out, now)
@@ -427,7 +429,7 @@ class Node:
         """
         names = {str(address): [address] for address in addresses} if found is None else found
         out = Output(events=self._join_schedule.handle_lookup(names))
-        self.membership.tombstones.seeds = frozenset(addresses)
+        self.membership.tombstones.set_seeds(frozenset(addresses), now.mono)
         reused = [address for address in addresses if address in self.membership.reused_addresses]
         for address in [*self._join_schedule.addresses_to_pull(addresses, now.mono), *reused]:
             if self._requests.may_open(address):
@@ -529,6 +531,10 @@ class Node:
             out.effects.append(SendLines(evicted, END + b"\n"))
             self._broadcaster.close_stream(evicted, out, now)
         out.effects.append(SendLines(stream_id, self.local_record.line + b"\n" + self._leave_line))
+        for suspect in self.membership.detector.suspects()[:_MAX_SUSPECTS_PER_DIAL]:
+            if suspect != peer and self.table.record_of(suspect) is not None:  # `peer` may reach it
+                probe = self._indirect_probes.build_indirect_probe(suspect, now)
+                out.effects.append(SendLines(stream_id, probe + b"\n"))
         # Pull only now that the stream is open, or updates in between would be missed. A stream that this one
         # replaces was open until now, so then none was.
         if not replaced:

@@ -365,9 +365,9 @@ class ReplyHandler:
         member = self._table.get(peer)  # a strike may have banned it
         key = member.record.key if member is not None and member.record is not None else None
         if member is not None:
-            member.last_rtt_s = now.mono - reply.request.began
             request = reply.request
             self._refutations.observe_reply(member, request.payload, reply.raw.data, request.began, now)
+            member.last_rtt_s = now.mono - request.began
         if key is not None:  # a legacy peer's RTT includes waiting for the end of its table
             self._membership.detector.observe_rtt(peer, reply.request.began, now.mono)
             self._streams.authenticate(peer, key)

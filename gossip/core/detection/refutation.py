@@ -87,8 +87,11 @@ class Refutations:
         self._accused_at[neighbour] = now.mono
         if len(self._accused_at) < _ACCUSERS:
             return None
-        if not (self._was_slow or self._budget.try_take(None, _REFILL_S, now.mono)):
-            return None
+        may_refute = self._was_slow or self._budget.try_take(None, _REFILL_S, now.mono)
+        return self.refute(now) if may_refute else None
+
+    def refute(self, now: Instant) -> bytes:
+        """Return a new refutation to flood."""
         self._was_slow = False
         self._accused_at = {}
         self._refuted_at = now.mono
@@ -123,7 +126,7 @@ class Refutations:
             member.uptime = tighten_bound(member.uptime, reading, began, now.mono)
         if asks_for_uptime(request) and began >= self._resumed_at:
             self._unasked.pop(member.address, None)
-        elif not request and member.record is not None:
+        elif not request and member.record is not None and member.last_rtt_s is None:  # its first reply
             put_bounded(self._unasked, member.address, None, self._settings.current.gossip.max_members)
 
     def judge(self, member: Member, refutation: Refutation, allowance_s: float, now: Instant) -> Verdict:

@@ -222,10 +222,20 @@ class Tombstones:
             longest_s = max(self.max_retry_delay_s(tombstone.retries), self._shared_delay_s(tombstone))
             delay = longest_s * self._rng.uniform(0.6, 1.0)
         if tombstone.address in self.seeds and not tombstone.is_banned:
-            base_s = self._settings.current.blacklist.blacklist_base_s
-            delay = min(delay, base_s * self._rng.uniform(0.5, 1.5))
+            delay = min(delay, self._draw_seed_delay_s())
         self._set_retry_time(tombstone, mono + delay)
         return delay
+
+    def set_seeds(self, seeds: Set[Address], mono: float) -> None:
+        """Store what `node.join` resolves to, and bring the retries of new seeds forward."""
+        for tombstone in filter(None, map(self.get, sorted(seeds - self.seeds))):
+            retry_at = mono + self._draw_seed_delay_s()
+            if not tombstone.is_banned and retry_at < tombstone.retry_at:
+                self._set_retry_time(tombstone, retry_at)
+        self.seeds = seeds
+
+    def _draw_seed_delay_s(self) -> float:
+        return self._settings.current.blacklist.blacklist_base_s * self._rng.uniform(0.5, 1.5)
 
     def _shared_delay_s(self, tombstone: Tombstone) -> float:
         """Return the delay at which long-departed members share their retries, or 0 for any other node."""

@@ -43,7 +43,7 @@ def test_a_node_that_accepts_replayed_acks_is_caught(monkeypatch: pytest.MonkeyP
     assert search.main(["--seed", "1", "--steps", numbers]) == 1
 
 
-def accept_any_newer_refutation(_, member, line, __):
+def accept_any_newer_refutation(_, member, line, *__):
     is_newer = line.uptime.ms > member.refutation_signed_at
     member.refutation_signed_at = max(member.refutation_signed_at, line.uptime.ms)
     return "accepted" if is_newer else "ignored"

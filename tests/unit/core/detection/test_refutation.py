@@ -56,13 +56,18 @@ def test_two_accusers_get_one_refutation_that_another_node_accepts():
     assert OWN not in observer.node.membership.detector
 
 
-@pytest.mark.parametrize("second", ["same neighbour", "relay", "unauthenticated", "about another member"])
+def test_a_busy_seed_counts_the_accusation_of_a_client_that_it_has_not_verified():
+    world = Accused()
+    assert not world.refutes(world.to_a)
+    assert world.refutes(world.open_inbound(C)[0], ACCUSATION)
+
+
+@pytest.mark.parametrize("second", ["same neighbour", "relay", "about another member"])
 def test_only_a_second_members_own_accusation_counts(second):
     world = Accused()
     stream, line = {
         "same neighbour": lambda: (world.open_inbound(A)[0], ACCUSATION),
         "relay": lambda: (world.to_b, encode_relayed_probe(OWN, [b"17"])),
-        "unauthenticated": lambda: (world.open_inbound(C)[0], ACCUSATION),
         "about another member": lambda: (world.to_b, encode_suspect(A, [b"17"])),
     }[second]()
     assert not world.refutes(world.to_a)
