@@ -697,7 +697,8 @@ class Node:
 
     def mark_request_started(self, peer: Address, now: Instant) -> None:
         """Restart the clock of an open request that had to wait for another connection to the peer."""
-        self._requests.require(peer).began = now.mono
+        request = self._requests.require(peer)
+        request.began_wall, request.began = now
 
     def abandon_request(self, peer: Address, now: Instant) -> None:
         """Close an open request that will have no result, without blaming the peer."""

@@ -366,7 +366,8 @@ class ReplyHandler:
         key = member.record.key if member is not None and member.record is not None else None
         if member is not None:
             request = reply.request
-            self._refutations.observe_reply(member, request.payload, reply.raw.data, request.began, now)
+            began = Instant(request.began_wall, request.began)
+            self._refutations.observe_reply(member, request.payload, reply.raw.data, began, now)
             member.last_rtt_s = now.mono - request.began
         if key is not None:  # a legacy peer's RTT includes waiting for the end of its table
             self._membership.detector.observe_rtt(peer, reply.request.began, now.mono)

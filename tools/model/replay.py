@@ -471,7 +471,9 @@ def _skip_refutation_check(safeguard: str) -> AbstractContextManager[Any]:
     """Return a context in which every refutation passes one of the observer's checks."""
     judge = Refutations.judge
 
-    def accept(refutations: Refutations, member: Member, refutation: Refutation, now: Instant) -> Verdict:
+    def accept(
+        refutations: Refutations, member: Member, refutation: Refutation, allowance_s: float, now: Instant
+    ) -> Verdict:
         bound = member.uptime
         if safeguard == "NO_REPEAT_CHECK":
             member.refutation_signed_at = -inf
@@ -484,7 +486,7 @@ def _skip_refutation_check(safeguard: str) -> AbstractContextManager[Any]:
         elif safeguard == "NO_AGE_CHECK" and bound is not None:
             age_s = now.mono - (bound.earliest_time(refutation.uptime) or 0.0)
             now = Instant(now.wall - age_s, now.mono - age_s)
-        return judge(refutations, member, refutation, now)
+        return judge(refutations, member, refutation, allowance_s, now)
 
     return patch.object(Refutations, "judge", accept)
 

@@ -430,8 +430,8 @@ def _count_failure(suspicion: Suspicion, reason: str, began: float, now: float) 
     if suspicion.failing_since is None:
         suspicion.failing_since = began
         suspicion.relays_asked_at = now
-    elif suspicion.refusals and reason != _REFUSED:  # the network has changed, so relays get another chance
-        suspicion.relays_asked_at = now
+    elif suspicion.unreachability is not None and suspicion.failed_probes == suspicion.refusals == 1:
+        suspicion.relays_asked_at = now  # a long pause has followed that refusal, so ask them once more
     if reason == _RESET:
         suspicion.silent_since = None
     elif suspicion.silent_since is None:

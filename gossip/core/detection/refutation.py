@@ -66,7 +66,6 @@ class Refutations:
         # Members that no request has asked for their uptime: restored ones, or admitted by a silent request.
         self._unasked = dict.fromkeys(members)
         self._wall_offset_s = now.wall - now.mono
-        self._resumed_at = -inf  # after a possible suspend
 
     # This node as the suspect.
 
@@ -118,13 +117,17 @@ class Refutations:
                 self._unasked[address] = None  # to the back, until it has replied
         return [address for address in due if address in self._unasked]
 
-    def observe_reply(self, member: Member, request: bytes, reply: bytes, began: float, now: Instant) -> None:
+    def observe_reply(
+        self, member: Member, request: bytes, reply: bytes, began: Instant, now: Instant
+    ) -> None:
         """Store the uptime, if any, in a member's own reply to a request that started at `began`."""
         self._drop_bounds_after_suspend(now)
+        if now.wall - began.wall > now.mono - began.mono + _MAX_SLEW_S:  # it may predate that suspend
+            return
         reading = find_uptime(reply)
-        if reading is not None and began >= self._resumed_at:
-            member.uptime = tighten_bound(member.uptime, reading, began, now.mono)
-        if asks_for_uptime(request) and began >= self._resumed_at:
+        if reading is not None:
+            member.uptime = tighten_bound(member.uptime, reading, began.mono, now.mono)
+        if asks_for_uptime(request):
             self._unasked.pop(member.address, None)
         elif not request and member.record is not None and member.last_rtt_s is None:  # its first reply
             put_bounded(self._unasked, member.address, None, self._settings.current.gossip.max_members)
@@ -157,5 +160,4 @@ class Refutations:
             for member in self._members.values():
                 member.uptime = None
             self._unasked = dict.fromkeys(self._members)
-            self._resumed_at = now.mono
         self._wall_offset_s = offset_s

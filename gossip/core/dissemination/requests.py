@@ -40,6 +40,7 @@ class OpenRequest(Struct):
     payload: bytes
     began: float
     timeout_s: float
+    began_wall: float
     probes: list[PendingProbe] = field(default_factory=list)
     is_liveness_probe: bool = False
     repeat_at: float | None = None
@@ -120,7 +121,7 @@ class RequestScheduler:
         """
         probes = self._membership.probe_queue.take_for(peer) if probes is None else probes
         timeout_s = timeout_s or self._settings.current.pull.pull_timeout_s
-        self._open[peer] = OpenRequest(purpose, payload, now.mono, timeout_s, probes)
+        self._open[peer] = OpenRequest(purpose, payload, now.mono, timeout_s, now.wall, probes)
         return SendRequest(peer, purpose, payload, timeout_s)
 
     def close(self, peer: Address, now: Instant, *, answered: bool | None) -> OpenRequest:
