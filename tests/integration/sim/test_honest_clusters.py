@@ -39,6 +39,10 @@ PLANS = {
         nodes=3, faults=(LateStart((3,), 0, 10), Cut((3,), 10, 5, others=(2,), how="unreachable"))
     ),
     "the first node returns without data": Plan(nodes=3, faults=(Restart((1,), 10, 195, how="leave"),)),
+    "the first node returns after the others have restarted": Plan(
+        nodes=3,
+        faults=(Restart((1,), 10, 240, how="leave"), Restart((2, 3), 70, 20, how="leave", keeps_data=True)),
+    ),
     "a site restarts without data": Plan(
         nodes=4,
         seeds={1: (1,), 2: (1,), 3: (3,), 4: (3,)},

@@ -186,6 +186,25 @@ def test_a_forward_jump_of_the_wall_clock_may_be_a_suspend_and_voids_the_uptime(
     assert world.accepts(world.refutation(A))
 
 
+def test_an_uptime_from_a_request_that_was_open_during_a_suspend_is_ignored():
+    world = Observer()
+    world.start_probe()
+    world.wall_ahead = 3600
+    world.reply(A, world.record(A), world.uptime())
+    assert not world.accepts(world.refutation(A))
+
+
+def test_a_neighbour_that_is_dialled_during_a_suspicion_is_asked_to_relay():
+    world = Observer()
+    world.admit(D)
+    world.suspect()
+    stream = world.next_stream()
+    sent = sent_lines(world.node.handle_outbound_stream(stream, D, world.now))[stream]
+    assert sent[-1] == encode_suspect(A, parse_nonces(sent[-1]))
+    world.receive(stream, world.ack(A, nonces=parse_nonces(sent[-1])))
+    assert world.status == "ok"
+
+
 def test_a_refutation_on_an_unauthenticated_stream_is_ignored():
     world = Observer()
     assert world.receive(world.open_inbound(D)[0], world.refutation(A)) == Output()

@@ -56,6 +56,14 @@ def test_two_accusers_get_one_refutation_that_another_node_accepts():
     assert OWN not in observer.node.membership.detector
 
 
+@pytest.mark.parametrize(("late_s", "refutes"), [(2.5, False), (2.75, True)])
+def test_after_a_long_pause_a_node_refutes_before_it_reads_any_accusation(late_s, refutes):
+    world = Accused()
+    world.mono += late_s
+    sent = sent_lines(world.node.handle_timer(Timer.ROUND, world.now)).get(world.to_a, [])
+    assert any(line.startswith(REFUTE) for line in sent) is refutes
+
+
 def test_a_busy_seed_counts_the_accusation_of_a_client_that_it_has_not_verified():
     world = Accused()
     assert not world.refutes(world.to_a)
