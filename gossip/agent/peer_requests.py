@@ -45,7 +45,7 @@ class PeerRequests:
         """Kill the request to `peer` if it is in a `cancellable` block. Never blocks."""
 
         def kill(request: Greenlet) -> None:
-            if self._cancellable.get(peer) is request:  # it may have its reply by now
+            if request in self._cancellable.values():  # it may have its reply by now
                 request.throw()
 
         if peer in self._cancellable:
