@@ -32,7 +32,7 @@ def tighten_bound(bound: UptimeBound | None, reading: Uptime, began: float, now:
     """Return the bound after a first-hand `reading`, in the reply to a request that started at `began`.
 
     A slow reply does not spoil an earlier bound. But if that bound puts the reading in the future, this
-    node's clock must have stood still, as during a suspend, and the bound is void.
+    node's clock must have paused, as during a suspend, and the bound is void.
     """
     earliest = bound.earliest_time(reading) if bound is not None else None
     return UptimeBound(reading, began if earliest is None or earliest > now else max(began, earliest))

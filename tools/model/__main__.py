@@ -63,7 +63,7 @@ CHECKS = (
     Check("safeguard", "refutations", "NO_REFUSAL_RULE", "a refutation does not excuse a refused probe"),
     Check("safeguard", "refutations", "NO_FINAL_VERDICT", "a refutation does not revive the dead"),
     Check("safeguard", "refutations", "NO_SUSPEND_CHECK SUSPENDS", "a suspend voids all readings"),
-    Check("limit", "refutations", "WITHOUT_STEADY_CLOCK", "both clocks of the observer stand still"),
+    Check("limit", "refutations", "WITHOUT_STEADY_CLOCK", "both clocks of the observer pause"),
 )
 
 

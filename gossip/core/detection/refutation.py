@@ -147,14 +147,14 @@ class Refutations:
             return "ignored"
         if not self._local.verify(refutation.line, refutation.key):
             return "forged" if self._local.is_forged(refutation.line, refutation.key) else "ignored"
-        if signed_at > now.mono + _MAX_SLEW_S:  # this node's clock must have stood still
+        if signed_at > now.mono + _MAX_SLEW_S:  # this node's clock must have paused
             member.uptime = None
             return "ignored"
         member.refutation_signed_at = signed_at
         return "accepted"
 
     def _drop_bounds_after_suspend(self, now: Instant) -> None:
-        """Forget all bounds if the wall clock has jumped forward: the monotonic one may have stood still."""
+        """Forget all bounds if the wall clock has jumped forward: the monotonic one may have paused."""
         offset_s = now.wall - now.mono
         if offset_s > self._wall_offset_s + _MAX_SLEW_S:
             for member in self._members.values():
