@@ -73,7 +73,7 @@ def test_tab_shows_a_menu_in_columns_with_descriptions(terminal: PromptTerminal)
     terminal.type(CTRL_C + TAB)
     terminal.wait(lambda: any(len(line.split()) > 2 and "members" in line for line in terminal.lines()))
     terminal.type(TAB)  # the first one, with its meaning
-    terminal.wait_line(r" +list members, including dead and departed ones")
+    terminal.wait_line(r" +list members, including those that died or left")
     terminal.type(CTRL_C)
     terminal.wait_prompt("")
     terminal.type("explain" + TAB)  # a whole word: what comes next
