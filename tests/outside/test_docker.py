@@ -127,8 +127,14 @@ def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Docker]:
 
 @pytest.fixture
 def compose(docker: Docker) -> Iterator[Docker]:
+    """Remove the containers and volumes after the test; the networks vanish with the engine.
+
+    `docker compose down` also removes the networks, which fails for good once the engine has miscounted their
+    endpoints (https://github.com/moby/moby/issues/42119).
+    """
     yield docker
-    docker.do("docker compose down --volumes")
+    docker.do("docker compose rm --stop --force")
+    docker.do("docker volume ls --quiet | xargs --no-run-if-empty docker volume rm")
 
 
 def documented(docker: Docker, word: str) -> list[str]:
