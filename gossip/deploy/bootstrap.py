@@ -426,7 +426,8 @@ def install_package(package: str) -> str:
 
     The package index is not updated. On failure the script exits with apt's reason.
     """
-    command = ["apt-get", "install", "--yes", "--quiet", "--allow-downgrades", package]
+    # A quiet apt reports its wait for a lock only by chance: apt 2.6 decides by an uninitialised variable.
+    command = ["apt-get", "install", "--yes", "--quiet=0", "--allow-downgrades", package]
     # New hosts often run apt already, so wait for its lock. apt does not wait for the lock of the default
     # download directory, so use a private one.
     command += ["-o", "DPkg::Lock::Timeout=600", "-o", f"Dir::Cache::Archives={os.path.dirname(package)}/"]
@@ -435,11 +436,17 @@ def install_package(package: str) -> str:
         sys.exit("gossipd: apt-get is required to install a Debian package; omit --package")
     output = []
     apt = subprocess.Popen(
-        command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment
+        command,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        env=environment,
+        text=True,  # also splits at the carriage returns that end apt's progress lines
+        errors="replace",
     )
-    for data in apt.stdout or ():
-        output.append(data.decode(errors="replace").strip())
-        if "lock" in output[-1]:
+    for text in filter(None, map(str.strip, apt.stdout or ())):
+        output.append(text)
+        if "lock" in text:
             print("waiting for the apt lock", flush=True)
     if apt.wait():
         reasons = [line for line in output if " Depends: " in line] or [

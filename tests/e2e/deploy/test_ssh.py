@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import pwd
 import re
@@ -388,33 +389,28 @@ def test_a_package_waits_for_another_apt(lock: str, tmp_path: Path) -> None:
     own = f'Dir "{tmp_path}";\nDir::State::status "{tmp_path}/var/lib/dpkg/status";\n'
     own += 'Dir::Bin::dpkg "/bin/false";\nAPT::Get::Download-Only "true";\n' if is_fetched else ""
     (tmp_path / "apt.conf").write_text(own)
-    hold = (
-        "import fcntl, sys; file = open(sys.argv[1], 'w'); fcntl.lockf(file, 2); print(flush=True); input()"
-    )
-    other = subprocess.Popen(
-        [sys.executable, "-c", hold, tmp_path / "var" / lock], stdin=subprocess.PIPE, stdout=subprocess.PIPE
-    )
-    assert other.stdout is not None and other.stdout.readline()
     install = (
         "import sys; from gossip.deploy import bootstrap; bootstrap.PACKAGE_DIR_GLOB = '/'; "
         "print(bootstrap.install_package(sys.argv[1]))"
     )
-    apt = subprocess.Popen(
-        [sys.executable, "-c", install, tmp_path / "a.deb"],
-        env={**os.environ, "APT_CONFIG": str(tmp_path / "apt.conf")},
-        cwd=ROOT,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-    assert apt.stdout is not None
-    if not is_fetched:
-        assert apt.stdout.readline() == "waiting for the apt lock\n"
-        other.communicate(b"\n")
-    said, problem = apt.communicate(timeout=60)
+    output = tmp_path / "output"
+    with (tmp_path / "var" / lock).open("w") as held, output.open("w") as stdout:
+        fcntl.lockf(held, fcntl.LOCK_EX)
+        apt = subprocess.Popen(
+            [sys.executable, "-c", install, tmp_path / "a.deb"],
+            env={**os.environ, "APT_CONFIG": str(tmp_path / "apt.conf")},
+            cwd=ROOT,
+            stdout=stdout,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        wait_until(lambda: "\n" in output.read_text() or apt.poll() is not None, "the first line")
+    _, problem = apt.communicate(timeout=60)
     if is_fetched:
-        other.communicate(b"\n")
-    assert (said, problem) == ("/\n", "") if is_fetched else "Depends: nobody-has" in problem
+        assert (output.read_text(), problem) == ("/\n", "")
+    else:
+        assert output.read_text().startswith("waiting for the apt lock\n")
+        assert "Depends: nobody-has" in problem
 
 
 def test_host_behind_a_tunnel_reports_its_own_address(monkeypatch: pytest.MonkeyPatch) -> None:
