@@ -40,6 +40,7 @@ from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.membership.tombstones import LEFT
 from gossip.core.merge import Merged, RecordMerger
+from gossip.core.peers import Member
 from gossip.core.settings import LiveSettings
 from gossip.core.states import TOMBSTONES, Evidence, MemberState
 from gossip.core.views.convergence import ConvergenceTracker
@@ -365,12 +366,8 @@ class ReplyHandler:
         member = self._table.get(peer)  # a strike may have banned it
         key = member.record.key if member is not None and member.record is not None else None
         if member is not None:
-            request = reply.request
-            began = Instant(request.began_wall, request.began)
-            self._refutations.observe_reply(member, request.payload, reply.raw.data, began, now)
-            member.last_rtt_s = now.mono - request.began
-        if key is not None:  # a legacy peer's RTT includes waiting for the end of its table
-            self._membership.detector.observe_rtt(peer, reply.request.began, now.mono)
+            self._measure(member, reply)
+        if key is not None:
             self._streams.authenticate(peer, key)
         self._close_reply(reply, out, answered=True)
 
@@ -503,6 +500,22 @@ class ReplyHandler:
             self._broadcaster.introduce(record, out, reply.now)
         elif record is not None:
             reply.merged.records.append(record)
+
+    def _measure(self, member: Member, reply: _Reply) -> None:
+        """Store the round-trip time and uptime of a member that has replied."""
+        request = reply.request
+        now = reply.now
+        is_first = member.last_rtt_s is None
+        member.last_rtt_s = now.mono - request.began
+        if member.record is None:  # a legacy peer's RTT includes waiting for the end of its table
+            return
+        detector = self._membership.detector
+        detector.observe_rtt(member.address, request.began, now.mono)
+        began = Instant(request.began_wall, request.began)
+        self._refutations.observe_reply(member, request.payload, reply.raw.data, began, now)
+        # A silent request yields no uptime, and a member that is busy starting only seems distant.
+        if is_first and (not request.payload or detector.timeouts.is_distant(member.address)):
+            self._refutations.ask_soon(member.address)
 
     def _check_claims(self, reply: _Reply, entry: Entry, record: Record | None) -> None:
         """Settle the reports about a peer that has described itself, and any doubt about its address."""

@@ -22,7 +22,7 @@ Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
   Later ones count as resets.
 - A legacy peer cannot ack, and has its own rule (`legacy.py`).
 
-Both periods grow with the member's distance, and while replies are slow (`timeouts.py`). However long the
+Both periods grow with distance, and the second also while replies are slow (`timeouts.py`). However long the
 first probe took, the relays get time to answer after it.
 
 To a node that was paused, every peer looks silent. Like Lifeguard, the detector blames itself first: after a
@@ -412,7 +412,7 @@ class FailureDetector:
         """
         if not self.is_reachable(member):
             return max(self._settings.current.suspicion.refused_s, self._suspicion_timeout_s(member, now))
-        return self._settings.current.suspicion.refused_s + self.timeouts.extension_s(member, now)
+        return self._settings.current.suspicion.refused_s + self.timeouts.distance_extension_s(member, now)
 
     def _suspicion_timeout_s(self, member: Address, now: float) -> float:
         """Return how long `member` may be silent before it is dead: longer under load or over a weak link."""

@@ -63,7 +63,7 @@ class Refutations:
         self._refuted_at = -inf
         self._budget = RateLimit(_BURST)
         self._was_slow = False
-        # Members that no request has asked for their uptime: restored ones, or admitted by a silent request.
+        # Members to ask for their uptime: restored ones, and those whose first request was silent or slow.
         self._unasked = dict.fromkeys(members)
         self._wall_offset_s = now.wall - now.mono
 
@@ -129,8 +129,10 @@ class Refutations:
             member.uptime = tighten_bound(member.uptime, reading, began.mono, now.mono)
         if asks_for_uptime(request):
             self._unasked.pop(member.address, None)
-        elif not request and member.record is not None and member.last_rtt_s is None:  # its first reply
-            put_bounded(self._unasked, member.address, None, self._settings.current.gossip.max_members)
+
+    def ask_soon(self, member: Address) -> None:
+        """Add a member to those that `list_unasked` returns."""
+        put_bounded(self._unasked, member, None, self._settings.current.gossip.max_members)
 
     def judge(self, member: Member, refutation: Refutation, allowance_s: float, now: Instant) -> Verdict:
         """Accept a refutation once, if it is genuine and provably recent.

@@ -43,6 +43,7 @@ class AdaptiveTimeouts:
         self._min_rtt_s: dict[Address, float] = {}
         self._samples: deque[_RttSample] = deque(maxlen=_MAX_SAMPLES)
         self._median_rtt = PeerMedian()
+        self._median_min_rtt = PeerMedian()
         self._local_lag_s = 0.0
         self._last_stall_at = -inf
 
@@ -55,6 +56,7 @@ class AdaptiveTimeouts:
             sample = _RttSample(peer, now - began)
             if not is_overloaded or peer in self._min_rtt_s:
                 self._min_rtt_s[peer] = min(sample.took_s, self._min_rtt_s.get(peer, inf))
+                self._median_min_rtt.add(peer, self._min_rtt_s[peer], now)
             self._samples.append(sample)
             self._median_rtt.add(peer, sample.took_s, now)
 
@@ -88,19 +90,30 @@ class AdaptiveTimeouts:
         """Return the timeout for an anti-entropy pull, whose reply can be much longer than a probe's."""
         return max(self.probe_timeout_s(peer, now), 4 * self._base_timeout_s(now))
 
-    def extension_s(self, peer: Address, now: float) -> float:
-        """Return how much longer than configured `peer` has to prove itself alive: 0 on a quiet LAN.
+    def is_distant(self, peer: Address) -> bool:
+        """Return whether the minimum RTT of `peer` gives it more time than a member on the LAN."""
+        return self._extend_s(_MIN_RTT_FACTOR * self._min_rtt_s.get(peer, 0.0)) > 0
 
-        Its ack may need a relay's own request, and a trip to that relay and back.
+    def distance_extension_s(self, peer: Address, now: float) -> float:
+        """Return how much longer than configured an ack of `peer` may take, for distance alone: 0 on a LAN.
+
+        The ack may need a relay's own request, and a trip to that relay, a typical member, and back.
         """
-        distance_s = self._clamp(_MIN_RTT_FACTOR * self._min_rtt_s.get(peer, 0.0))
-        first_s = self._settings.current.suspicion.first_answer_s
-        return 2 * (max(self._base_timeout_s(now), distance_s) - first_s)
+        min_rtt_s = max(self._min_rtt_s.get(peer, 0.0), self._median_min_rtt.get(now))
+        return self._extend_s(_MIN_RTT_FACTOR * min_rtt_s)
+
+    def extension_s(self, peer: Address, now: float) -> float:
+        """Return how much longer than configured `peer` may be silent, for distance or slow replies."""
+        return max(self.distance_extension_s(peer, now), self._extend_s(self._base_timeout_s(now)))
 
     def probe_jitter_s(self, now: float) -> float:
         """Return the period over which nodes that receive the same suspicion spread their probes."""
         first_s = self._settings.current.suspicion.first_answer_s
         return min(1.0, max(first_s / 10, _TYPICAL_RTT_FACTOR * self._typical_rtt_s(now)))
+
+    def _extend_s(self, request_s: float) -> float:
+        """Return the extra time for two requests that may each take `request_s`."""
+        return 2 * max(0.0, self._clamp(request_s) - self._settings.current.suspicion.first_answer_s)
 
     def _base_timeout_s(self, now: float) -> float:
         """Return `suspicion.first_answer_s`, or more while replies are slow."""

@@ -96,3 +96,21 @@ def test_a_member_that_acked_gets_a_longer_probe_timeout(has_replied, acks, time
         assert detector.handle_probe_failure(member, "timeout", at, at + 0.15) is Evidence.PROBE_FAILURE
         detector.handle_ack(member, at + 0.2, at + 0.3)
     assert detector.probe_timeout_s(A, 2.5) == timeout_s
+
+
+def test_slow_replies_from_near_members_extend_only_the_wait_for_a_silent_one():
+    timeouts = AdaptiveTimeouts(SETTINGS)
+    for number in range(5):
+        timeouts.observe_rtt(nth_address(number), 1.0, 1.01)
+        timeouts.observe_rtt(nth_address(number), 2.0, 2.5)
+    assert timeouts.extension_s(nth_address(0), 3.0) == pytest.approx(3.0)
+    assert timeouts.distance_extension_s(nth_address(0), 3.0) == 0
+
+
+def test_a_near_member_gets_more_time_if_most_relays_are_distant():
+    timeouts = AdaptiveTimeouts(SETTINGS)
+    timeouts.observe_rtt(nth_address(0), 1.0, 1.01)
+    for number in range(1, 5):
+        timeouts.observe_rtt(nth_address(number), 1.0, 2.0)
+    assert not timeouts.is_distant(nth_address(0))
+    assert timeouts.distance_extension_s(nth_address(0), 3.0) == pytest.approx(3.0)
