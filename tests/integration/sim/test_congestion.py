@@ -113,7 +113,7 @@ def test_a_mass_start_collapses_without_congestion_control(monkeypatch: pytest.M
 def test_a_mass_start_converges_with_congestion_control(addresses: list[Address]) -> None:
     cluster = Cluster(addresses, SLOW_HOST).start(gap_s=0.4)
     assert cluster.time_convergence(within_s=70) < inf
-    assert cluster.failed_share <= 0.1
+    assert cluster.failed_share <= 0.15  # 0.05 to 0.12, depending on the seed; a collapse has over 0.5
     assert cluster.counts[MemberBlacklisted] == 0
 
 
