@@ -15,7 +15,7 @@
 # make bench  relative cost of the listener, core, library, log shipping and an idle node (four minutes; needs a C compiler)
 # make figures  check the protocol's performance targets in full-size simulations (some minutes; ARGS="--scale 0.1" is faster)
 # make churn  simulate a week of autoscaling; fails unless memory, requests and the log level off (long; ARGS="--days 3 --per-day 200")
-# make scorecard  simulate every attack with several shares of liars; writes the worst results to docs/ATTACKS.md (long; ARGS="--nodes 20")
+# make scorecard  simulate every attack with several shares of liars; writes the worst results to docs/internals/ATTACKS.md (long; ARGS="--nodes 20")
 # make race   compare gossipd with kinship and Serf: real processes, default settings (40 minutes; ARGS="--nodes 20 --start 0" or "--only-mass-start")
 # make deb    build a Debian package in dist/ for this host's release and architecture; it installs without a package index
 # make outside  test against real systemd, ssh, alert receivers, collectors and web servers (as root; CI runs ARGS="-m 'not long'")
@@ -97,7 +97,7 @@ docs: $(VENV)/.installed
 	@$(BIN)/python -m tools.command_docs
 
 scorecard: $(VENV)/.installed
-	@$(BIN)/python gossipd.py sim --scorecard --worst docs/ATTACKS.md $(ARGS)
+	@$(BIN)/python gossipd.py sim --scorecard --worst docs/internals/ATTACKS.md $(ARGS)
 
 figures: $(VENV)/.installed
 	@$(BIN)/python -m tools.figures $(ARGS)

@@ -26,5 +26,5 @@ Start with `states.py` and `node.py`. Each of these subpackages imports only tho
 
 `merge.py` (the trust rule), `replies.py` and `node.py` combine them. `peers.py` has the object that is kept
 per address, `views/` what users see, and `adversarial_node.py` the subclass of `Node` that can also attack.
-docs/PROTOCOL.md specifies the wire format.
+docs/internals/PROTOCOL.md specifies the wire format.
 """

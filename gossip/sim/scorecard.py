@@ -86,7 +86,7 @@ def _build_parser() -> CommandLineParser:
         add(name, metavar="N", type=kind, default=default, help=f"{what} (default {default})")
     workers.add_arguments(parser)
     add("--json", action="store_true", help="print all cells as one JSON object")
-    worst = "put the worst figures of each attack into its row of a table, such as that in docs/ATTACKS.md"
+    worst = "put the worst figures of each attack into its row of a table, such as that in ATTACKS.md"
     add("--worst", metavar="FILE", type=Path, help=worst)
     return parser
 

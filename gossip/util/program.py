@@ -102,7 +102,7 @@ def list_bundled_files() -> dict[str, Path]:
     found = {
         str(path.relative_to(SHIPPED_DIR)): path for path in sorted(SHIPPED_DIR.rglob("*")) if path.is_file()
     }
-    return found | {path.name: path for path in sorted(MANUAL_DIR.glob("*.md"))}
+    return found | {path.name: path for path in sorted(MANUAL_DIR.rglob("*.md"))}
 
 
 def read_bundled_file(name: str) -> str:

@@ -23,7 +23,7 @@ from tests.support.doc_sessions import follow_in, needs, typed_steps
 from tests.support.processes import GOSSIPD, HOST, ROOT, Node, free_ports, starting
 
 MAKEFILE = (ROOT / "Makefile").read_text()
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 _OF_PROGRAM = re.compile(r"(?:python \S*|`)gossipd\.py\b([^`\n]*)")
 _OF_SHELL = re.compile(r"^    [\w.:-]+> (.*)", re.MULTILINE)
 _OF_MAKE = re.compile(r"(?:^    |`)make ([^`\n]*)", re.MULTILINE)
@@ -156,14 +156,14 @@ def test_certificates(tmp_path: Path) -> None:
 
 
 def test_a_simulation_prints_the_same_everywhere() -> None:
-    text = part("docs/SIMULATION.md", "Running a simulation")
+    text = part("docs/internals/SIMULATION.md", "Running a simulation")
     command, shown = re.findall(r"^    \$ python gossipd.py (.*)\n((?:    .*\n|\n)+)", text, re.MULTILINE)[0]
     done = fork_server.run([*GOSSIPD, *command.split()])
     assert done.stdout == f"{textwrap.dedent(shown).strip()}\n"
 
 
 def test_the_riddle_has_this_answer(tmp_path: Path) -> None:
-    text = part("docs/TEACHING.md", "Find the liar (8 minutes)")
+    text = part("docs/internals/TEACHING.md", "Find the liar (8 minutes)")
     (command,) = re.findall(r"^    python gossipd.py (sim .*)", text, re.MULTILINE)
     (answer,) = re.findall(r"\*\*Answer\.\*\* ([\d.]+)\. ", text)
     assert fork_server.run([*GOSSIPD, *command.split()], cwd=tmp_path).returncode == 0
@@ -180,7 +180,7 @@ def test_the_riddle_has_this_answer(tmp_path: Path) -> None:
 
 
 def test_one_liar_is_enough() -> None:
-    text = part("docs/TEACHING.md", "How many liars does it take? (6 minutes)")
+    text = part("docs/internals/TEACHING.md", "How many liars does it take? (6 minutes)")
     (command,) = re.findall(r"^    python gossipd.py (sim .*)", text, re.MULTILINE)
     assert "nine in ten beliefs are false" in text
     words = [*GOSSIPD, *command.split()]

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from gossip.core.states import CANDIDATES, MEMBERS, TOMBSTONES, TRANSITIONS, Evidence, MemberState
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs" / "ARCHITECTURE.md").read_text()
+PAGE = (Path(__file__).resolve().parents[2] / "docs" / "internals" / "ARCHITECTURE.md").read_text()
 SECTION = PAGE.partition("## Member states")[2].partition("\n## ")[0]
 DRAWING = SECTION.partition("```mermaid")[2].partition("```")[0]
 GROUPS = {

@@ -417,7 +417,7 @@ def test_no_handler_swallows_our_own_bugs() -> None:
 
 
 def test_contributing_names_each_layer() -> None:
-    text = (ROOT / "docs" / "CONTRIBUTING.md").read_text()
+    text = (ROOT / "docs" / "internals" / "CONTRIBUTING.md").read_text()
     for layer in MAY_IMPORT:
         name = f"{layer}/" if (ROOT / "gossip" / layer).is_dir() else f"{layer}.py"
         assert f"\n      {name} " in text, f"CONTRIBUTING.md: give {name} a line in the list of files"
@@ -444,14 +444,14 @@ def test_links_lead_to_files_and_each_page_is_in_the_index() -> None:
 
 
 def test_the_paths_in_recipes_exist() -> None:
-    text = (ROOT / "docs" / "CONTRIBUTING.md").read_text()
+    text = (ROOT / "docs" / "internals" / "CONTRIBUTING.md").read_text()
     recipes = text.partition("## Eight recipes")[2].split("\n\n")[1:]
     assert len(recipes) == 8
     for recipe in recipes:
         paths = re.findall(r"`((?:gossip|config|docs|tests|tools)/[^`]+)`", recipe)
         assert paths, f"no path in: {recipe[:60]}"
         for path in paths:
-            assert (ROOT / path).is_file(), f"docs/CONTRIBUTING.md names {path}, which is not there"
+            assert (ROOT / path).is_file(), f"docs/internals/CONTRIBUTING.md names {path}, which is not there"
 
 
 def test_every_module_has_a_docstring() -> None:

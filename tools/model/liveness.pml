@@ -1,5 +1,5 @@
 /* Malicious members can neither get a live member declared dead nor keep a dead one listed
-   (docs/PROTOCOL.md, "Indirect probes" and section 4).
+   (docs/internals/PROTOCOL.md, "Indirect probes" and section 4).
 
    An observer probes a target. Any probe may be refused, and the target may crash for good. One honest relay
    has streams with both. The attacker sees the observer's nonces, fetches and replays acks, forges acks,

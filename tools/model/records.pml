@@ -1,4 +1,4 @@
-/* No node accepts a state that the member never signed (docs/PROTOCOL.md, section 3).
+/* No node accepts a state that the member never signed (docs/internals/PROTOCOL.md, section 3).
 
    An honest subject signs records, leaves, crashes, and restarts with or without its key. An honest observer
    holds one of its records. The attacker stands for all other members: at any time it can deliver any record

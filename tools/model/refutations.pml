@@ -1,5 +1,5 @@
 /* Only a recent refutation of the process that last answered the observer ends a suspicion, so malicious
-   members delay a dead member's verdict by a bounded time (docs/PROTOCOL.md, "Refutations").
+   members delay a dead member's verdict by a bounded time (docs/internals/PROTOCOL.md, "Refutations").
 
    The target may crash, and restart once with the same key. In the worst case, it signs a refutation in every
    tick and only the attacker receives them. The attacker delivers any of them at any time, forges others, and

@@ -1,4 +1,4 @@
-"""Rewrite docs/protocol-vectors.json."""
+"""Rewrite docs/internals/protocol-vectors.json."""
 
 from __future__ import annotations
 

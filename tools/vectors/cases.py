@@ -1,4 +1,4 @@
-"""The test vectors, section by section. docs/PROTOCOL.md describes the format."""
+"""The test vectors, section by section. docs/internals/PROTOCOL.md describes the format."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from nacl.signing import SigningKey
 
 from tools.vectors.signatures import add_group_order, build_signature_cases, sign_with_identity_commitment
 
-VECTORS_FILE = Path(__file__).resolve().parents[2] / "docs" / "protocol-vectors.json"
+VECTORS_FILE = Path(__file__).resolve().parents[2] / "docs" / "internals" / "protocol-vectors.json"
 Case = dict[str, Any]
 
 _SEED, _OTHER_SEED = bytes(range(32)), bytes(range(32, 64))

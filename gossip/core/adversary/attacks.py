@@ -3,7 +3,7 @@
 An attack is a function without I/O. It receives an `AttackContext` and yields the reply for one client, as
 bytes to send and seconds to wait. It may also build lines to broadcast on the node's streams in each round.
 To add an attack, decorate a function with `register_attack`, or with `register_forgery` if it only produces
-false entries. docs/ATTACKS.md describes each attack and its effect.
+false entries. docs/internals/ATTACKS.md describes each attack and its effect.
 
 An attacker describes itself truthfully wherever the attack allows, because a node that is banned at once
 cannot attack anyone.

@@ -1,7 +1,7 @@
 """A student's program as a node of the simulated network.
 
 The program is a file with three functions: `start` creates its state, `ask` lists the peers that it may pull
-from, and `told` merges a pulled table. `StudentNode` supplies the networking, as the node of docs/READING.md
+from, and `told` merges a pulled table. `StudentNode` supplies the networking, as the node of READING.md
 does with real sockets: it pulls from one peer at a time, and serves the program's table to every client.
 """
 

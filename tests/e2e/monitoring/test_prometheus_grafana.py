@@ -78,7 +78,7 @@ def test_rules_and_dashboard_use_only_what_a_node_exposes() -> None:
 
 
 def test_all_samples_use_the_job_name_of_the_rules_and_keep_unhealthy_hosts() -> None:
-    text = "".join(path.read_text() for path in (*FOLDER.glob("*.yml"), *(ROOT / "docs").glob("*.md")))
+    text = "".join(path.read_text() for path in (*FOLDER.glob("*.yml"), *(ROOT / "docs").rglob("*.md")))
     assert set(re.findall(r"""job(?:_name: |=")(\w+)""", text)) == {"gossipd"}
     assert all("keep_ill=true" in url for url in re.findall(r"- url: \S+/sd\S*", text))
 

@@ -1,4 +1,4 @@
-"""The node of docs/READING.md is short, needs nothing but Python, and lives among real nodes."""
+"""The node of docs/internals/READING.md is short, needs nothing but Python, and lives among real nodes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.support.processes import HOST, LONG_TIMEOUTS, ROOT, Node, Process, free_ports, starting, wait_until
 
-PAGE = ROOT / "docs" / "READING.md"
+PAGE = ROOT / "docs" / "internals" / "READING.md"
 LINES_MAX = 80
 
 

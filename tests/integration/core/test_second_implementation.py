@@ -1,4 +1,4 @@
-"""docs/PROTOCOL.md is enough to take part: a node written from it alone lives among real ones."""
+"""docs/internals/PROTOCOL.md is enough to take part: a node written from it alone lives among real ones."""
 
 from __future__ import annotations
 

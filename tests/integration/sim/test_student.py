@@ -1,4 +1,4 @@
-"""A student's node in the simulator. That of docs/READING.md passes, that of docs/SIMULATION.md fails."""
+"""A student's node in the simulator. That of READING.md passes, that of docs/internals/SIMULATION.md fails."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.processes import ROOT
 
 Play = Callable[..., tuple[int, str]]
 
-PAGE = (ROOT / "docs" / "SIMULATION.md").read_text("utf-8")
+PAGE = (ROOT / "docs" / "internals" / "SIMULATION.md").read_text("utf-8")
 (NAIVE,) = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
 
 

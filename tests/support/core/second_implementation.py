@@ -1,4 +1,4 @@
-"""A second implementation of the protocol, written from docs/PROTOCOL.md with plain sockets and threads.
+"""A second implementation of the protocol, written from PROTOCOL.md with plain sockets and threads.
 
 It imports nothing of gossip/, and verifies signatures by the page's equations instead of with libsodium. The
 functions implement the wire format, and pass the test vectors. `SecondNode` joins, announces its record,

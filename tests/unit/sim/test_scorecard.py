@@ -25,7 +25,7 @@ from gossip.sim.scorecard import (
 from tests.support import fork_server
 from tests.support.processes import GOSSIPD, ROOT, environment
 
-ATTACKS_MD = ROOT / "docs" / "ATTACKS.md"
+ATTACKS_MD = ROOT / "docs" / "internals" / "ATTACKS.md"
 CALM = RunResult(
     seed=1,
     nodes=10,
