@@ -18,13 +18,13 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
-from math import ceil
 from time import monotonic
 from typing import TYPE_CHECKING, cast
 
 from gevent import get_hub, socket
 from gevent.hub import Waiter
 
+from gossip.core.dissemination.heartbeats import derive_silence_rule
 from gossip.core.settings import PullSettings, StreamSettings
 from gossip.core.wire.address import Address
 from gossip.net.client import connect, drain_legacy_table
@@ -43,11 +43,8 @@ _LINE_BYTES_MAX = 1024
 _HEARTBEAT = b"\n"
 _SHORTEST_LINE = 12  # bytes; fewer than this can only be heartbeats or an incomplete line
 _TLS_OVERHEAD_BYTES = 22  # what a TLS record adds to a heartbeat; up to 29 with some ciphers
-_HEARTBEAT_INTERVAL_S = 1.0
-_HEARTBEATS_PER_TIMEOUT = 2.5  # at least; a slightly late heartbeat must not end a stream
 _LINGER_TICKS = 2  # how long a closed stream waits for the peer to close its side
 _QUIET = b"quiet"  # a sentinel, compared by identity, that wakes `run` without data
-_QUIET_FRACTION = 0.6  # of `streams.silent_s`
 _LATE_TICKS = 0.05  # grace for a heartbeat that was due just at a tick
 _BUSY_LINES_PER_S = 200  # poll above this rate; ordinary membership changes cause fewer lines
 _POLL_INTERVAL_S = 0.02
@@ -117,15 +114,12 @@ class PeerStream:
         self._partial_line = received  # bytes not yet split into lines
         self._unsent = bytearray()
         self._unsent_max = settings.queue_max_bytes
-        tick_s = min(_HEARTBEAT_INTERVAL_S, settings.silent_s / _HEARTBEATS_PER_TIMEOUT)
-        self._ticker = _shared_ticker(tick_s)
-        # Data found at a tick may have arrived up to one tick earlier.
-        self._silent_ticks_max = ceil(settings.silent_s / tick_s)
-        self._quiet_ticks = round(_QUIET_FRACTION * settings.silent_s / tick_s + 0.5)
+        self._silence = derive_silence_rule(settings)
+        self._ticker = _shared_ticker(self._silence.tick_s)
         self._silent_ticks = 0
         self._is_verified = is_verified
         self._awaits_answer: Callable[[], bool] = lambda: False
-        self._verified_bytes_per_tick = round(settings.read_bytes_a_second * tick_s)
+        self._verified_bytes_per_tick = round(settings.read_bytes_a_second * self._silence.tick_s)
         self._bytes_left = self._verified_bytes_per_tick
         # All unverified clients together get the budget of one member.
         self._unverified_bytes_per_tick = self._verified_bytes_per_tick // max(1, settings.accepted_max)
@@ -276,7 +270,7 @@ class PeerStream:
         self.poll()
         if self._is_waiting:
             self._silent_ticks += 1
-        has_timed_out = self._silent_ticks > self._silent_ticks_max and not self._awaits_answer()
+        has_timed_out = self._silent_ticks >= self._silence.closing_ticks and not self._awaits_answer()
         is_over = has_timed_out or self._linger_ticks_left <= 0
         if is_over and self._is_waiting:
             self._wake(None)
@@ -292,7 +286,7 @@ class PeerStream:
 
     def _is_quiet(self) -> bool:
         """Return whether the open stream reached the quiet threshold at the latest tick."""
-        return self._silent_ticks == self._quiet_ticks and self._is_waiting and not self._is_closed
+        return self._silent_ticks == self._silence.quiet_ticks and self._is_waiting and not self._is_closed
 
     def _refill_read_budget(self) -> None:
         """Reset the number of bytes that may be read until the next tick."""
