@@ -227,7 +227,10 @@ class Membership:
                 details = Details(reason=reason)
                 return [] if evidence is None else self.change_state(address, evidence, now, details)
             case Tombstone() as tombstone:
-                return self._reschedule_retry(tombstone, reason, began, now)
+                if tombstone.is_lost and not is_shed:  # relays would only add to a listener's overload
+                    tombstone.last_probe_at = min(began, now.mono)
+                    self.detector.request_indirect_probe(address)
+                return self._reschedule_retry(tombstone, reason, now)
             case None:  # a candidate, or an unknown address
                 return self._reject_candidate(address, reason, probes, now)
 
@@ -261,16 +264,11 @@ class Membership:
         self.schedule_probe(address, now)
         return events
 
-    def _reschedule_retry(
-        self, tombstone: Tombstone, reason: str, began: float, now: Instant
-    ) -> list[ev.Event]:
-        """Apply a failed retry, which changes no state. A lost member may still answer an indirect probe."""
+    def _reschedule_retry(self, tombstone: Tombstone, reason: str, now: Instant) -> list[ev.Event]:
+        """Apply a failed retry, which changes no state."""
         delay = self.tombstones.handle_retry_failure(tombstone.address, now.mono, self._cycle_s)
         novelty = tombstone.novelty_of(reason)
         tombstone.last_failure = reason
-        if tombstone.is_lost:
-            tombstone.last_probe_at = min(began, now.mono)
-            self.detector.request_indirect_probe(tombstone.address)
         return [ev.RetryFailed(tombstone.address, reason, round(delay, 3), novelty)]
 
     def _reject_candidate(

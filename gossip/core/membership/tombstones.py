@@ -46,6 +46,7 @@ STATUS_BY_STATE: Mapping[MemberState, TombstoneStatus] = {
     MemberState.BLOCKED: "blocked",
 }
 _RETRIES_PER_ROUND = 3  # of one lost member, by the whole cluster
+_FIRST_RETRY_S = 3.0
 _SAME_OUTAGE_S = 60.0  # members lost within this time may have been lost to the same partition
 
 
@@ -217,7 +218,10 @@ class Tombstones:
             lost_count = sum(
                 count for second, count in self._losses_by_second.items() if second > since or not is_latest
             )
-            delay = max(1.0, cycle_s / _RETRIES_PER_ROUND, float(lost_count)) * self._rng.uniform(0.5, 1.5)
+            period_s = max(1.0, cycle_s / _RETRIES_PER_ROUND, float(lost_count))
+            # All nodes lose a member at once, so some must retry it long before half a period is over.
+            shortest_s = period_s / 2 if tombstone.retries else min(period_s / 2, _FIRST_RETRY_S)
+            delay = self._rng.uniform(shortest_s, 1.5 * period_s)
         else:
             longest_s = max(self.max_retry_delay_s(tombstone.retries), self._shared_delay_s(tombstone))
             delay = longest_s * self._rng.uniform(0.6, 1.0)

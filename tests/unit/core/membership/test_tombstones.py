@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from random import Random
 
 import pytest
@@ -25,6 +26,7 @@ from tests.support.core.harness import (
     C,
     NodeHarness,
     events_of_type,
+    indirect_probe_targets,
     make_settings,
     nth_address,
     request_purposes,
@@ -268,9 +270,28 @@ def test_retries_of_lost_members_are_paced_across_the_cluster() -> None:
     for number in range(many):
         add_dead(listed, nth_address(number), 0.0, record, cycle_s=30.0)
     last = [add_dead(listed, nth_address(many + number), 500.0, record, cycle_s=30.0) for number in range(3)]
-    assert all(5.0 <= delay <= 15.0 for delay in last)
+    assert all(3.0 <= delay <= 15.0 for delay in last)
     old = [listed.handle_retry_failure(nth_address(number), 1000.0, cycle_s=30.0) for number in range(many)]
     assert all(0.5 * many <= delay <= 1.5 * (many + 3) for delay in old)
+
+
+def test_a_large_cluster_retries_a_lost_member_from_the_start():
+    """Each of 100 nodes retries only every 100 s, and all of them have lost the member together."""
+    record = NodeHarness().record(A)
+    first = sorted(add_dead(blacklist(seed=seed), A, 0.0, record, cycle_s=300.0) for seed in range(100))
+    assert first[0] < 10.0
+    assert max(later - earlier for earlier, later in pairwise(first)) < 15.0
+
+
+@pytest.mark.parametrize("is_shed", [False, True])
+def test_a_failed_retry_is_followed_by_an_indirect_probe_unless_it_was_shed(is_shed):
+    world = NodeHarness()
+    world.admit(A, B)
+    to_b = world.open_outbound(B)
+    world.lose(A, TIMED_OUT)
+    world.node.connect(A, world.now)
+    out = world.fail(A, RequestFailure("timeout", is_shed=is_shed))
+    assert indirect_probe_targets(out) == ({} if is_shed else {to_b: [A]})
 
 
 def test_a_command_to_connect_blacklists_who_cannot_be_reached_at_once() -> None:
