@@ -24,7 +24,7 @@ Start with `states.py` and `node.py`. Each of these subpackages imports only tho
     membership/      candidates, the member table, tombstones and the probe queue
     dissemination/   streams, broadcast, anti-entropy, requests and joining
 
-`merge.py` (the trust rule), `replies.py` and `node.py` combine them. `peers.py` has the object that is kept
-per address, `views/` what users see, and `adversarial_node.py` the subclass of `Node` that can also attack.
-docs/internals/PROTOCOL.md specifies the wire format.
+`merge.py` (the trust rule), `replies.py`, `liveness.py` and `node.py` combine them. `peers.py` has the object
+that is kept per address, `views/` what users see, and `adversarial_node.py` the subclass of `Node` that can
+also attack. docs/internals/PROTOCOL.md specifies the wire format.
 """

@@ -12,8 +12,9 @@ no I/O and never blocks. The main paths are:
 - A join: `handle_join` pulls from the seeds, and `handle_reply` admits them and queues probes of the nodes
   that they list.
 
-`states.py` lists the states that these paths lead a member through, and `replies.py` follows a request to its
-end. Most handlers end in `_finish`, which starts whatever has become due and sets the wake-up timer.
+`states.py` lists the states that these paths lead a member through, `replies.py` follows a request to its
+end, and `liveness.py` exchanges acks and refutations. Most handlers end in `_finish`, which starts whatever
+has become due and sets the wake-up timer.
 """
 
 from __future__ import annotations
@@ -45,6 +46,7 @@ from gossip.core.effects import (
     Timer,
 )
 from gossip.core.events import RequestPurpose
+from gossip.core.liveness import LivenessExchange
 from gossip.core.membership.descriptions import health_events
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
@@ -77,19 +79,15 @@ from gossip.core.wire.messages import (
     REFUTE,
     SUSPECT,
     asks_for_uptime,
-    is_relayed_probe,
     parse_ack,
     parse_hello,
     parse_pull,
-    parse_refutation,
-    parse_suspect,
 )
 from gossip.core.wire.record import RECEIVERS_TAG, RECORD_PREFIX, Record, check_tags_size, merge_tags
 from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.core.wire.signing import SignatureScheme
 
 _MIN_WAKE_DELAY_S = 0.02
-_MAX_SUSPECTS_PER_DIAL = 64
 
 
 class Node:
@@ -136,6 +134,13 @@ class Node:
         self._join_schedule = JoinSchedule(live, self.membership, rng, now)
         self._self_check = SelfCheck(live, address, self.membership, is_known=saved is not None)
         self._broadcaster = Broadcaster(live, self._local, self.table, self._streams, signatures)
+        self._liveness = LivenessExchange(
+            membership=self.membership,
+            indirect_probes=self._indirect_probes,
+            refutations=self._refutations,
+            requests=self._requests,
+            broadcaster=self._broadcaster,
+        )
         self.messages = UserMessages(live, self._local, self.membership, now, saved.messages if saved else ())
         self.anti_entropy = AntiEntropy(
             live, self.membership, self.messages, self._streams, self._requests, self._refutations, rng
@@ -241,16 +246,7 @@ class Node:
         if self._join_schedule.begin_round(now.mono):
             out.effects.append(ResolveJoinNames())
         self.anti_entropy.begin_round(out, now)
-        self._ask_for_uptimes(out, now)
-
-    def _ask_for_uptimes(self, out: Output, now: Instant) -> None:
-        """Probe a few members whose refutations this node could not judge, unless it has more urgent work."""
-        detector = self.membership.detector
-        if len(self.membership.probe_queue) > 0 or detector.congestion.is_congested:
-            return
-        for peer in self._refutations.list_unasked():
-            if peer not in detector and self._requests.may_ask(peer):
-                out.effects.append(self._requests.ask(peer, now))
+        self._liveness.ask_for_uptimes(out, now)
 
     # Updates: made locally, received on a stream, or found in a reply.
 
@@ -303,10 +299,9 @@ class Node:
         if line.startswith(ALIVE):
             self._indirect_probes.handle_ack(line, stream.peer, out, now)
         elif line.startswith(SUSPECT):
-            self._refute_if_accused(line, stream, out, now)  # first, so that the ack finds no suspicion left
-            self._indirect_probes.handle_indirect_probe(line, stream_id, out, now)
+            self._liveness.handle_suspect_line(line, stream_id, stream, out, now)
         elif line.startswith(REFUTE) and stream.is_authenticated:
-            self._handle_refutation(line, stream_id, out, now)
+            self._liveness.handle_refute_line(line, stream_id, out, now)
         elif line.startswith(PULL):
             self.anti_entropy.answer_comparison(line, stream_id, stream, out, now)
         elif line.startswith(COMPARED):
@@ -377,37 +372,6 @@ class Node:
         self.membership.schedule_probe(
             peer, now, within_s=self.membership.detector.congestion.allowance_s / 2
         )
-
-    def _refute_if_accused(self, line: bytes, stream: Stream, out: Output, now: Instant) -> None:
-        """Flood a refutation if a `#suspect` line shows that several neighbours suspect this node."""
-        is_accusation = parse_suspect(line) == self.local_record.address and not is_relayed_probe(line)
-        if is_accusation:  # on any stream: a busy seed has had no time to verify its clients
-            refutation = self._refutations.answer_accusation(stream.peer, now)
-            if refutation is not None:
-                self._broadcaster.broadcast(out, refutation)
-
-    def _handle_refutation(self, line: bytes, stream_id: int, out: Output, now: Instant) -> None:
-        """Apply a member's refutation, and flood it if it is accepted.
-
-        It goes back to its sender too, for whom it withdraws this node's indirect probe.
-        """
-        refutation = parse_refutation(line)
-        member = self.table.get(refutation.address) if refutation is not None else None
-        if refutation is None or member is None:
-            return
-        self._indirect_probes.withdraw(member.address, stream_id)
-        detector = self.membership.detector
-        verdict = self._refutations.judge(member, refutation, detector.congestion.allowance_s, now)
-        if verdict == "forged":  # or a peer could keep this node busy with signatures
-            self._broadcaster.close_stream(stream_id, out, now)
-        if verdict != "accepted":
-            return
-        evidence = detector.handle_refutation(member, now.mono)
-        if evidence is not None:
-            out.events += self.membership.change_state(member.address, evidence, now)
-            self._requests.cancel_liveness_probe(member.address, out)
-            self._indirect_probes.handle_refutation(member.address, now)
-            self._broadcaster.broadcast(out, line)
 
     def handle_request_failure(self, peer: Address, failure: RequestFailure, now: Instant) -> Output:
         """Handle a `SendRequest` that failed before a whole line was read."""
@@ -531,10 +495,7 @@ class Node:
             out.effects.append(SendLines(evicted, END + b"\n"))
             self._broadcaster.close_stream(evicted, out, now)
         out.effects.append(SendLines(stream_id, self.local_record.line + b"\n" + self._leave_line))
-        for suspect in self.membership.detector.suspects()[:_MAX_SUSPECTS_PER_DIAL]:
-            if suspect != peer and self.table.record_of(suspect) is not None:  # `peer` may reach it
-                probe = self._indirect_probes.build_indirect_probe(suspect, now)
-                out.effects.append(SendLines(stream_id, probe + b"\n"))
+        self._liveness.ask_new_neighbour(stream_id, peer, out, now)
         # Pull only now that the stream is open, or updates in between would be missed. A stream that this one
         # replaces was open until now, so then none was.
         if not replaced:
@@ -722,11 +683,7 @@ class Node:
         for peer in [event.member for event in out.events if isinstance(event, removals)]:
             for stream_id in self._streams.ids_for_peer(peer) if self.membership.is_unwelcome(peer) else ():
                 self._broadcaster.close_stream(stream_id, out, now)
-        detector = self.membership.detector
-        for target in self._indirect_probes.flush(out, now, self._requests.may_ask):
-            out.effects.append(self._requests.ask(target, now))
-        for suspect in detector.take_indirect_probe_targets():
-            self._broadcaster.broadcast(out, self._indirect_probes.build_indirect_probe(suspect, now))
+        self._liveness.send_due_probes(out, now)
         self._dial_missing_streams(out, now)
         self._broadcaster.flush(out, now)
         self._provenance.observe_events(out.events, now.wall, self.table)

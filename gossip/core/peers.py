@@ -63,6 +63,7 @@ class Suspicion(Struct):
     next_probe_at: float  # infinity while a probe is in flight
     raised_at: float  # when the suspicion arose
     is_reported: bool = False  # a peer's probe has already failed
+    is_disputed: bool = False  # a refutation has arrived, but this node cannot tell its age
     failing_since: float | None = None  # when the first failed probe began
     relays_asked_at: float = inf  # when that probe ended, and the first indirect probe was sent
     silent_since: float | None = None  # the start of the current silence; a connection reset restarts it
@@ -70,6 +71,11 @@ class Suspicion(Struct):
     failed_probes: int = 0  # since the last reply or ack
     refusals: int = 0
     unreachability: Unreachability | None = None
+
+    @property
+    def is_disputable(self) -> bool:
+        """Whether an undated refutation counts: only once, and slowness explains no refused connection."""
+        return self is not NO_SUSPICION and not self.is_disputed and not self.refusals
 
 
 NO_SUSPICION = Suspicion(next_probe_at=inf, raised_at=-inf)  # shared, so never change it

@@ -1,5 +1,6 @@
 /* Only a recent refutation of the process that last answered the observer ends a suspicion, so malicious
    members delay a dead member's verdict by a bounded time (docs/internals/PROTOCOL.md, "Refutations").
+   A refutation that the observer cannot date only disputes a suspicion, which doubles its timeout.
 
    The target may crash, and restart once with the same key. In the worst case, it signs a refutation in every
    tick and only the attacker receives them. The attacker delivers any of them at any time, forges others, and
@@ -10,7 +11,7 @@
    assumption. */
 
 #define AGE 2                   /* whole ticks within suspicion.silent_s */
-#define SILENT 3                /* ticks of failed probes until the target is dead */
+#define SILENT (disputed -> 5 : 3)      /* ticks of failed probes until the target is dead */
 #define NEVER (-1000)
 
 #ifdef WARMUP                   /* a random run would otherwise spend its time with a dead target */
@@ -35,6 +36,7 @@ mtype view = member;            /* the observer */
 byte missed;                    /* ticks for which its monotonic clock stood still */
 #define CLOCK (now - missed)
 byte failing_since, refusals;
+bool disputed;
 byte known_run;                 /* of its last first-hand reading, or 0 */
 short origin;                   /* on its clock, that process started no earlier than this */
 short seen = NEVER;             /* on its clock, the earliest signing time of the last accepted refutation */
@@ -65,7 +67,10 @@ inline receive() {
   if :: known_run == 0 -> known_run = signer; origin = CLOCK - uptime :: else fi;
 #endif
   counts = known_run != 0 && origin + uptime <= CLOCK;
-#ifndef NO_RUN_CHECK
+#ifdef NO_RUN_CHECK
+  is_undated = known_run == 0;
+#else
+  is_undated = signer > known_run;
   counts = counts && signer == known_run;
 #endif
 #ifndef NO_AGE_CHECK
@@ -82,6 +87,11 @@ inline receive() {
 #else
      forwarded = refusals == 0;
 #endif
+#ifdef NO_DISPUTE_LIMIT
+  :: is_undated && view == suspect && refusals == 0 -> disputes = true
+#else
+  :: is_undated && view == suspect && refusals == 0 && !disputed -> disputes = true
+#endif
 #ifdef NO_FINAL_VERDICT
   :: counts && view == dead -> view = member
 #endif
@@ -91,7 +101,7 @@ inline receive() {
 
 active proctype world() {
   byte signer, uptime, there, back;
-  bool counts, forwarded, is_forged, is_overdue, was_dead;
+  bool counts, is_undated, disputes, forwarded, is_forged, is_overdue, was_dead;
 end:
   do
   :: atomic {
@@ -143,7 +153,7 @@ end:
       fi;
       d_step {
         if :: forwarded -> view = member :: else fi;
-        printf(" -> %e %d\n", view, forwarded);
+        printf(" -> %e %d\n", view, forwarded || disputes);
 #ifdef WARMUP
         steps++;
 #endif
@@ -153,13 +163,16 @@ end:
            assert(!is_forged && now - (started[signer] + uptime) <= AGE);
            assert(signer == known_run && uptime > newest && refusals == 0);
            failing_since = 0; newest = uptime
+        :: disputes -> assert(!is_forged && !disputed && known_run != runs); disputed = true
         :: else
         fi;
-        assert(!is_overdue);      /* the attacker gains AGE ticks at most */
+        disputed = disputed && view == suspect;
+        assert(!is_overdue);      /* the attacker gains AGE ticks at most, and one dispute */
         assert(!was_dead || view == dead);
         if :: view == dead -> seen = NEVER; newest = -1; overdue_since = -1 :: else fi;    /* fewer states */
         signer = 0; uptime = 0; there = 0; back = 0;
-        counts = false; forwarded = false; is_forged = false; was_dead = false
+        counts = false; is_undated = false; disputes = false;
+        forwarded = false; is_forged = false; was_dead = false
       }
     }
   od

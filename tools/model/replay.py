@@ -52,6 +52,14 @@ _TICK_S = 0.25
 _INSTANT_S = 1e-6  # between two steps, so that the observer can order them
 _MAX_WAKES = 100
 _LONG_TICK_S = 2.0  # of refutations.pml
+_REFUTATION_CHECKS = (
+    "NO_REPEAT_CHECK",
+    "NO_DISPUTE_LIMIT",
+    "NO_REFUSAL_RULE",
+    "NO_READING",
+    "NO_RUN_CHECK",
+    "NO_AGE_CHECK",
+)
 _DEFAULT_SUSPICION = SuspicionSettings()
 # Adaptive timeouts scale with `first_answer_s`. With these values, no deadline comes close to a long tick.
 _STEADY_SUSPICION = SuspicionSettings(first_answer_s=0.01, refused_s=_LONG_TICK_S / 2)
@@ -349,12 +357,14 @@ class RefutationsWorld:
         self._forwarded: set[Uptime] = set()  # since the last answer
         self._has_forwarded = False
         self._was_refused = False
+        self._is_disputed = False
         self.is_violated = False
 
     def perform(self, step: Step) -> None:
         self._has_forwarded = False
         with _weaken(self._weakening):
             getattr(self, step.action)(*map(int, step.arguments))
+        self._is_disputed &= _status_of_subject(self._observer.node) == "suspect"
 
     @property
     def view(self) -> str:
@@ -393,6 +403,7 @@ class RefutationsWorld:
         reading = messages.encode_uptime(Uptime(run, int(1000 * (self._now_s - self._started_at[-1]))))
         self.tick(back)
         self._observer.reply_once(_SUBJECT, record.line, reading)
+        self._start_probe()  # a prompt reply follows, because the model has no adaptive timeouts
         self._observer.reply(_SUBJECT, record.line)
         self._answered_run = run
         self._forwarded.clear()
@@ -408,7 +419,14 @@ class RefutationsWorld:
             and not self._was_refused
             and _SUBJECT in self._observer.node.table
         )
-        self.is_violated |= self._deliver(uptime, 1) and not may_count
+        if not self._deliver(uptime, 1):
+            return
+        if _status_of_subject(self._observer.node) == "suspect":  # forwarded, but no proof of life
+            self.is_violated |= self._is_disputed or self._was_refused
+            self._is_disputed = True
+        else:
+            self._forwarded.add(uptime)
+            self.is_violated |= not may_count
 
     def forge(self, run: int, ticks: int) -> None:
         self.is_violated |= self._deliver(Uptime(run, int(1000 * ticks * _LONG_TICK_S)), _ATTACKER_KEY)
@@ -440,8 +458,6 @@ class RefutationsWorld:
         observer.outbox.clear()
         observer.receive(self._from_attacker, line)
         self._has_forwarded = any(line in effect.data for effect in observer.outbox)
-        if self._has_forwarded:
-            self._forwarded.add(uptime)
         return self._has_forwarded or _status_of_subject(observer.node) != before
 
 
@@ -477,6 +493,8 @@ def _skip_refutation_check(safeguard: str) -> AbstractContextManager[Any]:
         bound = member.uptime
         if safeguard == "NO_REPEAT_CHECK":
             member.refutation_signed_at = -inf
+        elif safeguard == "NO_DISPUTE_LIMIT" and member.suspicion.is_disputed:
+            member.suspicion.is_disputed = False
         elif safeguard == "NO_REFUSAL_RULE" and member.suspicion.refusals:
             member.suspicion.refusals = 0
         elif safeguard == "NO_READING" and bound is None:
@@ -534,7 +552,7 @@ def _weaken(safeguard: str) -> AbstractContextManager[Any]:
         "NO_EARLY_BOUND": _date_uptime_on_arrival,
         "NO_FINAL_VERDICT": _revive_by_refutation,
     }
-    if safeguard in ("NO_REPEAT_CHECK", "NO_REFUSAL_RULE", "NO_READING", "NO_RUN_CHECK", "NO_AGE_CHECK"):
+    if safeguard in _REFUTATION_CHECKS:
         return _skip_refutation_check(safeguard)
     return patches.get(safeguard, nullcontext)()
 

@@ -20,6 +20,8 @@ Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
   twice the timeout.
 - The listener sheds the connection: the first few such probes are repeated, and do not count as failures.
   Later ones count as resets.
+- The member seems overloaded, because it has just replied late, shed a request or sent an undated refutation.
+  None of these proves that it is still alive, so it is dead after twice the timeout, too.
 - A legacy peer cannot ack, and has its own rule (`legacy.py`).
 
 Both periods grow with distance, and the second also while replies are slow (`timeouts.py`). However long the
@@ -186,20 +188,17 @@ class FailureDetector:
         suspicion = self._suspicion_of(member)
         timeout_s = max(self.timeouts.probe_timeout_s(member, now), self.congestion.min_probe_timeout_s)
         first_s = self._settings.current.suspicion.first_answer_s
-        longest_s = 4 * max(first_s, timeout_s)
+        longest_s = self.timeouts.allow_for_distance(member, 4 * max(first_s, timeout_s))
         is_unreachable = suspicion.unreachability is not None and suspicion.unreachability.is_confirmed
-        if is_unreachable or not self.timeouts.knows_distance(member):  # it may be farther than it seems
+        if is_unreachable:  # it may be farther than it was
             longest_s = max(longest_s, self._settings.current.pull.pull_timeout_s)
         if suspicion.failing_since is None:
             has_refuted = member in self and now < self._suspected[member].refuted_at + _SLOW_MEMORY_S
             is_slow = not self.is_reachable(member) or (has_refuted and not suspicion.is_reported)
             return longest_s if is_slow else timeout_s
         # The last probe ends when the suspicion times out.
-        silent_since = now if suspicion.silent_since is None else suspicion.silent_since
-        ends_at = max(
-            silent_since + self._suspicion_timeout_s(member, now), self._relay_deadline(member, now)
-        )
-        return min(longest_s, max(first_s, ends_at - now, self.congestion.min_probe_timeout_s))
+        left_s = self._silence_deadline(member, now) - now
+        return min(longest_s, max(first_s, left_s, self.congestion.min_probe_timeout_s))
 
     # Probe results.
 
@@ -261,6 +260,10 @@ class FailureDetector:
         member.suspicion.next_probe_at = suspicion.unreachability.retry_at
         return evidence or Evidence.REFUTATION
 
+    def handle_undated_refutation(self, member: Member) -> None:
+        """Give a member more time to answer. Its suspicion must be disputable."""
+        member.suspicion.is_disputed = True
+
     def handle_rejoin_by_ack(self, member: Member, now: float) -> None:
         """Probe a member that an ack revived. One more failure and ack will make it unreachable."""
         self._mark_weak_link(member.address, now)
@@ -301,19 +304,29 @@ class FailureDetector:
         """Return whether a member's probes have been refused, unanswered or reset for long enough."""
         suspicion = member.suspicion
         failing_s = now - self.suspected_since(member.address)
-        timeout_s = self._suspicion_timeout_s(member.address, now)
         refused_s = self._refusal_timeout_s(member.address, now)
         if suspicion.refusals >= _REFUSALS_UNTIL_DEAD and failing_s >= refused_s:
             return True
-        if suspicion.failed_probes < 2 or now < self._relay_deadline(member.address, now):
-            return False
-        is_silent = suspicion.silent_since is not None and now - suspicion.silent_since >= timeout_s
-        return is_silent or failing_s >= 2 * timeout_s
+        return suspicion.failed_probes >= 2 and now >= self._silence_deadline(member.address, now)
 
-    def _relay_deadline(self, member: Address, now: float) -> float:
-        """Return until when the first indirect probe of a silent member may still bring an ack."""
-        wait_s = _RELAY_SHARE * self._settings.current.suspicion.silent_s
-        return self._suspicion_of(member).relays_asked_at + wait_s + self.timeouts.extension_s(member, now)
+    def _silence_deadline(self, member: Address, now: float) -> float:
+        """Return when a member whose probes fail is dead, unless a reply or a proof of life arrives."""
+        suspicion = self._suspicion_of(member)
+        timeout_s = self._suspicion_timeout_s(member, now)
+        deadline = self.suspected_since(member) + 2 * timeout_s
+        if not self._seems_overloaded(member, now):
+            silent_since = now if suspicion.silent_since is None else suspicion.silent_since
+            deadline = min(deadline, silent_since + timeout_s)
+        relays_s = _RELAY_SHARE * self._settings.current.suspicion.silent_s
+        return max(deadline, suspicion.relays_asked_at + relays_s + self.timeouts.extension_s(member, now))
+
+    def _seems_overloaded(self, member: Address, now: float) -> bool:
+        """Return whether a member's silence is more likely due to load than to its death."""
+        return (
+            self._suspicion_of(member).is_disputed
+            or self.congestion.is_shedding(member)
+            or self.timeouts.replies_late(member, now)
+        )
 
     def _reprobe_delay_s(self, member: Address, reason: str, now: float) -> float:
         """Return how long to wait before the next probe, after one that failed for `reason`."""

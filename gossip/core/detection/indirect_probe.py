@@ -20,7 +20,7 @@ one accusation is enough to start a suspicion, whereas a prober with a broken li
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from hashlib import blake2b
 from math import inf
 from typing import NamedTuple, Protocol
@@ -184,27 +184,33 @@ class IndirectProbes:
         if self._relayed_nonces(target):
             self._defer_probe(target, now.mono)
 
-    def flush(self, out: Output, now: Instant, may_ask: Callable[[Address], bool]) -> Iterator[Address]:
-        """Relay the deferred probes that are due and still unanswered.
-
-        Yield the targets without a stream, for which the caller must open a direct probe. `may_ask` says
-        whether it can.
-        """
-        for target in [target for target, at in self._deferred.items() if at <= now.mono]:
+    def take_due_targets(self, now: Instant) -> list[Address]:
+        """Remove the deferred probes that are due, and return the members for which nonces still wait."""
+        due = [target for target, at in self._deferred.items() if at <= now.mono]
+        for target in due:
             del self._deferred[target]
-            if not (self._relayed_nonces(target) and target in self._membership.members):
-                continue
-            if self._streams.ids_for_peer(target):
-                self._relay(target, out, now)
-            elif self._can_reach(target):
-                if target in self._membership.detector or not may_ask(target):  # a probe may fetch the ack
-                    self._defer_probe(target, now.mono)
-                elif self._take_probe_budget(target, now.mono):
-                    self._defer_probe(target, now.mono)  # for the nonces that do not fit
-                    yield target
+        return [each for each in due if self._relayed_nonces(each) and each in self._membership.members]
+
+    def relay_deferred(
+        self, target: Address, out: Output, now: Instant, may_ask: Callable[[Address], bool]
+    ) -> bool:
+        """Relay the nonces that wait for `target`, or defer them again.
+
+        Return True if there is no stream, and the caller must open a direct probe. `may_ask` says whether it
+        can.
+        """
+        if self._streams.ids_for_peer(target):
+            self._relay(target, out, now)
+        elif self._can_reach(target):
+            if target in self._membership.detector or not may_ask(target):  # a probe may fetch the ack
+                self._defer_probe(target, now.mono)
+            elif self._take_probe_budget(target, now.mono):
+                self._defer_probe(target, now.mono)  # for the nonces that do not fit
+                return True
+        return False
 
     def next_due(self) -> float:
-        """Return when to call `flush` again, or infinity."""
+        """Return when to call `take_due_targets` again, or infinity."""
         return min(self._deferred.values(), default=inf)
 
     def _relay(self, target: Address, out: Output, now: Instant) -> None:

@@ -7,8 +7,8 @@ spend its CPU on handshakes, and be declared dead for that reason. So, as in SWI
 refutation. Nodes that accept it drop their suspicion and cancel their probes.
 
 A malicious member can withhold a signed line and deliver it later. So a node accepts a refutation only if it
-can prove that the line is a few seconds old at most (`core/uptime.py`). A node that cannot, neither accepts
-nor forwards it, and relies on probes with nonces (`indirect_probe.py`).
+can prove that the line is a few seconds old at most (`core/uptime.py`). Just after either node has restarted,
+the age is unknown. Such an *undated* refutation proves nothing, and only gives probes and acks more time.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ _ASKED_PER_ROUND = 16
 _BOUND_RENEWAL_S = 300.0
 _MAX_SLEW_S = 1.0  # NTP corrects small errors by changing the rate of the monotonic clock too
 
-Verdict = Literal["accepted", "ignored", "forged"]
+Verdict = Literal["accepted", "undated", "ignored", "forged"]
 
 
 class Refutations:
@@ -135,25 +135,37 @@ class Refutations:
         put_bounded(self._unasked, member, None, self._settings.current.gossip.max_members)
 
     def judge(self, member: Member, refutation: Refutation, allowance_s: float, now: Instant) -> Verdict:
-        """Accept a refutation once, if it is genuine and provably recent.
+        """Accept a genuine refutation once, if it is provably recent. Each suspicion admits one undated one.
 
         An overload delays both the line and the request that dates it, so `allowance_s` extends the limit.
         """
         self._drop_bounds_after_suspend(now)
-        signed_at = member.uptime.earliest_time(refutation.uptime) if member.uptime is not None else None
-        if signed_at is None or member.record is None or refutation.key != member.record.key:
+        if member.record is None or refutation.key != member.record.key:
+            return "ignored"
+        if member.uptime is None or refutation.uptime.run > member.uptime.reading.run:
+            if not member.suspicion.is_disputable:
+                return "ignored"
+            return self._check_signature(refutation) or "undated"
+        signed_at = member.uptime.earliest_time(refutation.uptime)
+        if signed_at is None:
             return "ignored"
         is_new = signed_at >= member.refutation_signed_at + _MIN_ACCEPTED_INTERVAL_S
         is_recent = signed_at > now.mono - self._settings.current.suspicion.silent_s - allowance_s
         if not (is_new and is_recent):
             return "ignored"
-        if not self._local.verify(refutation.line, refutation.key):
-            return "forged" if self._local.is_forged(refutation.line, refutation.key) else "ignored"
+        if problem := self._check_signature(refutation):
+            return problem
         if signed_at > now.mono + _MAX_SLEW_S:  # this node's clock must have paused
             member.uptime = None
             return "ignored"
         member.refutation_signed_at = signed_at
         return "accepted"
+
+    def _check_signature(self, refutation: Refutation) -> Verdict | None:
+        """Return the verdict on a refutation whose signature is invalid, and None for a valid one."""
+        if self._local.verify(refutation.line, refutation.key):
+            return None
+        return "forged" if self._local.is_forged(refutation.line, refutation.key) else "ignored"
 
     def _drop_bounds_after_suspend(self, now: Instant) -> None:
         """Forget all bounds if the wall clock has jumped forward: the monotonic one may have paused."""

@@ -28,6 +28,8 @@ _MIN_RTT_FACTOR = 2  # or this many times the peer's minimum RTT
 _MIN_TIMEOUT_FACTOR, _MAX_TIMEOUT_FACTOR = 0.3, 8  # multiples of `suspicion.first_answer_s`
 _LAG_DECAY = 0.7  # the lag estimate decays by this factor with each timer
 _MAX_SAMPLES = 10  # about half a minute of replies on an idle node
+_LATE_FACTOR = 2  # a reply is late if it exceeds the minimum RTT by this many `suspicion.first_answer_s`
+_LATE_MEMORY_S = 30.0
 
 
 class _RttSample(NamedTuple):
@@ -41,6 +43,7 @@ class AdaptiveTimeouts:
     def __init__(self, settings: LiveSettings) -> None:
         self._settings = settings
         self._min_rtt_s: dict[Address, float] = {}
+        self._replied_late_at: dict[Address, float] = {}  # of the peers whose last reply was late
         self._samples: deque[_RttSample] = deque(maxlen=_MAX_SAMPLES)
         self._median_rtt = PeerMedian()
         self._median_min_rtt = PeerMedian()
@@ -59,6 +62,11 @@ class AdaptiveTimeouts:
                 self._median_min_rtt.add(peer, self._min_rtt_s[peer], now)
             self._samples.append(sample)
             self._median_rtt.add(peer, sample.took_s, now)
+            late_s = sample.took_s - self._min_rtt_s.get(peer, inf)
+            if late_s > _LATE_FACTOR * self._settings.current.suspicion.first_answer_s:
+                self._replied_late_at[peer] = now
+            else:
+                self._replied_late_at.pop(peer, None)
 
     def observe_timer_lag(self, late_s: float, now: float) -> bool:
         """Update the lag estimate with a timer's lateness. Return whether the process had stalled."""
@@ -70,12 +78,19 @@ class AdaptiveTimeouts:
         return False
 
     def forget(self, peer: Address) -> None:
-        """Drop the minimum RTT of a peer that is neither a member nor a tombstone any more."""
+        """Drop the measurements of a peer that is neither a member nor a tombstone any more."""
         self._min_rtt_s.pop(peer, None)
+        self._replied_late_at.pop(peer, None)
 
-    def knows_distance(self, peer: Address) -> bool:
-        """Return whether the minimum RTT of `peer` has been measured. If not, it may be far away."""
-        return peer in self._min_rtt_s
+    def replies_late(self, peer: Address, now: float) -> bool:
+        """Return whether the last reply of `peer` is recent, and took far longer than its distance needs."""
+        return now - self._replied_late_at.get(peer, -inf) < _LATE_MEMORY_S
+
+    def allow_for_distance(self, peer: Address, timeout_s: float) -> float:
+        """Return `timeout_s`, but at least `pull.pull_timeout_s` if the distance of `peer` is unknown."""
+        if peer in self._min_rtt_s:
+            return timeout_s
+        return max(timeout_s, self._settings.current.pull.pull_timeout_s)
 
     def probe_timeout_s(self, peer: Address, now: float) -> float:
         """Return how long to wait for a reply from `peer` before it becomes suspect."""

@@ -100,9 +100,8 @@ class RequestScheduler:
 
     def ask(self, peer: Address, now: Instant) -> SendRequest:
         """Open a direct probe of a native member that is not under suspicion, for its ack or its uptime."""
-        timeout_s = self._membership.detector.timeouts.pull_timeout_s(peer, now.mono)
-        if not self._membership.detector.timeouts.knows_distance(peer):
-            timeout_s = max(timeout_s, self._settings.current.pull.pull_timeout_s)
+        timeouts = self._membership.detector.timeouts
+        timeout_s = timeouts.allow_for_distance(peer, timeouts.pull_timeout_s(peer, now.mono))
         return self.open(peer, RequestPurpose.PROBE, now, self._probe_payload(peer), timeout_s)
 
     def open(
@@ -256,8 +255,9 @@ class RequestScheduler:
         timeout_s = self._settings.current.pull.pull_timeout_s
         # Scheduled retries are frequent, so they wait only as long as the peer's distance requires. An early
         # one follows a sign that the peer is back, possibly by a longer route.
-        if not is_early and membership.detector.timeouts.knows_distance(subject):
-            timeout_s = min(timeout_s, 4 * membership.detector.probe_timeout_s(subject, now.mono))
+        if not is_early:
+            needed_s = 4 * membership.detector.probe_timeout_s(subject, now.mono)
+            timeout_s = min(timeout_s, membership.detector.timeouts.allow_for_distance(subject, needed_s))
         return self.open(subject, RequestPurpose.RETRY, now, payload, timeout_s, probes)
 
     def _probe_payload(self, peer: Address) -> bytes:

@@ -61,7 +61,7 @@ def test_the_round_trip_time_of_a_departed_member_is_forgotten_with_its_tombston
     else:
         world.node.block(A, world.now)
     timeouts = world.node.membership.detector.timeouts
-    assert timeouts.knows_distance(A)
+    assert set(timeouts._min_rtt_s) == {A, B}
     world.node.retire(A, world.now)
     assert set(timeouts._min_rtt_s) == {B}
 

@@ -46,12 +46,16 @@ class Observer(NodeHarness):
         self.fail(A, failure)
 
     def accepts(self, line):
-        """Deliver a line from B. Return whether it was flooded, which must also have ended any suspicion."""
+        """Deliver a line from B. Return whether it counted as proof of life, which must be flooded."""
         was_suspect = self.status == "suspect"
         out = self.receive(self.to_b, line)
         is_flooded = line in sent_lines(out).get(self.to_c, [])
-        assert (ev.SuspicionCleared(A) in out.events) is (was_suspect and is_flooded)
-        return is_flooded
+        if not was_suspect:
+            return is_flooded
+        is_cleared = ev.SuspicionCleared(A) in out.events
+        assert is_flooded or not is_cleared
+        assert is_cleared or not is_flooded or self.node.table.get(A).suspicion.is_disputed
+        return is_cleared
 
     @property
     def status(self):
@@ -94,14 +98,14 @@ def test_a_further_refutation_must_be_half_a_second_newer_than_the_last(later_s,
     assert world.accepts(further) is is_accepted
 
 
-@pytest.mark.parametrize("fault", ["another key", "another process", "changed uptime", "far future"])
+@pytest.mark.parametrize("fault", ["another key", "an earlier process", "changed uptime", "far future"])
 def test_an_invalid_refutation_is_ignored_and_does_not_block_the_genuine_one(fault):
     world = Observer()
     world.suspect()
     genuine = world.refutation(A)
     invalid = {
         "another key": world.refutation(A, life=1),
-        "another process": world.refutation(A, run=2),
+        "an earlier process": world.refutation(A, run=0),
         "changed uptime": genuine.rpartition(b" ")[0] + b" " + world.refutation(A, 9).rpartition(b" ")[2],
         "far future": world.refutation(A, -100).rpartition(b" ")[0] + b" " + genuine.rpartition(b" ")[2],
     }[fault]
@@ -158,6 +162,37 @@ def test_withheld_refutations_that_are_released_one_by_one_gain_at_most_silent_s
         accepted.append(line in sent_lines(out).get(world.to_c, []))
     assert accepted == [True] * 5 + [False] * 10
     assert world.death_time(A) - died_at < 2 * 5 + 3
+
+
+@pytest.mark.parametrize("restarted", ["this node", "the member"])
+def test_undated_refutations_double_the_timeout_once_and_only_the_first_is_flooded(restarted):
+    world = Observer(knows_uptime=restarted == "the member")
+    began = world.mono
+    world.failing[A] = TIMED_OUT
+    world.apply_output(world.node.handle_dial_failure(A, world.now))
+    flooded = []
+    for _ in range(12):
+        world.run(1.0)
+        line = world.refutation(A, run=2)
+        out = world.receive(world.to_b, line)
+        world.apply_output(out)
+        flooded.append(line in sent_lines(out).get(world.to_c, []))
+    assert flooded == [True] + [False] * 11
+    assert 10.0 <= world.death_time(A) - began < 10.6
+
+
+@pytest.mark.parametrize("situation", ["no suspicion", "a refused probe", "a forged line"])
+def test_an_undated_refutation_must_be_genuine_and_explain_a_silence(situation):
+    world = Observer(knows_uptime=False)
+    line = world.refutation(A)
+    if situation != "no suspicion":
+        world.suspect(REFUSED if situation == "a refused probe" else TIMED_OUT)
+    if situation == "a forged line":
+        line = line.rpartition(b" ")[0] + b" " + world.refutation(A, 9).rpartition(b" ")[2]
+    out = world.receive(world.to_b, line)
+    assert sent_lines(out) == {}
+    assert not world.node.table.get(A).suspicion.is_disputed
+    assert bool(closed_streams(out)) is (situation == "a forged line")
 
 
 @pytest.mark.parametrize(("ahead_s", "is_accepted"), [(0.9, True), (1.1, False)])

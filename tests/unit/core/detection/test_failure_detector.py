@@ -71,6 +71,17 @@ def test_a_member_whose_stream_ended_is_dead_after_a_few_probes(
     assert world.blacklisted() == {gone: failure.reason}
 
 
+def test_a_member_that_has_just_replied_late_may_be_silent_twice_as_long() -> None:
+    world, stream = alive()
+    slow = nth_address(0)
+    world.node.membership.detector.observe_rtt(slow, world.mono - 2.0, world.mono)
+    began = world.mono
+    world.failing[slow] = TIMED_OUT
+    world.apply_output(world.node.handle_stream_end(stream, world.now))
+    world.run(15.0)
+    assert 10.0 <= world.death_time(slow) - began <= 10.6
+
+
 def test_a_suspect_with_an_open_request_holds_up_no_other() -> None:
     world = NodeHarness(streams={"dialled": 0})
     world.admit(A, B)

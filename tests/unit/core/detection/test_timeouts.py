@@ -45,7 +45,7 @@ def test_a_distant_peer_is_given_its_time_whenever_it_was_asked_last() -> None:
 def test_a_reply_under_local_overload_can_lower_a_known_distance_but_not_set_one() -> None:
     timeouts = AdaptiveTimeouts(SETTINGS)
     timeouts.observe_rtt(A, 0.0, 2.0, is_overloaded=True)
-    assert not timeouts.knows_distance(A)
+    assert timeouts.allow_for_distance(A, 0.5) == SETTINGS.current.pull.pull_timeout_s
     timeouts.observe_rtt(A, 2.0, 3.0)
     timeouts.observe_rtt(A, 3.0, 3.5, is_overloaded=True)
     observe_replies(timeouts, 0.001, 10.0, range(10))
@@ -114,3 +114,19 @@ def test_a_near_member_gets_more_time_if_most_relays_are_distant():
         timeouts.observe_rtt(nth_address(number), 1.0, 2.0)
     assert not timeouts.is_distant(nth_address(0))
     assert timeouts.distance_extension_s(nth_address(0), 3.0) == pytest.approx(3.0)
+
+
+@pytest.mark.parametrize(
+    ("took_s", "at", "is_late"),
+    [
+        ([0.5, 1.5], 20.0, False),
+        ([0.5, 1.6], 20.0, True),
+        ([0.5, 1.6], 40.0, False),
+        ([0.5, 3, 0.6], 20.0, False),
+    ],
+)
+def test_a_peer_is_late_for_half_a_minute_after_a_reply_that_distance_does_not_explain(took_s, at, is_late):
+    timeouts = AdaptiveTimeouts(SETTINGS)
+    for each in took_s:
+        timeouts.observe_rtt(A, 10.0 - each, 10.0)
+    assert timeouts.replies_late(A, at) is is_late

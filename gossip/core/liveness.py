@@ -1,0 +1,106 @@
+"""Exchange proofs of life: the `#suspect`, `#alive` and `#refute` lines, and the requests that they need.
+
+`detection/` decides what a proof is worth, but cannot send anything. This module connects its indirect probes
+and refutations with the streams and requests of `dissemination/`.
+"""
+
+from __future__ import annotations
+
+from gossip.core.detection.indirect_probe import IndirectProbes
+from gossip.core.detection.refutation import Refutations
+from gossip.core.dissemination.broadcast import Broadcaster
+from gossip.core.dissemination.requests import RequestScheduler
+from gossip.core.dissemination.streams import Stream
+from gossip.core.effects import Instant, Output, SendLines
+from gossip.core.membership.lifecycle import Membership
+from gossip.core.peers import Member
+from gossip.core.wire.address import Address
+from gossip.core.wire.messages import is_relayed_probe, parse_refutation, parse_suspect
+
+_MAX_SUSPECTS_PER_DIAL = 64
+
+
+class LivenessExchange:
+    """Handle the stream lines about suspicions. Each method adds its effects and events to `out`."""
+
+    def __init__(
+        self,
+        *,
+        membership: Membership,
+        indirect_probes: IndirectProbes,
+        refutations: Refutations,
+        requests: RequestScheduler,
+        broadcaster: Broadcaster,
+    ) -> None:
+        self._membership = membership
+        self._table = membership.table
+        self._detector = membership.detector
+        self._indirect_probes = indirect_probes
+        self._refutations = refutations
+        self._requests = requests
+        self._broadcaster = broadcaster
+
+    def handle_suspect_line(
+        self, line: bytes, stream_id: int, stream: Stream, out: Output, now: Instant
+    ) -> None:
+        """Ack or relay an indirect probe, and flood a refutation if several neighbours suspect this node.
+
+        An accusation counts on any stream, because a busy seed has had no time to verify its clients. The
+        refutation goes first, so that the ack finds no suspicion left.
+        """
+        if parse_suspect(line) == self._table.local_record.address and not is_relayed_probe(line):
+            refutation = self._refutations.answer_accusation(stream.peer, now)
+            if refutation is not None:
+                self._broadcaster.broadcast(out, refutation)
+        self._indirect_probes.handle_indirect_probe(line, stream_id, out, now)
+
+    def handle_refute_line(self, line: bytes, stream_id: int, out: Output, now: Instant) -> None:
+        """Apply a member's refutation from an authenticated stream, and flood it if it had an effect.
+
+        It goes back to its sender too, for whom it withdraws this node's indirect probe.
+        """
+        refutation = parse_refutation(line)
+        member = self._table.get(refutation.address) if refutation is not None else None
+        if refutation is None or member is None:
+            return
+        self._indirect_probes.withdraw(member.address, stream_id)
+        match self._refutations.judge(member, refutation, self._detector.congestion.allowance_s, now):
+            case "accepted":
+                self._accept_refutation(member, line, out, now)
+            case "undated":
+                self._detector.handle_undated_refutation(member)
+                self._broadcaster.broadcast(out, line)
+            case "forged":  # or a peer could keep this node busy with signatures
+                self._broadcaster.close_stream(stream_id, out, now)
+
+    def _accept_refutation(self, member: Member, line: bytes, out: Output, now: Instant) -> None:
+        """End the suspicion of a member that has proved to be alive, unless it refuses connections."""
+        evidence = self._detector.handle_refutation(member, now.mono)
+        if evidence is not None:
+            out.events += self._membership.change_state(member.address, evidence, now)
+            self._requests.cancel_liveness_probe(member.address, out)
+            self._indirect_probes.handle_refutation(member.address, now)
+            self._broadcaster.broadcast(out, line)
+
+    def ask_new_neighbour(self, stream_id: int, peer: Address, out: Output, now: Instant) -> None:
+        """Send the open indirect probes on a new stream, because `peer` may reach the suspects."""
+        for suspect in self._detector.suspects()[:_MAX_SUSPECTS_PER_DIAL]:
+            if suspect != peer and self._table.record_of(suspect) is not None:
+                probe = self._indirect_probes.build_indirect_probe(suspect, now)
+                out.effects.append(SendLines(stream_id, probe + b"\n"))
+
+    def ask_for_uptimes(self, out: Output, now: Instant) -> None:
+        """Probe a few members whose refutations this node could not date, unless it has more urgent work."""
+        if len(self._membership.probe_queue) > 0 or self._detector.congestion.is_congested:
+            return
+        for peer in self._refutations.list_unasked():
+            if peer not in self._detector and self._requests.may_ask(peer):
+                out.effects.append(self._requests.ask(peer, now))
+
+    def send_due_probes(self, out: Output, now: Instant) -> None:
+        """Relay the indirect probes of peers that are due, and then send this node's own."""
+        for target in self._indirect_probes.take_due_targets(now):
+            if self._indirect_probes.relay_deferred(target, out, now, self._requests.may_ask):
+                out.effects.append(self._requests.ask(target, now))
+        for suspect in self._detector.take_indirect_probe_targets():
+            self._broadcaster.broadcast(out, self._indirect_probes.build_indirect_probe(suspect, now))
