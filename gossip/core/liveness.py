@@ -48,8 +48,9 @@ class LivenessExchange:
         An accusation counts on any stream, because a busy seed has had no time to verify its clients. The
         refutation goes first, so that the ack finds no suspicion left.
         """
-        if parse_suspect(line) == self._table.local_record.address and not is_relayed_probe(line):
-            refutation = self._refutations.answer_accusation(stream.peer, now)
+        if parse_suspect(line) == self._table.local_record.address:
+            is_relayed = is_relayed_probe(line)
+            refutation = self._refutations.answer_accusation(stream.peer, now, is_relayed=is_relayed)
             if refutation is not None:
                 self._broadcaster.broadcast(out, refutation)
         self._indirect_probes.handle_indirect_probe(line, stream_id, out, now)

@@ -62,7 +62,6 @@ class Suspicion(Struct):
 
     next_probe_at: float  # infinity while a probe is in flight
     raised_at: float  # when the suspicion arose
-    is_reported: bool = False  # a peer's probe has already failed
     is_disputed: bool = False  # a refutation has arrived, but this node cannot tell its age
     failing_since: float | None = None  # when the first failed probe began
     relays_asked_at: float = inf  # when that probe ended, and the first indirect probe was sent

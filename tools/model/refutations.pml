@@ -1,6 +1,6 @@
 /* Only a recent refutation of the process that last answered the observer ends a suspicion, so malicious
    members delay a dead member's verdict by a bounded time (docs/internals/PROTOCOL.md, "Refutations").
-   A refutation that the observer cannot date only disputes a suspicion, which doubles its timeout.
+   A refutation that the observer cannot date only disputes a suspicion. Both kinds double the next timeout.
 
    The target may crash, and restart once with the same key. In the worst case, it signs a refutation in every
    tick and only the attacker receives them. The attacker delivers any of them at any time, forges others, and
@@ -11,7 +11,9 @@
    assumption. */
 
 #define AGE 2                   /* whole ticks within suspicion.silent_s */
-#define SILENT (disputed -> 5 : 3)      /* ticks of failed probes until the target is dead */
+#define SLOW_MEMORY 5           /* ticks after a refutation in which the target seems overloaded */
+/* The ticks of failed probes until the target is dead. */
+#define SILENT (disputed || failing_since - seen < SLOW_MEMORY -> 5 : 3)
 #define NEVER (-1000)
 
 #ifdef WARMUP                   /* a random run would otherwise spend its time with a dead target */
@@ -167,7 +169,7 @@ end:
         :: else
         fi;
         disputed = disputed && view == suspect;
-        assert(!is_overdue);      /* the attacker gains AGE ticks at most, and one dispute */
+        assert(!is_overdue);      /* the attacker gains AGE ticks, and one doubled timeout */
         assert(!was_dead || view == dead);
         if :: view == dead -> seen = NEVER; newest = -1; overdue_since = -1 :: else fi;    /* fewer states */
         signer = 0; uptime = 0; there = 0; back = 0;

@@ -20,8 +20,8 @@ Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
   twice the timeout.
 - The listener sheds the connection: the first few such probes are repeated, and do not count as failures.
   Later ones count as resets.
-- The member seems overloaded, because it has just replied late, shed a request or sent an undated refutation.
-  None of these proves that it is still alive, so it is dead after twice the timeout, too.
+- The member seems overloaded, because it has just replied late, shed a request or refuted a suspicion. That
+  does not prove that it is still alive, so it is dead after twice the timeout, too.
 - A legacy peer cannot ack, and has its own rule (`legacy.py`).
 
 Both periods grow with distance, and the second also while replies are slow (`timeouts.py`). However long the
@@ -154,7 +154,6 @@ class FailureDetector:
         if suspicion.unreachability is None:
             spread_s = max(self.timeouts.probe_jitter_s(now), self.congestion.allowance_s / 2)
             self.suspect(member, now, within_s=spread_s)
-            member.suspicion.is_reported = True
         elif suspicion.next_probe_at > now + _ACK_WAIT_S:
             suspicion.next_probe_at = now + _ACK_WAIT_S
             self.request_indirect_probe(member.address)
@@ -183,19 +182,19 @@ class FailureDetector:
         """Return the timeout for a member's next probe.
 
         The first probe is short, so that the indirect probe follows soon. Later probes wait longer. So does
-        the first if the member has just shown that it is slow, or a new suspicion would keep it busy forever.
+        the first if the member seems overloaded, or a new suspicion would keep it busy forever.
         """
         suspicion = self._suspicion_of(member)
         timeout_s = max(self.timeouts.probe_timeout_s(member, now), self.congestion.min_probe_timeout_s)
         first_s = self._settings.current.suspicion.first_answer_s
+        pull_timeout_s = self._settings.current.pull.pull_timeout_s
         longest_s = self.timeouts.allow_for_distance(member, 4 * max(first_s, timeout_s))
         is_unreachable = suspicion.unreachability is not None and suspicion.unreachability.is_confirmed
         if is_unreachable:  # it may be farther than it was
-            longest_s = max(longest_s, self._settings.current.pull.pull_timeout_s)
+            longest_s = max(longest_s, pull_timeout_s)
         if suspicion.failing_since is None:
-            has_refuted = member in self and now < self._suspected[member].refuted_at + _SLOW_MEMORY_S
-            is_slow = not self.is_reachable(member) or (has_refuted and not suspicion.is_reported)
-            return longest_s if is_slow else timeout_s
+            is_slow = not self.is_reachable(member) or self._seems_overloaded(member, now)
+            return max(timeout_s, min(longest_s, pull_timeout_s)) if is_slow else timeout_s
         # The last probe ends when the suspicion times out.
         left_s = self._silence_deadline(member, now) - now
         return min(longest_s, max(first_s, left_s, self.congestion.min_probe_timeout_s))
@@ -320,12 +319,14 @@ class FailureDetector:
         relays_s = _RELAY_SHARE * self._settings.current.suspicion.silent_s
         return max(deadline, suspicion.relays_asked_at + relays_s + self.timeouts.extension_s(member, now))
 
-    def _seems_overloaded(self, member: Address, now: float) -> bool:
-        """Return whether a member's silence is more likely due to load than to its death."""
-        return (
-            self._suspicion_of(member).is_disputed
-            or self.congestion.is_shedding(member)
-            or self.timeouts.replies_late(member, now)
+    def _seems_overloaded(self, address: Address, now: float) -> bool:
+        """Return whether a suspected member has just shown signs of load, which may explain its silence."""
+        member = self._suspected.get(address)
+        return member is not None and (
+            member.suspicion.is_disputed
+            or member.refutation_signed_at > self.suspected_since(address) - _SLOW_MEMORY_S
+            or self.congestion.is_shedding(address)
+            or self.timeouts.replies_late(address, now)
         )
 
     def _reprobe_delay_s(self, member: Address, reason: str, now: float) -> float:

@@ -77,8 +77,14 @@ class Refutations:
         """Note how late a timer fired."""
         self._was_slow |= late_s >= _LATE_TIMER_S
 
-    def answer_accusation(self, neighbour: Address, now: Instant) -> bytes | None:
-        """Count a neighbour whose own probe of this node failed. Return a refutation to flood, or None."""
+    def answer_accusation(self, neighbour: Address, now: Instant, *, is_relayed: bool) -> bytes | None:
+        """Count a neighbour that sent a `#suspect` about this node. Return a refutation to flood, or None.
+
+        A relayed line usually stands for one broken link, and needs only an ack. But a slow node may keep its
+        streams alive while all other connections time out, so then relayed lines count too.
+        """
+        if is_relayed and not self._was_slow:
+            return None
         if now.mono < self._refuted_at + _MIN_INTERVAL_S:  # it was probably sent before the last one arrived
             return None
         since = now.mono - _ACCUSATION_TTL_S

@@ -147,7 +147,7 @@ def test_after_a_restart_only_the_new_process_can_refute():
     assert world.accepts(world.refutation(A, run=2))
 
 
-def test_withheld_refutations_that_are_released_one_by_one_gain_at_most_silent_s():
+def test_withheld_refutations_that_are_released_one_by_one_gain_silent_s_and_one_doubled_timeout():
     """A signs one per second and dies. B releases each as late as it can, and then repeats them all."""
     world = Observer()
     withheld = [world.refutation(A, age_s) for age_s in (4, 3, 2, 1, 0)]
@@ -160,8 +160,21 @@ def test_withheld_refutations_that_are_released_one_by_one_gain_at_most_silent_s
         out = world.receive(world.to_b, line)
         world.apply_output(out)
         accepted.append(line in sent_lines(out).get(world.to_c, []))
+    world.run(5.0)
     assert accepted == [True] * 5 + [False] * 10
-    assert world.death_time(A) - died_at < 2 * 5 + 3
+    assert world.death_time(A) - died_at < 5 + 2 * 5 + 3
+
+
+@pytest.mark.parametrize(("after_s", "silent_s"), [(9, 10.0), (11, 5.0)])
+def test_a_member_that_has_just_refuted_may_be_silent_twice_as_long(after_s, silent_s):
+    world = Observer()
+    assert world.accepts(world.refutation(A))
+    world.mono += after_s
+    began = world.mono
+    world.failing[A] = TIMED_OUT
+    world.apply_output(world.node.handle_dial_failure(A, world.now))
+    world.run(12.0)
+    assert silent_s <= world.death_time(A) - began < silent_s + 0.6
 
 
 @pytest.mark.parametrize("restarted", ["this node", "the member"])
@@ -351,11 +364,9 @@ def test_an_echo_withdraws_only_its_senders_nonce_and_the_rest_are_relayed_later
 
 
 @pytest.mark.parametrize(
-    ("after_s", "is_reported", "timeout_s"), [(9, False, 2.0), (9, True, 0.15), (10, False, 0.15)]
+    ("after_s", "is_reported", "timeout_s"), [(9, False, 2.0), (9, True, 2.0), (10, False, 0.15)]
 )
-def test_a_member_that_has_just_refuted_gets_a_long_first_probe_unless_a_peer_accuses_it(
-    after_s, is_reported, timeout_s
-):
+def test_a_member_that_has_just_refuted_gets_a_long_first_probe(after_s, is_reported, timeout_s):
     world = Observer()
     world.receive(world.to_b, world.refutation(A))
     world.mono += after_s

@@ -83,6 +83,16 @@ def test_only_a_second_members_own_accusation_counts(second):
     assert world.refutes(world.to_b)
 
 
+def test_a_slow_node_also_refutes_what_two_neighbours_relay_but_only_once():
+    world = Accused()
+    relayed = encode_relayed_probe(OWN, [b"17"])
+    world.mono += 0.25
+    world.node.handle_timer(Timer.ROUND, world.now)
+    assert [world.refutes(world.to_a, relayed), world.refutes(world.to_b, relayed)] == [False, True]
+    world.mono += 2.0
+    assert [world.refutes(world.to_a, relayed), world.refutes(world.to_b, relayed)] == [False, False]
+
+
 @pytest.mark.parametrize(("apart_s", "refutes"), [(2.875, True), (3.0, False)])
 def test_an_accusation_counts_for_three_seconds(apart_s, refutes):
     world = Accused()
