@@ -7,16 +7,23 @@ from typing import Any
 from hatchling.metadata.plugin.interface import MetadataHookInterface
 
 _PICTURE = re.compile(r"^!\[.*\n\n", re.MULTILINE)
-_LINK = re.compile(r"\[([^]]+)\]\((?!https?:)(?:docs/)?([\w/.]+)[^)]*\)")
+_LINK = re.compile(r"\[([^]]+)\]\((?!https?:)([^)#]*)[^)]*\)")
+_BUNDLED = re.compile(r"(?:docs|config)/(.+\.(?!png$)\w+)")
 
 
 def for_pypi(text: str) -> str:
-    """Take out pictures, and put the command that prints a page in the place of a link to it."""
+    """Take out pictures, and put the command that prints a page in the place of a link to it.
+
+    Any other relative link, such as one to a directory or a heading, leaves only its label.
+    """
 
     def named(link: re.Match[str]) -> str:
-        label, page = link.groups()
-        command = f"`gossipd files {page}`"
-        return label if page == "CHANGELOG.md" else command if label == page else f"{label} ({command})"
+        label, target = link.groups()
+        bundled = _BUNDLED.fullmatch(target)
+        if bundled is None:
+            return label
+        command = f"`gossipd files {bundled[1]}`"
+        return command if label in (target, Path(target).name) else f"{label} ({command})"
 
     return _LINK.sub(named, _PICTURE.sub("", text))
 

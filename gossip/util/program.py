@@ -32,10 +32,13 @@ EXTRAS: Final = {"dns": "dnspython", "templates": "jinja2", "plot": "matplotlib"
 _PACKAGE_BY_MODULE = {"nacl": "pynacl", "dns": "dnspython"}  # where the two names differ
 _SCRIPT = "gossipd.py"
 # How messages refer to the program, a manual page, and a file in SHIPPED_DIR.
-_CLONE_REFERENCE = re.compile(r"(?:python )?gossipd\.py\b|\bdocs/([A-Z]+\.md)|\bconfig/([\w/.-]*\w)")
+_CLONE_REFERENCE = re.compile(r"(?:python )?gossipd\.py\b|\bdocs/([\w/-]+\.md)|\bconfig/([\w/.-]*\w)")
 # Settings that have a dedicated option, whose name is also a keyword argument of `Cluster`.
 _SETTINGS_WITH_OPTION = ("node.listen", "node.join", "node.name", "node.state", "tls.secret")
 FROM_PYTHON_OPTION: Final = "--from-python"  # passes settings from a Python program to its node
+_MANUAL_TEXT_SUFFIXES: Final = (".md", ".py", ".json")
+# What a link has around the name of a bundled file: the directories of a clone, and an anchor.
+_LINK_AFFIXES: Final = re.compile(r"^(?:\.\.?/)*(?:docs/|config/)?|#.*")
 # Former names of manual pages, which `gossipd files` still accepts, and their current names.
 _RENAMED_PAGES: Final = {
     "LABORATORY": "SIMULATION",
@@ -98,30 +101,35 @@ def list_shipped_directory(directory: str) -> dict[str, Path]:
 
 
 def list_bundled_files() -> dict[str, Path]:
-    """Return all bundled files and manual pages, keyed by names such as `templates/nginx.j2` or `WEB.md`."""
-    found = {
-        str(path.relative_to(SHIPPED_DIR)): path for path in sorted(SHIPPED_DIR.rglob("*")) if path.is_file()
-    }
-    return found | {path.name: path for path in sorted(MANUAL_DIR.rglob("*.md"))}
+    """Return the bundled files and the manual's text files, keyed by names such as `templates/nginx.j2`."""
+    shipped = (path for path in sorted(SHIPPED_DIR.rglob("*")) if path.is_file())
+    manual = (path for path in sorted(MANUAL_DIR.rglob("*")) if path.suffix in _MANUAL_TEXT_SUFFIXES)
+    found = {str(path.relative_to(SHIPPED_DIR)): path for path in shipped}
+    return found | {str(path.relative_to(MANUAL_DIR)): path for path in manual}
 
 
 def read_bundled_file(name: str) -> str:
-    """Return the text of a bundled file, given its full name, file name or stem.
+    """Return the text of a bundled file. The systemd unit is returned with this installation's paths.
 
-    A renamed manual page is also found by its former name. Raises ValueError unless exactly one file matches.
-    The systemd unit is returned with this installation's paths.
+    `name` is the end of the file's path, with or without the suffix, a link to the file, or a page's former
+    name. Of several matches, the least deeply nested wins. Raises ValueError unless that leaves one file.
     """
-    wanted = _RENAMED_PAGES.get(name.removesuffix(".md"), name)
-    found = {path for full, path in list_bundled_files().items() if wanted in (full, path.name, path.stem)}
+    wanted = _LINK_AFFIXES.sub("", name)
+    wanted = _RENAMED_PAGES.get(wanted.removesuffix(".md"), wanted)
+    files = list_bundled_files()
+    matches = [
+        full
+        for full, path in files.items()
+        if any(f"/{form}".endswith(f"/{wanted}") for form in (full, full.removesuffix(path.suffix)))
+    ]
+    depth = min((full.count("/") for full in matches), default=0)
+    found = [full for full in matches if full.count("/") == depth]
     if len(found) != 1:
         several = "several files are" if found else "no file is"
         raise ValueError(f"{several} called {name}; `{program_command()} files` lists them")
-    is_unit = name.startswith("gossipd.service")
-    return (
-        render_systemd_unit(python_executable(), ROOT, MANUAL_DIR)
-        if is_unit
-        else found.pop().read_text("utf-8")
-    )
+    if found[0] == "gossipd.service":
+        return render_systemd_unit(python_executable(), ROOT, MANUAL_DIR)
+    return files[found[0]].read_text("utf-8")
 
 
 def python_executable() -> Path:

@@ -15,7 +15,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from gossip.util.program import full_version
+from gossip.util.program import full_version, read_bundled_file
 from hatch_build import for_pypi
 from tests.support.processes import HOST, ROOT, free_ports
 
@@ -52,7 +52,24 @@ def test_the_readme_on_pypi_names_pages_that_the_package_has() -> None:
     text = for_pypi((ROOT / "README.md").read_text())
     assert re.findall(r"]\((?!https:)", text) == []
     named = re.findall(r"`gossipd files ([^`]+)`", text)
-    assert set(named) == {path.name for path in (ROOT / "docs").glob("*.md")}
+    assert set(named) >= {path.name for path in (ROOT / "docs").glob("*.md")}
+    assert all(map(read_bundled_file, named))
+
+
+@pytest.mark.parametrize(
+    ("link", "text"),
+    [
+        ("[Sites](docs/MULTI-SITE.md#dns)", "Sites (`gossipd files MULTI-SITE.md`)"),
+        ("[PROTOCOL.md](docs/internals/PROTOCOL.md)", "`gossipd files internals/PROTOCOL.md`"),
+        ("[the unit](config/gossipd.service)", "the unit (`gossipd files gossipd.service`)"),
+        ("[Internals](docs/internals/)", "Internals"),
+        ("[Changes](CHANGELOG.md)", "Changes"),
+        ("[below](#limits)", "below"),
+        ("[Serf](https://example.org/a.md)", "[Serf](https://example.org/a.md)"),
+    ],
+)
+def test_a_relative_link_on_pypi_becomes_a_command_or_its_label(link: str, text: str) -> None:
+    assert for_pypi(link) == text
 
 
 def test_a_build_that_fails_leaves_the_debian_package_before_it(
@@ -123,6 +140,7 @@ def test_an_installed_wheel_needs_no_clone(tmp_path: Path) -> None:
     assert run(gossipd, "settings", "dns.domain").endswith('domain = "gossip"\n')
     assert run(gossipd, "files", "nginx") == (ROOT / "config" / "templates" / "nginx.j2").read_text()
     assert run(gossipd, "files", "TLS.md") == (ROOT / "docs" / "SECURITY.md").read_text()
+    assert run(gossipd, "files", "PROTOCOL") == (ROOT / "docs" / "internals" / "PROTOCOL.md").read_text()
     assert f" {installed}/gossipd.py --no-shell " in run(gossipd, "files", "gossipd.service")
     for text in (run(gossipd, "--help"), run(gossipd, "follow", "--help"), run(gossipd, "settings")):
         assert not re.search(r"gossipd\.py|(?<!/)(docs|config)/|requirements", text)

@@ -185,7 +185,7 @@ def test_drain_and_undrain_work_without_call(spawn: Spawn, tmp_path: Path) -> No
         ("TLS", "SECURITY"),
         ("RUNNING", "CONFIGURATION"),
         ("PAGE", "WEB"),
-        ("LABORATORY", "SIMULATION"),
+        ("LABORATORY", "internals/SIMULATION"),
     ],
 )
 def test_files_accepts_the_former_names_of_pages(
