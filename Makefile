@@ -92,9 +92,7 @@ bench: $(VENV)/.installed $(RACE)/.installed
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m tools.bench $(ARGS)
 
 docs: $(VENV)/.installed
-	@$(BIN)/python -m gossip.log.event_docs
-	@$(BIN)/python -m gossip.config.reference
-	@$(BIN)/python -m tools.command_docs
+	@$(BIN)/python -m tools.reference
 
 scorecard: $(VENV)/.installed
 	@$(BIN)/python gossipd.py sim --scorecard --worst docs/internals/ATTACKS.md $(ARGS)

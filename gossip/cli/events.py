@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from difflib import get_close_matches
 
 from gossip.log.catalogue import CATALOGUE, EventSpec, find_synonym
-from gossip.log.event_docs import MODULE_DOCS, describe_field, describe_type, fields_of
+from gossip.log.event_docs import MODULE_DOCS, describe_field, describe_logging, describe_type, fields_of
 from gossip.util.formatting import abbreviate
 from gossip.util.program import program_command
 
@@ -45,12 +45,7 @@ def explain_events(name: str) -> list[str]:
     lines: list[str] = []
     for spec in specs:
         lines += ["", spec.name, *_wrap("  ", _description(spec))]
-        level = spec.level + "".join(
-            f", or {one} if `{spec.event.lower_by}` is `{why}`" for why, one in spec.event.lower.items()
-        )
-        same = " and ".join(f"`{name}`" for name in spec.repeats)
-        repeats = f"events with the same {same} count as repeats" if same else "repeats are never suppressed"
-        lines += _wrap("  ", f"Module {spec.module}, level {level}; {repeats}.")
+        lines += _wrap("  ", describe_logging(spec))
         for field, hint, is_optional in fields_of(spec.event):
             meaning = describe_field(spec.name, field) + ("; optional" if is_optional else "")
             lines += _wrap(f"  {field:12}  ", f"{meaning} ({describe_type(field, hint)})")

@@ -63,7 +63,7 @@ class Member:
     failing: its failing health checks, including those that affect nothing and therefore leave `ill` empty.
     availability, policy: the input of `discover`; not a stable interface.
 
-    >>> Member("10.0.0.7:5001", tags=Tags(role="cache")).host
+    >>> Member("10.0.0.7:5001", tags={"role": "cache"}).host
     '10.0.0.7'
     """
 
@@ -99,7 +99,7 @@ class Member:
     def has(self, tags: Mapping[str, str]) -> bool:
         """Return whether the member has all these tags. An empty value matches a missing tag.
 
-        >>> Member("10.0.0.7:5001", tags=Tags(role="cache", zone="eu")).has({"role": "cache"})
+        >>> Member("10.0.0.7:5001", tags={"role": "cache", "zone": "eu"}).has({"role": "cache"})
         True
         """
         return all(self.tags.get(name, "") == value for name, value in tags.items())

@@ -40,6 +40,7 @@ class Moves(BlockingIterator[Move]):
 
     @property
     def is_over(self) -> bool:  # type: ignore[override]
+        """Whether the stream has ended. Moves that are already buffered can still be read."""
         return self._changed.is_over
 
     def take(self, timeout_s: float | None = None) -> Move | None:

@@ -1,6 +1,6 @@
 """Read `reference.toml`, which documents every setting and its default.
 
-`gossipd settings` prints all or part of that file. `make docs` runs this module to update docs/SETTINGS.md.
+`gossipd settings` prints all or part of that file. `make docs` converts it to docs/SETTINGS.md.
 """
 
 from __future__ import annotations
@@ -14,13 +14,9 @@ from typing import Final, NamedTuple
 from gossip.util.formatting import abbreviate
 
 REFERENCE_FILE: Final = Path(__file__).with_name("reference.toml")
-PAGE_FILE: Final = Path(__file__).resolve().parents[2] / "docs" / "SETTINGS.md"
 
 _SECTION_BOUNDARY = re.compile(r"\n\n(?=(?:#.*\n)*\[\w+\]\n)")
 _SECTION = re.compile(r"((?:#.*\n)*)\[(\w+)\]\n[\s\S]*")
-_OPEN_TABLES: Final = ("tags", "checks")  # sections whose keys the user chooses
-_TEST_SECTION: Final = "adversary"  # listed apart from the settings for operators
-_LIST = re.compile(r"(?:^- .*\n)+", re.MULTILINE)  # in docs/SETTINGS.md
 _SETTING = re.compile(r"((?:^#.*\n)+)^(\w+) = .*\n", re.MULTILINE)
 
 
@@ -63,37 +59,3 @@ def find_excerpt(wanted: str) -> str:
     names = ", ".join(section.name for section in parse_sections())
     hint = f"did you mean {close[0]}?" if close else f"expected one of {names}"
     raise ValueError(f"no such section or setting: {abbreviate(wanted)}; {hint}")
-
-
-def render_page() -> str:
-    """Return docs/SETTINGS.md with its three lists regenerated: common, tuning and test settings."""
-    common: list[str] = []
-    parameters = []
-    testing: list[str] = []
-    for section in parse_sections():
-        described = testing if section.name == _TEST_SECTION else common
-        numbers = []
-        for _, comment, text in section.settings():
-            default = text.removeprefix(comment).strip().replace(" = ", "=", 1)
-            if "Lower: " in comment:
-                numbers.append(f"`{default}`")
-            else:
-                label = default.removesuffix('=""').removesuffix("=[]")
-                described.append(f"- `{section.name}.{label}`: {_summary(comment)}")
-        if numbers:
-            parameters.append(f"- **{section.name}:** {', '.join(numbers)}")
-        if section.name in _OPEN_TABLES:
-            common.append(f"- `[{section.name}]`: {_summary(section.comment)}")
-    lists = iter((common, parameters, testing))
-    return _LIST.sub(lambda _: "\n".join([*next(lists), ""]), PAGE_FILE.read_text("utf-8"))
-
-
-def _summary(comment: str) -> str:
-    """Return the first clause of a TOML comment, with a lower-case first letter."""
-    text = " ".join(line.removeprefix("#").strip() for line in comment.splitlines())
-    text = re.split(r"[.,:;](?: |$)", text, maxsplit=1)[0]
-    return text[0].lower() + text[1:]
-
-
-if __name__ == "__main__":
-    PAGE_FILE.write_text(render_page(), "utf-8")

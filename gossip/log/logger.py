@@ -6,7 +6,8 @@ takes to add a key to every line:
     def add_host(logger, level, event_dict):
         return event_dict | {"host": HOST}
 
-Insert the processor before the renderer, which comes last, and add the key to the schema (`event_docs.py`).
+Insert the processor before the renderer, which comes last, and add the key to the schema
+(`tools/reference/event_schema.py`).
 
 - A line is printable ASCII whatever a peer sent, so it cannot forge other lines or control a terminal.
 - structlog's global configuration is not used, because the demo runs many nodes in one process.

@@ -41,12 +41,14 @@ def collect_out_of_service(found: OutOfService) -> Iterator[Metric]:
     )
     members = GaugeMetricFamily(
         "gossipd_member_out_of_service",
-        f"1 for a member that is unhealthy, starting or drained. {cap}",
+        f"1 for a member that is unhealthy, starting or drained, the unhealthy ones first. {cap}",
         labels=["address", "member", "reason"],
     )
     checks = GaugeMetricFamily(
         "gossipd_member_check_failing",
-        f"1 for a failing health check of a member. Without `affects`, it affects the whole host. {cap}",
+        f"1 for a failing health check of a member that is not drained; {MAX_CHECKS_PER_MEMBER} per member, "
+        f"and `{_OTHER_CHECKS}` for the rest. `affects` has the check's tags or `nothing`, and is absent if "
+        f"the check affects the whole host. {cap}",
         labels=["address", "member", "check"],
     )
     for reason in get_args(OutOfServiceReason):

@@ -247,7 +247,7 @@ class EventMetrics:
         purposes = tuple(map(str, RequestPurpose))
         pulls = self._counter(
             "pulls",
-            "Completed pulls, by purpose and result.",
+            "Completed requests to peers (pulls), by purpose and result.",
             purpose=purposes,
             result=(ANSWERED, *FAILURES, OTHER),
         )
@@ -289,7 +289,7 @@ class EventMetrics:
             "convergence_lag_seconds",
             "Age of a member's new state on arrival: the local clock minus the entry's timestamp. "
             "Overestimated by up to 1 s, because timestamps are whole seconds, and affected by "
-            "clock skew. Negative values count as 0.",
+            "clock skew. Large after a partition. Negative values count as 0.",
             _LAG_S,
         )
 
@@ -378,10 +378,12 @@ class StateMetrics(Struct, frozen=True, eq=False):
         now = self.node.status()
         stats = self.node.stats()
         about = {"node": str(now.own.address), "trust": now.trust, "cluster": settings.node.cluster}
-        yield InfoMetricFamily("gossipd", "Identity of this node.", value=about)
+        yield InfoMetricFamily("gossipd", "Always 1; the labels identify this node.", value=about)
         members = GaugeMetricFamily(
             "gossipd_members",
-            "Known nodes by status, including this node. Only ok and suspect nodes are in the table.",
+            "Known nodes by status, including this node. Only `ok` and `suspect` (last request unanswered) "
+            "are members. `blocked` means by an operator. `unreachable` is always 0: use "
+            "`gossipd_members_unreachable`.",
             labels=["status"],
         )
         members.add_metric(["ok"], now.members - stats.suspects)
@@ -396,7 +398,9 @@ class StateMetrics(Struct, frozen=True, eq=False):
         yield _gauge("members_unsteady", "Nodes that are flapping.", stats.flapping)
         yield _tombstone_gauge("dead", "When this node declared a member dead", self.node.dead())
         yield _tombstone_gauge(
-            "left", "When an undrained member left that has not returned or been replaced", self.node.absent()
+            "left",
+            "When a member stopped gracefully, unless it was drained, replaced or retired",
+            self.node.absent(),
         )
         yield _counter("rounds", "Gossip rounds started.", now.round)
         yield _gauge("round_seconds", "Configured length of a gossip round.", settings.gossip.interval_s)

@@ -27,9 +27,10 @@ class TlsCertificateExpiring(
 
 
 class TlsCertificateOutOfDate(Event, name="tls_certificate_out_of_date", module="tls", level="warning"):
-    """This node's certificate isn't valid at its start: it has expired, or this machine's clock is wrong.
+    """This node's certificate is not valid at startup: it has expired, or this host's clock is wrong.
 
-    The node goes on. Others accept it once the clock is right, or after a `reload` with a valid certificate.
+    The node keeps running. Peers accept it once the clock is right, or after a `reload` with a valid
+    certificate.
     """
 
     reason: str
@@ -54,9 +55,9 @@ class TlsCrlExpired(Event, name="tls_crl_expired", module="tls", level="warning"
 
 
 class TlsNamesUnanswered(Event, name="tls_names_unanswered", module="tls", level="warning"):
-    """This machine can't tell whether the names in this node's certificate are for its IP. The node goes on.
+    """This host cannot verify that the names in this node's certificate resolve to the node's IP.
 
-    No name server answers, or the names lead to the machine itself.
+    No name server responds, or the names resolve to the host itself. The node keeps running.
     """
 
     names: tuple[str, ...]
@@ -64,13 +65,13 @@ class TlsNamesUnanswered(Event, name="tls_names_unanswered", module="tls", level
 
 
 class TlsReloadFailed(Event, name="tls_reload_failed", module="tls", level="error", repeats=("reason",)):
-    """One of the files can't be used; the node continues with the old ones."""
+    """A TLS file could not be reloaded; the node continues with the previous files."""
 
     reason: str
 
 
 class TlsRefused(Event, name="tls_refused", module="tls", level="warning", repeats=("caller", "reason")):
-    """A caller was refused. Logged once a minute for each caller (an IP) and reason."""
+    """A client's TLS connection was refused. Logged once a minute for each client IP and reason."""
 
     caller: str
     reason: str

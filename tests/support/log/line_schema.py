@@ -13,7 +13,7 @@ from typing import Any
 from jsonschema import Draft202012Validator
 
 from gossip.log import logger
-from gossip.log.event_docs import SCHEMA_FILE
+from tools.reference.event_schema import SCHEMA_FILE
 
 _ONE_DIGIT = bytes.maketrans(b"023456789", b"111111111")
 _problems: list[str] = []

@@ -68,16 +68,7 @@ def test_the_reference_says_which_settings_need_a_restart(key: str) -> None:
     assert ("Needs a restart" in COMMENTS[key]) == (SETTINGS[key].restart is not None)
 
 
-def test_the_page_of_settings_is_up_to_date() -> None:
-    assert reference.render_page() == reference.PAGE_FILE.read_text("utf-8"), "run `make docs`"
-
-
-def test_adversarial_settings_are_listed_last_and_apart() -> None:
-    for_operators, _, for_testing = reference.render_page().partition("## Adversarial gossip")
-    assert "adversary" not in for_operators
-    assert re.findall(r"^- `([\w.]+)", for_testing, re.MULTILINE) == [
-        key for key in SETTINGS if key.startswith("adversary.")
-    ]
+def test_adversarial_settings_are_listed_last() -> None:
     last = reference.parse_sections()[-1]
     assert last.name == "adversary" and "FOR TESTING ONLY" in last.comment
 

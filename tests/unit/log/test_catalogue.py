@@ -18,20 +18,10 @@ from gossip.core.events import Event
 from gossip.core.settings import LEVELS, MODULES
 from gossip.core.wire.address import Address
 from gossip.log.catalogue import CATALOGUE, EventSpec
-from gossip.log.event_docs import (
-    _EVENT_FIELD_DOCS,
-    FIELD_DOCS,
-    MODULE_DOCS,
-    PAGE_FILE,
-    SCHEMA_FILE,
-    build_event_schema,
-    build_schema,
-    fields_of,
-    render_page,
-    render_schema,
-)
+from gossip.log.event_docs import _EVENT_FIELD_DOCS, FIELD_DOCS, MODULE_DOCS, fields_of
 from gossip.log.logger import EventLog
 from tests.support.log.line_schema import schema_violation
+from tools.reference.event_schema import SCHEMA_FILE, build_event_schema, build_schema, render_schema
 
 ALL = [pytest.param(kind, id=name) for name, kind in CATALOGUE.items()]
 
@@ -67,8 +57,7 @@ def test_every_description_is_used() -> None:
     assert set(MODULE_DOCS) == set(MODULES) == {kind.module for kind in CATALOGUE.values()}
 
 
-def test_the_generated_files_are_up_to_date() -> None:
-    assert render_page() == PAGE_FILE.read_text("utf-8"), "run `make docs`"
+def test_the_schema_is_up_to_date() -> None:
     assert render_schema() == SCHEMA_FILE.read_text("utf-8"), "run `make docs`"
     Draft202012Validator.check_schema(json.loads(render_schema()))
 

@@ -10,10 +10,10 @@ import pytest
 
 from gossip.commands.registry import sorted_commands
 from gossip.util.subcommands import CLI_SUBCOMMANDS
-from tools.command_docs import PAGE_FILE
+from tools.reference.commands import PAGE_FILE
 
 # Runs in a subprocess, because the generator imports every subcommand and `load` applies monkey patches.
-RENDER = "import sys, tools.command_docs as docs; sys.stdout.buffer.write(docs.render_page().encode())"
+RENDER = "import sys, tools.reference.commands as docs; sys.stdout.buffer.write(docs.render_page().encode())"
 
 
 @pytest.mark.parametrize(
@@ -30,3 +30,7 @@ def test_the_page_has_every_subcommand_and_shell_command() -> None:
     page = PAGE_FILE.read_text("utf-8")
     assert [name for name in CLI_SUBCOMMANDS if f"### gossipd {name}\n" not in page] == []
     assert [spec.name for spec in sorted_commands() if f"- `{spec.usage}`: " not in page] == []
+
+
+def test_the_tables_of_a_help_text_stay_tables() -> None:
+    assert "\n| `dead` | the members that died or left |\n" in PAGE_FILE.read_text("utf-8")
