@@ -12,6 +12,8 @@ from argparse import ArgumentParser, ArgumentTypeError
 from importlib.metadata import version
 from pathlib import Path
 
+from gossip.util.program import full_version
+
 
 def add_write_option(parser: ArgumentParser, name: str) -> None:
     """Add the option `--write FILE`, which accepts only a file that has the markers of the table `name`."""
@@ -43,12 +45,16 @@ def _markers(name: str) -> tuple[str, str]:
     return f"<!-- {name} -->", f"<!-- end of {name} -->"
 
 
-def describe_host(took_s: float) -> str:
-    """Return a one-line caption for a benchmark: CPU, software versions, `took_s` and load. Linux only."""
-    load = " ".join(f"{average:.1f}" for average in os.getloadavg())
+def describe_host() -> str:
+    """Return a one-line caption that names this host's hardware and software versions. Linux only."""
     processor = re.search(r"^model name\s*: (.*)$", Path("/proc/cpuinfo").read_text("utf-8"), re.MULTILINE)
     return (
-        f"{processor[1] if processor else platform.machine()}, {os.cpu_count()} cores; {platform.system()} "
-        f"{platform.release()}; Python {platform.python_version()}, gevent {version('gevent')}; "
-        f"{took_s:.0f} s; load {load}"
+        f"Measured on {processor[1] if processor else platform.machine()}, {os.cpu_count()} cores, with "
+        f"{platform.system()} {platform.release()}, Python {platform.python_version()}, "
+        f"gevent {version('gevent')} and gossipd {full_version()}."
     )
+
+
+def describe_run(took_s: float) -> str:
+    """Return `describe_host`, followed by the benchmark's duration and the host's current load."""
+    return f"{describe_host()} The run took {took_s:.0f} s, and ended at load {os.getloadavg()[0]:.1f}."

@@ -1,6 +1,7 @@
-"""Run all benchmarks and print their table: `python -m tools.bench [--write FILE]`.
+"""Run all benchmarks and print the results with their targets: `python -m tools.bench [--write FILE]`.
 
-With `--write`, a shorter table replaces what is between `<!-- bench -->` and `<!-- end of bench -->` in FILE.
+With `--write`, a short table for users replaces the text between `<!-- bench -->` and `<!-- end of bench -->`
+in FILE.
 """
 
 from __future__ import annotations
@@ -31,12 +32,12 @@ def main(argv: Sequence[str]) -> int:
     try:
         began = monotonic()
         rows = _measure_all()
-        caption = doc_tables.describe_host(monotonic() - began)
+        caption = doc_tables.describe_run(monotonic() - began)
     except (BenchError, TargetError, OSError, subprocess.CalledProcessError) as error:
         terminal.print_note(f"bench: {error}")
         return 1
     terminal.print_lines([caption, "", format_table(rows)])
-    doc_tables.write_table(page, "bench", f"{caption}\n\n{format_manual_table(rows)}")
+    doc_tables.write_table(page, "bench", f"{doc_tables.describe_host()}\n\n{format_manual_table(rows)}")
     return 0
 
 
@@ -47,16 +48,16 @@ def _measure_all() -> list[BenchRow]:
         minimal = compile_program("minimal", directory)
         client = compile_program("client", directory)
         benchmarks: dict[str, Callable[[], Sequence[BenchRow]]] = {
-            "a pulled table": large_table.measure,
-            "the log": events.measure,
-            "the listener": lambda: listener.measure(minimal, directory),
-            "stalled clients": listener.measure_stalled_clients,
-            "the clients of load": lambda: [listener.measure_load_generator(client)],
-            "shipping events": lambda: events.measure_shipping(directory),
-            "the library": library.measure,
-            "a node whose many members are read": fleet.measure_stalls,
             "a large cluster, idle and with updates": fleet.measure,
-            "idle nodes beside 0.5.1": lambda: idle.measure(directory),
+            "a large member table": large_table.measure,
+            "listing many members": fleet.measure_stalls,
+            "serving clients": lambda: listener.measure(minimal, directory),
+            "stalled clients": listener.measure_stalled_clients,
+            "the load generator": lambda: [listener.measure_load_generator(client)],
+            "logging": events.measure,
+            "log shipping": lambda: events.measure_shipping(directory),
+            "the library": library.measure,
+            "idle nodes, compared with release 0.5.1": lambda: idle.measure(directory),
         }
         rows: list[BenchRow] = []
         for label, measure in benchmarks.items():

@@ -31,7 +31,14 @@ from gossip.load.target import HOST, free_ports
 from gossip.log.logger import EventLog, NodeLog, create_event_log
 from gossip.log.router import open_log_router
 from gossip.monitoring.metrics import EventMetrics
-from tools.bench.rows import BenchRow, format_core_share, format_us, row_with_baseline, row_with_limit
+from tools.bench.rows import (
+    BenchRow,
+    for_manual,
+    format_core_share,
+    format_us,
+    row_with_baseline,
+    row_with_limit,
+)
 from tools.bench.servers import BenchError, run_helper_process, run_in_new_process
 
 _ROUNDS = 15
@@ -80,13 +87,13 @@ def measure() -> list[BenchRow]:
         ]
         for take in (count, log_all)
     )
-    label = f"counting an event for /metrics, {len(_SAMPLE_EVENTS)} kinds"
+    label = "CPU time to count an event for /metrics"
     return [
-        row_with_limit("an event that is written", written, _WRITTEN_MAX_S, format_us),
+        row_with_limit("CPU time to log an event", written, _WRITTEN_MAX_S, format_us),
         row_with_baseline(
-            "an event that repeats others", repeated, written, format_us, "one that is written"
+            "CPU time to suppress a repeated event", repeated, written, format_us, "to log an event"
         ),
-        row_with_limit("an event below its level", filtered, _FILTERED_MAX_S, format_us),
+        row_with_limit("CPU time to skip an event below the log level", filtered, _FILTERED_MAX_S, format_us),
         row_with_baseline(label, counted, logged, format_us, "to log it", _COUNTED_SHARE),
     ]
 
@@ -114,21 +121,18 @@ _POLL_S = 0.05
 
 def measure_shipping(directory: Path) -> list[BenchRow]:
     """Measure a node's CPU share while it logs to a file, to syslog over TCP, and over HTTP."""
-    label = f"CPU of a node, {_RATE:,} events a second"
+    label = f"CPU of a node that logs {_RATE:,} events per second"
     with run_collector() as (tcp, http):
         nowhere = measure_cpu_share()
         into_file = measure_cpu_share(f"log.file={directory / 'events.jsonl'}")
         rows = [
-            row_with_baseline(
-                f"{label} into a file", [into_file], [nowhere], format_core_share, "with no log"
-            )
+            row_with_baseline(f"{label} to a file", [into_file], [nowhere], format_core_share, "with no log")
         ]
         for sink in (f"syslog+tcp://{HOST}:{tcp}", f"http://{HOST}:{http}/in"):
             kind = sink.partition(":")[0]
             shipped = [measure_cpu_share(f"log.sinks={sink}", f"log.spool_dir={directory / kind}")]
-            rows.append(
-                row_with_limit(f"{label} shipped by {kind}", shipped, _SHIPPED_MAX, format_core_share)
-            )
+            row = row_with_limit(f"{label} to a collector ({kind})", shipped, _SHIPPED_MAX, format_core_share)
+            rows.append(for_manual(row) if kind == "http" else row)
     return rows
 
 

@@ -28,7 +28,14 @@ from gossip.load.target import HOST, free_ports, spawn_node, synthetic_members, 
 from gossip.load.usage import read_usage
 from gossip.net.server import open_listening_socket
 from gossip.util.system import raise_open_files_limit
-from tools.bench.rows import BenchRow, format_core_share, format_ms, row_with_limit, row_without_target
+from tools.bench.rows import (
+    BenchRow,
+    for_manual,
+    format_core_share,
+    format_ms,
+    row_with_limit,
+    row_without_target,
+)
 from tools.bench.servers import BenchError, run_helper_process, run_node
 
 _MEMBERS = 1000
@@ -42,12 +49,13 @@ def measure(for_s: float = 30.0) -> list[BenchRow]:
     subject = f"a node with {_MEMBERS:,} members"
     busy, _ = _measure_node(_RECORDS_PER_S, for_s)
     idle, rss_mib = _measure_node(0, for_s)
-    busy_label = f"CPU of {subject} that receives {_RECORDS_PER_S} records a second"
-    return [
-        row_without_target(f"idle CPU of {subject}, over {for_s:.0f} s", [idle], format_core_share),
-        row_without_target(f"idle RSS of {subject}", [rss_mib], "{:.3g} MiB".format),
+    busy_label = f"CPU of {subject} that receives {_RECORDS_PER_S} updates per second"
+    rows = [
+        row_without_target(f"idle CPU of {subject}", [idle], format_core_share),
+        row_without_target(f"idle memory (RSS) of {subject}", [rss_mib], "{:.3g} MiB".format),
         row_with_limit(busy_label, [busy], _CPU_BUSY_MAX, format_core_share),
     ]
+    return [for_manual(row) for row in rows]
 
 
 def _measure_node(records_per_s: int, for_s: float) -> tuple[float, float]:
@@ -65,7 +73,7 @@ def _measure_node(records_per_s: int, for_s: float) -> tuple[float, float]:
         share = (server.cpu_s - before) / (monotonic() - began)
         usage = read_usage(server.pid)
     if usage is None:
-        raise BenchError("/proc does not say what the node uses")
+        raise BenchError("the node exited before its memory was measured")
     return share, usage.rss_bytes / 2**20
 
 
@@ -102,15 +110,16 @@ def measure_stalls() -> list[BenchRow]:
         readers = {f"`{line}`": lambda line=line: _run_command(control, line) for line in _COMMANDS}
         readers |= {page: lambda page=page: _fetch_page(http, page) for page in _PAGES}
         with spawn_node(_READ_MEMBERS, 1, settings, signed=True, command=command, control=control):
-            return [
-                row_with_limit(
-                    f"gossip pauses for {label}, {_READ_MEMBERS:,} members",
+            rows = {
+                label: row_with_limit(
+                    f"longest pause of a node while it answers {label} with {_READ_MEMBERS:,} members",
                     [_longest_stall_s(path, read) for _ in range(_READ_REPEATS)],
                     _STALL_MAX_S,
                     format_ms,
                 )
                 for label, read in readers.items()
-            ]
+            }
+    return [for_manual(row) if label == "/members" else row for label, row in rows.items()]
 
 
 def _longest_stall_s(path: Path, read: Callable[[], object]) -> float:
@@ -143,7 +152,7 @@ def record_stalls(file: str) -> None:
 
 
 def _run_command(control: str, line: str) -> None:
-    """Run a shell command on the node with `gossipd.py call`, and discard the output."""
+    """Run a shell command on the node with `gossipd call`, and discard the output."""
     command = gossipd_command("call", "--socket", control, *line.split())
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 

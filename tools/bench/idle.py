@@ -58,22 +58,26 @@ def measure(directory: Path, nodes: int = _NODES, for_s: float = 30.0) -> list[B
         sleep(for_s)
         idle = [[mean(read_cpu_s(pid) - before[pid] for pid in pids) / for_s] for pids in (ours, theirs)]
         start = [list(cluster.values()) for cluster in (ours, theirs)]
+        release = f"in release {BASELINE_VERSION}"
         mib = "{:.3g} MiB".format
         return [
             row_with_baseline(
-                "CPU to start a node", start[0], start[1], format_ms, BASELINE_VERSION, _START_CPU_RATIO_MAX
+                "CPU time to start a node", start[0], start[1], format_ms, release, _START_CPU_RATIO_MAX
             ),
             row_with_baseline(
                 "idle CPU of a node",
                 idle[0],
                 idle[1],
                 format_core_share,
-                BASELINE_VERSION,
+                release,
                 _IDLE_CPU_RATIO_MAX,
             ),
-            row_with_limit("idle RSS of a node", _rss_mib(list(ours)), _RSS_MAX_MIB, mib),
+            row_with_limit("idle memory (RSS) of a node", _rss_mib(list(ours)), _RSS_MAX_MIB, mib),
             row_with_limit(
-                "idle RSS of a node with a secret", _rss_mib(list(secured)), _RSS_WITH_SECRET_MAX_MIB, mib
+                "idle memory (RSS) of a node with a secret",
+                _rss_mib(list(secured)),
+                _RSS_WITH_SECRET_MAX_MIB,
+                mib,
             ),
         ]
 

@@ -23,7 +23,7 @@ from gossip.core.wire.reply import RawReply, ReplyEnd, ReplyReader
 from gossip.load.target import synthetic_members, synthetic_record
 from gossip.load.usage import read_usage
 from gossip.net.signatures import Ed25519
-from tools.bench.rows import BenchRow, format_ms, row_with_limit, row_without_target
+from tools.bench.rows import BenchRow, for_manual, format_ms, row_with_limit, row_without_target
 from tools.bench.servers import BenchError, run_in_new_process
 
 _MEMBERS = 10_000
@@ -44,14 +44,19 @@ def measure() -> list[BenchRow]:
         _OWN, [PersistedMember(entry, None, "bench") for entry in synthetic_members(_MEMBERS, _NOW)]
     )
     rows = []
-    for label, changed, limit_s in (("unchanged", 0, 0.004), (f"with {_CHANGED} new lines", _CHANGED, 0.005)):
+    for label, changed, limit_s in (("unchanged", 0, 0.004), (f"with {_CHANGED} changes", _CHANGED, 0.005)):
         spent = [_time_legacy_pull(node, changed, number) for number in range(_PULLS)]
         rows.append(
-            row_with_limit(f"legacy pull of {_MEMBERS:,} members, {label}", spent, limit_s, format_ms)
+            row_with_limit(
+                f"CPU time to merge a Pygossip table of {_MEMBERS:,} members, {label}",
+                spent,
+                limit_s,
+                format_ms,
+            )
         )
-    label = f"RSS of a member with its record and history, {_RSS_MEMBERS:,} members"
-    memory = row_without_target(label, [run_in_new_process(_rss_per_member)], "{:,.0f} bytes".format)
-    return [*rows, _measure_anti_entropy(), memory]
+    label = f"memory per member, in a cluster of {_RSS_MEMBERS:,}"
+    memory = row_without_target(label, [run_in_new_process(_rss_per_member) / 1024], "{:.1f} KiB".format)
+    return [*rows, _measure_anti_entropy(), for_manual(memory)]
 
 
 def _make_node(address: Address, members: Sequence[PersistedMember]) -> Node:
@@ -117,7 +122,7 @@ def _measure_anti_entropy() -> BenchRow:
     return BenchRow(
         f"anti-entropy pull, {_MEMBERS:,} members, {_CHANGED} new records",
         f"{size / 1000:.0f} kB, {format_ms(median(spent))} at both ends",
-        f"{legacy_size / 1000:.0f} kB for the legacy table",
+        f"{legacy_size / 1000:.0f} kB for the whole table",
         (size / legacy_size,),
     )
 
@@ -148,7 +153,7 @@ def _rss_per_member() -> float:
             return (_rss() - before) / _RSS_MEMBERS
         mono += settings.gossip.interval_s
         out = node.handle_timer(Timer.ROUND, Instant(_NOW + mono, mono))
-    raise BenchError(f"only {node.views.status().members:,} of {_RSS_MEMBERS:,} members were met")
+    raise BenchError(f"only {node.views.status().members:,} of {_RSS_MEMBERS:,} members joined")
 
 
 def _requests_in(out: Output) -> list[SendRequest]:

@@ -42,7 +42,7 @@ _OWNER_CALL_MAX_S = 0.000_1
 def measure(python: Path = KINSHIP_PYTHON, starts: int = _STARTS) -> list[BenchRow]:
     """Time starting a Cluster, and lookups among many members. `python` is an interpreter with kinship."""
     kinship = _measure_kinship(python, starts)
-    name = f"kinship {kinship['version']}"
+    name = f"with kinship {kinship['version']}"
     usable = [_time_start() for _ in range(starts)]
     no_wait_s = median(_time_start_without_waiting() for _ in range(starts))
     cluster = _make_large_cluster()
@@ -52,12 +52,21 @@ def measure(python: Path = KINSHIP_PYTHON, starts: int = _STARTS) -> list[BenchR
     cached = _time_calls(cluster.owner)
     among = f"`owner(key)` among {_MEMBERS:,} members"
     return [
-        row_without_target("a `Cluster`, until it can be used", usable, format_ms),
-        row_with_baseline("`Cluster(wait=False)`", [no_wait_s], [median(kinship["start"])], format_ms, name),
-        row_with_limit(
-            f"`members(role=...)`, {_MEMBERS:,} of them, none new", [listed], _MEMBERS_CALL_MAX_S, format_us
+        row_without_target("time until `Cluster()` returns", usable, format_ms),
+        row_with_baseline(
+            "time until `Cluster(wait=False)` returns",
+            [no_wait_s],
+            [median(kinship["start"])],
+            format_ms,
+            name,
         ),
-        row_with_limit(f"{among}, asked before", [cached], _OWNER_CALL_MAX_S, format_us),
+        row_with_limit(
+            f"`members(role=...)` among {_MEMBERS:,} members, cached",
+            [listed],
+            _MEMBERS_CALL_MAX_S,
+            format_us,
+        ),
+        row_with_limit(f"{among}, cached", [cached], _OWNER_CALL_MAX_S, format_us),
         row_with_baseline(f"{among}, a new key", [new], [kinship["owner"]], format_us, name),
     ]
 

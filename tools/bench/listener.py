@@ -16,7 +16,7 @@ from time import monotonic, sleep
 from gossip.client.subprocesses import gossipd_command
 from gossip.load.usage import read_usage
 from gossip.util.system import raise_open_files_limit
-from tools.bench.rows import BenchRow, format_ms, format_us, row_with_baseline, row_with_limit
+from tools.bench.rows import BenchRow, for_manual, format_ms, format_us, row_with_baseline, row_with_limit
 from tools.bench.servers import (
     BenchError,
     BenchServer,
@@ -36,6 +36,7 @@ _TIMEOUT_S = 20.0
 _TURNS = 12
 _TURN_S = 1.0
 _CLIENTS = 50
+_MANUAL_MEMBERS_MIN = 250  # smaller tables cost about the same
 
 
 def measure(minimal: Path, directory: Path) -> list[BenchRow]:
@@ -48,9 +49,10 @@ def measure(minimal: Path, directory: Path) -> list[BenchRow]:
         (3, 320, 1, None),
     ):
         baseline, ours = _measure_rounds(minimal, directory / f"table-{members}", members, requests, burst)
-        pattern = "one client at a time" if burst == 1 else f"bursts of {burst} clients"
-        label = f"{members:,} members, {pattern}"
-        rows.append(row_with_baseline(f"plain pull, {label}", ours, baseline, format_us, "C", target))
+        pattern = "one at a time" if burst == 1 else f"{burst} at a time"
+        label = f"CPU time to send a table of {members:,} members to a client, {pattern}"
+        row = row_with_baseline(label, ours, baseline, format_us, "for a minimal server in C", target)
+        rows.append(for_manual(row) if members >= _MANUAL_MEMBERS_MIN else row)
     return rows
 
 
@@ -105,17 +107,17 @@ def measure_stalled_clients() -> list[BenchRow]:
                 sock.close()
         _wait(server, lambda: _open_files(server) <= open_files + 16, "the node closed all clients")
         after = _p99(server, size)
-    label = f"honest pull of {_TABLE_MEMBERS:,} members, p99"
+    label = f"p99 latency of reading {_TABLE_MEMBERS:,} members"
+    baseline = "without stalled clients"
+    memory = row_with_limit(
+        "memory per client that stops reading", [bytes_per_client / 1024], 15, "{:.3g} KiB".format
+    )
     return [
         row_with_baseline(
-            f"{label}, {still:,} stalled clients", [meanwhile], [before], format_ms, "before", 5.0
+            f"{label}, beside {still:,} stalled clients", [meanwhile], [before], format_ms, baseline, 5.0
         ),
-        row_with_baseline(
-            f"{label}, after the stalled clients have left", [after], [before], format_ms, "before"
-        ),
-        row_with_limit(
-            "RSS of a client that never reads", [bytes_per_client / 1024], 15, "{:.3g} KiB".format
-        ),
+        row_with_baseline(f"{label}, after those clients have left", [after], [before], format_ms, baseline),
+        for_manual(memory),
     ]
 
 
@@ -169,8 +171,8 @@ def measure_load_generator(client: Path, rounds: int = _TURNS, for_s: float = _T
             )
             found = _run_for_output(*load, "--clients", str(_CLIENTS), "--duration-s", str(for_s))
             ours.append(json.loads(found)["pulls_per_s"])
-    label = f"pulls that `load` finds, {_CLIENTS} clients"
-    formatter = "{:,.0f} a second".format
+    label = f"pull rate that `gossipd load` reaches with {_CLIENTS} clients"
+    formatter = "{:,.0f} per second".format
     return row_with_baseline(label, ours, theirs, formatter, "with a client in C", target=0.65, sign=">=")
 
 

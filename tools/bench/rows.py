@@ -1,24 +1,28 @@
 """The result tables of `make bench`.
 
-Most rows have a measurement, a baseline from the same run or a fixed limit, and the ratio of the two.
+The terminal shows every result with its target, which is either a fixed limit or a ratio to a baseline from
+the same run. The manual shows only the results marked by `for_manual`, without targets.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import median
 from typing import Literal
 
 from gossip.util.tables import markdown_table
 
-_HEAD = ("what", "measured", "baseline of the same run", "ratio: median (range)", "target", "")
+_HEAD = ("measurement", "result", "compared with", "ratio (range)", "target", "")
 Formatter = Callable[[float], str]
 
 
 @dataclass(frozen=True, slots=True)
 class BenchRow:
-    """One result. `ratios` has measurement / baseline per round; the goal is `median sign target`."""
+    """One result. `ratios` has measurement / baseline per round; the goal is `median sign target`.
+
+    A row with a fixed `limit` has no `baseline`, and its ratios are relative to that limit.
+    """
 
     label: str
     measured: str
@@ -26,6 +30,8 @@ class BenchRow:
     ratios: tuple[float, ...]
     target: float | None = None
     sign: Literal["<=", ">="] = "<="
+    limit: str = ""
+    is_in_manual: bool = False
 
     @property
     def ratio(self) -> float:
@@ -42,17 +48,17 @@ class BenchRow:
     def cells(self) -> tuple[str, ...]:
         """The row's cells in the full table."""
         spread = f" ({min(self.ratios):.3g} to {max(self.ratios):.3g})" if len(self.ratios) > 1 else ""
-        target = "" if self.target is None else f"{self.sign.replace('=', '')}= {self.target:g}"
-        verdict = {None: "", True: "met", False: "**not met**"}[self.is_met]
-        ratio = f"{self.ratio:.3g}{spread}" if self.ratios else ""
+        ratio = f"{self.ratio:.3g}{spread}" if self.baseline else ""
+        bound = "at most" if self.sign == "<=" else "at least"
+        target = "" if self.target is None else f"{bound} {self.limit or f'{self.target:g} times as much'}"
+        verdict = {None: "", True: "met", False: "MISSED"}[self.is_met]
         return (self.label, self.measured, self.baseline, ratio, target, verdict)
 
 
 def row_with_limit(label: str, samples: Sequence[float], limit: float, formatter: Formatter) -> BenchRow:
     """Return a row whose target is met if the median of `samples` is at most `limit`."""
-    return BenchRow(
-        label, formatter(median(samples)), formatter(limit), tuple(each / limit for each in samples), 1.0
-    )
+    ratios = tuple(each / limit for each in samples)
+    return BenchRow(label, formatter(median(samples)), "", ratios, 1.0, limit=formatter(limit))
 
 
 def row_without_target(label: str, samples: Sequence[float], formatter: Formatter) -> BenchRow:
@@ -81,20 +87,20 @@ def row_with_baseline(
     )
 
 
+def for_manual(row: BenchRow) -> BenchRow:
+    """Mark a result for the manual. Choose only what users need, and `make race` does not measure."""
+    return replace(row, is_in_manual=True)
+
+
 def format_table(rows: Sequence[BenchRow]) -> str:
-    """Return the full table in Markdown."""
+    """Return the terminal's table: every result, with its baseline and target."""
     return "\n".join(markdown_table(_HEAD, (row.cells for row in rows)))
 
 
 def format_manual_table(rows: Sequence[BenchRow]) -> str:
-    """Return the manual's short table: results above half of their upper limit, in bold if above it."""
-    table: list[tuple[str, str, str]] = []
-    for row in rows:
-        if row.target is not None and row.sign == "<=" and row.ratio > row.target / 2:
-            measured = row.measured if row.is_met else f"**{row.measured}**"
-            times = "" if row.target == 1 else f"{row.target:g} x "
-            table.append((row.label, measured, f"{times}{row.baseline}"))
-    return "\n".join(markdown_table(("what", "measured", "at most"), table))
+    """Return the manual's table: the results marked by `for_manual`, as plain figures."""
+    chosen = [(row.label, row.measured) for row in rows if row.is_in_manual]
+    return "\n".join(markdown_table(_HEAD[:2], chosen))
 
 
 def format_ms(seconds: float) -> str:

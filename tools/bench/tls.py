@@ -33,9 +33,11 @@ def measure(directory: Path, rounds: int = _ROUNDS, calls: int = _CALLS) -> list
         turns = [(_cpu_s(secured, tls, calls), _cpu_s(plain, None, calls)) for _ in range(rounds)]
     by_tls, in_plain = zip(*turns, strict=True)
     return [
-        row_with_baseline(f"{end}, by TLS, {_MEMBERS} members", ours, theirs, format_us, "in plain text")
+        row_with_baseline(
+            f"{end}, CPU time per TLS pull of {_MEMBERS} members", ours, theirs, format_us, "in plaintext"
+        )
         for end, ours, theirs in zip(
-            ("listener", "puller"), zip(*by_tls, strict=True), zip(*in_plain, strict=True), strict=True
+            ("server", "client"), zip(*by_tls, strict=True), zip(*in_plain, strict=True), strict=True
         )
     ]
 

@@ -3,7 +3,7 @@
 The others are kinship, a library in Python and Rust, and Serf, if it is installed. The idle cost and the
 speed are also compared with those of gossipd 0.5.1, and failure detection with that of 0.7.0. All run as real
 processes on loopback with default settings. Timings come from the logs, so observing costs almost nothing.
-With `--write`, the table replaces the text between `<!-- race -->` and `<!-- end of race -->` in FILE.
+With `--write`, tables for users replace the text between `<!-- race -->` and `<!-- end of race -->` in FILE.
 If FILE is docs/PERFORMANCE.md, the summary in README.md is rewritten from the same run.
 """
 
@@ -52,7 +52,14 @@ from tools.race.systems import (
     unpack_baseline,
     write_credentials,
 )
-from tools.race.table import Measurements, RaceResult, format_summary, format_table, publish
+from tools.race.table import (
+    Measurements,
+    RaceResult,
+    format_manual_tables,
+    format_report,
+    format_summary,
+    publish,
+)
 
 _WAIT_S = 90.0
 _POLL_S = 0.05  # also the timing error for logs without exact timestamps
@@ -78,11 +85,12 @@ def main(argv: Sequence[str]) -> int:
     except (RaceError, OSError, subprocess.CalledProcessError) as error:
         terminal.print_note(f"race: {error}")
         return 1
-    note = "Times are medians, with the slowest trial in parentheses. Bold figures miss their target."
-    text = f"{doc_tables.describe_host(monotonic() - began)}\n\n{format_table(results, args.start)}\n\n{note}"
-    terminal.print_lines([text])
+    terminal.print_lines(
+        [doc_tables.describe_run(monotonic() - began), "", format_report(results, args.start)]
+    )
     if args.write is not None:
-        publish(args.write, text, format_summary(results, args.start))
+        text = f"{doc_tables.describe_host()}\n\n{format_manual_tables(results, args.start)}"
+        publish(args.write, text, format_summary(results))
     return 0
 
 
@@ -93,7 +101,7 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
     sizes = "the sizes of gossipd's clusters; all others have the first (default 20 100)"
     add("--nodes", type=int, nargs="+", default=[20, 100], metavar="N", help=sizes)
     add("--changes", type=int, default=10, metavar="N", help="changes of state (default 10)")
-    add("--deaths", type=int, default=3, metavar="N", help="deaths of each kind (default 3)")
+    add("--deaths", type=int, default=3, metavar="N", help="failures of each kind (default 3)")
     add("--rest-s", type=float, default=20.0, metavar="S", help="idle time (default 20)")
     start = "how many nodes start within 50 s; they need 50 MiB each, and several minutes for each system"
     add("--start", type=int, default=200, metavar="N", help=f"{start}; 0 leaves that out (default 200)")
@@ -172,7 +180,7 @@ def _measure_systems(args: argparse.Namespace, directory: Path) -> Iterator[Race
     serf = serf_system()
     rivals = [kinship_system(KINSHIP_PYTHON), *([serf] if serf else [])]
     if serf is None:
-        terminal.print_note("race: there is no `serf` here, so it has no column")
+        terminal.print_note("race: `serf` is not installed, so it has no column")
     for mode in args.modes:
         system = gossipd_system(mode, options[mode])
         if mode != "passes":
@@ -195,9 +203,7 @@ def _run_all_scenarios(system: SystemUnderTest, size: int, args: argparse.Namesp
     if system.shell_command is not None:
         measurements["shell_rss_mib"] = [measure_shell_memory(system.shell_command) / 2**20]
     if args.start:
-        mass_start = _run_mass_start(system, args.start)
-        mistakes = [sum((*measurements["mistakes"], *mass_start["mistakes"]))]
-        measurements |= {**mass_start, "mistakes": mistakes}
+        measurements |= _run_mass_start(system, args.start)
     return RaceResult(system, size, measurements)
 
 
@@ -222,7 +228,7 @@ def measure_lifecycle(
     """Start a cluster and measure its convergence, idle cost, update latency and failure detection.
 
     There are `changes` state changes, then `deaths` nodes are killed and as many frozen. The result's keys
-    are those of `table.ROWS`.
+    are those of the rows in `tools.race.table`.
     """
     with temporary_cluster(system, size) as (cluster, addresses):
         start_cpu_s = _start_nodes(cluster, addresses)
@@ -317,7 +323,7 @@ def measure_mass_start(system: SystemUnderTest, size: int) -> Measurements:
             "crowd_cpu": [cpu_s],
             "crowd_failed": failed,
             "recovered": [max(0.0, recovered_s)],
-            "mistakes": [mistakes],
+            "crowd_mistakes": [mistakes],
         }
 
 
@@ -400,7 +406,7 @@ def _time_state_change(cluster: RaceCluster, nth: int, rng: Random) -> float:
 def _time_failure_detection(cluster: RaceCluster, signum: signal.Signals, rng: Random) -> tuple[float, float]:
     """Send `signum` to a random node; return the seconds until all suspect it, and all declare it dead.
 
-    The node is then killed and removed from the cluster. Infinity means "not in time".
+    The node is then killed and removed from the cluster. Infinity means a timeout.
     """
     sleep(1 + rng.random())
     address = rng.choice(list(cluster.nodes))

@@ -104,7 +104,7 @@ DETECTION_BASELINE_VERSION: Final = "0.7.0"  # a second reference for failure de
 BASELINE_COMMITS: Final = {BASELINE_VERSION: "22c545da", DETECTION_BASELINE_VERSION: "c56cba75"}
 _ARCHIVES: Final = GOSSIPD_SCRIPT.parent / "tests/compat/released"
 # How gossipd's nodes authenticate, and what that adds to the name of the column.
-MODES: Final = {"plaintext": "", "secret": " with a secret", "passes": " with passes"}
+MODES: Final = {"plaintext": "", "secret": " with a secret", "passes": " with node certificates"}
 _REPLY_TIMEOUT_S: Final = 120.0
 _PACKAGE_SIZE_SCRIPT: Final = """
 import sys
@@ -140,7 +140,7 @@ class SystemUnderTest(NamedTuple):
     shell_command: returns the command line of a node with an interactive shell, given address and socket.
     mass_start_options: further arguments of a node in the mass start.
     baselines: the names of the systems with which this one is compared, by their version.
-    is_in_summary: whether the README's table has a column for this system.
+    is_published: whether the manual and the README show this system; false for earlier releases.
     """
 
     name: str
@@ -153,7 +153,7 @@ class SystemUnderTest(NamedTuple):
     shell_command: Callable[[str, Path], Sequence[str]] | None = None
     mass_start_options: Sequence[str] = ()
     baselines: Mapping[str, str] = {}
-    is_in_summary: bool = True
+    is_published: bool = True
 
 
 def write_credentials(directory: Path) -> dict[str, Sequence[str]]:
@@ -199,7 +199,6 @@ def gossipd_system(mode: str = "plaintext", options: Sequence[str] = ()) -> Syst
         shell_command=shell_command,
         mass_start_options=("--set", "log.repeat_window_s=0"),  # so that every failed request is logged
         baselines={version: _baseline_name(version, mode) for version in BASELINE_COMMITS},
-        is_in_summary=mode != "passes",
     )
 
 
@@ -221,9 +220,7 @@ def unpack_baseline(directory: Path, version: str = BASELINE_VERSION) -> Path:
 
 def baseline_system(program: Path, version: str, mode: str, options: Sequence[str]) -> SystemUnderTest:
     """Return the release that `unpack_baseline` put at `program`, in one of `MODES`."""
-    return SystemUnderTest(
-        _baseline_name(version, mode), _node_command(program, options), is_in_summary=False
-    )
+    return SystemUnderTest(_baseline_name(version, mode), _node_command(program, options), is_published=False)
 
 
 def _baseline_name(version: str, mode: str) -> str:

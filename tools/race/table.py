@@ -1,6 +1,7 @@
-"""The result tables of the comparison benchmark: the full table, and its summary in the README.
+"""The result tables of the comparison benchmark: for the terminal, the manual and the README.
 
-Both are written from the same results, so they cannot disagree.
+All are written from the same results, so they cannot disagree. Only the terminal shows targets and earlier
+releases.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from tools.race.systems import BASELINE_VERSION, DETECTION_BASELINE_VERSION, Sys
 PERFORMANCE_PAGE: Final = ROOT / "docs" / "PERFORMANCE.md"
 README: Final = ROOT / "README.md"
 
-Measurements = Mapping[str, Sequence[float]]  # by key of ROWS; infinity means "not in time"
+Measurements = Mapping[str, Sequence[float]]  # by the key of a row; infinity means a timeout
 
 
 def _format_seconds(value: float) -> str:
@@ -26,7 +27,7 @@ def _format_seconds(value: float) -> str:
 
 
 class RaceRow(NamedTuple):
-    """A row of the table. `limits` holds gossipd's targets in plaintext and with TLS."""
+    """A row of the tables. `limits` holds gossipd's targets in plaintext and with TLS."""
 
     label: str
     formatter: Callable[[float], str] = _format_seconds
@@ -44,7 +45,7 @@ class RaceResult(NamedTuple):
 
 def _ratio_row(subject: str, limit: float, version: str = BASELINE_VERSION) -> RaceRow:
     """Return a row that compares a measurement with that of a release."""
-    return RaceRow(f"{subject}, relative to {version}", "{:.2f}".format, (limit, limit), False)
+    return RaceRow(f"{subject}, relative to release {version}", "{:.2f}".format, (limit, limit))
 
 
 # For each release, the rows that divide one measurement by that release's, and the key of that measurement.
@@ -52,7 +53,7 @@ _BASELINE_RATIOS: Final = {
     BASELINE_VERSION: {f"{key}_x": key for key in ("changed", "killed", "stopped", "cpu", "start_cpu")},
     DETECTION_BASELINE_VERSION: {f"{key}_detection_x": key for key in ("killed", "stopped")},
 }
-ROWS: Final = {
+_LIFECYCLE_ROWS: Final = {
     "joined": RaceRow("convergence after all nodes have started"),
     "changed": RaceRow("a change reaches all nodes"),
     "suspected": RaceRow("`kill -9`: suspected by all nodes", is_in_summary=False),
@@ -64,6 +65,16 @@ ROWS: Final = {
     "shell_rss_mib": RaceRow("idle memory with the interactive shell", "{:.0f} MiB".format),
     "start_cpu": RaceRow("CPU time to start a node", "{:.2f} s".format),
     "disk_mb": RaceRow("disk, with all packages", "{:.1f} MB".format),
+    "mistakes": RaceRow("live nodes wrongly declared dead", "{:.0f}".format, (0, 0)),
+}
+_MASS_START_ROWS: Final = {
+    "crowd_joined": RaceRow("convergence after the last start"),
+    "crowd_cpu": RaceRow("CPU time of all nodes together"),
+    "crowd_failed": RaceRow("failed requests", "{:.1%}".format, (0.1, 0.1)),
+    "crowd_mistakes": RaceRow("live nodes wrongly declared dead", "{:.0f}".format, (0, 0)),
+    "recovered": RaceRow("convergence after 20 s of CPU starvation", limits=(30, 30)),
+}
+_RATIO_ROWS: Final = {
     "changed_x": _ratio_row("propagation time", 1),
     "killed_x": _ratio_row("detection of `kill -9`", 1),
     "stopped_x": _ratio_row("detection of a frozen process", 1),
@@ -71,29 +82,62 @@ ROWS: Final = {
     "stopped_detection_x": _ratio_row("detection of a frozen process", 1.1, DETECTION_BASELINE_VERSION),
     "cpu_x": _ratio_row("idle CPU", 1.3),
     "start_cpu_x": _ratio_row("CPU time to start", 2),
-    "crowd_joined": RaceRow("mass start of {crowd} nodes: convergence"),
-    "crowd_cpu": RaceRow("mass start: total CPU time", is_in_summary=False),
-    "crowd_cpu_x": RaceRow(
-        "mass start: CPU relative to gossipd", "{:.1f}".format, (inf, 4), is_in_summary=False
-    ),
-    "crowd_failed": RaceRow("mass start: failed requests", "{:.1%}".format, (0.1, 0.1), is_in_summary=False),
-    "recovered": RaceRow("mass start: recovery from 20 s of overload", limits=(30, 30)),
-    "mistakes": RaceRow("live nodes wrongly declared dead", "{:.0f}".format, (0, 0)),
+    "crowd_cpu_x": RaceRow("CPU time of the mass start, relative to plaintext", "{:.1f}".format, (inf, 4)),
 }
+_TRIALS_NOTE: Final = "Times are medians, with the slowest trial in parentheses."
 
 
-def format_table(results: Sequence[RaceResult], crowd: int) -> str:
-    """Return the full table in Markdown, with a column per result. `crowd` is the size of the mass start."""
-    columns = [{**result.measurements, **_compute_ratios(result, results)} for result in results]
-    head = ("", *(f"{system.name}, {size} nodes" for system, size, _ in results), "at most")
+def format_report(results: Sequence[RaceResult], crowd: int) -> str:
+    """Return the terminal's tables, with targets. `crowd` is the size of the mass start."""
+    columns = [
+        result._replace(measurements={**result.measurements, **_compute_ratios(result, results)})
+        for result in results
+    ]
+    parts = [
+        _format_table("", _LIFECYCLE_ROWS, columns, has_targets=True),
+        _format_table(_mass_start_title(crowd), _MASS_START_ROWS, columns, has_targets=True, has_sizes=False),
+        _format_table("ratios", _RATIO_ROWS, columns, has_targets=True),
+        _TRIALS_NOTE,
+    ]
+    return "\n\n".join(filter(None, parts))
+
+
+def format_manual_tables(results: Sequence[RaceResult], crowd: int) -> str:
+    """Return the manual's tables: plain figures of the current programs, and the mass start if measured."""
+    columns = [result for result in results if result.system.is_published]
+    parts = [
+        _format_table("", _LIFECYCLE_ROWS, columns),
+        _TRIALS_NOTE,
+        _format_table(_mass_start_title(crowd), _MASS_START_ROWS, columns, has_sizes=False),
+    ]
+    return "\n\n".join(filter(None, parts))
+
+
+def _mass_start_title(crowd: int) -> str:
+    return f"mass start of {crowd} nodes"
+
+
+def _format_table(
+    title: str,
+    rows: Mapping[str, RaceRow],
+    results: Sequence[RaceResult],
+    *,
+    has_targets: bool = False,
+    has_sizes: bool = True,
+) -> str:
+    """Return a Markdown table without its empty rows and columns, or "" if nothing remains."""
+    columns = [result for result in results if any(map(result.measurements.get, rows))]
+    names = [f"{system.name}, {size} nodes" if has_sizes else system.name for system, size, _ in columns]
     lines = []
-    for name, row in ROWS.items():
-        found = [column.get(name, ()) for column in columns]
-        if any(found):
-            targets = [system.limit_index for system, _, _ in results]
-            cells = (_format_cell(row, *each) for each in zip(found, targets, strict=True))
-            lines.append((row.label.format(crowd=crowd), *cells, _format_limits(row)))
-    return "\n".join(tables.markdown_table(head, lines))
+    for key, row in rows.items():
+        if any(column.measurements.get(key) for column in columns):
+            cells = [
+                _format_cell(row, measurements.get(key, ()), system.limit_index if has_targets else None)
+                for system, _, measurements in columns
+            ]
+            lines.append((row.label, *cells, *([_format_limits(row)] if has_targets else [])))
+    head = (title, *names, *(["target"] if has_targets else []))
+    return "\n".join(tables.markdown_table(head, lines)) if lines else ""
 
 
 def _compute_ratios(result: RaceResult, results: Sequence[RaceResult]) -> Measurements:
@@ -117,18 +161,16 @@ def _compute_ratios(result: RaceResult, results: Sequence[RaceResult]) -> Measur
     return ratios
 
 
-def format_summary(results: Sequence[RaceResult], crowd: int) -> str:
+def format_summary(results: Sequence[RaceResult]) -> str:
     """Return the README's table: the medians of the main rows, for the clusters of the first size."""
     size = results[0].size
-    columns = [result for result in results if result.size == size and result.system.is_in_summary]
-    head = (f"{size} nodes", *(column.system.name for column in columns))
-    lines = []
-    for name, row in ROWS.items():
-        found = [column.measurements.get(name, ()) for column in columns]
-        if row.is_in_summary and any(found):
-            cells = (_format(row, median(values)) if values else "-" for values in found)
-            lines.append((row.label.format(crowd=crowd), *cells))
-    return "\n".join(tables.markdown_table(head, lines))
+    rows = {key: row for key, row in _LIFECYCLE_ROWS.items() if row.is_in_summary}
+    medians = [
+        RaceResult(system, size, {key: [median(values)] for key, values in measurements.items() if values})
+        for system, nodes, measurements in results
+        if nodes == size and system.is_published
+    ]
+    return _format_table(f"{size} nodes", rows, medians, has_sizes=False)
 
 
 def publish(page: Path, report: str, summary: str) -> None:
@@ -139,26 +181,26 @@ def publish(page: Path, report: str, summary: str) -> None:
 
 
 def _format(row: RaceRow, value: float) -> str:
-    """Format a value of this row; infinity becomes "not in time"."""
-    return "not in time" if value == inf else row.formatter(value)
+    """Format a value of this row; infinity becomes "timed out"."""
+    return "timed out" if value == inf else row.formatter(value)
 
 
 def _format_cell(row: RaceRow, values: Sequence[float], limit_index: int | None) -> str:
     """Format the median and, if there are several values, the worst.
 
-    The median is bold if it exceeds `row.limits[limit_index]`, or is infinite despite a `limit_index`.
+    A median is marked if it exceeds `row.limits[limit_index]`, or is infinite despite a `limit_index`.
     """
     if not values:
         return "-"
-    middle = _format(row, median(values))
-    if limit_index is not None and (median(values) > row.limits[limit_index] or median(values) == inf):
-        middle = f"**{middle}**"
-    return middle if len(values) == 1 else f"{middle} ({_format(row, max(values))})"
+    middle = median(values)
+    worst = f" ({_format(row, max(values))})" if len(values) > 1 else ""
+    is_missed = limit_index is not None and (middle > row.limits[limit_index] or middle == inf)
+    return f"{_format(row, middle)}{worst}{' MISSED' if is_missed else ''}"
 
 
 def _format_limits(row: RaceRow) -> str:
     """Format the row's targets, naming the one with TLS only if it differs."""
-    plain, tls = ("" if limit == inf else row.formatter(limit) for limit in row.limits)
+    plain, tls = ("" if limit == inf else f"at most {row.formatter(limit)}" for limit in row.limits)
     if plain == tls:
         return plain
     return f"{plain}; with TLS {tls}" if plain else f"with TLS {tls}"

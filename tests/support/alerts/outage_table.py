@@ -85,7 +85,7 @@ def main(argv: Sequence[str]) -> int:
     for outage in OUTAGES:
         if outcomes := [each for name, each in results if name == outage.name]:
             table.append(format_row(outage, outcomes))
-    text = "\n".join([doc_tables.describe_host(took_s), "", *table])
+    text = "\n".join([doc_tables.describe_run(took_s), "", *table])
     print(text)
     doc_tables.write_table(args.write, "outages", text)
     return 0

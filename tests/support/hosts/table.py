@@ -107,7 +107,7 @@ def main(argv: Sequence[str]) -> int:
             ours = measure(row, hosts, Gossipd())
             theirs = measure(row, hosts, serf) if serf and row.for_serf else ()
             table += format_rows(row.what.format(hosts), ours, theirs)
-    text = "\n".join([doc_tables.describe_host(monotonic() - began), "", *table])
+    text = "\n".join([doc_tables.describe_run(monotonic() - began), "", *table])
     print(text)
     doc_tables.write_table(args.write, "hosts", text)
     return 0

@@ -14,7 +14,7 @@ from gossip.util import doc_tables
 from tests.support.processes import ROOT
 from tools.bench import events, fleet, idle, library, listener, tls
 from tools.bench.__main__ import main
-from tools.bench.rows import BenchRow, format_manual_table, format_table
+from tools.bench.rows import BenchRow, for_manual, format_ms, format_table, row_with_limit
 from tools.bench.servers import (
     BenchError,
     compile_program,
@@ -39,25 +39,38 @@ def test_a_row_is_judged_by_its_median_ratio() -> None:
     assert BenchRow("what", "3 µs", "2 µs", (2.9,)).is_met is None
 
 
-def test_the_table_shows_each_row_with_its_range_and_verdict() -> None:
-    rows = [BenchRow("a", "3 µs", "2 µs", (1.4, 1.2, 9.0), 1.3), BenchRow("b", "1", "2", (0.5,))]
-    lines = format_table(rows).split("\n")
-    assert lines[2] == "| a | 3 µs | 2 µs | 1.4 (1.2 to 9) | <= 1.3 | **not met** |"
-    assert lines[3] == "| b | 1 | 2 | 0.5 |  |  |"
-
-
-def test_the_manual_table_lists_only_results_near_their_limit() -> None:
+def test_the_terminal_shows_each_row_with_its_range_and_verdict() -> None:
     rows = [
-        BenchRow("a", "3 µs", "4 µs", (0.75,), 1.0),
-        BenchRow("b", "5 µs", "4 µs C", (1.25,), 1.2),
-        BenchRow("c", "5 µs", "4 µs", (1.25,), 3.0, ">="),
-        BenchRow("d", "5 µs", "4 µs", (1.25,)),
-        BenchRow("e", "1 µs", "4 µs", (0.25,), 1.0),
+        BenchRow("a", "3 µs", "2 µs in C", (1.4, 1.2, 9.0), 1.3),
+        BenchRow("b", "1", "2", (0.5,)),
+        row_with_limit("c", [0.003], 0.004, format_ms),
     ]
-    assert format_manual_table(rows).split("\n")[2:] == [
-        "| a | 3 µs | 4 µs |",
-        "| b | **5 µs** | 1.2 x 4 µs C |",
+    assert format_table(rows).split("\n")[2:] == [
+        "| a | 3 µs | 2 µs in C | 1.4 (1.2 to 9) | at most 1.3 times as much | MISSED |",
+        "| b | 1 | 2 | 0.5 |  |  |",
+        "| c | 3.00 ms |  |  | at most 4.00 ms | met |",
     ]
+
+
+def test_the_manual_gets_the_chosen_results_without_their_targets(tmp_path, monkeypatch, capsys):
+    rows = [
+        for_manual(row_with_limit("far below its limit", [0.001], 0.004, format_ms)),
+        for_manual(BenchRow("above its limit", "5 µs", "4 µs in C", (1.25,), 1.2)),
+        row_with_limit("not chosen", [0.005], 0.004, format_ms),
+    ]
+    monkeypatch.setattr("tools.bench.__main__._measure_all", lambda: rows)
+    page = tmp_path / "page.md"
+    page.write_text("<!-- bench -->\n<!-- end of bench -->\n")
+    assert main(["--write", str(page)]) == 0
+    assert page.read_text().splitlines()[1:-1] == [
+        doc_tables.describe_host(),
+        "",
+        "| measurement | result |",
+        "| --- | --- |",
+        "| far below its limit | 1.00 ms |",
+        "| above its limit | 5 µs |",
+    ]
+    assert format_table(rows) in capsys.readouterr().out
 
 
 @needs_compiler
@@ -108,8 +121,8 @@ def test_the_library_is_measured_beside_kinship(tmp_path: Path) -> None:
     assert start.measured.endswith(" ms") and start.cells[2:] == ("", "", "", "")
     assert all(row.ratio > 0 for row in rows)
     assert [row.baseline for row in rows if "kinship" in row.baseline] == [
-        "1.00 ms kinship 0.4.0",
-        "2000.0 µs kinship 0.4.0",
+        "1.00 ms with kinship 0.4.0",
+        "2000.0 µs with kinship 0.4.0",
     ]
 
 
@@ -163,7 +176,7 @@ def test_shipping_is_measured_once_all_was_shipped(tmp_path: Path) -> None:
 
 def test_the_documented_table_can_be_written() -> None:
     text = (ROOT / "docs" / "PERFORMANCE.md").read_text()
-    assert text.index("<!-- bench -->") < text.index("| what |") < text.index("<!-- end of bench -->")
+    assert text.index("<!-- bench -->") < text.index("<!-- end of bench -->")
 
 
 def test_event_loop_stalls_are_measured(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -175,5 +188,5 @@ def test_event_loop_stalls_are_measured(monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_tls_cost_is_measured_at_both_ends(tmp_path: Path) -> None:
     rows = tls.measure(tmp_path, rounds=1, calls=3)
-    assert [row.label.partition(",")[0] for row in rows] == ["listener", "puller"]
+    assert [row.label.partition(",")[0] for row in rows] == ["server", "client"]
     assert all(row.ratio > 1 for row in rows)

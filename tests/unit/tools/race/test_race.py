@@ -31,7 +31,7 @@ from tools.race.systems import (
     serf_system,
     write_credentials,
 )
-from tools.race.table import RaceResult, format_summary, format_table, publish
+from tools.race.table import RaceResult, format_manual_tables, format_report, format_summary, publish
 
 A, B, C = "127.0.0.1:21001", "127.0.0.1:21002", "127.0.0.1:21003"
 OURS = b"""\
@@ -115,33 +115,66 @@ def test_a_member_is_alive_to_all_since_the_last_observer_saw_it_join() -> None:
     assert alive_to_all_since(observations, [B, C]) == 4.0
 
 
-def test_the_table_shows_medians_worst_values_and_missed_targets() -> None:
+def made_up_results():
     mass_start = {"crowd_joined": [43.2], "crowd_cpu": [161], "crowd_failed": [0.2], "recovered": [2.0]}
     late = {"changed": [], "killed": [3.0, inf, inf], "mistakes": [3]}
-    late |= {"crowd_joined": [inf], "crowd_cpu": [12], "recovered": [inf]}
-    results = [
-        RaceResult(system("gossipd", 0), 20, LIFECYCLE | mass_start),
+    late |= {"crowd_joined": [inf], "crowd_cpu": [12], "crowd_mistakes": [7], "recovered": [inf]}
+    return [
+        RaceResult(system("gossipd", 0)._replace(baselines={"0.5.1": "old"}), 20, LIFECYCLE | mass_start),
+        RaceResult(system("old")._replace(is_published=False), 20, {"cpu": [0.0006]}),
         RaceResult(system("gossipd with a secret", 1), 20, LIFECYCLE),
         RaceResult(system("kinship 0.4.0"), 20, LIFECYCLE | late),
     ]
-    head, _, *rows = format_table(results, 200).split("\n")
-    assert (
-        head
-        == "|  | gossipd, 20 nodes | gossipd with a secret, 20 nodes | kinship 0.4.0, 20 nodes | at most |"
-    )
+
+
+def test_the_terminal_shows_medians_worst_values_and_missed_targets() -> None:
+    rows = format_report(made_up_results(), 200).split("\n")
     for row in (
-        "| a change reaches all nodes | 0.02 s (0.5 s) | 0.02 s (0.5 s) | - |  |",
-        "| `kill -9`: declared dead by all nodes | 2.5 s | 2.5 s | not in time (not in time) |  |",
-        "| idle CPU, share of a core | 0.12% | 0.12% | 0.12% |  |",
-        "| idle memory (RSS) | **45 MiB** | 45 MiB | 45 MiB | 42 MiB; with TLS 52 MiB |",
-        "| mass start of 200 nodes: convergence | 43 s | - | not in time |  |",
-        "| mass start: failed requests | **20.0%** | - | - | 10.0% |",
-        "| mass start: total CPU time | 161 s | - | 12 s |  |",
-        "| mass start: CPU relative to gossipd | 1.0 | - | 0.1 | with TLS 4.0 |",
-        "| mass start: recovery from 20 s of overload | 2 s | - | not in time | 30 s |",
-        "| live nodes wrongly declared dead | 0 | 0 | 3 | 0 |",
+        "|  | gossipd, 20 nodes | old, 20 nodes | gossipd with a secret, 20 nodes | kinship 0.4.0, 20 nodes "
+        "| target |",
+        "| a change reaches all nodes | 0.02 s (0.5 s) | - | 0.02 s (0.5 s) | - |  |",
+        "| `kill -9`: declared dead by all nodes | 2.5 s | - | 2.5 s | timed out (timed out) |  |",
+        "| idle CPU, share of a core | 0.12% | 0.06% | 0.12% | 0.12% |  |",
+        "| idle memory (RSS) | 45 MiB MISSED | - | 45 MiB | 45 MiB "
+        "| at most 42 MiB; with TLS at most 52 MiB |",
+        "| live nodes wrongly declared dead | 0 | - | 0 | 3 | at most 0 |",
+        "| mass start of 200 nodes | gossipd | kinship 0.4.0 | target |",
+        "| failed requests | 20.0% MISSED | - | at most 10.0% |",
+        "| convergence after 20 s of CPU starvation | 2 s | timed out | at most 30 s |",
+        "| CPU time of the mass start, relative to plaintext | 1.0 | 0.1 | with TLS at most 4.0 |",
     ):
         assert row in rows
+
+
+def test_the_manual_shows_neither_targets_nor_earlier_releases(tmp_path, monkeypatch):
+    monkeypatch.setattr(runner, "_measure", lambda *_: made_up_results())
+    page = tmp_path / "page.md"
+    page.write_text("<!-- race -->\n<!-- end of race -->\n")
+    assert runner.main(["--write", str(page)]) == 0
+    assert page.read_text().splitlines()[1:-1] == [
+        doc_tables.describe_host(),
+        "",
+        "|  | gossipd, 20 nodes | gossipd with a secret, 20 nodes | kinship 0.4.0, 20 nodes |",
+        "| --- | --- | --- | --- |",
+        "| convergence after all nodes have started | 0.25 s | 0.25 s | 0.25 s |",
+        "| a change reaches all nodes | 0.02 s (0.5 s) | 0.02 s (0.5 s) | - |",
+        "| `kill -9`: declared dead by all nodes | 2.5 s | 2.5 s | timed out (timed out) |",
+        "| idle CPU, share of a core | 0.12% | 0.12% | 0.12% |",
+        "| idle wake-ups per second | 2.5 | 2.5 | 2.5 |",
+        "| idle memory (RSS) | 45 MiB | 45 MiB | 45 MiB |",
+        "| disk, with all packages | 3.3 MB | 3.3 MB | 3.3 MB |",
+        "| live nodes wrongly declared dead | 0 | 0 | 3 |",
+        "",
+        "Times are medians, with the slowest trial in parentheses.",
+        "",
+        "| mass start of 200 nodes | gossipd | kinship 0.4.0 |",
+        "| --- | --- | --- |",
+        "| convergence after the last start | 43 s | timed out |",
+        "| CPU time of all nodes together | 161 s | 12 s |",
+        "| failed requests | 20.0% | - |",
+        "| live nodes wrongly declared dead | - | 7 |",
+        "| convergence after 20 s of CPU starvation | 2 s | timed out |",
+    ]
 
 
 def test_ratios_need_the_other_column_in_the_same_run() -> None:
@@ -151,12 +184,15 @@ def test_ratios_need_the_other_column_in_the_same_run() -> None:
         RaceResult(system("old"), 20, {"cpu": [0.002], "killed": [2.5]}),
         RaceResult(system("gossipd", 0), 20, {"crowd_cpu": [100]}),
     ]
-    rows = format_table([stuck, *others], 200).split("\n")
-    assert "| idle CPU, relative to 0.5.1 | **1.50** | - | - | 1.30 |" in rows
-    assert "| detection of `kill -9`, relative to 0.5.1 | 0.80 | - | - | 1.00 |" in rows
-    assert "| mass start: CPU relative to gossipd | **5.0** | - | 1.0 | with TLS 4.0 |" in rows
-    assert "| mass start of 200 nodes: convergence | **not in time** | - | - |  |" in rows
-    assert "relative" not in format_table([stuck], 200)
+    rows = format_report([stuck, *others], 200).split("\n")
+    assert "| idle CPU, relative to release 0.5.1 | 1.50 MISSED | - | at most 1.30 |" in rows
+    assert "| detection of `kill -9`, relative to release 0.5.1 | 0.80 | - | at most 1.00 |" in rows
+    assert (
+        "| CPU time of the mass start, relative to plaintext | 5.0 MISSED | 1.0 | with TLS at most 4.0 |"
+        in rows
+    )
+    assert "| convergence after the last start | timed out MISSED | - |  |" in rows
+    assert "relative" not in format_report([stuck], 200)
 
 
 def test_detection_is_compared_with_0_7_0(monkeypatch, capsys):
@@ -171,9 +207,9 @@ def test_detection_is_compared_with_0_7_0(monkeypatch, capsys):
     monkeypatch.setattr(runner, "measure_lifecycle", measure)
     assert runner.main(["--only-detection", "--modes", "plaintext"]) == 0
     rows = capsys.readouterr().out.splitlines()
-    assert "|  | gossipd, 20 nodes | gossipd 0.7.0, 20 nodes | at most |" in rows
-    assert "| detection of `kill -9`, relative to 0.7.0 | 1.05 | - | 1.10 |" in rows
-    assert "| detection of a frozen process, relative to 0.7.0 | **1.20** | - | 1.10 |" in rows
+    assert "|  | gossipd, 20 nodes | gossipd 0.7.0, 20 nodes | target |" in rows
+    assert "| detection of `kill -9`, relative to release 0.7.0 | 1.05 | at most 1.10 |" in rows
+    assert "| detection of a frozen process, relative to release 0.7.0 | 1.20 MISSED | at most 1.10 |" in rows
 
 
 @pytest.mark.parametrize("name", ["gossipd", "Serf"])
@@ -232,18 +268,18 @@ def test_the_memory_of_a_node_with_a_shell_is_measured(monkeypatch):
 
 
 def expected_summary(report):
-    """Return the summary that agrees with the full table in a report, cell by cell."""
-    table = [line[1:-1].split("|") for line in report.splitlines() if line.startswith("|")]
-    head, _, *rows = ([cell.strip() for cell in line] for line in table)
+    """Return the summary that agrees with the first table in a report, cell by cell."""
+    first = re.search(r"(^\|.*\n?)+", report, re.MULTILINE)[0]
+    head, _, *rows = ([cell.strip() for cell in line[1:-1].split("|")] for line in first.splitlines())
     size = head[1].rpartition(", ")[2]
     columns = [index for index, title in enumerate(head) if title.endswith(f", {size}")]
-    columns = [index for index in columns if not re.search(r"gossipd \d|passes", head[index])]
-    omitted = {row.label for row in race_table.ROWS.values() if not row.is_in_summary}
+    columns = [index for index in columns if not re.search(r"gossipd \d", head[index])]
+    shown = {row.label for row in race_table._LIFECYCLE_ROWS.values() if row.is_in_summary}
     titles = (size, *(head[index].removesuffix(f", {size}") for index in columns))
     lines = [
         (row[0], *(row[index].partition(" (")[0].strip("*") for index in columns))
         for row in rows
-        if row[0] not in omitted
+        if row[0] in shown
     ]
     return "\n".join(tables.markdown_table(titles, lines))
 
@@ -260,9 +296,10 @@ def test_writing_the_performance_page_updates_the_readme(tmp_path, monkeypatch):
     results = [
         RaceResult(ours, 20, measurements),
         RaceResult(rival, 20, {"cpu": [0.0005]}),
+        RaceResult(system("gossipd with node certificates"), 20, {"crowd_joined": [300]}),
         RaceResult(ours, 100, measurements),
     ]
-    report, summary = format_table(results, 0), format_summary(results, 0)
+    report, summary = format_manual_tables(results, 0), format_summary(results)
     assert summary == expected_summary(report)
 
     publish(other, report, summary)
