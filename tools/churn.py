@@ -251,15 +251,20 @@ def find_problems(reports: Sequence[DayReport]) -> list[str]:
     """
     baseline, _, second, *_, last = reports
     problems = [
-        f"{name} grew from {getattr(second, name):g} on day 2 to {getattr(last, name):g} on day {last.day}"
-        for name in ("memory_bytes", "snapshot_bytes", "requests_per_s", "log_bytes_per_s")
+        f"{label} grew from {getattr(second, name):g} on day 2 to {getattr(last, name):g} on day {last.day}"
+        for name, label in (
+            ("memory_bytes", "memory in bytes"),
+            ("snapshot_bytes", "snapshot size in bytes"),
+            ("requests_per_s", "requests per second"),
+            ("log_bytes_per_s", "log bytes per second"),
+        )
         if getattr(last, name) > _TOLERANCE * getattr(second, name)
     ]
     for report in reports:
         problems += [
-            f"{name} was {getattr(report, name):.1f} on day {report.day}, "
-            f"and {getattr(baseline, name):.1f} before"
-            for name in ("crash_s", "silence_s")
+            f"detecting {failure} took {getattr(report, name):.1f} s on day {report.day}, "
+            f"and {getattr(baseline, name):.1f} s without churn"
+            for name, failure in (("crash_s", "a killed process"), ("silence_s", "an unresponsive host"))
             if not getattr(report, name) < _TOLERANCE * getattr(baseline, name)
         ]
         if report.false_deaths:
@@ -270,7 +275,7 @@ def find_problems(reports: Sequence[DayReport]) -> list[str]:
 def _format_row(report: DayReport) -> str:
     """Format a report as a row of a Markdown table."""
     cells = (
-        str(report.day or "before"),
+        str(report.day or "no churn"),
         f"{report.tombstones:,}",
         f"{report.memory_bytes / 1e6:.2f} MB",
         f"{report.snapshot_bytes / 1e6:.2f} MB",
@@ -307,7 +312,10 @@ def main(argv: Sequence[str]) -> int:
     workload = Workload(**vars(parser.parse_args(argv)))
     if workload.observers > workload.stable:
         parser.error("--observers must not exceed --stable")
-    header = "day|tombstones|memory|snapshot|requests per second|log per day|warnings / deaths|crash|silence"
+    header = (
+        "day|former members|memory|snapshot|requests per second|log per day|warnings / deaths"
+        "|killed process detected|unresponsive host detected"
+    )
     print_lines([f"| {header.replace('|', ' | ')} |", "|" + " --- |" * (header.count("|") + 1)])
     reports = []
     with reduced_gc():

@@ -25,6 +25,8 @@ _INTERVAL_S = Settings().gossip.interval_s
 _FREEZE_EVERY_S = 60.0
 _FROZEN_S = 5.0
 _JOINED_WITHIN_S = 60.0
+# Former values of `--only`, which it still accepts.
+_RENAMED = {"news": "updates", "wrong": "false", "wrong verdicts": "false deaths", "rest": "idle"}
 
 
 def measure_dissemination(
@@ -45,11 +47,11 @@ def measure_dissemination(
     )
     everybody = _summarize_in_seconds(result.news)
     most = _summarize_in_seconds(result.news_98)
-    mute_note = f", {mute:.0%} of them pass nothing on" if mute else ""
+    mute_note = f", {mute:.0%} of which forward nothing" if mute else ""
     return (most if mute else everybody), (
         f"{nodes} nodes{mute_note}, {changes} changes, one every {every_s:g} s: "
-        f"until 98 % of the honest know p99 "
-        f"{most.p99:.3f} s, until all know p50 {everybody.p50:.3f} s, p99 {everybody.p99:.3f} s, "
+        f"time to reach 98% of honest nodes p99 "
+        f"{most.p99:.3f} s, to reach all p50 {everybody.p50:.3f} s, p99 {everybody.p99:.3f} s, "
         f"mean {everybody.mean:.3f} s; {result.unknown} lost"
     )
 
@@ -66,10 +68,10 @@ def measure_failure_detection(
         nodes=nodes, news=0, rounds=(number + 1) * stop.every_rounds, seed=seed, faults=(stop,)
     )
     spread = _summarize_in_seconds(found.deaths_all)
-    how = "machines" if silent else "processes"
+    how = "hosts" if silent else "processes"
     return spread, (
-        f"{nodes} nodes, {number} {how} die: until all know p50 {spread.p50:.1f} s, max {spread.max:.1f} s; "
-        f"{found.missed} never found"
+        f"{nodes} nodes, {number} {how} die: declared dead by all nodes after p50 {spread.p50:.1f} s, "
+        f"max {spread.max:.1f} s; {found.missed} never detected"
     )
 
 
@@ -84,9 +86,9 @@ def measure_false_positives(nodes: int, hours: float, seed: int) -> tuple[float,
     found = _run_checked(nodes=nodes, news=0, rounds=rounds, seed=seed, links=Links(loss=0.05), faults=frozen)
     rate = found.wrong / found.member_hours
     return rate, (
-        f"{nodes} nodes, {hours:g} h, 5 % of connections fail, a tenth pauses for {_FROZEN_S:g} s each "
-        f"minute: {found.wrong} live members called dead in {found.member_hours:.0f} member-hours, all "
-        f"observers counted: {rate:.4f} an hour and member"
+        f"{nodes} nodes, {hours:g} h, 5% of connections fail, 10% of nodes stall for {_FROZEN_S:g} s each "
+        f"minute: {found.wrong} false deaths in {found.member_hours:.0f} member-hours, "
+        f"summed over all observers: {rate:.4f} per member-hour"
     )
 
 
@@ -111,8 +113,8 @@ def measure_join_time(nodes: int, seed: int) -> tuple[float, str]:
     requests = world.connections / nodes
     read = world.bytes_read / nodes / 1000
     return last_s, (
-        f"{nodes} nodes start together: all know all after {last_s:.1f} s, with {requests:.0f} calls and "
-        f"{read:.0f} kB read by each"
+        f"{nodes} nodes start together: convergence after {last_s:.1f} s, with {requests:.0f} requests and "
+        f"{read:.0f} kB read per node"
     )
 
 
@@ -120,7 +122,7 @@ def measure_idle_traffic(nodes: int, seed: int) -> tuple[float, str]:
     """Measure the bytes that a node receives per round while nothing changes."""
     found = _run_checked(nodes=nodes, news=0, rounds=10.0, seed=seed)
     read = found.bytes / nodes / found.rounds
-    return read, f"{nodes} nodes, nothing changes: {read:.0f} bytes read a node and round"
+    return read, f"{nodes} idle nodes: {read:.0f} bytes read per node and round"
 
 
 def _run_checked(**plan: object) -> RunResult:
@@ -151,17 +153,17 @@ def main(argv: Sequence[str]) -> int:
         return max(10, round(float(args.scale) * number))
 
     measures: list[tuple[str, Callable[[], tuple[object, str]]]] = [
-        ("news", lambda: measure_dissemination(of(1000), 50, 1)),
-        ("news", lambda: measure_dissemination(of(1000), 50, 2, mute=0.3)),
+        ("updates", lambda: measure_dissemination(of(1000), 50, 1)),
+        ("updates", lambda: measure_dissemination(of(1000), 50, 2, mute=0.3)),
         ("deaths", lambda: measure_failure_detection(of(100), 8, 3)),
         ("deaths", lambda: measure_failure_detection(of(100), 8, 4, silent=True)),
-        ("wrong verdicts", lambda: measure_false_positives(of(100), 3.0 * args.scale, 5)),
+        ("false deaths", lambda: measure_false_positives(of(100), 3.0 * args.scale, 5)),
         ("joins", lambda: measure_join_time(of(1000), 6)),
         ("load", lambda: measure_dissemination(of(200), 10 * of(200), 7, every_s=1 / of(200))),
-        ("rest", lambda: measure_idle_traffic(of(1000), 8)),
+        ("idle", lambda: measure_idle_traffic(of(1000), 8)),
     ]
     for name, measure in measures:
-        if name.startswith(args.only):
+        if name.startswith(_RENAMED.get(args.only, args.only)):
             print_lines([f"{name}: {measure()[1]}"])
     return 0
 

@@ -1,7 +1,7 @@
 """`gossipd.py lesson`: a web page that teaches beginners how gossip works and what a liar does to it.
 
-The default page animates a simplified model, `gossip/web/static/talks.js`. With `--real`, the page replays
-two simulated clusters of real nodes instead.
+The default page animates a simplified model, `gossip/web/static/lesson_model.js`. With `--real`, the page
+replays two simulated clusters of real nodes instead.
 """
 
 from __future__ import annotations

@@ -97,13 +97,14 @@ _COMMANDS: Sequence[tuple[str, str, str, Mapping[str, str], str]] = (
         "partitioned; undo with: heal {}",
     ),
     ("heal RACK", "reconnect a partitioned rack", "cut", {"on": "no"}, "reconnected"),
-    ("fail NAME", "fail a host's health check", "fail", {"on": "yes"}, "is unhealthy; undo with: mend {}"),
-    ("mend NAME", "make a host's health check pass again", "fail", {"on": "no"}, "is healthy again"),
+    ("fail NAME", "fail a host's health check", "fail", {"on": "yes"}, "is unhealthy; undo with: repair {}"),
+    ("repair NAME", "make a host's health check pass again", "fail", {"on": "no"}, "is healthy again"),
+    ("mend NAME", "same as repair", "fail", {"on": "no"}, "is healthy again"),
 )
 
 
 def register_demo_commands(stage: FaultControls) -> None:
-    """Add the shell commands kill, revive, cut, heal, fail and mend, which act on `stage`."""
+    """Add the shell commands kill, revive, cut, heal, fail and repair, which act on `stage`."""
     for usage, summary, action, parameters, confirmation in _COMMANDS:
         name, _, placeholder = usage.partition(" ")
         key, listed = ("rack", "racks") if placeholder == "RACK" else ("node", "nodes")

@@ -27,7 +27,7 @@ def main(argv: Sequence[str]) -> int:
     doc_tables.add_write_option(parser, "bench")
     page = parser.parse_args(argv).write
     if not Path("/proc/self/schedstat").exists():
-        terminal.print_note("bench: it reads /proc, which this system doesn't have: run it on Linux")
+        terminal.print_note("bench: the benchmarks read /proc; run them on Linux")
         return 1
     try:
         began = monotonic()

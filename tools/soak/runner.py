@@ -80,8 +80,14 @@ def parse_options(argv: Sequence[str]) -> SoakOptions:
     """Parse the arguments. If they are invalid, print one line and exit with status 2."""
     parser = CommandLineParser(prog="soak", description="Load a cluster of real nodes for a long time.")
     add = parser.add_argument
-    add("--duration-s", type=positive_seconds, default=600.0, metavar="S", help="how long (default 600)")
-    add("--nodes", type=bounded_int(2, 50), default=5, metavar="N", help="how many, 2 to 50 (default 5)")
+    add("--duration-s", type=positive_seconds, default=600.0, metavar="S", help="the duration (default 600)")
+    add(
+        "--nodes",
+        type=bounded_int(2, 50),
+        default=5,
+        metavar="N",
+        help="the number of nodes, 2 to 50 (default 5)",
+    )
     add("--json", action="store_true", help="print the figures as one JSON object")
     args = parser.parse_args(argv)
     return SoakOptions(args.duration_s, args.nodes, args.json)
@@ -135,10 +141,10 @@ class SoakNode:
         Return None if they match, otherwise a description of the difference or of the failure.
         """
         if not self.is_up():
-            return last_line(self._stderr.read_bytes()) or "it has ended"
+            return last_line(self._stderr.read_bytes()) or "the node has exited"
         pulled = send_request(Address(HOST, self._port), b"", b"", PullSettings(), _PULL_TIMEOUT_S, None)
         if isinstance(pulled, RequestFailure):
-            return f"can't pull its table ({pulled.reason})"
+            return f"cannot pull its table ({pulled.reason})"
         decoded = decode_reply(pulled, frozenset(), DECODE_RULES, len(pulled.data))
         return describe_difference({str(entry.address): entry.state for entry in decoded.entries}, wanted)
 
@@ -200,7 +206,7 @@ class Soak:
         start.
         """
         for node, error in self._wait_for_convergence(_START_TIMEOUT_S, self._interrupted.is_set).items():
-            raise TargetError(f"the cluster did not come up: {node.address}: {error}")
+            raise TargetError(f"the cluster did not converge: {node.address}: {error}")
         reports = [node.report for node in self._nodes]
         began = monotonic()
         self._run_idle_phase()
@@ -211,7 +217,7 @@ class Soak:
             self._run_idle_phase()
             print_note(
                 f"{monotonic() - began:4.0f} s: {sum(report.pulls for report in reports):,} pulls answered, "
-                f"{sum(report.lost.total() for report in reports):,} failed; {self._changes} changes of state"
+                f"{sum(report.lost.total() for report in reports):,} failed; {self._changes} state changes"
             )
         if self._are_up():
             for node, error in self._wait_for_convergence(_CONVERGE_TIMEOUT_S).items():
@@ -322,11 +328,11 @@ def _collect_load_report(report: SoakNodeReport, load: subprocess.Popen) -> str 
     try:
         out, err = load.communicate(timeout=_LOAD_EXTRA_S)
     except subprocess.TimeoutExpired:
-        return "it didn't end in time"
+        return "the load test timed out"
     try:
         report.add_load_report(json.loads(out))
     except ValueError:
-        return last_line(err) or f"it ended with status {load.returncode}"
+        return last_line(err) or f"the load test exited with status {load.returncode}"
     return None
 
 
@@ -334,7 +340,7 @@ def main(argv: Sequence[str]) -> int:
     """Run the soak test and return the exit status. The nodes' logs are kept if there are failures."""
     options = parse_options(argv)
     if read_usage(os.getpid()) is None:
-        return _fail("a soak reads memory from /proc, which this system doesn't have: run it on Linux")
+        return _fail("the soak test reads memory from /proc; run it on Linux")
     interrupted = Event()
     stop_signals = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
     handlers = [gevent.signal_handler(number, interrupted.set) for number in stop_signals]
@@ -347,7 +353,7 @@ def main(argv: Sequence[str]) -> int:
         verdict = Soak(options, nodes, interrupted).run()
     except TargetError as error:
         shutil.rmtree(directory)
-        return _fail("interrupted before the first load" if interrupted.is_set() else str(error))
+        return _fail("interrupted before the first load test" if interrupted.is_set() else str(error))
     finally:
         for node in nodes:
             node.kill()

@@ -29,7 +29,7 @@ _DESCRIPTORS_SPARE = 8
 _WARM_UP_SHARE = 0.25
 _WARM_UP_MIN = 2
 _MIB = 1024 * 1024
-_COLUMNS = ("node", "pulls", "lost", "p99 ms", "CPU µs", "RSS MiB", "descriptors", "warnings")
+_COLUMNS = ("node", "pulls", "failed", "p99 ms", "CPU µs", "RSS MiB", "descriptors", "warnings")
 
 
 class ResourceLevel(NamedTuple):
@@ -111,12 +111,12 @@ class SoakNodeReport:
 
     def failures(self) -> Iterator[str]:
         """Yield a message for each reason why this node fails the test."""
-        yield from (f"a load gave no figures: {problem}" for problem in self.problems)
+        yield from (f"a load test gave no result: {problem}" for problem in self.problems)
         if self.lost:
             reasons = ", ".join(f"{reason} {count:,}" for reason, count in sorted(self.lost.items()))
             yield f"{self.lost.total():,} pulls failed ({reasons}), {self.pulls:,} were answered"
         if not self.pulls:
-            yield "it answered no pull"
+            yield "the node answered no pull"
         for resource, growth, unit, form in (
             ("RSS", self.rss, " MiB", ".1f"),
             ("descriptors", self.descriptors, "", "g"),
@@ -125,19 +125,19 @@ class SoakNodeReport:
                 first, last, limit = (f"{each / (_MIB if unit else 1):{form}}" for each in growth)
                 yield f"idle {resource} grew from {first} to {last}{unit}; the limit is {limit}"
         if self.ended_early is not None:
-            yield f"it ended by itself with status {self.ended_early}"
+            yield f"the node exited unexpectedly with status {self.ended_early}"
         for (level, name), count in sorted(self.events.items()):
             if level == "error":
-                yield f"{name} in its log: {count}"
+                yield f"{name} in the log: {count}"
         if self.ended_early is None:
             if (starts := self.events["info", "listener_started"]) != 1:
-                yield f"its log has {starts} starts, not one"
+                yield f"the log has {starts} starts, not one"
             if self.table_error:
                 yield self.table_error
             if self.exit_status is None:
-                yield "it didn't end on SIGTERM and was killed"
+                yield "the node ignored SIGTERM and was killed"
             elif self.exit_status != 0:
-                yield f"it ended on SIGTERM with status {self.exit_status}"
+                yield f"after SIGTERM, the node exited with status {self.exit_status}"
 
     def as_json(self) -> dict[str, Any]:
         """Return this node's object in the JSON report."""
@@ -169,7 +169,7 @@ class SoakVerdict(NamedTuple):
         messages = [f"{report.address}: {line}" for report in self.reports for line in report.failures()]
         if not self.interrupted:
             messages += [
-                f"{report.address}: can't judge growth after only {len(report.levels)} rests"
+                f"{report.address}: cannot judge growth from only {len(report.levels)} idle periods"
                 for report in self.reports
                 if report.ended_early is None and report.rss is None
             ]
@@ -195,7 +195,7 @@ class SoakVerdict(NamedTuple):
         """Return the text report: a table of the nodes, then PASS, or the FAIL and INTERRUPTED lines."""
         table = align_columns([_COLUMNS, *(_format_row(report.as_json()) for report in self.reports)])
         after = (
-            f"{self.loads} loads on {len(self.reports)} nodes, {self.changes} changes of state, "
+            f"{self.loads} load tests on {len(self.reports)} nodes, {self.changes} state changes, "
             f"{self.elapsed_s:.0f} s"
         )
         if self.has_passed:

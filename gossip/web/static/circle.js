@@ -1,6 +1,6 @@
-// Draws the lesson's people in a circle, with their beliefs and messages. Times are in rounds, as in talks.js.
+// Draws the lesson's people in a circle, with their beliefs and messages. Times are in rounds, as in lesson_model.js.
 import { svg } from "./svg.js";
-import { beliefAt } from "./talks.js";
+import { beliefAt } from "./lesson_model.js";
 
 export const NAMES = "Ann Ben Cleo Dan Eli Finn Gus Hana Ida Jon Kim Leo Mia Ned Ola Pia Raj Sam Tom Uma".split(" ");
 export const clamp = (low, x, high) => Math.max(low, Math.min(high, x));

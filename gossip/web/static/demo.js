@@ -1,5 +1,5 @@
 // The demo's additions to the cluster page: buttons that inject faults, and the resulting alerts.
-import { byId, formatClock, makeElement, setText } from "./words.js";
+import { byId, formatClock, makeElement, setText } from "./format.js";
 
 const POLL_MS = 1000;
 const BUTTONS_MAX = 12; // per row; the shell can reach the other nodes
@@ -11,7 +11,7 @@ const token = sessionStorage.getItem("token");
 const ROWS = [
   { title: "Kill", undo: "revive", things: "nodes", isOn: ({ runs }) => !runs, act: ({ name, runs }) => [runs ? "kill" : "revive", { node: name }] },
   { title: "Partition", undo: "heal", kind: "rack ", things: "racks", isOn: ({ cut }) => cut, act: ({ name, cut }) => ["cut", { rack: name, on: cut ? "no" : "yes" }] },
-  { title: "Fail a check on", undo: "mend", things: "nodes", isOn: ({ fails, runs }) => fails && runs, act: ({ name, fails }) => ["fail", { node: name, on: fails ? "no" : "yes" }] },
+  { title: "Fail a check on", undo: "repair", things: "nodes", isOn: ({ fails, runs }) => fails && runs, act: ({ name, fails }) => ["fail", { node: name, on: fails ? "no" : "yes" }] },
 ];
 
 let stage = null;
@@ -49,7 +49,7 @@ function show() {
       setText(button, isOn ? `${row.undo} ${name}` : name);
       button.setAttribute("aria-label", `${isOn ? row.undo : row.title} ${name}`);
       button.classList.toggle("done", isOn);
-      button.disabled = row.undo === "mend" && !thing.runs;
+      button.disabled = row.undo === "repair" && !thing.runs;
       return button;
     });
     if (made.some((button, place) => button !== line.children[place])) line.replaceChildren(...made);

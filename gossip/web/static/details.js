@@ -1,5 +1,5 @@
 // The parts of a host's details that are not sentences: its failing checks, and its last 24 hours as a strip.
-import { DAY, duration, formatClock, makeElement, typeset } from "./words.js";
+import { DAY, duration, formatClock, makeElement, typeset } from "./format.js";
 
 const MEANINGS = { unknown: "not known", absent: "left or excluded" }; // the other values are shown as they are
 

@@ -1,8 +1,8 @@
 // The lesson's entry point: navigates between the steps, and forwards user input to the current step.
 import { clamp, NAMES } from "./circle.js";
-import { LETTER } from "./letter.js";
+import { LETTER } from "./signature_step.js";
 import { SANDBOX } from "./sandbox.js";
-import { Stage } from "./stage.js";
+import { Stage } from "./lesson_state.js";
 import { FRIENDS, GUESS, LIAR } from "./steps.js";
 
 const STEPS = [FRIENDS, GUESS, LIAR, LETTER, SANDBOX];

@@ -1,9 +1,9 @@
 // The ring page. It feeds the event stream of running nodes into a State and draws that State. A replay is the same
 // page with an embedded log, which a ReplayPlayer plays instead.
 import { drawGrid, pairAt } from "./grid.js";
-import { Timeline, describeEntry } from "./news.js";
-import { LivePlayer } from "./player.js";
-import { ReplayPlayer } from "./reel.js";
+import { Timeline, describeEntry } from "./timeline.js";
+import { LivePlayer } from "./live_player.js";
+import { ReplayPlayer } from "./replay_player.js";
 import { draw, drawMember, nodeAt, nodesInOrder, innerDiameter } from "./ring.js";
 import { MEMBER_STATUSES, visible } from "./state.js";
 import { theme } from "./theme.js";

@@ -1,7 +1,7 @@
 // The lesson with real nodes: two recordings of twenty nodes with the same liar. The left cluster trusts hearsay.
 import { drawChart } from "./chart.js";
 import { draw } from "./ring.js";
-import { parseLog, Recording, unpack } from "./tape.js";
+import { parseLog, Recording, unpack } from "./recording.js";
 
 // Each step plays the recording between the seconds `from` and `until`, at `speed`.
 const STEPS = [

@@ -1,5 +1,5 @@
 // The lesson's last step: a sandbox in which the user sets all parameters.
-import { drawGrowthChart } from "./growth.js";
+import { drawGrowthChart } from "./growth_chart.js";
 import { click } from "./steps.js";
 
 const ROUNDS = 20;

@@ -1,7 +1,7 @@
 // The lesson's first three steps. A step's `act` performs the action that it is waiting for, until `isDone`.
 import { clamp, NAMES } from "./circle.js";
-import { drawGrowthChart } from "./growth.js";
-import { ANN, lastChange, LEO, roundsFor, worst } from "./stage.js";
+import { drawGrowthChart } from "./growth_chart.js";
+import { ANN, lastChange, LEO, roundsFor, worst } from "./lesson_state.js";
 
 const $ = (id) => document.getElementById(id);
 export const click = matchMedia("(pointer: coarse)").matches ? "Tap" : "Click";

@@ -1,5 +1,5 @@
 // The table of hosts, with sorting, grouping and filtering. Unhealthy hosts are always on top.
-import { MINUTE, count, byId, groupBy, healthWithDuration, makeElement, formatNumber, typeset, setText } from "./words.js";
+import { MINUTE, count, byId, groupBy, healthWithDuration, makeElement, formatNumber, typeset, setText } from "./format.js";
 
 const FIELDS = ["name", "health", "address", "state", "note"]; // all other columns are tags
 const TAGS = 4; // at most this many tags get a column

@@ -149,7 +149,7 @@ def test_the_filter_finds_a_host_beyond_the_row_limit(page: Page) -> None:
 def test_no_name_in_the_headline_breaks_at_its_hyphens(page: Page) -> None:
     page.evaluate(
         """async (text) => {
-            const { makeElement, setUnbrokenText } = await import("/page/words.js");
+            const { makeElement, setUnbrokenText } = await import("/page/format.js");
             const headline = makeElement("h1");
             document.querySelector("header").append(headline);
             setUnbrokenText(headline, text);

@@ -108,7 +108,7 @@ def test_the_buttons_partition_a_rack_and_fail_a_service(visitor: Visitor) -> No
     visitor.click("Fail a check on db-2")
     visitor.reads("#headline", "Health check db has been failing on db-2 since")
     visitor.reads("#detail", "Refuses connections")
-    visitor.click("mend db-2")
+    visitor.click("repair db-2")
     visitor.reads("#headline", "All 5 hosts are healthy")
 
 
@@ -119,8 +119,12 @@ def test_the_shell_and_the_page_do_the_same(visitor: Visitor) -> None:
     shell.type("kill web-9\r")
     shell.wait_line(r"no known node is named web-9; did you mean web-\d\?")
     shell.type("fail web-1\r")
-    shell.wait_line("web-1 is unhealthy; undo with: mend web-1")
-    visitor.click("mend web-1")
+    shell.wait_line("web-1 is unhealthy; undo with: repair web-1")
+    visitor.click("repair web-1")
+    shell.type("repair db-1\r")
+    shell.wait_line("db-1 is healthy again")
+    shell.type("mend db-2\r")  # the released name
+    shell.wait_line("db-2 is healthy again")
     shell.type("cut a\r")
     shell.wait_line("lb-1 in rack a runs the shell and the web UI; choose another rack")
     shell.type("cut c\r")

@@ -109,7 +109,7 @@ def _settings(address: Address, trust: str) -> Settings:
 @pytest.fixture(scope="module")
 def model(browser: Browser) -> Iterator[Page]:
     page = browser.new_page()
-    source = (STATIC / "talks.js").read_text("utf-8")
+    source = (STATIC / "lesson_model.js").read_text("utf-8")
     page.add_script_tag(type="module", content=f"{source}\nwindow.talks = {{ play, beliefAt }};")
     page.wait_for_function("window.talks")
     yield page

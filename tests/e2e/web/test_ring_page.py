@@ -280,7 +280,7 @@ def test_the_timeline_marks_a_false_belief(demo: Demo) -> None:
     found = in_browser(
         demo.page,
         """
-        const { Timeline, describeEntry } = await import("/page/news.js");
+        const { Timeline, describeEntry } = await import("/page/timeline.js");
         const timeline = new Timeline();
         const report = (node, event, digit, timestamp) => {
             const fields = { member: B, previous: 0, state: digit, timestamp, source: C };

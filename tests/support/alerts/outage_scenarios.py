@@ -275,9 +275,11 @@ OUTAGES = (
         60,
         1,
     ),
-    OutageScenario("speaker", "the node that would send dies", kill_first_sender, "web-7"),
+    OutageScenario("speaker", "the first sender dies", kill_first_sender, "web-7"),
     OutageScenario("chat", "the receiver is down for 30 s", stop_receiver, _HOST_DOWN),
-    OutageScenario("liar", "a liar sends first", make_first_sender_lie, _HOST_DOWN, for_s=330),
+    OutageScenario(
+        "liar", "the first sender falsely claims delivery", make_first_sender_lie, _HOST_DOWN, for_s=330
+    ),
     OutageScenario("freeze", "a process is frozen for 15 s", freeze_process, _HOST_DOWN),
 )
 

@@ -80,7 +80,7 @@ class ObservationLog:
         for observer, member in permutations(living, 2):
             observation = self._latest.get((observer, member))
             if observation is None or observation.status != "alive":
-                yield f"{observer} says {observation.status if observation else 'unknown'} of {member}"
+                yield f"{observer} lists {member} as {observation.status if observation else 'unknown'}"
 
     def converged_at(self, living: Collection[str]) -> float:
         """Return since when all these nodes see each other as alive, or infinity."""
@@ -95,4 +95,4 @@ class ObservationLog:
             (observation.observer, observation.status, observation.member)
             for observation in self._observations[-200:]
         )
-        return "\n".join(f"{one} said {what} of {other}, {n}x" for (one, what, other), n in counted.items())
+        return "\n".join(f"{one} logged {other} as {what}, {n}x" for (one, what, other), n in counted.items())

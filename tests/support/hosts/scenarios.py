@@ -34,7 +34,7 @@ class Measurement(NamedTuple):
         return f"{self.what}: {self.text()}"
 
     def text(self) -> str:
-        return f"{self.value:.3g}{self.unit}" if self.value < inf else "not in time"
+        return f"{self.value:.3g}{self.unit}" if self.value < inf else "timed out"
 
 
 HostScenario = Callable[..., Sequence[Measurement]]
@@ -78,16 +78,16 @@ def mass_start(lan: HostNetwork, size: int, within_s: float) -> list[Measurement
     used = [usage.cpu_s for host in hosts if host.node and (usage := read_usage(host.node.pid))]
     others = (_busy_s() - busy_s - sum(used)) / (time.monotonic() - began)
     return [
-        Measurement("the last one started after", took_s, " s"),
-        Measurement("wrong deaths", lan.observations.count("dead"), limit=0),
+        Measurement("time to start all nodes", took_s, " s"),
+        Measurement("false deaths", lan.observations.count("dead"), limit=0),
         Measurement("suspicions", lan.observations.count("suspect")),
         Measurement(
-            "pairs still wrong",
+            "pairs of nodes that have not converged",
             sum(1 for _ in lan.observations.describe_disagreements(lan.running())),
             limit=0,
         ),
         Measurement(
-            "all know all after the last start", lan.observations.converged_at(lan.running()) - last, " s", 60
+            "convergence after the last start", lan.observations.converged_at(lan.running()) - last, " s", 60
         ),
         Measurement("CPU of a node", sum(used) / size, " s"),
         Measurement("cores that other programs kept busy", others),
@@ -119,7 +119,7 @@ def half_partitioned(lan: HostNetwork, size: int, for_s: float) -> list[Measurem
     _wait_for_status(lan, "dead", some, others)
     _wait_for_status(lan, "dead", others, some)
     time.sleep(max(0.0, began + for_s - time.monotonic()))
-    return [_measure_convergence("all agree after the cut", lan, lan.heal(), 5)]
+    return [_measure_convergence("convergence after the partition heals", lan, lan.heal(), 5)]
 
 
 def port_opened_late(lan: HostNetwork, size: int, after_s: float) -> list[Measurement]:
@@ -131,9 +131,9 @@ def port_opened_late(lan: HostNetwork, size: int, after_s: float) -> list[Measur
     _wait_for_status(lan, "alive", [newcomer], hosts)
     time.sleep(after_s)
     assert not lan.observations.find("alive", members=[newcomer.address]), (
-        "it was listed though nobody can call it"
+        "the node was listed although no peer can connect to it"
     )
-    return [_measure_convergence("all know it after its port opened", lan, lan.heal(), 5)]
+    return [_measure_convergence("convergence after the port opens", lan, lan.heal(), 5)]
 
 
 def skewed_clock(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]:
@@ -145,12 +145,12 @@ def skewed_clock(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]
     wait_until(lambda: newcomer.fetch(f"http://{http}/healthz") != "", lan.observations.format_summary)
     is_named = _wait_for(lambda: "clock" in newcomer.fetch(f"http://{http}/readyz"), for_s)
     assert not lan.observations.find("alive", members=[newcomer.address]), (
-        "it was listed though its clock is wrong"
+        "the node was listed although its clock is wrong"
     )
     newcomer.set_clock(0)
     return [
-        Measurement("nodes that call themselves ready with a wrong clock", not is_named, limit=0),
-        _measure_convergence("all know it after its clock is right", lan, time.time(), 5),
+        Measurement("nodes that report ready despite a wrong clock", not is_named, limit=0),
+        _measure_convergence("convergence after the clock is corrected", lan, time.time(), 5),
     ]
 
 
@@ -178,10 +178,10 @@ def one_broken_link(lan: HostNetwork, size: int, within_s: float) -> list[Measur
         lambda: lan.observations.count("dead") > 0 or "unreachable" in one.get_member_row(other), within_s
     )
     return [
-        Measurement("times that one calls the other dead", lan.observations.count("dead"), limit=0),
+        Measurement("false deaths", lan.observations.count("dead"), limit=0),
         Measurement("hooks that ran", len(lan.hooks()), limit=0),
         Measurement(
-            "nodes that don't say `unreachable`", "unreachable" not in one.get_member_row(other), limit=0
+            "nodes that fail to report `unreachable`", "unreachable" not in one.get_member_row(other), limit=0
         ),
     ]
 
@@ -199,8 +199,8 @@ def frozen_process(lan: HostNetwork, size: int, rested_s: float) -> list[Measure
     thawed = time.time()
     frozen.thaw()
     return [
-        Measurement("all know it as dead", dead_at - began, " s", 6.5),
-        _measure_convergence("all agree after it goes on", lan, thawed, 1, 20),
+        Measurement("declared dead by all nodes", dead_at - began, " s", 6.5),
+        _measure_convergence("convergence after it resumes", lan, thawed, 1, 20),
     ]
 
 
@@ -213,9 +213,9 @@ def offline_host(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]
     _wait_for_status(lan, "dead", others, [offline])
     _wait_for_status(lan, "dead", [offline], others)
     time.sleep(max(0.0, began + for_s - time.monotonic()))
-    back = _measure_convergence("all agree after its return", lan, lan.heal(), 3, 40)
+    back = _measure_convergence("convergence after it returns", lan, lan.heal(), 3, 40)
     own = [observer for observer, _, _ in lan.hooks() if observer == offline.address]
-    return [back, Measurement("its own hooks for deaths", len(own), limit=0)]
+    return [back, Measurement("`member-failed` hooks on that host", len(own), limit=0)]
 
 
 def lossy_host(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]:
@@ -249,8 +249,8 @@ def two_barely_reachable(lan: HostNetwork, size: int, for_s: float) -> list[Meas
     time.sleep(for_s)
     changes = _count_status_changes(lan, others, [one, other], began)
     return [
-        Measurement(f"changes for each observer and node in {for_s:g} s", changes, limit=1),
-        _measure_convergence("all agree after it ended", lan, lan.heal(), 1, 20),
+        Measurement(f"status changes per observer and host in {for_s:g} s", changes, limit=1),
+        _measure_convergence("convergence after the loss ends", lan, lan.heal(), 1, 20),
     ]
 
 
@@ -284,5 +284,5 @@ def two_flapping(lan: HostNetwork, size: int, times: int, for_s: float) -> list[
     healthy, deaf = ({host.address for host in hosts} for hosts in (others, (one, other)))
     ran = [who for who, _, whom in lan.hooks()[before:] if who in healthy and whom in deaf]
     return [
-        Measurement(f"hooks for each observer and node in {times} times", len(ran) / len(others) / 2, limit=4)
+        Measurement(f"hooks per observer and host in {times} cycles", len(ran) / len(others) / 2, limit=4)
     ]

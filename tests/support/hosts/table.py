@@ -34,17 +34,17 @@ class Row(NamedTuple):
 
 ROWS = (
     Row("start", "{} nodes start within 50 s", scenarios.mass_start, (50,), hosts=200),
-    Row("partition", "half of {} hosts is cut off for 4 min", scenarios.half_partitioned, (240,)),
-    Row("port", "a newcomer's port is opened late", scenarios.port_opened_late, (10,), for_serf=False),
-    Row("clock", "a newcomer's clock was 1 h ahead", scenarios.skewed_clock, (10,), for_serf=False),
+    Row("partition", "half of {} hosts are partitioned for 4 min", scenarios.half_partitioned, (240,)),
+    Row("port", "a new node's port is opened late", scenarios.port_opened_late, (10,), for_serf=False),
+    Row("clock", "a new node's clock is 1 h ahead", scenarios.skewed_clock, (10,), for_serf=False),
     Row("site", "a second site 200 ms away, encrypted", scenarios.distant_site, (60,)),
-    Row("link", "one link between two hosts is cut", scenarios.one_broken_link, (30,), for_serf=False),
+    Row("link", "one link between two hosts is broken", scenarios.one_broken_link, (30,), for_serf=False),
     Row("freeze", "a process freezes", scenarios.frozen_process, (10,)),
-    Row("offline", "a machine is offline for 60 s", scenarios.offline_host, (60,)),
-    Row("loss", "20 % of packets lost both ways at one host", scenarios.lossy_host, (120,)),
-    Row("busy", "one machine answers late", scenarios.overloaded_host, (120,)),
-    Row("weak", "80 % of what two hosts send is lost", scenarios.two_barely_reachable, (120,)),
-    Row("deaf", "two hosts are deaf every other 20 s", scenarios.two_flapping, (3, 20)),
+    Row("offline", "a host is offline for 60 s", scenarios.offline_host, (60,)),
+    Row("loss", "one host loses 20% of its packets in both directions", scenarios.lossy_host, (120,)),
+    Row("busy", "one host is overloaded", scenarios.overloaded_host, (120,)),
+    Row("weak", "two hosts lose 80% of their outbound packets", scenarios.two_barely_reachable, (120,)),
+    Row("deaf", "two hosts drop inbound packets for 20 s in every 40 s", scenarios.two_flapping, (3, 20)),
 )
 
 
@@ -100,7 +100,10 @@ def main(argv: Sequence[str]) -> int:
         return 1
     serf = Serf() if shutil.which("serf") and not args.no_serf else None
     began = monotonic()
-    table = [f"| what happens | gossipd | at most | {serf.name if serf else 'Serf'} |", "|---|---|---|---|"]
+    table = [
+        f"| scenario | gossipd | target (at most) | {serf.name if serf else 'Serf'} |",
+        "|---|---|---|---|",
+    ]
     for row in ROWS:
         if row.name in args.only:
             hosts = args.hosts or row.hosts or 40

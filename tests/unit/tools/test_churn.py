@@ -18,7 +18,7 @@ def test_growth_slow_detection_and_false_deaths_are_problems() -> None:
     last = steady._replace(day=3, memory_bytes=1300, silence_s=float("inf"), false_deaths=1)
     assert find_problems([steady] * 4) == []
     assert find_problems([steady, steady, steady, last]) == [
-        "memory_bytes grew from 1000 on day 2 to 1300 on day 3",
-        "silence_s was inf on day 3, and 7.0 before",
+        "memory in bytes grew from 1000 on day 2 to 1300 on day 3",
+        "detecting an unresponsive host took inf s on day 3, and 7.0 s without churn",
         "1 live members were declared dead on day 3",
     ]

@@ -114,7 +114,7 @@ def test_a_node_that_dies_fails_the_soak_and_the_others_are_ended(tmp_path: Path
         assert soak.wait_exit() == 1
     lines = soak.out.splitlines()
     address = re.findall(r"(\S+) \(pid", soak.err)[1]
-    assert f"FAIL: {address}: it ended by itself with status -9" in lines
+    assert f"FAIL: {address}: the node exited unexpectedly with status -9" in lines
     assert not [line for line in lines if line.startswith("PASS")]
     assert soak.left() == []
     logs = [path.name for directory in soak.directories() for path in directory.glob("*.jsonl")]
@@ -182,7 +182,7 @@ def verdict(report: SoakNodeReport, *, interrupted: bool = False) -> SoakVerdict
 def test_a_healthy_node_passes() -> None:
     assert [*HEALTHY.failures()] == []
     assert verdict(HEALTHY).has_passed
-    assert verdict(HEALTHY).as_lines()[-1] == "PASS: 3 loads on 1 nodes, 12 changes of state, 20 s"
+    assert verdict(HEALTHY).as_lines()[-1] == "PASS: 3 load tests on 1 nodes, 12 state changes, 20 s"
 
 
 @pytest.mark.parametrize(
@@ -192,16 +192,16 @@ def test_a_healthy_node_passes() -> None:
             {"pulls": 390, "lost": Counter({"honest timeout": 2, "ask reset": 1})},
             "3 pulls failed (ask reset 1, honest timeout 2), 390 were answered",
         ),
-        ({"problems": ["no answer"]}, "a load gave no figures: no answer"),
-        ({"pulls": 0}, "it answered no pull"),
-        ({"events": events(greenlet_crashed=2)}, "greenlet_crashed in its log: 2"),
-        ({"events": events(hub_error=1)}, "hub_error in its log: 1"),
-        ({"events": Counter({("info", "listener_started"): 2})}, "its log has 2 starts, not one"),
-        ({"events": Counter()}, "its log has 0 starts, not one"),
-        ({"ended_early": -11, "exit_status": -11}, "it ended by itself with status -11"),
-        ({"ended_early": 0}, "it ended by itself with status 0"),
-        ({"exit_status": 1}, "it ended on SIGTERM with status 1"),
-        ({"exit_status": None}, "it didn't end on SIGTERM and was killed"),
+        ({"problems": ["no answer"]}, "a load test gave no result: no answer"),
+        ({"pulls": 0}, "the node answered no pull"),
+        ({"events": events(greenlet_crashed=2)}, "greenlet_crashed in the log: 2"),
+        ({"events": events(hub_error=1)}, "hub_error in the log: 1"),
+        ({"events": Counter({("info", "listener_started"): 2})}, "the log has 2 starts, not one"),
+        ({"events": Counter()}, "the log has 0 starts, not one"),
+        ({"ended_early": -11, "exit_status": -11}, "the node exited unexpectedly with status -11"),
+        ({"ended_early": 0}, "the node exited unexpectedly with status 0"),
+        ({"exit_status": 1}, "after SIGTERM, the node exited with status 1"),
+        ({"exit_status": None}, "the node ignored SIGTERM and was killed"),
         ({"table_error": "its table lacks it"}, "its table lacks it"),
         (
             {"levels": levels([30, 36, 36, 44])},
@@ -259,7 +259,7 @@ def test_growth_of_descriptors(descriptors: list[float], is_too_much: bool) -> N
 def test_too_few_idle_phases_do_not_pass() -> None:
     short = replace(HEALTHY, levels=HEALTHY.levels[:3])
     assert short.rss is None
-    assert verdict(short).failures == ["127.0.0.1:5001: can't judge growth after only 3 rests"]
+    assert verdict(short).failures == ["127.0.0.1:5001: cannot judge growth from only 3 idle periods"]
     assert verdict(short, interrupted=True).failures == []
     assert not verdict(short, interrupted=True).has_passed
 

@@ -1,5 +1,5 @@
 // Plays a log that is embedded in the page, with a seek bar. It takes the place of LivePlayer.
-import { parseLog, Recording, unpack } from "./tape.js";
+import { parseLog, Recording, unpack } from "./recording.js";
 import { theme } from "./theme.js";
 import { parseTimestamp, utc } from "./time.js";
 

@@ -1,6 +1,6 @@
 // The lesson's simulation state: two circles with the same people and the same queries, and the playback clock.
 import { Circle } from "./circle.js";
-import { play, scheduleQueries } from "./talks.js";
+import { play, scheduleQueries } from "./lesson_model.js";
 
 export const ANN = 0;
 export const LEO = 11;

@@ -1,8 +1,8 @@
 // The cluster page. It shows whether all hosts are healthy and, if not, which host has failed, since when and why.
 import { renderChecks, renderStrip } from "./details.js";
-import { renderHistoryLine, renderHistory } from "./happened.js";
+import { renderHistoryLine, renderHistory } from "./history.js";
 import { renderRows, refresh, updateRow, updateColumns, view } from "./table.js";
-import { count, duration, byId, formatClock, joinWithAnd, makeElement, renderRemedy, typeset, setText, setUnbrokenText } from "./words.js";
+import { count, duration, byId, formatClock, joinWithAnd, makeElement, renderRemedy, typeset, setText, setUnbrokenText } from "./format.js";
 
 const TICK_MS = 1000;
 const SILENT_S = 12; // the node sends a heartbeat every 5 seconds

@@ -1,5 +1,5 @@
 // The history of the last 24 hours, newest first.
-import { DAY, byId, count, formatClock, makeElement, typeset } from "./words.js";
+import { DAY, byId, count, formatClock, makeElement, typeset } from "./format.js";
 
 /**
  * Return the list item for a history line. `isKnown` makes the name a link, `confirmations` is the number of peers

@@ -1,5 +1,5 @@
 // The lesson's fourth step, on signatures: anybody may carry a letter, because only Ann can seal it.
-import { seal, SEALS, unseal } from "./seal.js";
+import { seal, SEALS, unseal } from "./toy_rsa.js";
 import { click } from "./steps.js";
 
 const $ = (id) => document.getElementById(id);
