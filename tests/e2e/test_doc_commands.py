@@ -18,13 +18,21 @@ from gossip.cli.main import _normalize_argv, main
 from gossip.commands import registry
 from gossip.config.arguments import CommandLineParser
 from gossip.config.loader import load_reloadable_settings
+from gossip.util.subcommands import SUBCOMMANDS
 from tests.support import fork_server
 from tests.support.doc_sessions import follow_in, needs, typed_steps
 from tests.support.processes import GOSSIPD, HOST, ROOT, Node, free_ports, starting
 
 MAKEFILE = (ROOT / "Makefile").read_text()
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-_OF_PROGRAM = re.compile(r"(?:python \S*|`)gossipd\.py\b([^`\n]*)")
+_SUBCOMMANDS = "|".join(name for name in (*SUBCOMMANDS, *registry.REGISTRY) if name.isalpha())
+# Without a prompt or backquotes, only the next word tells a command from output such as "gossipd listens on".
+_OF_PROGRAM = re.compile(
+    rf"(?:python \S*gossipd\.py\b|(?:`|    [$#] |bin/)gossipd(?= )|^ *gossipd(?= +(?:[-\d]|(?:{_SUBCOMMANDS})\b)))"
+    r"([^`\n]*)",
+    re.MULTILINE,
+)
+_BARE_SCRIPT = re.compile(r"(?<!python )(?<!python3 )(?<![\w/.-])gossipd\.py +[-\w]")
 _OF_SHELL = re.compile(r"^    [\w.:-]+> (.*)", re.MULTILINE)
 _OF_MAKE = re.compile(r"(?:^    |`)make ([^`\n]*)", re.MULTILINE)
 
@@ -47,6 +55,37 @@ def shown_commands(page: Path) -> Iterator[list[str]]:
             yield ["demo", *(word for each in variables for word in each.removeprefix("ARGS=").split())]
 
 
+def _is_mention(words: list[str]) -> bool:
+    """Return whether these words only name an existing command, or give its syntax with placeholders."""
+    *call, name = words[:2] if words[:1] == ["call"] else words[:1] or [""]
+    is_known = name in (*SUBCOMMANDS, *registry.REGISTRY)
+    return name == "COMMAND" or (is_known and (len(words) == len(call) + 1 or "[" in "".join(words)))
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+def test_no_command_begins_with_the_bare_script(page: Path) -> None:
+    """`gossipd.py` is not on the path, so such a command fails when pasted."""
+    lines = page.read_text("utf-8").splitlines()
+    assert [line for line in lines if _BARE_SCRIPT.search(line)] == []
+
+
+@pytest.mark.parametrize(
+    ("text", "commands"),
+    [
+        ("Run `gossipd members --gone` now.", [["members", "--gone"]]),
+        ("    $ gossipd mebmers | less\n", [["mebmers"]]),
+        ("    gossipd --no-shell  # as a service\n", [["--no-shell"]]),
+        ("    python gossipd.py secret > file\n", [["secret"]]),
+        ("    gossipd listens on 127.0.0.1:5001\ngossipd is a daemon.\n", []),
+    ],
+)
+def test_commands_are_told_from_output_and_prose(
+    tmp_path: Path, text: str, commands: list[list[str]]
+) -> None:
+    (tmp_path / "page.md").write_text(text)
+    assert list(shown_commands(tmp_path / "page.md")) == commands
+
+
 class Parsed(Exception):
     """The arguments have no mistake."""
 
@@ -60,7 +99,7 @@ def test_every_command_is_accepted(page: Path, monkeypatch: pytest.MonkeyPatch) 
     parse_args = CommandLineParser.parse_args
     monkeypatch.setattr(CommandLineParser, "parse_args", parse)
     for words in shown_commands(page):
-        if words == ["call"]:  # in a sentence about it
+        if _is_mention(words):
             continue
         words = [*_normalize_argv(words)]
         if words[:1] == ["call"]:
@@ -83,20 +122,27 @@ def part(page: str, heading: str) -> str:
 
 def test_the_cluster_of_the_readme(tmp_path: Path) -> None:
     text = part("README.md", "Inspect a cluster in the shell")
-    starts = re.findall(r"^    (python .*)", text, re.MULTILINE)
-    (table,) = re.findall(r"(?:^    (?!python ).*\n)+", text, re.MULTILINE)
+    starts = re.findall(r"^    (gossipd .*)", text, re.MULTILINE)
+    (table,) = re.findall(r"(?:^    (?!gossipd ).*\n)+", text, re.MULTILINE)
     started = "".join(f"    $ {start} &\n" for start in starts)
     met = "    web-1> status\n    ... 3 members ...\n    ...\n"
     killed = f"    $ kill -9 %3\n    web-1> members\n{table}"
     follow_in(tmp_path, typed_steps(started + met + killed))
 
 
+@needs("dig")
+def test_health_checks_with_dns_in_the_readme(tmp_path: Path) -> None:
+    text = part("README.md", "Find healthy hosts through DNS")
+    joined = "    web-1> status\n    ... 2 members ...\n    ...\n"
+    follow_in(tmp_path, typed_steps(text.replace("    $ dig", f"{joined}    $ dig")))
+
+
 def test_the_members_in_the_shell(tmp_path: Path) -> None:
     before = """\
-    $ python gossipd.py --listen 127.0.0.1:5001 --name lb-01 --tag role=lb &
-    $ python gossipd.py --listen 127.0.0.1:5002 --name web-02 --tag role=web --tag http=8002 --join :5001 &
-    $ python gossipd.py --listen 127.0.0.1:5003 --name web-03 --tag role=web --tag http=8003 --join :5001 &
-    $ python gossipd.py --listen 127.0.0.1:5005 --name db-05 --tag role=db --join :5001 &
+    $ gossipd --listen 127.0.0.1:5001 --name lb-01 --tag role=lb &
+    $ gossipd --listen 127.0.0.1:5002 --name web-02 --tag role=web --tag http=8002 --join :5001 &
+    $ gossipd --listen 127.0.0.1:5003 --name web-03 --tag role=web --tag http=8003 --join :5001 &
+    $ gossipd --listen 127.0.0.1:5005 --name db-05 --tag role=db --join :5001 &
     lb-01> status
     ... 4 members ...
     ...
@@ -107,19 +153,19 @@ def test_the_members_in_the_shell(tmp_path: Path) -> None:
 
 
 def test_a_node_that_reads_a_pipe(tmp_path: Path) -> None:
-    *_, piped = typed_steps(part("docs/SHELL.md", "From scripts"))
+    *_, piped = typed_steps(part("docs/SHELL.md", "Coming from Pygossip"))
     follow_in(tmp_path, [piped])
 
 
 def test_the_liar_in_the_shell(tmp_path: Path) -> None:
     quick = "--set gossip.interval_s=0.3 --change-every-s 0"
-    start = f"    $ python gossipd.py demo --liars 1 --listen 127.0.0.1:5001 {quick} &\n"
-    steps = typed_steps(start + part("docs/SHELL.md", "A liar, step by step"))
+    start = f"    $ gossipd demo --liars 1 --listen 127.0.0.1:5001 {quick} &\n"
+    steps = typed_steps(start + part("docs/internals/TEACHING.md", "A liar, step by step"))
     follow_in(tmp_path, [step for step in steps if " explain " not in step.commands])  # each story is another
 
 
 def test_a_lie_as_pygossips_nodes_believe_it(tmp_path: Path) -> None:
-    text = part("docs/SHELL.md", "Coming from Pygossip")
+    text = part("docs/internals/TEACHING.md", "A lie among real nodes")
     believing, lying = (f"{command}\n".encode() for command in _OF_SHELL.findall(text))
     ports = free_ports(3)
     with starting(tmp_path) as start:
@@ -151,20 +197,22 @@ def test_certificates(tmp_path: Path) -> None:
     text = part("docs/SECURITY.md", "A CA and certificates")
     (settings,) = re.findall(r"^    \[tls\]\n(?:    .*\n)+", text, re.MULTILINE)
     (tmp_path / "n1.toml").write_text(textwrap.dedent(settings))
-    start = "    $ python gossipd.py --listen 127.0.0.1:5001 --config n1.toml &\n"
+    start = "    $ gossipd --listen 127.0.0.1:5001 --config n1.toml &\n"
     follow_in(tmp_path, typed_steps(text.replace(settings, start)))
 
 
 def test_a_simulation_prints_the_same_everywhere() -> None:
     text = part("docs/internals/SIMULATION.md", "Running a simulation")
-    command, shown = re.findall(r"^    \$ python gossipd.py (.*)\n((?:    .*\n|\n)+)", text, re.MULTILINE)[0]
+    command, shown = re.findall(
+        r"^    \$ (?:python )?gossipd\S* (.*)\n((?:    .*\n|\n)+)", text, re.MULTILINE
+    )[0]
     done = fork_server.run([*GOSSIPD, *command.split()])
     assert done.stdout == f"{textwrap.dedent(shown).strip()}\n"
 
 
 def test_the_riddle_has_this_answer(tmp_path: Path) -> None:
     text = part("docs/internals/TEACHING.md", "Find the liar (8 minutes)")
-    (command,) = re.findall(r"^    python gossipd.py (sim .*)", text, re.MULTILINE)
+    (command,) = re.findall(r"^    gossipd (sim .*)", text, re.MULTILINE)
     (answer,) = re.findall(r"\*\*Answer\.\*\* ([\d.]+)\. ", text)
     assert fork_server.run([*GOSSIPD, *command.split()], cwd=tmp_path).returncode == 0
     lines = [json.loads(line) for line in (tmp_path / "all.json").read_text().splitlines()]
@@ -181,7 +229,7 @@ def test_the_riddle_has_this_answer(tmp_path: Path) -> None:
 
 def test_one_liar_is_enough() -> None:
     text = part("docs/internals/TEACHING.md", "How many liars does it take? (6 minutes)")
-    (command,) = re.findall(r"^    python gossipd.py (sim .*)", text, re.MULTILINE)
+    (command,) = re.findall(r"^    gossipd (sim .*)", text, re.MULTILINE)
     assert "nine in ten beliefs are false" in text
     words = [*GOSSIPD, *command.split()]
     lied = fork_server.run(words).stdout

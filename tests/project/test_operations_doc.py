@@ -25,6 +25,7 @@ from gossip.monitoring import http_server
 from gossip.net import bounded_response, reply_memory
 from gossip.net.tls import connection
 from gossip.util import text_file
+from gossip.util.subcommands import SUBCOMMANDS
 from tests.support.processes import ROOT
 
 PAGES = (
@@ -34,11 +35,18 @@ PAGES = (
     "docs/ROLLING.md",
     "docs/SECURITY.md",
     "docs/TROUBLESHOOTING.md",
+    "docs/CONFIGURATION.md",
+    "docs/MIGRATING.md",
+    "docs/SITES.md",
 )
 TEXT = "\n".join((ROOT / page).read_text() for page in PAGES)
 DEPLOYMENT = (ROOT / "docs" / "DEPLOYMENT.md").read_text()
+LIMITS = (ROOT / "docs" / "internals" / "LIMITS.md").read_text()
+PRODUCTION = ROOT / "config" / "production.toml"
 SHIPPED = (
     *PAGES,
+    "docs/internals/LIMITS.md",
+    "docs/internals/NODE-RULES.md",
     "config/gossipd.service",
     "Dockerfile",
     "compose.yaml",
@@ -74,21 +82,47 @@ def test_every_node_command_is_accepted(capsys: pytest.CaptureFixture[str], tmp_
         assert main(["--check-config", *own]) == 0, capsys.readouterr().err
 
 
+def prepare_root(root: Path) -> str:
+    """Give `root` a Python and a cluster secret, as `install` needs them. Return the secret's path."""
+    (root / "usr" / "bin").mkdir(parents=True)
+    (root / "usr" / "bin" / f"python3.{sys.version_info.minor}").touch()
+    secret = root / "cluster.secret"
+    secret.touch(0o600)
+    secret.write_text(format_secrets([generate_secret()]))
+    return str(secret)
+
+
 def test_every_local_install_command_is_accepted(tmp_path: Path) -> None:
-    (tmp_path / "cluster.secret").write_text(format_secrets([generate_secret()]))
-    (tmp_path / "usr" / "bin").mkdir(parents=True)
-    (tmp_path / "usr" / "bin" / f"python3.{sys.version_info.minor}").touch()
+    secret = prepare_root(tmp_path)
     commands = [shlex.split(line) for line in TYPED if "gossipd install" in line and "@" not in line]
     assert commands
     for _, *args in commands:
-        own = [word.replace("cluster.secret", f"{tmp_path}/cluster.secret") for word in args]
+        own = [word.replace("cluster.secret", secret) for word in args]
         assert main([*own, "--dry-run", "--root", str(tmp_path)]) == 0
 
 
+def test_install_keeps_the_production_configuration(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    installed = tmp_path / "etc" / "gossipd" / "gossipd.toml"
+    installed.parent.mkdir(parents=True)
+    installed.write_text(PRODUCTION.read_text())
+    assert main(["install", "--secret", prepare_root(tmp_path), "--dry-run", "--root", str(tmp_path)]) == 0
+    printed = capsys.readouterr()
+    assert "cluster.secret" in printed.out and " = " not in printed.out and printed.err == ""
+
+
+def test_the_production_configuration_is_valid(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Only the paths and the network, which this host lacks, are replaced."""
+    own = [f"tls.secret={prepare_root(tmp_path)}", f"node.data_dir={tmp_path}", "node.listen=10.0.0.9"]
+    assert main(["--check-config", "--config", str(PRODUCTION), *(f"--set={each}" for each in own)]) == 0
+    assert capsys.readouterr().err == ""
+
+
 def test_every_command_of_the_shell_exists() -> None:
-    lines = re.findall(r"(?:gossipd\.py |`gossipd |\$ gossipd |`)call (\w+)", TEXT)
-    assert len(lines) >= 3
-    assert set(lines) <= set(REGISTRY)
+    names = re.findall(r"(?:gossipd\.py |`gossipd |\$ gossipd )(?:call )?([a-z]+)", TEXT)
+    assert len(names) >= 20
+    assert set(names) <= {*REGISTRY, *SUBCOMMANDS}
 
 
 @pytest.mark.parametrize(
@@ -107,7 +141,7 @@ def test_every_command_of_the_shell_exists() -> None:
     ],
 )
 def test_the_limits_are_as_in_the_table(interface: str, size: int) -> None:
-    (row,) = re.findall(rf"^- {interface}: .*$", section("Limits"), re.MULTILINE)
+    (row,) = re.findall(rf"^- {interface}: .*$", LIMITS, re.MULTILINE)
     assert format_size(size) in row
 
 

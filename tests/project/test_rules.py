@@ -430,17 +430,17 @@ def anchors_of(page: Path) -> list[str]:
 
 
 def test_links_lead_to_files_and_each_page_is_in_the_index() -> None:
-    pages = [ROOT / "README.md", *(ROOT / "docs").glob("*.md")]
-    for page in [*pages, ROOT / "CHANGELOG.md", *(ROOT / "docs").glob("*/*.md")]:
+    pages = sorted((ROOT / "docs").rglob("*.md"))
+    for page in [ROOT / "README.md", ROOT / "CHANGELOG.md", *pages]:
         for link, anchor in re.findall(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)", page.read_text()):
             target = page.parent / link if link else page
             assert target.exists(), f"{page.name}: there is no {link}"
             assert not anchor or anchor in anchors_of(target), f"{page.name}: {link} has no #{anchor}"
         for path in re.findall(r"`((?:gossip|config|docs|tests|tools)/[\w./-]+)`", page.read_text()):
             assert (ROOT / path).exists(), f"{page.name} names {path}, which is not there"
-    index = pages[0].read_text()
-    for page in pages[1:]:
-        assert f"(docs/{page.name})" in index, f"{page.name}: give it a row in README.md"
+    index = (ROOT / "README.md").read_text().partition("\n## Manual\n")[2]
+    for page in pages:
+        assert f"({page.relative_to(ROOT)})" in index, f"{page.name}: add it to the index in README.md"
 
 
 def test_the_paths_in_recipes_exist() -> None:

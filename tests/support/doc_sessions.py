@@ -67,7 +67,7 @@ def typed_steps(text: str) -> list[Step]:
     node = re.search(r"127\.0\.0\.1:\d+", text)
     steps = []
     for prompt, typed, shown in _TYPED.findall(text):
-        at_node = f"python gossipd.py call {typed} --socket {node and node[0]}"
+        at_node = f"gossipd call {typed} --socket {node and node[0]}"
         lines = [_NUMBER.sub("...", line.removeprefix("    ")) for line in shown.splitlines()]
         steps.append(Step(typed if prompt == "$" else at_node, lines or ["..."]))
     return steps
@@ -165,7 +165,10 @@ def reader(folder: Path) -> Iterator[Reader]:
     for stamp in (".installed", ".installed-extras", ".installed-gossipd"):
         (venv / stamp).touch()
     bash = ["bash", "--noprofile", "--norc", "--noediting", "-i"]
-    terminal = Terminal(folder, bash, MAKELEVEL="0", MAKEFLAGS="", VIRTUAL_ENV_DISABLE_PROMPT="1")
+    search_path = f"{_write_launcher(folder / '.bin')}:{os.environ['PATH']}"
+    terminal = Terminal(
+        folder, bash, MAKELEVEL="0", MAKEFLAGS="", VIRTUAL_ENV_DISABLE_PROMPT="1", PATH=search_path
+    )
     try:
         yield Reader(terminal, folder)
     finally:
@@ -173,6 +176,17 @@ def reader(folder: Path) -> Iterator[Reader]:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         terminal.close()
+
+
+def _write_launcher(directory: Path) -> Path:
+    """Create the `gossipd` command in a new directory, and return that. `make test` does not install it."""
+    directory.mkdir()
+    launcher = directory / "gossipd"
+    launcher.write_text(
+        f"#!{sys.executable}\nimport sys\nsys.path[0] = {str(ROOT)!r}\nimport gossipd\nsys.exit(gossipd.run())\n"
+    )
+    launcher.chmod(0o755)
+    return directory
 
 
 def follow_in(folder: Path, steps: Iterable[Step]) -> None:
