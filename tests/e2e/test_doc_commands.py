@@ -28,8 +28,8 @@ PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 _SUBCOMMANDS = "|".join(name for name in (*SUBCOMMANDS, *registry.REGISTRY) if name.isalpha())
 # Without a prompt or backquotes, only the next word tells a command from output such as "gossipd listens on".
 _OF_PROGRAM = re.compile(
-    rf"(?:python \S*gossipd\.py\b|(?:`|    [$#] |bin/)gossipd(?= )|^ *gossipd(?= +(?:[-\d]|(?:{_SUBCOMMANDS})\b)))"
-    r"([^`\n]*)",
+    r"(?:python \S*gossipd\.py\b|(?:`|    [$#] |bin/)gossipd(?= )"
+    rf"|^ *gossipd(?= +(?:[-\d]|(?:{_SUBCOMMANDS})\b)))([^`\n]*)",
     re.MULTILINE,
 )
 _BARE_SCRIPT = re.compile(r"(?<!python )(?<!python3 )(?<![\w/.-])gossipd\.py +[-\w]")

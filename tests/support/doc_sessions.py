@@ -182,9 +182,8 @@ def _write_launcher(directory: Path) -> Path:
     """Create the `gossipd` command in a new directory, and return that. `make test` does not install it."""
     directory.mkdir()
     launcher = directory / "gossipd"
-    launcher.write_text(
-        f"#!{sys.executable}\nimport sys\nsys.path[0] = {str(ROOT)!r}\nimport gossipd\nsys.exit(gossipd.run())\n"
-    )
+    program = f"import sys; sys.path[0] = {str(ROOT)!r}; import gossipd; sys.exit(gossipd.run())"
+    launcher.write_text(f"#!{sys.executable}\n{program}\n")
     launcher.chmod(0o755)
     return directory
 
