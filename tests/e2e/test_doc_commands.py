@@ -32,7 +32,7 @@ _OF_PROGRAM = re.compile(
     rf"|^ *gossipd(?= +(?:[-\d]|(?:{_SUBCOMMANDS})\b)))([^`\n]*)",
     re.MULTILINE,
 )
-_BARE_SCRIPT = re.compile(r"(?<!python )(?<!python3 )(?<![\w/.-])gossipd\.py +[-\w]")
+_BARE_SCRIPT = re.compile(r"(?<!python )(?<!python3 )(?<![\w/.-])gossipd\.py [-\w]")
 _OF_SHELL = re.compile(r"^    [\w.:-]+> (.*)", re.MULTILINE)
 _OF_MAKE = re.compile(r"(?:^    |`)make ([^`\n]*)", re.MULTILINE)
 
@@ -57,9 +57,10 @@ def shown_commands(page: Path) -> Iterator[list[str]]:
 
 def _is_mention(words: list[str]) -> bool:
     """Return whether these words only name an existing command, or give its syntax with placeholders."""
-    *call, name = words[:2] if words[:1] == ["call"] else words[:1] or [""]
-    is_known = name in (*SUBCOMMANDS, *registry.REGISTRY)
-    return name == "COMMAND" or (is_known and (len(words) == len(call) + 1 or "[" in "".join(words)))
+    if "COMMAND" in words[:2] or any(word.startswith("[") for word in words):
+        return True
+    names = {*SUBCOMMANDS, *registry.REGISTRY, "--version", "--help"}
+    return words[:-1] in ([], ["call"]) and bool(names.intersection(words[-1:]))
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
