@@ -1,4 +1,4 @@
-"""A student's node in the simulator. That of READING.md passes, that of docs/internals/SIMULATION.md fails."""
+"""A student's node in the simulator. That of READING.md passes, that of SIMULATION.md fails."""
 
 from __future__ import annotations
 
