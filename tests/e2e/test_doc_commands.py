@@ -189,7 +189,6 @@ def test_service_discovery(tmp_path: Path) -> None:
 def test_health_and_readiness(tmp_path: Path) -> None:
     text = part("docs/METRICS.md", "Metrics and health")
     text += part("docs/DEPLOYMENT.md", "Upgrades")
-    text = text.replace("http.listen=:5101\n", "http.listen=:5101 --listen 127.0.0.1:5001 &\n")
     follow_in(tmp_path, typed_steps(text))
 
 
