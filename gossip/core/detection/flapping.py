@@ -3,7 +3,8 @@
 Typical causes are a crash loop, a bad cable or an overloaded host. Three transitions (deaths or rejoins)
 within five minutes mark a member as flapping. The mark is cleared after a minute without a transition. Each
 relapse doubles that period, up to ten minutes. The mark does not affect membership; it lets consumers damp
-their reactions. Deaths that this node's own outage explains do not count (`Membership._is_isolated`).
+their reactions. A death does not count if this node had an outage of its own at any time during the
+suspicion (`Membership._is_isolated`).
 """
 
 from __future__ import annotations

@@ -72,6 +72,7 @@ class Membership:
         self._neighbours = neighbours
         self._rng = rng
         self._healing_since = -inf
+        self._isolated_at = -inf  # when a probe last failed while this node seemed to have no network
         self.reused_addresses: set[Address] = set()  # where a node of another cluster has answered
         self.table = MemberTable(
             local_record,
@@ -106,6 +107,7 @@ class Membership:
             return []
         state = transition.after
         consequences: list[ev.Event] = []
+        is_flap = state is MemberState.DEAD and self._isolated_at < self.detector.suspected_since(address)
         if before is not None and _stays_in_place(before.state, state):
             before.state = state
         else:
@@ -113,7 +115,7 @@ class Membership:
             if state in MEMBERS:
                 consequences = self._add_member(before, details, now, has_replied=evidence is Evidence.REPLY)
             elif state in TOMBSTONES:
-                consequences = self._add_tombstone(address, before, state, details, now)
+                consequences = self._add_tombstone(address, before, state, details, now, is_flap=is_flap)
             elif state in CANDIDATES:
                 self.candidates.add(Candidate(address, state))
         if transition.event is None:
@@ -154,9 +156,16 @@ class Membership:
         return events + self._count_flap(member.address, now) if before.is_flap else events
 
     def _add_tombstone(
-        self, address: Address, before: Peer | None, state: MemberState, details: Details, now: Instant
+        self,
+        address: Address,
+        before: Peer | None,
+        state: MemberState,
+        details: Details,
+        now: Instant,
+        *,
+        is_flap: bool,
     ) -> list[ev.Event]:
-        """Create a tombstone with the node's last record, and schedule its retry. Count a death as a flap."""
+        """Create a tombstone with the node's last record, and schedule its retry. Count a flap if asked."""
         entry = details.entry
         record = details.record
         if entry is None and isinstance(before, Member | Tombstone):
@@ -179,8 +188,8 @@ class Membership:
         tombstone.record_at_removal = record
         self.tombstones.schedule_retry(tombstone, now.mono, self._cycle_s)
         self._link_successors(record, now)
-        tombstone.is_flap = state is MemberState.DEAD and not self._is_isolated()
-        return self._count_flap(address, now) if tombstone.is_flap else []
+        tombstone.is_flap = is_flap
+        return self._count_flap(address, now) if is_flap else []
 
     # Evidence from probes and acks.
 
@@ -224,6 +233,8 @@ class Membership:
                 # A shed is reported as a timeout, but like a reset it shows that something is listening.
                 symptom = "reset" if is_shed else reason
                 evidence = self.detector.handle_probe_failure(member, symptom, began, now.mono)
+                if self._is_isolated():
+                    self._isolated_at = now.mono
                 details = Details(reason=reason)
                 return [] if evidence is None else self.change_state(address, evidence, now, details)
             case Tombstone() as tombstone:
