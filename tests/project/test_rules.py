@@ -78,7 +78,8 @@ CORE_LAYERS = FOUNDATION | {
     "snapshot": "membership views user_messages",
     "merge": "membership dissemination user_messages",
     "replies": "detection membership dissemination views merge",
-    "node": "detection membership dissemination views user_messages snapshot merge replies",
+    "liveness": "detection membership dissemination",
+    "node": "detection membership dissemination views user_messages snapshot merge replies liveness",
     "adversarial_node": "adversary snapshot node",
 }
 CORE_MAY_IMPORT = {

@@ -1,7 +1,8 @@
 """Self-checks: detect faults of this node that its member table does not reveal.
 
 - No inbound connections: behind a firewall, a node lists every peer but no peer lists it. This is reported
-  after a number of rounds in which no peer connected.
+  after a number of rounds in which no peer connected. Peers with TLS connect so rarely that this can be
+  chance, so the node first provokes a few probes.
 - Partition: a node without a network sees all peers die. This is reported when several members are lost
   together, no stream is open, and nothing was received recently.
 - Clock skew: peers reject the records of a node whose clock is wrong. This is reported when the clocks in
@@ -22,7 +23,8 @@ from gossip.core.effects import Instant
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 
-_NO_INBOUND_ROUNDS = 20  # a reachable member goes this long without a connection less than once a year
+_NO_INBOUND_ROUNDS = 20
+_PROVOKE_AT_ROUNDS_LEFT = (9, 6, 3)
 _NO_INBOUND_S = 60.0  # peers may have longer rounds
 _NO_INBOUND_ROUNDS_NEW = 3  # peers probe a new node immediately
 _MIN_LOSSES = 3  # this many simultaneous deaths, with no other traffic, suggest a partition
@@ -73,6 +75,11 @@ class SelfCheck:
     def is_reachable(self) -> bool:
         """Whether peers have connected recently enough, or there is no native peer that would."""
         return self._inbound_rounds_left > 0 or not self._membership.native_peer_count
+
+    @property
+    def needs_inbound_probe(self) -> bool:
+        """Whether to provoke a peer's probe in this round, because no peer has connected for a while."""
+        return self._inbound_rounds_left in _PROVOKE_AT_ROUNDS_LEFT
 
     @property
     def is_partitioned(self) -> bool:

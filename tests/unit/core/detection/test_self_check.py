@@ -12,9 +12,11 @@ from tests.support.core.harness import (
     C,
     D,
     NodeHarness,
+    closed_streams,
     events_of_type,
     nth_address,
     requests_by_peer,
+    sent_lines,
 )
 
 
@@ -172,3 +174,31 @@ def test_deaths_during_this_nodes_own_outage_are_no_flaps(lost, has_neighbour, f
             world.lose(member, TIMED_OUT)
         world.admit(*lost)
     assert world.node.membership.flapping.flapping_count == flapping
+
+
+@pytest.mark.parametrize(("neighbours", "rounds_with_a_close"), [(2, []), (6, [11, 14, 17])])
+def test_a_node_that_nobody_calls_provokes_probes_before_it_reports_that(neighbours, rounds_with_a_close):
+    world = NodeHarness(streams={"dialled": 0})
+    for peer in map(nth_address, range(neighbours)):
+        world.admit(peer)
+        world.open_outbound(peer)
+    world.node.reply_to(A.host, ASK, world.now)
+    rounds = [world.tick() for _ in range(21)]
+    assert [number for number, out in enumerate(rounds) if closed_streams(out)] == rounds_with_a_close
+    assert not any(sent_lines(out) for out in rounds)  # no `#end`
+    assert events_of_type(rounds[-1], ev.NoInboundConnections)
+
+
+@pytest.mark.parametrize("was_isolated", [False, True])
+def test_a_death_just_after_this_nodes_own_outage_is_no_flap(was_isolated):
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(A, B, C)
+    if not was_isolated:
+        world.open_outbound(C)
+    for peer in (A, B):
+        world.failing[peer] = TIMED_OUT
+        world.apply_output(world.node.handle_dial_failure(peer, world.now))
+    world.run(3.0)
+    world.open_outbound(C)
+    world.run(5.0)
+    assert world.node.membership.tombstones.get(A).is_flap is not was_isolated
