@@ -1,6 +1,6 @@
 /* Only a recent refutation of the process that last answered the observer ends a suspicion, so malicious
    members delay a dead member's verdict by a bounded time (docs/internals/PROTOCOL.md, "Refutations").
-   A refutation that the observer cannot date only disputes a suspicion. Both kinds double the next timeout.
+   A refutation that the observer cannot date only disputes a suspicion. Both kinds add a grace period.
 
    The target may crash, and restart once with the same key. In the worst case, it signs a refutation in every
    tick and only the attacker receives them. The attacker delivers any of them at any time, forges others, and
@@ -169,7 +169,7 @@ end:
         :: else
         fi;
         disputed = disputed && view == suspect;
-        assert(!is_overdue);      /* the attacker gains AGE ticks, and one doubled timeout */
+        assert(!is_overdue);      /* the attacker gains AGE ticks, and one grace period */
         assert(!was_dead || view == dead);
         if :: view == dead -> seen = NEVER; newest = -1; overdue_since = -1 :: else fi;    /* fewer states */
         signer = 0; uptime = 0; there = 0; back = 0;

@@ -69,6 +69,7 @@ _HARMLESS_DELAY_S = 0.1  # local delay that does not affect failure detection
 # An overload lasts longer in a large cluster, and a mostly idle node sees it only in some of its timers.
 _MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S, _MAX_HALF_LIFE_S = 5.0, 0.2, 20.0
 _MAX_ALLOWANCE_S = 25.0
+_NODES_PER_GRACE_PERIOD, _MAX_GRACE_PERIODS = 20, 5  # a period is `suspicion.silent_s`
 
 _MAX_EXCUSED_SHEDS = 5  # consecutive ones, per peer
 _SHED_RETRY_S, _SHED_RETRY_MAX_S = 0.25, 4.0
@@ -220,6 +221,15 @@ class CongestionControl:
         """
         excess_s = max(0.0, self._peak_delay_s - _HARMLESS_DELAY_S)
         return min(_MAX_ALLOWANCE_S, excess_s * self._cluster_size / 2)
+
+    @property
+    def grace_s(self) -> float:
+        """How much longer than usual a member may be silent if that member seems overloaded.
+
+        It may have to serve a handshake to every node, so the grace grows with the cluster's size, too.
+        """
+        periods = min(_MAX_GRACE_PERIODS, max(1.0, self._cluster_size / _NODES_PER_GRACE_PERIOD))
+        return periods * self._settings.current.suspicion.silent_s
 
     @property
     def min_probe_timeout_s(self) -> float:

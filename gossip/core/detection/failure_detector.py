@@ -21,7 +21,7 @@ Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
 - The listener sheds the connection: the first few such probes are repeated, and do not count as failures.
   Later ones count as resets.
 - The member seems overloaded, because it has just replied late, shed a request or refuted a suspicion. That
-  does not prove that it is still alive, so it is dead after twice the timeout, too.
+  does not prove that it is still alive, and only adds a grace period (`congestion.py`) with fewer probes.
 - A legacy peer cannot ack, and has its own rule (`legacy.py`).
 
 Both periods grow with distance, and the second also while replies are slow (`timeouts.py`). However long the
@@ -190,10 +190,11 @@ class FailureDetector:
         pull_timeout_s = self._settings.current.pull.pull_timeout_s
         longest_s = self.timeouts.allow_for_distance(member, 4 * max(first_s, timeout_s))
         is_unreachable = suspicion.unreachability is not None and suspicion.unreachability.is_confirmed
-        if is_unreachable:  # it may be farther than it was
+        seems_overloaded = self._seems_overloaded(member, now)
+        if is_unreachable or seems_overloaded:  # it may take longer than it used to
             longest_s = max(longest_s, pull_timeout_s)
         if suspicion.failing_since is None:
-            is_slow = not self.is_reachable(member) or self._seems_overloaded(member, now)
+            is_slow = not self.is_reachable(member) or seems_overloaded
             return max(timeout_s, min(longest_s, pull_timeout_s)) if is_slow else timeout_s
         # The last probe ends when the suspicion times out.
         left_s = self._silence_deadline(member, now) - now
@@ -295,9 +296,22 @@ class FailureDetector:
         else:
             suspicion.next_probe_at = now + self._reprobe_delay_s(member.address, reason, now)
             is_dead = self._has_timed_out(member, now)
-            if not is_dead:
+            if not is_dead and not self._spares_relays(member, reason, now):
                 self.request_indirect_probe(member.address)
         return Evidence.SUSPICION_TIMEOUT if is_dead else Evidence.PROBE_FAILURE
+
+    def _spares_relays(self, member: Member, reason: str, now: float) -> bool:
+        """Return whether an indirect probe can wait, because the suspect is probably only overloaded.
+
+        Each relay would open a connection to it. So relays are asked only near the end of the grace period.
+        """
+        is_early = self._spare_s(member.address, now) > 0
+        return member.suspicion.is_disputed and reason != _REFUSED and is_early
+
+    def _spare_s(self, member: Address, now: float) -> float:
+        """Return how much time a silent member has left, beyond what one more probe and its relays need."""
+        needed_s = 2 * self._settings.current.suspicion.silent_s
+        return max(0.0, self._silence_deadline(member, now) - now - needed_s)
 
     def _has_timed_out(self, member: Member, now: float) -> bool:
         """Return whether a member's probes have been refused, unanswered or reset for long enough."""
@@ -312,10 +326,11 @@ class FailureDetector:
         """Return when a member whose probes fail is dead, unless a reply or a proof of life arrives."""
         suspicion = self._suspicion_of(member)
         timeout_s = self._suspicion_timeout_s(member, now)
-        deadline = self.suspected_since(member) + 2 * timeout_s
-        if not self._seems_overloaded(member, now):
-            silent_since = now if suspicion.silent_since is None else suspicion.silent_since
-            deadline = min(deadline, silent_since + timeout_s)
+        failing_since = self.suspected_since(member)
+        silent_since = now if suspicion.silent_since is None else suspicion.silent_since
+        deadline = min(silent_since + timeout_s, failing_since + 2 * timeout_s)
+        if self._seems_overloaded(member, now):
+            deadline = max(deadline, failing_since + timeout_s + self.congestion.grace_s)
         relays_s = _RELAY_SHARE * self._settings.current.suspicion.silent_s
         return max(deadline, suspicion.relays_asked_at + relays_s + self.timeouts.extension_s(member, now))
 
@@ -333,6 +348,9 @@ class FailureDetector:
         """Return how long to wait before the next probe, after one that failed for `reason`."""
         settings = self._settings.current
         under_load_s = self.congestion.allowance_s / 2
+        if reason != _REFUSED and self._seems_overloaded(member, now):  # all nodes may be probing it
+            longest_s = min(self._spare_s(member, now), self.congestion.grace_s / 2)
+            under_load_s = max(under_load_s, self._rng.uniform(0, longest_s))
         if reason == _TIMEOUT:  # leave time for an ack to arrive first
             return max(self.timeouts.probe_jitter_s(now), under_load_s)
         if reason == _REFUSED:
@@ -360,9 +378,9 @@ class FailureDetector:
         self.congestion.observe_timer_lag(late_s, now)
         if not self.timeouts.observe_timer_lag(late_s, now):
             return False
+        spread_s = max(self._settings.current.suspicion.first_answer_s, self.congestion.allowance_s / 2)
         for member in self._suspected:
-            at = now + self._rng.uniform(0, self._settings.current.suspicion.first_answer_s)
-            self.restart_suspicion(member, now, probe_at=at)
+            self.restart_suspicion(member, now, probe_at=now + self._rng.uniform(0, spread_s))
         return True
 
     def restart_suspicion(self, address: Address, now: float, probe_at: float) -> None:

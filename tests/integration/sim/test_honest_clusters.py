@@ -22,6 +22,15 @@ PLANS = {
     "a slow member pauses": Plan(
         nodes=16, faults=(CpuQuota((16,), 30, share=0.025), Pause((16,), 33, 4.2)), tail_s=12
     ),
+    "a slow member pauses while its observers restart": Plan(
+        nodes=24,
+        faults=(
+            CpuQuota((24,), 8, share=0.025),
+            Restart(tuple(range(2, 14)), 9, 4, how="leave", keeps_data=True),
+            Pause((24,), 12.8, 4.0),
+        ),
+        tail_s=12,
+    ),
     "single links are broken": Plan(
         nodes=36,
         faults=tuple(Cut((node,), 10, others=(node + 1,)) for node in range(1, 36, 2)),

@@ -17,6 +17,7 @@ from tests.support.core.harness import (
     NodeHarness,
     closed_streams,
     events_of_type,
+    indirect_probe_targets,
     nth_address,
     requested_peers,
     requests_by_peer,
@@ -147,7 +148,7 @@ def test_after_a_restart_only_the_new_process_can_refute():
     assert world.accepts(world.refutation(A, run=2))
 
 
-def test_withheld_refutations_that_are_released_one_by_one_gain_silent_s_and_one_doubled_timeout():
+def test_withheld_refutations_that_are_released_one_by_one_gain_silent_s_and_one_grace_period():
     """A signs one per second and dies. B releases each as late as it can, and then repeats them all."""
     world = Observer()
     withheld = [world.refutation(A, age_s) for age_s in (4, 3, 2, 1, 0)]
@@ -192,6 +193,25 @@ def test_undated_refutations_double_the_timeout_once_and_only_the_first_is_flood
         flooded.append(line in sent_lines(out).get(world.to_c, []))
     assert flooded == [True] + [False] * 11
     assert 10.0 <= world.death_time(A) - began < 10.6
+
+
+@pytest.mark.parametrize(("nodes", "silent_s"), [(20, 10.0), (60, 20.0), (150, 30.0)])
+def test_the_grace_period_grows_with_the_cluster_and_relays_are_asked_only_near_its_end(nodes, silent_s):
+    world = Observer(knows_uptime=False)
+    world.admit(*map(nth_address, range(nodes - 4)))
+    world.node.membership.detector.congestion.begin_round(world.mono, len(world.node.table), 0)
+    began = world.mono
+    world.suspect()
+    world.receive(world.to_b, world.refutation(A))
+    asked_at = []
+    while world.status == "suspect":
+        request = requests_by_peer(world.wake_after(0.25)).get(A)
+        if request is not None:
+            world.mono += request.timeout_s
+            if indirect_probe_targets(world.fail(A, TIMED_OUT)):
+                asked_at.append(world.mono - began)
+    assert silent_s <= world.mono - began < silent_s + 1.0
+    assert silent_s - 10.0 <= asked_at[0] < silent_s - 4.0
 
 
 @pytest.mark.parametrize("situation", ["no suspicion", "a refused probe", "a forged line"])
@@ -364,7 +384,7 @@ def test_an_echo_withdraws_only_its_senders_nonce_and_the_rest_are_relayed_later
 
 
 @pytest.mark.parametrize(
-    ("after_s", "is_reported", "timeout_s"), [(9, False, 2.0), (9, True, 2.0), (10, False, 0.15)]
+    ("after_s", "is_reported", "timeout_s"), [(9, False, 5.0), (9, True, 5.0), (10, False, 0.15)]
 )
 def test_a_member_that_has_just_refuted_gets_a_long_first_probe(after_s, is_reported, timeout_s):
     world = Observer()
