@@ -20,9 +20,17 @@ preflight.check_environment()
 
 def patch() -> None:
     """Apply gevent's monkey patches, so that blocking calls yield to other greenlets."""
+    from importlib import metadata
+
     from gevent import monkey
 
-    monkey.patch_all()
+    # gevent looks for its plugins 25 times, and each look-up would read every installed package's metadata.
+    read_entry_points = metadata.entry_points
+    metadata.entry_points = read_entry_points().select  # type: ignore[assignment]
+    try:
+        monkey.patch_all()
+    finally:
+        metadata.entry_points = read_entry_points
 
 
 def run() -> int:
