@@ -12,29 +12,39 @@ import os
 import subprocess
 import sys
 import tarfile
-from functools import cache
+import tempfile
+from contextlib import suppress
 from pathlib import Path
 
-from tests.support.processes import RUNTIME, Node, Process
+from tests.support.processes import ROOT, Node, Process
 
 FOLDER = Path(__file__).with_name("released")
+_UNPACKED = ROOT / ".pytest_cache" / "released"  # shared by all workers and runs, and so is the bytecode
 
 
 def folder_of(commit: str) -> Path:
     """Return where `unpack` puts the files of a version."""
-    return Path(RUNTIME.name) / commit
+    return _UNPACKED / commit
 
 
-@cache
 def unpack(commit: str) -> Path:
     """Put a version's files where its programs find them, and return their folder."""
+    if not folder_of(commit).exists():
+        _UNPACKED.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=_UNPACKED) as staging:
+            _extract(commit, Path(staging, commit))
+            with suppress(OSError):  # another worker was faster
+                Path(staging, commit).rename(folder_of(commit))
+    return folder_of(commit)
+
+
+def _extract(commit: str, directory: Path) -> None:
     with tarfile.open(FOLDER / f"gossipd-{commit}.tar.xz") as sources:
         for member in sources:
             if member.isfile():
-                path = folder_of(commit) / member.name
+                path = directory / member.name
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_bytes(sources.extractfile(member).read())  # type: ignore[union-attr]
-    return folder_of(commit)
 
 
 def run_there(commit: str, *command: str | Path, text: str = "") -> str:
@@ -50,13 +60,10 @@ def run_there(commit: str, *command: str | Path, text: str = "") -> str:
 
 
 class Released(Node):
-    """A node of the first released version.
-
-    The nursery, which has today's modules, doesn't start files after an option.
-    """
+    """A node of the first released version."""
 
     commit = "7677a42"
-    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
     def __init__(self, *args: object, **popen: object) -> None:
         unpack(self.commit)
@@ -70,28 +77,28 @@ class LaterReleased(Released):
     """A node of the second one."""
 
     commit = "478c47e"
-    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
 class Version030(Released):
     """A node of version 0.3.0."""
 
     commit = "4a20169"
-    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
 class Version051(Released):
     """A node of version 0.5.1."""
 
     commit = "22c545da"
-    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
 class Version070(Released):
     """A node of version 0.7.0."""
 
     commit = "c56cba75"
-    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
 ALL_RELEASED = (Released, LaterReleased, Version030, Version051, Version070)

@@ -1,6 +1,7 @@
 """Start nodes by forking a process that has already imported gossipd: 30 ms each instead of 300.
 
 `fork_server_main.py` is that process. Each child runs its script, such as `gossipd.py`, from the first line.
+A released version's script reuses the preloaded dependencies, and imports its own `gossip` package.
 Tests of startup itself run `GOSSIPD` directly, so that they get a fresh interpreter.
 """
 
@@ -22,20 +23,18 @@ from gossip.util.subcommands import SUBCOMMANDS, Needs
 
 _SERVER_SCRIPT = Path(__file__).with_name("fork_server_main.py")
 _PR_SET_CHILD_SUBREAPER = 36
-# The fork server is monkey-patched, so it cannot run commands that need real threads. `load` measures its
-# own process, and starts afresh too.
-_FRESH = {"load", *(name for name, command in SUBCOMMANDS.items() if command.needs is Needs.SETTINGS)}
+# These commands need real threads, so they come from a second server, which is not monkey-patched.
+_UNPATCHED = {name for name, command in SUBCOMMANDS.items() if command.needs is Needs.SETTINGS}
 # `make test-portable` has all Pythons import support/portable/sitecustomize.py.
 PORTABLE = {name: path for name, path in os.environ.items() if name == "PYTHONPATH" and "portable" in path}
 
 
 def start(command: Sequence[str], *, owns_terminal: bool = False, **popen: Any) -> subprocess.Popen[bytes]:
-    """Start a command, through the fork server if it is a Python script that monkey-patches.
+    """Start a command, through a fork server if it is a Python script.
 
     With `owns_terminal`, the child's standard input becomes its controlling terminal.
     """
-    is_file = command[0] == sys.executable and command[1].endswith(".py")
-    if is_file and not _FRESH.intersection(command[2:3]):
+    if command[0] == sys.executable and command[1].endswith(".py"):
         return Forked(command, start_new_session=owns_terminal, **popen)
     return subprocess.Popen([*(["setsid", "--ctty"] if owns_terminal else []), *command], **popen)
 
@@ -77,13 +76,15 @@ class Forked(subprocess.Popen[bytes]):
             "env": dict(os.environ if env is None else env),
             "owns_terminal": pipes_and_more[11],
         }
-        self.pid = _fork_server.fork(request, theirs)
+        server = _unpatched_server if _UNPATCHED.intersection(args[2:3]) else _patched_server
+        self.pid = server.fork(request, theirs)
         self._child_created = True
         self._close_pipe_fds(*pipes)  # type: ignore[attr-defined]
 
 
 class _ForkServer:
-    def __init__(self) -> None:
+    def __init__(self, kind: str) -> None:
+        self._kind = kind
         self._lock = threading.Lock()
         self._popen: subprocess.Popen[bytes] | None = None
         # Made with the module: a test that counts descriptors may be the first that starts something.
@@ -93,7 +94,7 @@ class _ForkServer:
     def _open(self) -> None:
         env = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
         self._popen = subprocess.Popen(
-            [sys.executable, _SERVER_SCRIPT],
+            [sys.executable, _SERVER_SCRIPT, self._kind],
             env=env | {"LC_ALL": "C.UTF-8"} | PORTABLE,
             stdin=self._theirs,
         )
@@ -118,4 +119,5 @@ class _ForkServer:
             self._popen.wait()
 
 
-_fork_server = _ForkServer()
+_patched_server = _ForkServer("patched")
+_unpatched_server = _ForkServer("unpatched")

@@ -1,6 +1,11 @@
-"""The fork server's process. It has monkey-patched and imported gossipd, but has run no greenlet."""
+"""The fork server's process: `fork_server_main.py patched|unpatched`.
+
+It has imported gossipd, with or without gevent's monkey patches, but has run no greenlet and no thread.
+"""
 
 import array
+import atexit
+import ctypes
 import fcntl
 import gc
 import importlib
@@ -18,13 +23,18 @@ sys.path[0] = str(Path(__file__).parents[2])
 
 import gossipd
 
-IMPORTED = (
-    "gossip.monitoring.http_pages",
-    "gossip.net.tls",
-    "gossip.agent.process",
-    "gossip.shell.prompt",
-)
+IMPORTED = {
+    "patched": (
+        "gossip.cli.main",
+        "gossip.monitoring.http_pages",
+        "gossip.net.tls",
+        "gossip.agent.process",
+        "gossip.shell.prompt",
+    ),
+    "unpatched": ("gossip.cli.main", "gossip.config.loader", "gossip.net.tls.secret"),
+}
 REQUEST_BYTES = 1 << 17
+fork, waitpid, blocking_socket = os.fork, os.waitpid, socket.socket  # as they are before the patches
 
 
 def serve() -> tuple[dict[str, Any], Sequence[int]]:
@@ -32,10 +42,7 @@ def serve() -> tuple[dict[str, Any], Sequence[int]]:
 
     The fork is a double fork, so that the requesting process can adopt the orphan.
     """
-    from gevent.monkey import get_original
-
-    fork, waitpid = get_original("os", ["fork", "waitpid"])
-    with get_original("socket", "socket")(fileno=os.dup(0)) as sock:
+    with blocking_socket(fileno=os.dup(0)) as sock:
         while True:
             data, ancillary, _, _ = sock.recvmsg(REQUEST_BYTES, socket.CMSG_SPACE(3 * 4))
             if not data:
@@ -68,11 +75,28 @@ def run_child(request: dict[str, Any], descriptors: Sequence[int]) -> None:
     os.chdir(request["cwd"])
     sys.argv = request["args"][1:]
     sys.path[0] = str(Path(sys.argv[0]).parent)
+    if _is_other_version(Path(sys.argv[0])):
+        for name in [name for name in sys.modules if name.partition(".")[0] in ("gossip", "gossipd")]:
+            del sys.modules[name]
     runpy.run_path(sys.argv[0], run_name="__main__")
 
 
-gossipd.patch()
-for name in IMPORTED:
+def _is_other_version(script: Path) -> bool:
+    """Return whether a script lies beside a `gossip` package other than the preloaded one."""
+    package = script.resolve().with_name("gossip")
+    return package.is_dir() and package != Path(gossipd.__file__).resolve().with_name("gossip")
+
+
+def skip_module_teardown() -> None:
+    """Hide the modules from Python's finalisation, which would copy each page shared with the server."""
+    ctypes.pythonapi.Py_IncRef(ctypes.py_object(dict(sys.modules)))
+    sys.modules.clear()
+
+
+atexit.register(skip_module_teardown)  # registered first, so it runs last
+if sys.argv[1] == "patched":
+    gossipd.patch()
+for name in IMPORTED[sys.argv[1]]:
     importlib.import_module(name)
 gc.freeze()
 run_child(*serve())
