@@ -59,10 +59,12 @@ LONG_TIMEOUTS = settings(
 def wait_until(
     condition: Callable[[], bool], what: Callable[[], str] | str, deadline_s: float = DEADLINE_S
 ) -> None:
-    deadline = time.monotonic() + deadline_s
+    """Poll until `condition` holds. Polls slow down during a long wait, because some start a process."""
+    began = time.monotonic()
     while not condition():
-        assert time.monotonic() < deadline, f"timed out: {what if isinstance(what, str) else what()}"
-        time.sleep(0.02)
+        waited_s = time.monotonic() - began
+        assert waited_s < deadline_s, f"timed out: {what if isinstance(what, str) else what()}"
+        time.sleep(min(0.02 + waited_s / 10, 0.5))
 
 
 def free_ports(count: int) -> list[int]:
