@@ -1,4 +1,4 @@
-"""Shared fixtures and pytest hooks: nodes that stop with their test, test order, and reported figures."""
+"""Shared fixtures and pytest hooks: nodes that stop with their test, and the order of tests."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import os
 import shutil
 import signal
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
@@ -31,8 +31,6 @@ if TYPE_CHECKING:
 load_profiles()
 
 collect_ignore = ["outside"]  # unless it is named, as `make outside` does
-ReportFigure = Callable[[str], None]
-_FIGURE = "figure"
 _TESTS = Path(__file__).parent
 # The slowest modules start first. Otherwise one of them would still run while the other workers idle.
 _SLOWEST = """
@@ -58,6 +56,16 @@ _BROWSER = """
     e2e/web/test_ring_page e2e/web/test_real_lesson e2e/web/test_demo_site e2e/web/test_cluster_page
     e2e/web/test_lesson e2e/web/test_replay e2e/web/test_lesson_model
 """
+_CHROMIUM_FLAGS = (
+    "--disable-dev-shm-usage",  # a container may have little shared memory
+    # Drawing directly costs less than emulating a GPU.
+    "--disable-gpu",
+    "--disable-software-rasterizer",
+    # Each new page would start three more renderers: two for the address bar, and a spare one.
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,SpareRendererForSitePerProcess,"
+    # The flag replaces Playwright's own list, of which these matter here.
+    "HttpsUpgrades,OptimizationHints,PaintHolding,Translate",
+)
 
 
 def pytest_configure() -> None:
@@ -140,25 +148,9 @@ def browser() -> Iterator[Browser]:
 
     expect.set_options(timeout=1000 * DEADLINE_S)
     with sync_playwright() as playwright:
-        args = ["--disable-dev-shm-usage"]  # a container may have little shared memory
-        opened = playwright.chromium.launch(executable_path=chromium, args=args)
+        opened = playwright.chromium.launch(executable_path=chromium, args=_CHROMIUM_FLAGS)
         yield opened
         opened.close()
-
-
-@pytest.fixture
-def tell_figure(record_property: Callable[[str, object], None]) -> ReportFigure:
-    """Return a function that adds a line to the summary, where the reports of all workers are combined."""
-    return lambda line: record_property(_FIGURE, line)
-
-
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    reports = [*terminalreporter.getreports("passed"), *terminalreporter.getreports("failed")]
-    figures = [value for report in reports for name, value in report.user_properties if name == _FIGURE]
-    if figures:
-        terminalreporter.section("figures")
-        for line in dict.fromkeys(map(str, figures)):
-            terminalreporter.write_line(line)
 
 
 @pytest.fixture

@@ -39,7 +39,6 @@ from gossip.client.events import Events
 from gossip.client.feed import Feed
 from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.core.events import KeyChanged, OwnStateSet
-from tests.conftest import ReportFigure
 from tests.support.control_socket import ControlFactory, ControlFixture, until
 from tests.support.fake_node import OWN, PEER
 from tests.support.fork_server import PORTABLE
@@ -117,9 +116,7 @@ class Program:
 
 
 @pytest.mark.portable
-def test_the_manuals_programs_see_each_other_and_detect_a_kill(
-    tmp_path: Path, tell_figure: ReportFigure
-) -> None:
+def test_the_manuals_programs_see_each_other_and_detect_a_kill(tmp_path: Path) -> None:
     (blocking,), (asynchronous,) = programs("README.md"), programs("docs/LIBRARY.md")
     first = Program(tmp_path, blocking)
     started = [first]
@@ -129,11 +126,9 @@ def test_the_manuals_programs_see_each_other_and_detect_a_kill(
         others = [program.wait_for("is one of") for program in started[1:]]
         for other in others:
             first.wait_for(f"MemberJoined(member=Member(address='{other}'")
-        began = time.monotonic()
         started.pop().end()
         for program in started:
             program.wait_for(f"MemberDead(member=Member(address='{others[1]}'")
-        tell_figure(f"library: a killed program was known to be dead after {time.monotonic() - began:.1f} s")
     finally:
         for program in started:
             program.end()
@@ -590,21 +585,17 @@ def test_a_closed_cluster_is_reported_as_left(tolerant: Cluster) -> None:
     assert next_event_about(events, guest.address, MemberLeft)
 
 
-def test_importing_gossip_is_cheap(tell_figure: ReportFigure) -> None:
+def test_importing_gossip_is_cheap() -> None:
     text = """
-import sys, time
-began = time.process_time()
+import sys
 import gossip
-first = time.process_time()
+print(*(name for name in sys.modules if name.startswith("gossip")))
 gossip.Cluster
-print(1000 * (first - began), 1000 * (time.process_time() - first), *sys.modules)
+print(*sys.modules)
 """
     run = subprocess.run(
         [sys.executable, "-c", text], env=ENVIRONMENT, capture_output=True, text=True, check=True
     )
-    took_ms, more_ms, *imported = run.stdout.split()
-    assert float(took_ms) < 50
+    at_first, imported = map(str.split, run.stdout.splitlines())
+    assert at_first == ["gossip"]
     assert not {"gevent", "prompt_toolkit", "msgspec", "structlog", "asyncio"} & set(imported)
-    tell_figure(
-        f"library: import gossip took {float(took_ms):.0f} ms of CPU, Cluster {float(more_ms):.0f} more"
-    )

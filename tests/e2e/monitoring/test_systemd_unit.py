@@ -15,7 +15,6 @@ from gossip.alerts.incidents import Incident
 from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.config.sinks import parse_sink
 from gossip.core.wire.address import Address
-from tests.conftest import ReportFigure
 from tests.support import fork_server
 from tests.support.processes import GOSSIPD, ROOT, HeadlessNode, free_ports, settings, starting
 
@@ -50,12 +49,11 @@ def test_systemd_finds_nothing_wrong(tmp_path: Path) -> None:
 
 
 @needs_systemd
-def test_exposure_score_is_low(tmp_path: Path, tell_figure: ReportFigure) -> None:
+def test_exposure_score_is_low(tmp_path: Path) -> None:
     done = analyze("security", "--offline=true", "--no-pager", str(here(tmp_path)))
     if "unrecognized option" in done.stderr:
         pytest.skip("systemd is older than 250, and cannot tell of a file")
     (level,) = re.findall(r"Overall exposure level for \S+: ([\d.]+)", done.stdout)
-    tell_figure(f"exposure of gossipd.service: {level} of 10")
     assert float(level) <= EXPOSURE_MAX
 
 
