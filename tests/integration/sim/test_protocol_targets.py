@@ -14,45 +14,38 @@ from gossip.core.wire.address import Address
 from gossip.sim.node import SimNode
 from gossip.sim.roster import start_cluster
 from gossip.sim.world import SimulatedWorld
-from tests.conftest import ReportFigure
 from tools import figures
 
 
-def test_updates_reach_all_nodes_quickly(tell_figure: ReportFigure) -> None:
+def test_updates_reach_all_nodes_quickly() -> None:
     spread, line = figures.measure_dissemination(60, 20, seed=11)  # `make figures` uses 1,000 nodes
-    tell_figure(f"{line}; target: p99 <= 0.05 s")
-    assert spread.p99 <= 0.05
+    assert spread.p99 <= 0.05, line
 
 
-def test_updates_route_around_mute_nodes(tell_figure: ReportFigure) -> None:
+def test_updates_route_around_mute_nodes() -> None:
     spread, line = figures.measure_dissemination(40, 20, seed=12, mute=0.3)
-    tell_figure(f"{line}; target: p99 <= 0.1 s until 98 % know")
-    assert spread.p99 <= 0.1
+    assert spread.p99 <= 0.1, line
 
 
 @pytest.mark.parametrize(("silent", "bound"), [(False, 3.0), (True, 12.0)])
-def test_all_nodes_detect_a_death_quickly(silent: bool, bound: float, tell_figure: ReportFigure) -> None:
+def test_all_nodes_detect_a_death_quickly(silent: bool, bound: float) -> None:
     spread, line = figures.measure_failure_detection(30, 3, seed=13, silent=silent)
-    tell_figure(f"{line}; target: <= {bound:g} s")
-    assert spread.max <= bound
+    assert spread.max <= bound, line
 
 
-def test_lost_connections_and_pauses_cause_no_false_positives(tell_figure: ReportFigure) -> None:
+def test_lost_connections_and_pauses_cause_no_false_positives() -> None:
     rate, line = figures.measure_false_positives(12, 0.1, seed=14)
-    tell_figure(f"{line}; target: < 0.01")
-    assert rate < 0.01
+    assert rate < 0.01, line
 
 
-def test_nodes_that_start_together_know_each_other_soon(tell_figure: ReportFigure) -> None:
+def test_nodes_that_start_together_know_each_other_soon() -> None:
     took_s, line = figures.measure_join_time(20, seed=15)
-    tell_figure(f"{line}; target: <= 10 s for a thousand")
-    assert took_s <= 5
+    assert took_s <= 5, line
 
 
-def test_an_idle_cluster_has_little_traffic(tell_figure: ReportFigure) -> None:
+def test_an_idle_cluster_has_little_traffic() -> None:
     read, line = figures.measure_idle_traffic(40, seed=16)
-    tell_figure(f"{line}; target: <= 500")
-    assert read <= 500
+    assert read <= 500, line
 
 
 def test_a_star_of_joins_becomes_a_whole_cluster() -> None:

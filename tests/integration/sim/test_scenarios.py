@@ -25,7 +25,6 @@ from gossip.sim.results import RunSummary, format_summary
 from gossip.sim.scenario import Fault, Scenario, Stop, TargetedFault
 from gossip.sim.simulation import run_scenario
 from gossip.util.progress import format_progress_bar
-from tests.conftest import ReportFigure
 from tests.support.log.line_schema import schema_violation
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -220,14 +219,13 @@ def test_vary_runs_each_value_separately(tmp_path: Path, capsys: pytest.CaptureF
 
 
 @pytest.mark.parametrize(("dialled", "rounds"), [(0, 20.0), (4, 2.0)])
-def test_dissemination_matches_the_theory(dialled: int, rounds: float, tell_figure: ReportFigure) -> None:
+def test_dissemination_matches_the_theory(dialled: int, rounds: float) -> None:
     settings = Settings(streams=StreamSettings(dialled=dialled))
     scenario = Scenario(nodes=60, rounds=rounds, news=9, news_every_rounds=rounds / 20, settings=settings)
     half_s = next(
         at for at, share in plot.build_measured_curve(RunSummary((run_scenario(scenario),))) if share >= 0.5
     )
     expected_s = next(at for at, share in plot.predict_spread(scenario) if share >= 0.5)
-    tell_figure(f"{dialled} streams: half of 60 nodes know after {half_s:.3f} s, on paper {expected_s:.3f} s")
     assert 0.75 < half_s / expected_s < 1.33
 
 
