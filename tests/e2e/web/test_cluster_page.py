@@ -8,7 +8,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from playwright.sync_api import Browser, Page, Route
+from playwright.sync_api import Browser, Page, Route, expect
 
 from gossip.presentation.member_text import LABELS_BY_SEVERITY, choose_mark
 from tests.support.processes import DEADLINE_S, ROOT
@@ -120,7 +120,7 @@ def test_the_problem_of_a_lone_host_is_shown_instead_of_the_invitation(page: Pag
 @pytest.mark.parametrize("page", [[1, _DEAD]], indirect=True)
 def test_problems_are_a_list_and_details_show_checks_and_the_last_day(page: Page) -> None:
     page.click("tbody a:text('web-700')")
-    assert page.inner_text(".checks li") == "web: HTTP 503 for 1 minute"
+    expect(page.locator(".checks li")).to_have_text("web: HTTP 503 for 1 minute")
     assert page.locator("#problems li").all_text_contents() == ["A Fix: run it", "B Fix: run it"]
     healthy, dead = (bar.bounding_box() for bar in page.locator(".strip span").all())
     assert healthy["width"] == pytest.approx(3 * dead["width"], rel=0.02)

@@ -19,6 +19,7 @@ from gossip.web.demo_site import DemoSite
 from tests.support.fake_node import OWN, FakeNodeApi
 from tests.support.processes import DEADLINE_S, GOSSIPD, HOST, free_ports
 from tests.support.terminal.emulator import Terminal
+from tests.support.web.frames import limit_frame_rate
 from tests.unit.web.test_site import ask, status
 
 TOKEN = "s3cret"
@@ -65,6 +66,7 @@ class Visitor:
         self.came = time.monotonic()
         self.problems: list[str] = []
         self.page: Page = browser.new_page()
+        limit_frame_rate(self.page)
         self.page.set_default_timeout(1000 * DEADLINE_S)
         self.page.on("pageerror", lambda error: self.problems.append(str(error)))
         self.page.on("console", lambda message: self.problems.append(message.text))

@@ -13,6 +13,7 @@ from gossip.cli import main
 from gossip.demo import lesson
 from gossip.web.standalone import STATIC
 from tests.support.processes import DEADLINE_S, wait_until
+from tests.support.web.frames import limit_frame_rate
 
 _NOTE_NAMES = """
 window.names = new Set();
@@ -33,6 +34,7 @@ def page(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator
     opened.problems = []  # type: ignore[attr-defined]
     opened.on("console", lambda message: opened.problems.append(message.text))  # type: ignore[attr-defined]
     opened.on("pageerror", lambda error: opened.problems.append(str(error)))  # type: ignore[attr-defined]
+    limit_frame_rate(opened)
     opened.add_init_script(_NOTE_NAMES)
     opened.goto(file.as_uri())
     yield opened

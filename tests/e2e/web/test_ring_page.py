@@ -31,6 +31,7 @@ from tests.support.processes import (
     settings,
 )
 from tests.support.terminal.emulator import Terminal
+from tests.support.web.frames import limit_frame_rate
 
 SEEN_WITHIN_MS = 500
 NAMES = ("lb-1", "web-1", "web-2", "db-1")
@@ -58,6 +59,7 @@ class Demo:
         self.problems: list[str] = []
         self.hosts: set[str | None] = set()
         self.page = browser.new_page()
+        limit_frame_rate(self.page)
         self.page.set_default_timeout(1000 * DEADLINE_S)
         self.page.on("console", lambda message: self.problems.append(message.text))
         self.page.on("pageerror", lambda error: self.problems.append(str(error)))
