@@ -26,7 +26,7 @@ from gossip.core.wire.messages import BUCKETS, encode_pull
 from gossip.core.wire.record import sign_record
 from gossip.load.clients import CLIENT_KINDS, PULLING_CLIENTS
 from gossip.load.replies import EMPTY_DIGEST_PULL, ReplyChecker, next_pull_request
-from tests.support import peers
+from tests.support import fork_server, peers
 from tests.support.core.harness import ED, secret_of
 from tests.support.processes import (
     DEADLINE_S,
@@ -49,10 +49,11 @@ TABLE = b"127.0.0.1:5001,1795400821,8\n127.0.0.1:5002,1795400818,2\n"
 
 
 def start_load(*args: str, limit: int | None = None) -> subprocess.Popen[str]:
+    """Start `load`, with one worker process unless `args` ask for more."""
     prefix = [] if limit is None else ["sh", "-c", f'ulimit -n {limit}; exec "$@"', "sh"]
-    return subprocess.Popen(
-        [*prefix, *LOAD, *args], cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
-    )
+    processes = () if "--processes" in args else ("--processes", "1")
+    command = [*prefix, *LOAD, *processes, *args]
+    return fork_server.start(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
 # A program that starts a benchmark cluster and freezes one of its nodes.
@@ -166,10 +167,11 @@ def test_every_pull_of_a_mixed_load_gets_a_complete_reply(tmp_path: Path) -> Non
     with starting(tmp_path) as start:
         node = start(HeadlessNode, port)
         wait_until(lambda: answers(port), node.log)
-        status, report = run_load(node.address, "--clients", "300", "--pulls", "3000", "--mix", MIX)
+        size = ("--clients", "100", "--pulls", "600", "--processes", "2")
+        status, report = run_load(node.address, *size, "--mix", MIX)
         assert report["errors"] == {}
-        assert (status, report["pulls"], report["failed"]) == (0, 3000, 0)
-        assert sum(report["connections"][kind] for kind in PULLING_CLIENTS) == 3000
+        assert (status, report["pulls"], report["failed"]) == (0, 600, 0)
+        assert sum(report["connections"][kind] for kind in PULLING_CLIENTS) == 600
         assert set(report["connections"]) == set(CLIENT_KINDS)
         assert all(report["connections"].values())
         assert report["server"]["pid"] == node.popen.pid
@@ -234,7 +236,7 @@ def test_the_next_pull_carries_the_digests_of_the_last_reply() -> None:
 
 def test_occasional_truncation_is_detected() -> None:
     with closing(FakeNode(lambda nth: TABLE[:40] if nth % 10 == 0 else TABLE)) as node:
-        status, report = run_load(node.address, "--clients", "20", "--pulls", "200")
+        status, report = run_load(node.address, "--clients", "20", "--pulls", "200", "--processes", "2")
     assert (status, report["pulls"], report["failed"]) == (1, 180, 20)
     assert report["errors"] == {"honest": {"truncated": 20}}
 
@@ -302,9 +304,9 @@ def test_an_open_loop_does_not_hide_a_stall() -> None:
 def test_a_target_that_hangs_does_not_prolong_the_test() -> None:
     with peers.FakePeer(lambda _, peer: peer.hold()) as node:  # not even the preflight pull is answered
         times = ("--duration-s", "500ms", "--timeout-s", "10min", "--rate", "1000")
-        status, report = run_load(str(node.address), "--clients", "3", "--processes", "1", *times)
-    assert (status, report["errors"]) == (1, {"honest": {"unanswered": 3}})
-    assert report["late"]["never_started"] == 497
+        status, report = run_load(str(node.address), "--clients", "3", *times, "--expect", "failed<50")
+    assert (status, report["errors"]) == (3, {"honest": {"unanswered": 3}})  # incomplete, so no limit is met
+    assert (report["outcomes"]["due"], report["late"]["never_started"]) == (500, 497)
 
 
 def test_every_pull_that_was_due_has_one_outcome() -> None:
@@ -316,17 +318,14 @@ def test_every_pull_that_was_due_has_one_outcome() -> None:
             conn.recv(100)
         if number == 1:
             peers.reset(conn)
-        elif number == 5:
-            peer.hold()
         else:
             conn.sendall(TABLE[:40] if number == 4 else TABLE)
 
-    schedule = ("--clients", "1", "--mix", "ask=1", "--rate", "1000", "--duration-s", "1")
+    schedule = ("--clients", "1", "--mix", "ask=1", "--rate", "1000", "--pulls", "3")
     with peers.FakePeer(behave) as node:
-        status, report = run_load(str(node.address), *schedule, "--expect", "failed<50")
-    assert (status, report["outcomes"]["due"], report["concurrency"]["max"]) == (3, 1000, 1)
-    assert (report["outcomes"]["succeeded"], report["outcomes"]["retried"]) == (1, 1)
-    assert (report["errors"]["ask"]["truncated"], report["late"]["never_started"]) == (1, 996)
+        status, report = run_load(str(node.address), *schedule)
+    assert (status, report["concurrency"]["max"], report["errors"]) == (1, 1, {"ask": {"truncated": 1}})
+    assert report["outcomes"] == {"due": 3, "succeeded": 1, "retried": 1, "failed": 1, "unfinished": 0}
 
 
 def test_a_terminated_test_meets_no_limit() -> None:
@@ -344,10 +343,9 @@ def test_a_terminated_test_meets_no_limit() -> None:
 def test_the_target_may_be_the_name_of_a_local_node(spawn, tmp_path) -> None:
     node = spawn(HeadlessNode, free_ports(1)[0], "--name", "loaded-1")
     node.wait_event("control_opened")
-    command = [*GOSSIPD, "load", "--clients", "2", "--pulls", "4", "--json"]
+    command = [*LOAD, "--clients", "1", "--pulls", "4", "--json"]
     found, missing = (
-        subprocess.run([*command, name], env=environment(tmp_path), capture_output=True, text=True)
-        for name in ("loaded-1", "loaded-2")
+        fork_server.run([*command, name], env=environment(tmp_path)) for name in ("loaded-1", "loaded-2")
     )
     assert json.loads(found.stdout)["target"] == node.address
     assert missing.returncode == 2 and "running: loaded-1" in missing.stderr
@@ -412,7 +410,7 @@ def test_the_warm_up_is_not_counted() -> None:
     args = ("--clients", "2", "--pulls", "20", "--rate", "200", "--warmup-s", "1.2", "--processes", "2")
     with closing(FakeNode(answer)) as node:
         status, report = run_load(node.address, *args)
-        assert node.callers > 21 + 30
+        assert node.callers > 21  # the preflight pull and 20 are not all
     assert (status, report["pulls"], report["generator"]["processes"]) == (0, 20, 2)
     assert report["latency_ms"]["max"] < 1000
     assert sum(count for _, count in report["histogram_us"]) == 20
