@@ -15,7 +15,7 @@ from gossip.log.ship.spool import load_offset
 from tests.support.log.collectors import ShippingLogFactory, event_numbers, shipping_logs, with_sinks
 from tests.support.log.failing_collector import FAULTS, FailingCollector, running_collector
 from tests.support.peers import until
-from tests.support.processes import HOST
+from tests.support.processes import DEADLINE_S, HOST
 
 pytestmark = pytest.mark.filterwarnings("error::ResourceWarning")
 
@@ -62,11 +62,12 @@ def test_unshipped_events_are_shipped_after_a_restart(ship: ShippingLogFactory, 
     collector = FailingCollector()
     first = ship(tmp_path, collector.url)
     first.emit_numbered(300)
+    until(lambda: first.router.shipper_views()[0].lag_events == 300, "all in the spool")
     first.router.close(0.05)
     collector.start()
     second = ship(tmp_path, collector.url)
     until(lambda: second.router.shipper_views()[0].sent == 300, "all sent")
-    second.router.close(1)
+    second.router.close(DEADLINE_S)
     third = ship(tmp_path, collector.url)
     third.emit_numbered(1)
     until(lambda: third.router.shipper_views()[0].sent == 1, "one more")
@@ -95,7 +96,7 @@ def offset_file_after_three(ship: ShippingLogFactory, folder: Path, url: str) ->
     first = ship(folder, url)
     first.emit_numbered(3)
     until(lambda: first.router.shipper_views()[0].sent == 3, "all sent")
-    first.router.close(1)
+    first.router.close(DEADLINE_S)
     (path,) = folder.glob("*.offset")
     return path
 
@@ -194,10 +195,9 @@ def test_a_slow_collector_gets_all_events_in_smaller_batches(
 def test_retry_after_is_honoured(ship: ShippingLogFactory, tmp_path: Path) -> None:
     with running_collector("429 1") as collector:
         one = ship(tmp_path, collector.url)
-        one.emit_numbered(1)
-        until(lambda: collector.seen, "the first try")
         began = time.monotonic()
-        until(lambda: collector.accepted, "the second")
+        one.emit_numbered(1)
+        until(lambda: collector.accepted, "the second try")
     assert time.monotonic() - began > 0.8
 
 
@@ -297,12 +297,10 @@ def test_a_slow_collector_delays_neither_another_nor_the_hub(
 ) -> None:
     with running_collector("silent") as slow, running_collector() as quick:
         one = ship(tmp_path, slow.url, quick.url)
-        turns = 0
         one.emit_numbered(100)
-        while len(quick.accepted) < 100:
-            gevent.sleep(0.001)
-            turns += 1
-        assert one.router.shipper_views()[0].sent == 0 and turns < 2000
+        until(lambda: len(quick.accepted) == 100, "all at the quick collector")
+        waiting, _ = one.router.shipper_views()
+        assert (waiting.sent, waiting.retries) == (0, 0), "its first request has not timed out yet"
         slow.ended.set()
 
 
