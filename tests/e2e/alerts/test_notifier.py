@@ -7,6 +7,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -41,6 +42,7 @@ from tests.support.processes import (
     environment,
     free_ports,
     settings,
+    starting,
     wait_until,
 )
 
@@ -100,13 +102,27 @@ def test_one_death_causes_one_alert_and_the_webhook_secret_stays_hidden(spawn: S
         chat.wait()
 
 
-@pytest.mark.parametrize("released", [Version030, Version051, Version070], ids=lambda kind: kind.commit)
-def test_mixed_versions_send_one_failure_alert_and_one_recovery_alert(
-    spawn: Spawn, tmp_path: Path, released: type[Released]
-) -> None:
-    *ports, chat_port = free_ports(5)
-    chat = start_chat(tmp_path, chat_port)
-    more = settings(notify__urls=f"http://{HOST}:{chat_port}", suspicion__refused_s=0)
+def test_mixed_versions_send_one_failure_alert_and_one_recovery_alert(tmp_path: Path) -> None:
+    """The clusters run concurrently, because each mostly waits for its alerts."""
+    ports = {released: free_ports(5) for released in (Version030, Version051, Version070)}
+
+    def run_cluster(released: type[Released]) -> list[object]:
+        home = tmp_path / released.commit
+        home.mkdir()
+        with starting(home) as spawn:
+            return alerts_of_an_outage(spawn, home, released, *ports[released])
+
+    with ThreadPoolExecutor(len(ports)) as pool:
+        sent = dict(zip(ports, pool.map(run_cluster, ports), strict=True))
+    assert sent == {released: ["lost", "back"] for released in ports}
+
+
+def alerts_of_an_outage(
+    spawn: Spawn, home: Path, released: type[Released], chat_port: int, *ports: int
+) -> list[object]:
+    """Kill and restart a node in a cluster of two versions, and return the kinds of the alerts."""
+    chat = start_chat(home, chat_port)
+    more = settings(notify__urls=f"http://{HOST}:{chat_port}", suspicion__refused_s=0, gossip__interval_s=1)
     try:
         kinds = (Node, released, Node, released)
         nodes = [
@@ -115,12 +131,12 @@ def test_mixed_versions_send_one_failure_alert_and_one_recovery_alert(
         ]
         wait_until(lambda: all(len(json.loads(node.ask("members --json")[0])) == 4 for node in nodes), "all")
         nodes[3].kill()
-        wait_until(lambda: messages(tmp_path), lambda: nodes[0].log()[-3000:])
+        wait_until(lambda: messages(home), lambda: nodes[0].log()[-3000:])
         spawn(released, ports[3], "--join", f"{HOST}:{ports[0]}", "--name", "web-3", *more)
-        wait_until(lambda: len(messages(tmp_path)) > 1, lambda: nodes[0].log()[-3000:])
+        wait_until(lambda: len(messages(home)) > 1, lambda: nodes[0].log()[-3000:])
         # Counted in the text, because the events of a released version need not match today's schema.
         wait_until(lambda: sum(node.log().count('"people_told"') for node in nodes[:3]) == 2, "the logs")
-        assert [sent["event"] for sent in messages(tmp_path)] == ["lost", "back"]
+        return [sent["event"] for sent in messages(home)]
     finally:
         chat.kill()
         chat.wait()
