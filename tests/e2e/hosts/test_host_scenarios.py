@@ -1,6 +1,7 @@
 """Under each network fault, nodes on separate hosts report each other's status correctly and in time.
 
-All scenarios run concurrently, because they mostly wait.
+All scenarios run concurrently, because they mostly wait. `two_barely_reachable` runs only in `make hosts`,
+because random packet loss decides a run as short as these.
 """
 
 from __future__ import annotations
@@ -33,7 +34,6 @@ SCENARIOS = (
     row(scenarios.offline_host, 6, 0),
     row(scenarios.lossy_host, 6, 20),
     row(scenarios.overloaded_host, 6, 15),
-    row(scenarios.two_barely_reachable, 6, 20),
     row(scenarios.two_flapping, 6, 3, 10),
 )
 
@@ -61,8 +61,6 @@ def test_measurements_are_within_their_limits(
     scenario: HostScenario, args: Sequence[float], running_scenarios: RunningScenarios
 ) -> None:
     measurements = running_scenarios[scenario.__name__].result()
-    if scenario is scenarios.two_barely_reachable and _over_limit(measurements):
-        measurements = _run_scenario(scenario, args)  # packet loss is random, so allow one retry
     assert measurements and not _over_limit(measurements)
 
 
