@@ -1,11 +1,9 @@
-"""Where simulations run: the output is the same from one process, from two, and from a Dask cluster."""
+"""Where simulations run: in one process or in several. `tests/outside/test_dask.py` has a Dask cluster."""
 
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -20,42 +18,20 @@ from gossip.sim.scenario import Scenario
 from gossip.sim.simulation import run_scenario
 from gossip.util import program
 from tests.support import fork_server
-from tests.support.processes import GOSSIPD, HOST, ROOT, free_ports, wait_until
+from tests.support.processes import GOSSIPD, wait_until
 
 ARGV = ("sim", "--nodes", "8", "--rounds", "4", "--liars", "0.2", "--trials", "4", "--json")
 
 
-@pytest.fixture
-def scheduler(tmp_path: Path) -> Iterator[str]:
-    """Run a Dask cluster of one worker; give the address of its scheduler."""
-    address = f"{HOST}:{free_ports(1)[0]}"
-    where = ("--host", HOST, "--port", address.partition(":")[2], "--no-dashboard")
-    commands = [("scheduler", *where), ("worker", address, "--no-nanny", "--nthreads", "2", "--no-dashboard")]
-    with (tmp_path / "log").open("wb") as log:
-        running = [
-            subprocess.Popen(
-                [sys.executable, "-m", "dask", *command],
-                cwd=tmp_path,
-                env=os.environ | {"PYTHONPATH": str(ROOT)},
-                stdout=log,
-                stderr=log,
-            )
-            for command in commands
-        ]
-        try:
-            yield address
-        finally:
-            for process in running:
-                process.kill()
-                process.wait()
+def simulate(*where: str) -> str:
+    """Return the output of four small runs."""
+    output = fork_server.run([*GOSSIPD, *ARGV, *where]).stdout
+    assert '"trials": 4' in output
+    return output
 
 
-def test_the_output_is_the_same_wherever_it_runs(scheduler: str) -> None:
-    outputs = {
-        fork_server.run([*GOSSIPD, *ARGV, *where]).stdout
-        for where in (("--jobs", "1"), ("--jobs", "2"), ("--dask", scheduler))
-    }
-    assert len(outputs) == 1 and '"trials": 4' in outputs.pop()
+def test_the_output_is_the_same_from_one_process_and_from_two() -> None:
+    assert simulate("--jobs", "1") == simulate("--jobs", "2")
 
 
 def test_a_run_that_is_killed_takes_its_processes_along() -> None:
