@@ -34,23 +34,22 @@ collect_ignore = ["outside"]  # unless it is named, as `make outside` does
 _TESTS = Path(__file__).parent
 # The slowest modules start first. Otherwise one of them would still run while the other workers idle.
 _SLOWEST = """
-    e2e/web/test_ring_page e2e/alerts/test_outage_scenarios e2e/test_tutorial e2e/hosts/test_host_scenarios
-    e2e/test_kubernetes unit/tools/soak/test_soak integration/sim/test_invariants
-    e2e/agent/test_crash_recovery compat/test_promises_live e2e/load/test_locustfile
-    integration/sim/test_attack_outcomes integration/sim/test_scenarios e2e/test_doc_commands
-    e2e/load/test_load integration/sim/test_student integration/deploy/test_install project/test_package
-    e2e/sim/test_workers e2e/alerts/test_notifier e2e/control/test_call
-    integration/agent/test_address_change e2e/deploy/test_roll e2e/monitoring/test_prometheus_grafana
-    e2e/deploy/test_ssh e2e/client/test_examples e2e/shell/test_session e2e/net/test_tls_migration
-    e2e/cli/test_command_line e2e/client/test_cluster e2e/demo/test_demo unit/tools/bench/test_bench
-    integration/sim/test_protocol_targets project/test_rules e2e/net/test_cluster_secret
-    unit/net/tls/test_secret unit/tools/test_search unit/sim/test_scorecard
-    integration/agent/test_reload_core integration/agent/test_reload_daemon unit/net/test_stream
-    unit/log/ship/test_shipper unit/commands/test_registry e2e/agent/test_resource_exhaustion
-    unit/log/test_catalogue e2e/shell/test_prompt unit/tools/race/test_race integration/testing/test_world
-    integration/core/test_interop unit/sim/test_network e2e/agent/test_node_processes
-    unit/alerts/test_scheduler unit/log/ship/test_shipper_refusals e2e/hosts/test_host_network
-    integration/agent/test_daemon
+    e2e/web/test_ring_page e2e/alerts/test_notifier e2e/test_tutorial e2e/hosts/test_host_scenarios
+    e2e/test_doc_commands e2e/alerts/test_outage_scenarios compat/test_promises
+    integration/sim/test_protocol_targets integration/sim/test_scenarios integration/sim/test_invariants
+    compat/test_promises_features unit/tools/soak/test_soak e2e/test_kubernetes compat/test_promises_live
+    integration/alerts/test_alert_consistency integration/sim/test_congestion unit/tools/test_search
+    e2e/agent/test_crash_recovery unit/tools/bench/test_bench e2e/load/test_load e2e/cli/test_command_line
+    integration/sim/test_attack_outcomes integration/deploy/test_install e2e/deploy/test_roll
+    unit/tools/race/test_race unit/alerts/test_scheduler e2e/client/test_cluster e2e/control/test_call
+    integration/alerts/test_departure_alerts integration/sim/test_student project/test_package
+    project/test_rules e2e/net/test_cluster_secret e2e/config/test_late_address
+    integration/agent/test_address_change e2e/agent/test_resource_exhaustion e2e/deploy/test_ssh
+    integration/alerts/test_outage_search integration/alerts/test_recovery_alerts
+    integration/sim/test_honest_clusters e2e/demo/test_demo e2e/client/test_examples e2e/shell/test_prompt
+    e2e/net/test_tls_migration e2e/monitoring/test_prometheus_grafana e2e/shell/test_session
+    e2e/health/test_starting e2e/health/test_scopes unit/log/ship/test_shipper unit/alerts/test_budget
+    unit/net/test_stream integration/testing/test_world
 """
 _BROWSER = """
     e2e/web/test_ring_page e2e/web/test_real_lesson e2e/web/test_demo_site e2e/web/test_cluster_page
