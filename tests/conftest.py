@@ -124,6 +124,14 @@ def lines_keep_to_the_schema() -> Iterator[None]:
 
 
 @pytest.fixture(autouse=True, scope="module")
+def freeze_survivors_of_module() -> Iterator[None]:
+    """Exempt what a module leaves in caches from garbage collection, which would keep getting slower."""
+    yield
+    gc.collect()
+    gc.freeze()
+
+
+@pytest.fixture(autouse=True, scope="module")
 def reset_sigchld_after_module() -> Iterator[None]:
     """Stop gevent from reaping the next module's children, whose exit status `subprocess` needs."""
     yield
