@@ -84,7 +84,7 @@ def processes_with(mark: str) -> list[str]:
 @pytest.mark.parametrize(
     ("command", "number"),
     [
-        ((*LOAD, "--spawn", "--duration-s", "600", "--clients", "4"), 5),
+        ((*LOAD, "--spawn", "--duration-s", "600", "--clients", "4", "--processes", "2"), 5),
         ((sys.executable, "-m", "tools.soak.runner", "--nodes", "2"), 4),
         ((sys.executable, "-c", RACE), 4),
     ],

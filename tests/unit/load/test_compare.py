@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
@@ -12,9 +13,10 @@ from gevent.event import Event
 from gossip.load import compare
 from gossip.load.clients import CLIENT_KINDS
 from gossip.load.compare import ROUNDS, MetricComparison, checkout_version
+from gossip.load.measure import run_load
 from gossip.load.options import parse_options
 from gossip.load.target import TargetError
-from tests.support.processes import ROOT
+from tests.support.processes import DEADLINE_S, ROOT
 
 
 def difference(rng: Random, change: float) -> MetricComparison:
@@ -46,7 +48,11 @@ def test_a_slower_listener_is_detected_by_its_cpu_time(
     monkeypatch.setattr(compare, "ROUNDS", 1)
     monkeypatch.setattr(compare, "_WARMUP_S", 0.0)
     monkeypatch.setattr(compare, "_REPEATS", 4)
-    few = ["--clients", "50", "--duration-s", "0.05", "--members", "5"]
+    # A number of pulls instead of a duration, after which a busy host would leave some unanswered.
+    monkeypatch.setattr(
+        compare, "run_load", lambda turn, *more: run_load(replace(turn, pulls=50, duration_s=None), *more)
+    )
+    few = ["--clients", "50", "--members", "5", "--processes", "1", "--timeout-s", str(DEADLINE_S)]
     options = parse_options(
         ["--against", str(tmp_path), *few, "--mix", ",".join(f"{kind}=1" for kind in CLIENT_KINDS)]
     )
