@@ -62,7 +62,7 @@ def run_there(commit: str, *command: str | Path, text: str = "") -> str:
 class Released(Node):
     """A node of the first released version.
 
-    Up to 0.5.1, versions applied other monkey patches than the fork server has. `-u` gives them a fresh
+    Most versions before 0.7.0 apply fewer monkey patches than the fork server. `-u` gives them a fresh
     interpreter, because the server runs no script after an option.
     """
 

@@ -1,7 +1,7 @@
 """Start nodes by forking a process that has already imported gossipd: 30 ms each instead of 300.
 
 `fork_server_main.py` is that process. Each child runs its script, such as `gossipd.py`, from the first line.
-A released version's script reuses the preloaded dependencies, and imports its own `gossip` package.
+Another version's script reuses the preloaded dependencies, and imports its own `gossip` package.
 Tests of startup itself run `GOSSIPD` directly, so that they get a fresh interpreter.
 """
 
