@@ -115,6 +115,7 @@ class _ForkServer:
 
     def _close(self) -> None:
         self._sock.close()
+        self._theirs.close()  # still open if nothing was forked
         if self._popen is not None:
             self._popen.wait()
 
