@@ -20,7 +20,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import cycle
+from itertools import chain, cycle
 from pathlib import Path
 from random import Random
 from statistics import median
@@ -272,7 +272,7 @@ class Soak:
         idle_s = self._options.phase_s(*_IDLE_PHASE_S)
         settled = monotonic() + idle_s / 2
         samples: dict[SoakNode, list[ResourceLevel]] = {node: [] for node in self._nodes}
-        for now in self._ticks(idle_s):
+        for now in chain(self._ticks(idle_s), [settled]):  # a busy host may miss every later tick
             if now < settled:
                 continue
             for node, levels in samples.items():
@@ -313,6 +313,7 @@ def _start_load(node: SoakNode, burst_s: float) -> subprocess.Popen:
     The load is a number of pulls, because a duration would end the last pulls before their timeout.
     """
     arguments = ["--mix", _MIX, "--clients", str(_CLIENTS), "--rate", str(_RATE)]
+    arguments += ["--processes", "1"]  # enough for this rate, and each node has a load of its own
     arguments += ["--pulls", str(round(_RATE * burst_s)), "--timeout-s", str(_PULL_TIMEOUT_S)]
     return subprocess.Popen(
         gossipd_command("load", node.address, *arguments, "--json"),

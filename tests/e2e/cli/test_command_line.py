@@ -21,6 +21,7 @@ from gossip.core.adversary.attacks import STRATEGIES
 from gossip.util.formatting import format_choices
 from gossip.util.program import full_version
 from gossip.util.subcommands import CLI_SUBCOMMANDS
+from tests.support import fork_server
 from tests.support.processes import (
     GOSSIPD,
     HOST,
@@ -102,10 +103,7 @@ REFUSED = {
 
 
 def _run(home: Path, *args: str, python: tuple[str, ...] = ()) -> subprocess.CompletedProcess[str]:
-    command = [GOSSIPD[0], *python, *GOSSIPD[1:], *args]
-    return subprocess.run(
-        command, capture_output=True, text=True, stdin=subprocess.DEVNULL, env=environment(home), timeout=60
-    )
+    return fork_server.run([GOSSIPD[0], *python, *GOSSIPD[1:], *args], env=environment(home))
 
 
 def _cpu_s(pid: int) -> float:

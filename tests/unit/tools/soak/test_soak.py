@@ -16,7 +16,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import ReportFigure
 from tests.support.config_helpers import refused_in_one_line
 from tests.support.processes import DEADLINE_S, ROOT, environment, wait_until
 from tools.soak.runner import describe_difference, parse_options
@@ -85,7 +84,7 @@ def soaking(home: Path, *args: str) -> Iterator[Running]:
 # With real nodes.
 
 
-def test_two_nodes_pass_a_short_soak(tmp_path: Path, tell_figure: ReportFigure) -> None:
+def test_two_nodes_pass_a_short_soak(tmp_path: Path) -> None:
     with soaking(tmp_path, *SHORT, "--json") as soak:
         status = soak.wait_exit()
     output = json.loads(soak.out)
@@ -103,8 +102,6 @@ def test_two_nodes_pass_a_short_soak(tmp_path: Path, tell_figure: ReportFigure) 
         assert node["warnings"]["caller_refused"]  # the clients that send rubbish were there
     assert soak.left() == []
     assert soak.directories() == []
-    pulls = sum(node["pulls"] for node in output["nodes"])
-    tell_figure(f"soak: {pulls:,} pulls of {output['loads']} loads on 2 nodes, none lost")
 
 
 def test_a_node_that_dies_fails_the_soak_and_the_others_are_ended(tmp_path: Path) -> None:
