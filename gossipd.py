@@ -20,19 +20,9 @@ preflight.check_environment()
 
 def patch() -> None:
     """Apply gevent's monkey patches, so that blocking calls yield to other greenlets."""
-    from functools import cache
-    from importlib import metadata
-
     from gevent import monkey
 
-    # gevent looks for its plugins 25 times, and each look-up would read every installed package's metadata.
-    read_entry_points = metadata.entry_points
-    read_once = cache(read_entry_points)
-    metadata.entry_points = lambda **query: read_once().select(**query)  # type: ignore[assignment]
-    try:
-        monkey.patch_all()
-    finally:
-        metadata.entry_points = read_entry_points
+    monkey.patch_all()
 
 
 def run() -> int:
