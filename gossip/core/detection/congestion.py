@@ -226,10 +226,12 @@ class CongestionControl:
     def grace_s(self) -> float:
         """How much longer than usual a member may be silent if that member seems overloaded.
 
-        It may have to serve a handshake to every node, so the grace grows with the cluster's size, too.
+        It may have to serve a handshake to every node, so the grace grows with the cluster's size. In a mass
+        start, this node does not know that size yet, but its allowance shows the load.
         """
-        periods = min(_MAX_GRACE_PERIODS, max(1.0, self._cluster_size / _NODES_PER_GRACE_PERIOD))
-        return periods * self._settings.current.suspicion.silent_s
+        period_s = self._settings.current.suspicion.silent_s
+        periods = max(1.0, self._cluster_size / _NODES_PER_GRACE_PERIOD)
+        return min(_MAX_GRACE_PERIODS * period_s, periods * period_s + 2 * self.allowance_s)
 
     @property
     def min_probe_timeout_s(self) -> float:

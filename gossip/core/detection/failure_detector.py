@@ -190,7 +190,7 @@ class FailureDetector:
         pull_timeout_s = self._settings.current.pull.pull_timeout_s
         longest_s = self.timeouts.allow_for_distance(member, 4 * max(first_s, timeout_s))
         is_unreachable = suspicion.unreachability is not None and suspicion.unreachability.is_confirmed
-        seems_overloaded = self._seems_overloaded(member, now)
+        seems_overloaded = self._seems_overloaded(member)
         if is_unreachable or seems_overloaded:  # it may take longer than it used to
             longest_s = max(longest_s, pull_timeout_s)
         if suspicion.failing_since is None:
@@ -329,26 +329,27 @@ class FailureDetector:
         failing_since = self.suspected_since(member)
         silent_since = now if suspicion.silent_since is None else suspicion.silent_since
         deadline = min(silent_since + timeout_s, failing_since + 2 * timeout_s)
-        if self._seems_overloaded(member, now):
+        if self._seems_overloaded(member):
             deadline = max(deadline, failing_since + timeout_s + self.congestion.grace_s)
         relays_s = _RELAY_SHARE * self._settings.current.suspicion.silent_s
         return max(deadline, suspicion.relays_asked_at + relays_s + self.timeouts.extension_s(member, now))
 
-    def _seems_overloaded(self, address: Address, now: float) -> bool:
+    def _seems_overloaded(self, address: Address) -> bool:
         """Return whether a suspected member has just shown signs of load, which may explain its silence."""
         member = self._suspected.get(address)
+        since = self.suspected_since(address)
         return member is not None and (
             member.suspicion.is_disputed
-            or member.refutation_signed_at > self.suspected_since(address) - _SLOW_MEMORY_S
+            or member.refutation_signed_at > since - _SLOW_MEMORY_S
             or self.congestion.is_shedding(address)
-            or self.timeouts.replies_late(address, now)
+            or self.timeouts.replied_late(address, before=since)
         )
 
     def _reprobe_delay_s(self, member: Address, reason: str, now: float) -> float:
         """Return how long to wait before the next probe, after one that failed for `reason`."""
         settings = self._settings.current
         under_load_s = self.congestion.allowance_s / 2
-        if reason != _REFUSED and self._seems_overloaded(member, now):  # all nodes may be probing it
+        if reason != _REFUSED and self._seems_overloaded(member):  # all nodes may be probing it
             longest_s = min(self._spare_s(member, now), self.congestion.grace_s / 2)
             under_load_s = max(under_load_s, self._rng.uniform(0, longest_s))
         if reason == _TIMEOUT:  # leave time for an ack to arrive first

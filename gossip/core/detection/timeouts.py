@@ -57,12 +57,12 @@ class AdaptiveTimeouts:
         """
         if began >= self._last_stall_at:
             sample = _RttSample(peer, now - began)
+            late_s = sample.took_s - self._min_rtt_s.get(peer, 0.0)
             if not is_overloaded or peer in self._min_rtt_s:
                 self._min_rtt_s[peer] = min(sample.took_s, self._min_rtt_s.get(peer, inf))
                 self._median_min_rtt.add(peer, self._min_rtt_s[peer], now)
             self._samples.append(sample)
             self._median_rtt.add(peer, sample.took_s, now)
-            late_s = sample.took_s - self._min_rtt_s.get(peer, inf)
             if late_s > _LATE_FACTOR * self._settings.current.suspicion.first_answer_s:
                 self._replied_late_at[peer] = now
             else:
@@ -82,9 +82,9 @@ class AdaptiveTimeouts:
         self._min_rtt_s.pop(peer, None)
         self._replied_late_at.pop(peer, None)
 
-    def replies_late(self, peer: Address, now: float) -> bool:
-        """Return whether the last reply of `peer` is recent, and took far longer than its distance needs."""
-        return now - self._replied_late_at.get(peer, -inf) < _LATE_MEMORY_S
+    def replied_late(self, peer: Address, before: float) -> bool:
+        """Return whether the last reply of `peer` came shortly `before`, and later than distance explains."""
+        return before - self._replied_late_at.get(peer, -inf) < _LATE_MEMORY_S
 
     def allow_for_distance(self, peer: Address, timeout_s: float) -> float:
         """Return `timeout_s`, but at least `pull.pull_timeout_s` if the distance of `peer` is unknown."""

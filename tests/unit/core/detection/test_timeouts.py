@@ -119,6 +119,8 @@ def test_a_near_member_gets_more_time_if_most_relays_are_distant():
 @pytest.mark.parametrize(
     ("took_s", "at", "is_late"),
     [
+        ([1.5], 20.0, True),
+        ([1.5, 1.5], 20.0, False),
         ([0.5, 1.5], 20.0, False),
         ([0.5, 1.6], 20.0, True),
         ([0.5, 1.6], 40.0, False),
@@ -129,4 +131,4 @@ def test_a_peer_is_late_for_half_a_minute_after_a_reply_that_distance_does_not_e
     timeouts = AdaptiveTimeouts(SETTINGS)
     for each in took_s:
         timeouts.observe_rtt(A, 10.0 - each, 10.0)
-    assert timeouts.replies_late(A, at) is is_late
+    assert timeouts.replied_late(A, before=at) is is_late
