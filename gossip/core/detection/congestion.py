@@ -16,7 +16,8 @@ The *window* limits the concurrent probes from the probe queue, most of which ve
 while the delay is below a target, and shrinks at most once per round trip while the delay is above. Hundreds
 of nodes with one request each still overload a host, so the window can fall below 1: a window of 1/4 means
 one probe in four round trips. A timeout alone does not shrink the window, because dead hosts time out too.
-While the window is small, the node also skips most anti-entropy pulls.
+While the window is small, the node also skips most anti-entropy pulls. Afterwards the window grows slowly, as
+in TCP's congestion avoidance: a node that sends little gets the CPU promptly, even on a saturated host.
 
 Failure detection never waits for the window and ignores peer delay, so a member cannot slow it down by
 replying late. It depends on local delay alone, through the *allowance*: extra time, which is 0 unless this
@@ -63,6 +64,7 @@ _MAX_PAUSE_S = 10.0  # between two probes, with a window below 1
 _OVERDUE_S = 1.0  # after this time plus twice the delay, an open request no longer occupies the window
 
 _CONGESTED_WINDOW = 2.0  # a node whose window is smaller is congested
+_AVOIDANCE_S = 30.0  # for this long afterwards, the window grows by at most 1 per round trip
 _PULL_EVERY_ROUNDS, _PULL_EVERY_ROUNDS_BACKLOGGED = 3, 10  # while congested
 
 _HARMLESS_DELAY_S = 0.1  # local delay that does not affect failure detection
@@ -103,6 +105,7 @@ class CongestionControl:
         self._peak_delay_s = 0.0  # of local delay, as of the last timer
         self._delay_s = 0.0  # as of the last request that ended
         self._decreased_at = -inf
+        self._congested_at = -inf  # when a reply last found this node congested
         self._paused_until = -inf
         self._cluster_size = 1
         self._is_backlogged = False
@@ -133,7 +136,11 @@ class CongestionControl:
         if self._delay_s > _TARGET_DELAY_S:
             self._decrease(_TARGET_DELAY_S / self._delay_s, began, now)
         else:
-            self._increase(_TARGET_DELAY_S / max(self._delay_s, _TARGET_DELAY_S / _MAX_INCREASE))
+            factor = _TARGET_DELAY_S / max(self._delay_s, _TARGET_DELAY_S / _MAX_INCREASE)
+            is_cautious = now - self._congested_at < _AVOIDANCE_S
+            self._increase(min(factor, 1 + self.window**-2) if is_cautious else factor)
+        if self.is_congested:
+            self._congested_at = now
 
     def observe_timeout(self, began: float, now: float) -> None:
         """Shrink the window after a request has timed out, if local delay suggests that load is the cause."""

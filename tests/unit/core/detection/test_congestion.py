@@ -58,8 +58,10 @@ def test_the_window_follows_queueing_delay_and_ignores_distance() -> None:
     assert now + 1 < control.next_probe_at([]) <= now + 15
     assert [control.try_pull() for _ in range(20)].count(True) == 2
 
-    reply_in_turn(control, 3 * PEERS, 0.001, now + 15)
-    assert control.window > 16
+    now = reply_in_turn(control, 3 * PEERS, 0.001, now + 15)
+    assert 4 < control.window < 8  # a burst would saturate the host again
+    reply_in_turn(control, PEERS, 0.001, now + 30)
+    assert control.window > 14
     assert control.try_pull()
 
 
