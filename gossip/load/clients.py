@@ -11,6 +11,7 @@ import struct
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
+from itertools import cycle
 from random import Random
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
@@ -37,7 +38,7 @@ _SMALL_BUFFER = 2048  # so that the target, not the kernel, has to hold the tabl
 _HOLD_S = 5.0
 _SLOW_BYTES = 64
 _SLOW_EVERY_S = 0.05
-_REQUESTS = (b"", b"#pull ", b"#stream ")
+_RUBBISH_PREFIXES = (b"#stream ", b"#pull ", b"")
 _RUBBISH_MAX = 4096
 _RUBBISH_PAUSE_S = 0.02
 _FLOOD_BURST = 20
@@ -68,6 +69,7 @@ class LoadContext:
         self.rng = rng
         self.checkers = {kind: ReplyChecker() for kind in PULLING_CLIENTS}
         self.pull_request = EMPTY_DIGEST_PULL
+        self.rubbish_prefixes = cycle(_RUBBISH_PREFIXES)  # in turn, so that a short load has every kind
         self.tally = Tally()
         self.transport: Transport | None = None
         if credentials is not None:
@@ -163,7 +165,7 @@ def read_slowly(load: LoadContext) -> None:
 def send_rubbish(load: LoadContext) -> None:
     """Send random bytes, sometimes behind the prefix of a real request, and read whatever comes back."""
     until = monotonic() + load.timeout_s
-    prefix = load.rng.choice(_REQUESTS)
+    prefix = next(load.rubbish_prefixes)
     with closing(_connect(load, sends_first=True)) as sock, suppress(OSError):
         sock.sendall(prefix + load.rng.randbytes(load.rng.randint(1, _RUBBISH_MAX)) + b"\n")
         sock.shutdown(socket.SHUT_WR)

@@ -36,7 +36,7 @@ def test_the_example_is_short_and_needs_only_python() -> None:
 
 
 def test_the_files_to_read_next_have_what_the_page_names() -> None:
-    rows = re.findall(r"^\| \[.*?\]\(\.\./(.*?)\) \| (.*) \|$", PAGE.read_text("utf-8"), re.MULTILINE)
+    rows = re.findall(r"^\| \[.*?\]\(\.\./\.\./(.*?)\) \| (.*) \|$", PAGE.read_text("utf-8"), re.MULTILINE)
     assert len(rows) == 7
     for file, question in rows:
         code = (ROOT / file).read_text("utf-8")

@@ -79,6 +79,8 @@ def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
         name = urlsplit(route.request.url).path.removeprefix("/").removeprefix("page/") or "machines.html"
         if name == "story":
             route.fulfill(json=_DETAILS)
+        elif name == "disagree":  # the page polls for this once a test has lasted a few seconds
+            route.fulfill(json={"says": {}, "lines": []})
         elif name == "machines":
             route.fulfill(content_type="text/event-stream", body=f"retry: 600000\n\ndata: {told}\n\n")
         else:
