@@ -15,7 +15,7 @@ from gossip.core.effects import Instant, Output, SendLines
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.peers import Member
 from gossip.core.wire.address import Address
-from gossip.core.wire.messages import is_relayed_probe, parse_refutation, parse_suspect
+from gossip.core.wire.messages import parse_refutation, parse_suspect
 
 _MAX_SUSPECTS_PER_DIAL = 64
 
@@ -49,8 +49,7 @@ class LivenessExchange:
         refutation goes first, so that the ack finds no suspicion left.
         """
         if parse_suspect(line) == self._table.local_record.address:
-            is_relayed = is_relayed_probe(line)
-            refutation = self._refutations.answer_accusation(stream.peer, now, is_relayed=is_relayed)
+            refutation = self._refutations.answer_accusation(line, stream.peer, now)
             if refutation is not None:
                 self._broadcaster.broadcast(out, refutation)
         self._indirect_probes.handle_indirect_probe(line, stream_id, out, now)

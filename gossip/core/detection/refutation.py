@@ -33,9 +33,12 @@ from gossip.core.wire.messages import (
     encode_refutation,
     encode_uptime,
     find_uptime,
+    is_relayed_probe,
+    parse_nonces,
 )
 
 _ACCUSERS = 2  # one neighbour alone may have a broken link, and gets an ack
+_RELAYED_PROBERS = 3
 _ACCUSATION_TTL_S = 3.0
 _MIN_INTERVAL_S = 1.0  # between two refutations of this node
 _MIN_ACCEPTED_INTERVAL_S = _MIN_INTERVAL_S / 2  # between two of a member
@@ -77,13 +80,14 @@ class Refutations:
         """Note how late a timer fired."""
         self._was_slow |= late_s >= _LATE_TIMER_S
 
-    def answer_accusation(self, neighbour: Address, now: Instant, *, is_relayed: bool) -> bytes | None:
-        """Count a neighbour that sent a `#suspect` about this node. Return a refutation to flood, or None.
+    def answer_accusation(self, line: bytes, neighbour: Address, now: Instant) -> bytes | None:
+        """Count a neighbour's `#suspect` line about this node. Return a refutation to flood, or None.
 
-        A relayed line usually stands for one broken link, and needs only an ack. But a slow node may keep its
-        streams alive while all other connections time out, so then relayed lines count too.
+        A relayed line usually stands for one broken link, and needs only an ack. But a node may keep its
+        streams alive while all other connections time out. So a relayed line counts too if it has the nonces
+        of several probers, or if this node knows that it is slow.
         """
-        if is_relayed and not self._was_slow:
+        if is_relayed_probe(line) and len(parse_nonces(line)) < _RELAYED_PROBERS and not self._was_slow:
             return None
         if now.mono < self._refuted_at + _MIN_INTERVAL_S:  # it was probably sent before the last one arrived
             return None

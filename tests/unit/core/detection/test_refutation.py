@@ -83,6 +83,13 @@ def test_only_a_second_members_own_accusation_counts(second):
     assert world.refutes(world.to_b)
 
 
+@pytest.mark.parametrize(("nonces", "refutes"), [([b"1", b"2"], False), ([b"1", b"2", b"3"], True)])
+def test_relayed_lines_count_if_they_stand_for_three_probers(nonces, refutes):
+    world = Accused()
+    relayed = encode_relayed_probe(OWN, nonces)
+    assert [world.refutes(world.to_a, relayed), world.refutes(world.to_b, relayed)] == [False, refutes]
+
+
 def test_a_slow_node_also_refutes_what_two_neighbours_relay_but_only_once():
     world = Accused()
     relayed = encode_relayed_probe(OWN, [b"17"])
