@@ -331,7 +331,9 @@ class FailureDetector:
         deadline = min(silent_since + timeout_s, failing_since + 2 * timeout_s)
         if self._seems_overloaded(member):
             deadline = max(deadline, failing_since + timeout_s + self.congestion.grace_s)
-        relays_s = _RELAY_SHARE * self._settings.current.suspicion.silent_s
+        # If the link has needed an ack before, only the relays' silence says anything about the member.
+        share = _RELAY_SHARE if self.is_reachable(member) else 1.0
+        relays_s = share * self._settings.current.suspicion.silent_s
         return max(deadline, suspicion.relays_asked_at + relays_s + self.timeouts.extension_s(member, now))
 
     def _seems_overloaded(self, address: Address) -> bool:
