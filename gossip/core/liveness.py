@@ -6,6 +6,8 @@ and refutations with the streams and requests of `dissemination/`.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.detection.refutation import Refutations
 from gossip.core.dissemination.broadcast import Broadcaster
@@ -93,7 +95,11 @@ class LivenessExchange:
         """Probe a few members whose refutations this node could not date, unless it has more urgent work."""
         if len(self._membership.probe_queue) > 0 or self._detector.congestion.is_congested:
             return
-        for peer in self._refutations.list_unasked():
+        self.ask_members(self._refutations.list_unasked(), out, now)
+
+    def ask_members(self, members: Iterable[Address], out: Output, now: Instant) -> None:
+        """Probe native members for their clocks and uptimes, except those that are busy or suspected."""
+        for peer in members:
             if peer not in self._detector and self._requests.may_ask(peer):
                 out.effects.append(self._requests.ask(peer, now))
 

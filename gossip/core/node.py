@@ -242,8 +242,8 @@ class Node:
         if self._self_check.needs_inbound_probe and len(self._streams) >= _MIN_STREAMS_TO_SPARE_ONE:
             # A peer probes this node if their stream closes without `#end`.
             self._broadcaster.close_stream(self._rng.choice(list(self._streams)), out, now)
-        for member in self._self_check.choose_clock_witnesses(self.table.native_peers, self._rng):
-            self.membership.schedule_probe(member, now)
+        witnesses = self._self_check.choose_clock_witnesses(self.table.native_peers, now.mono, self._rng)
+        self._liveness.ask_members(witnesses, out, now)  # before the round's pull, whose reply has no clock
         self.table.legacy.rotate()
         self.membership.queue_due_retries(now, self._requests)
         self._requests.begin_round(now)

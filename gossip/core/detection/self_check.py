@@ -32,6 +32,7 @@ _SILENCE_S = 2.0
 _SETTLING_S = 10.0  # the time needed to find live members again after a partition
 _CLOCKS_MAX = 64
 _CLOCK_WITNESSES = 5  # most of this many members, or of all if there are fewer, must disagree
+_CLOCK_RECHECK_S = 30.0
 _CLOCK_TTL_S = 120.0  # how long a clock sample counts; peers are probed again while they refuse streams
 
 
@@ -66,7 +67,7 @@ class SelfCheck:
         self._reconnected_at: float | None = None
         # By peer: its wall clock minus the local monotonic clock, and when that was sampled.
         self._clocks: dict[Address, tuple[float, float]] = {}
-        self._is_clock_disputed = False  # by at least one peer
+        self._disputing: list[Address] = []  # the peers whose clocks differ from this one, all the same way
         self._skew_reported = False
         # Set only while the skew exceeds the limit; negative if this clock is behind.
         self.clock_ahead_s: float | None = None
@@ -74,7 +75,7 @@ class SelfCheck:
     @property
     def is_reachable(self) -> bool:
         """Whether peers have connected recently enough, or there is no native peer that would."""
-        return self._inbound_rounds_left > 0 or not self._membership.native_peer_count
+        return self._inbound_rounds_left > 0 or self._saw_inbound or not self._membership.native_peer_count
 
     @property
     def needs_inbound_probe(self) -> bool:
@@ -102,13 +103,21 @@ class SelfCheck:
         put_bounded(self._clocks, peer, (time_s - now.mono, now.mono), _CLOCKS_MAX)
         self._compare_clocks(now)
 
-    def choose_clock_witnesses(self, members: Collection[Address], rng: Random) -> list[Address]:
-        """Return the members to probe for their clocks: none unless a peer disagrees and few were asked."""
-        missing = _CLOCK_WITNESSES - len(self._clocks)
-        if not self._is_clock_disputed or missing <= 0:
+    def choose_clock_witnesses(self, members: Collection[Address], now: float, rng: Random) -> list[Address]:
+        """Return the members to probe for their clocks: none unless a peer disagrees.
+
+        Further members are asked if few were. So are those that disagree, if they could become the majority,
+        because their clocks may have been corrected.
+        """
+        if not self._disputing:
             return []
         unasked = sorted(member for member in members if member not in self._clocks)
-        return rng.sample(unasked, min(missing, len(unasked)))
+        missing = max(0, _CLOCK_WITNESSES - len(self._clocks))
+        witnesses = rng.sample(unasked, min(missing, len(unasked)))
+        if 2 * len(self._disputing) > min(_CLOCK_WITNESSES, len(members)):
+            outdated = (peer for peer in self._disputing if now - self._clocks[peer][1] > _CLOCK_RECHECK_S)
+            witnesses += [peer for peer in outdated if peer in members]
+        return witnesses[:_CLOCK_WITNESSES]
 
     def check_partition(self, now: float, *, has_streams: bool) -> list[ev.Event]:
         """After a member's death, return PartitionDetected if this node has just become isolated."""
@@ -157,13 +166,13 @@ class SelfCheck:
         self._clocks = {
             peer: clock for peer, clock in self._clocks.items() if now.mono - clock[1] <= _CLOCK_TTL_S
         }
-        ahead_s = sorted(now.wall - now.mono - offset for offset, _ in self._clocks.values())
+        ahead_s = {peer: now.wall - now.mono - offset for peer, (offset, _) in self._clocks.items()}
         limit_s = self._settings.current.gossip.max_clock_skew_s
-        behind = [each for each in ahead_s if each < -limit_s]
-        disagreeing = max(behind, [each for each in ahead_s if each > limit_s], key=len)
+        later = [peer for peer, each in ahead_s.items() if each < -limit_s]
+        self._disputing = max(later, [peer for peer, each in ahead_s.items() if each > limit_s], key=len)
+        offsets_s = sorted(ahead_s[peer] for peer in self._disputing)
         voters = max(len(ahead_s), min(_CLOCK_WITNESSES, self._membership.native_peer_count))
-        self._is_clock_disputed = bool(disagreeing)
-        self.clock_ahead_s = disagreeing[len(disagreeing) // 2] if 2 * len(disagreeing) > voters else None
+        self.clock_ahead_s = offsets_s[len(offsets_s) // 2] if 2 * len(offsets_s) > voters else None
 
     def _report_clock_skew(self) -> list[ev.Event]:
         """Return ClockSkewed once each time the clock becomes skewed."""

@@ -59,6 +59,12 @@ PLANS = {
         faults=(Join((1,), 6, 0, target=3), Cut((3, 4), 20, 20, others=(1, 2)), Restart((3, 4), 20, 15)),
     ),
     "one clock is wrong": Plan(nodes=10, faults=(WrongClock((10,), 150, offset_s=300),), tail_s=90),
+    "the only seed's clock is wrong at first": Plan(
+        nodes=3, faults=(WrongClock((1,), 0, 70.7, offset_s=-300),)
+    ),
+    "a member pauses behind a broken link": Plan(
+        nodes=4, faults=(Cut((1,), 10, others=(4,)), Pause((4,), 14, 4.5)), tail_s=10
+    ),
     "join is run over a broken link": Plan(
         nodes=5, faults=(Cut((2,), 10, 20, others=(3,)), Join((2,), 11, 0, target=3))
     ),

@@ -202,3 +202,14 @@ def test_a_death_just_after_this_nodes_own_outage_is_no_flap(was_isolated):
     world.open_outbound(C)
     world.run(5.0)
     assert world.node.membership.tombstones.get(A).is_flap is not was_isolated
+
+
+def test_a_sole_peer_whose_clock_disagrees_is_asked_again_after_half_a_minute():
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(A)
+    world.node._self_check.observe_peer_clock(A, world.now.wall - 300, world.now)
+    asks = []
+    for _ in range(11):
+        asks.append(requests_by_peer(world.tick())[A].payload.startswith(ASK))
+        world.reply(A, world.record(A), world.uptime())
+    assert asks[2:] == [False] * 8 + [True]
