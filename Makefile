@@ -45,7 +45,7 @@ lesson: $(VENV)/.installed
 # Bytecode is compiled first and cached, regardless of the environment: otherwise each of the hundreds of nodes that
 # the tests start would compile it again.
 test: $(VENV)/.installed-dev
-	@echo "testing: about five minutes on two cores ..."
+	@echo "testing: about seven minutes on two cores ..."
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m compileall -q -j 0 -x test_ gossip tools tests
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -n 7 --dist loadfile --no-loadscope-reorder $(ARGS)
 
