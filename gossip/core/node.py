@@ -88,7 +88,7 @@ from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.core.wire.signing import SignatureScheme
 
 _MIN_WAKE_DELAY_S = 0.02
-_MIN_STREAMS_TO_SPARE_ONE = 3
+_MIN_STREAMS_TO_SPARE_ONE = 2
 
 
 class Node:

@@ -67,10 +67,16 @@ class SelfCheck:
         self._reconnected_at: float | None = None
         # By peer: its wall clock minus the local monotonic clock, and when that was sampled.
         self._clocks: dict[Address, tuple[float, float]] = {}
-        self._disputing: list[Address] = []  # the peers whose clocks differ from this one, all the same way
+        # How far this clock is ahead of the peers that disagree with it, all in the same direction.
+        self._disputing: dict[Address, float] = {}
         self._skew_reported = False
-        # Set only while the skew exceeds the limit; negative if this clock is behind.
-        self.clock_ahead_s: float | None = None
+
+    @property
+    def clock_ahead_s(self) -> float | None:
+        """The median offset from the clocks of a majority that disagrees, or None. Negative if behind."""
+        voters = max(len(self._clocks), min(_CLOCK_WITNESSES, self._membership.native_peer_count))
+        offsets_s = sorted(self._disputing.values())
+        return offsets_s[len(offsets_s) // 2] if 2 * len(offsets_s) > voters else None
 
     @property
     def is_reachable(self) -> bool:
@@ -162,17 +168,15 @@ class SelfCheck:
         return [ev.PartitionHealed(after_s)]
 
     def _compare_clocks(self, now: Instant) -> None:
-        """Drop old samples, and set `clock_ahead_s` to the median offset of a majority that disagrees."""
+        """Drop old samples, and find the peers whose clocks disagree with this one."""
         self._clocks = {
             peer: clock for peer, clock in self._clocks.items() if now.mono - clock[1] <= _CLOCK_TTL_S
         }
         ahead_s = {peer: now.wall - now.mono - offset for peer, (offset, _) in self._clocks.items()}
         limit_s = self._settings.current.gossip.max_clock_skew_s
-        later = [peer for peer, each in ahead_s.items() if each < -limit_s]
-        self._disputing = max(later, [peer for peer, each in ahead_s.items() if each > limit_s], key=len)
-        offsets_s = sorted(ahead_s[peer] for peer in self._disputing)
-        voters = max(len(ahead_s), min(_CLOCK_WITNESSES, self._membership.native_peer_count))
-        self.clock_ahead_s = offsets_s[len(offsets_s) // 2] if 2 * len(offsets_s) > voters else None
+        behind = {peer: each for peer, each in ahead_s.items() if each < -limit_s}
+        ahead = {peer: each for peer, each in ahead_s.items() if each > limit_s}
+        self._disputing = max(behind, ahead, key=len)
 
     def _report_clock_skew(self) -> list[ev.Event]:
         """Return ClockSkewed once each time the clock becomes skewed."""

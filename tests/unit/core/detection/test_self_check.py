@@ -176,7 +176,7 @@ def test_deaths_during_this_nodes_own_outage_are_no_flaps(lost, has_neighbour, f
     assert world.node.membership.flapping.flapping_count == flapping
 
 
-@pytest.mark.parametrize(("neighbours", "rounds_with_a_close"), [(2, []), (6, [11, 14, 17])])
+@pytest.mark.parametrize(("neighbours", "rounds_with_a_close"), [(1, []), (2, [11]), (6, [11, 14, 17])])
 def test_a_node_that_nobody_calls_provokes_probes_before_it_reports_that(neighbours, rounds_with_a_close):
     world = NodeHarness(streams={"dialled": 0})
     for peer in map(nth_address, range(neighbours)):
@@ -213,3 +213,12 @@ def test_a_sole_peer_whose_clock_disagrees_is_asked_again_after_half_a_minute():
         asks.append(requests_by_peer(world.tick())[A].payload.startswith(ASK))
         world.reply(A, world.record(A), world.uptime())
     assert asks[2:] == [False] * 8 + [True]
+
+
+def test_one_disagreeing_clock_is_no_majority_as_soon_as_there_is_a_second_member():
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(A)
+    world.node._self_check.observe_peer_clock(A, world.now.wall - 300, world.now)
+    assert world.node.views.status().clock_ahead_s == pytest.approx(300)
+    world.admit(B)
+    assert world.node.views.status().clock_ahead_s is None
