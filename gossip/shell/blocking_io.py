@@ -9,16 +9,20 @@ from __future__ import annotations
 
 import io
 import os
-from collections.abc import Callable
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any, TextIO, TypeVar
 
 import gevent
 from gevent.event import Event as Flag
+from gevent.os import make_nonblocking, nb_read
 
 from gossip.log.destinations import VerbatimDestination
 from gossip.log.worker_thread import WorkerThread
 
 T = TypeVar("T")
+_WAKEUP_BYTES = 512
 
 
 def call_in_thread(function: Callable[[], T], timeout_s: float | None = None) -> T:
@@ -36,6 +40,30 @@ def call_in_thread(function: Callable[[], T], timeout_s: float | None = None) ->
             return thread.call(function)
     finally:
         thread.stop()
+
+
+@contextmanager
+def open_wakeup_pipe() -> Iterator[int]:
+    """Yield a descriptor for `signal.set_wakeup_fd` that wakes gevent's loop.
+
+    Python runs a signal's handler only when the main thread runs. Without the pipe, a signal that arrives just
+    before the loop sleeps, or in another thread, would wait until something else wakes the loop.
+    """
+    reader, writer = os.pipe()
+    make_nonblocking(reader)
+    make_nonblocking(writer)
+
+    def drain() -> None:
+        while nb_read(reader, _WAKEUP_BYTES):
+            pass
+        os.close(reader)
+
+    gevent.spawn(drain)
+    try:
+        yield writer
+    finally:
+        signal.set_wakeup_fd(-1)
+        os.close(writer)
 
 
 class TerminalWriter(io.RawIOBase):

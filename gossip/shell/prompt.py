@@ -45,7 +45,7 @@ from gossip.core.redaction import redact_secrets
 from gossip.core.settings import Settings
 from gossip.core.text import is_encodable, isolate_rtl, printable
 from gossip.shell import output, redirection, terminal, toolkit
-from gossip.shell.blocking_io import TerminalWriter
+from gossip.shell.blocking_io import TerminalWriter, open_wakeup_pipe
 from gossip.shell.history import HistorySearch, open_history
 from gossip.shell.keys import MENU_ROWS, MenuCompleter, prompt_key_bindings, uses_vi_keys
 from gossip.shell.notice_queue import NoticeQueue, NoticeStream, add_timestamp
@@ -112,6 +112,7 @@ class Prompt:
         self._watch: WatchScreen | None = None  # while it is open
         self._running: str | None = None  # the command being run
         self._main = gevent.getcurrent()
+        self._wakeup_fd = -1
         self._search = HistorySearch()
         self._style = Style.from_dict(dict(output.STYLES))
         self._has_colours = output.has_colours(os.environ)
@@ -183,6 +184,7 @@ class Prompt:
             # By default, Python raises KeyboardInterrupt in the current greenlet, which may be one of the
             # node's. prompt_toolkit's own handler has the same race at the moment when it is removed.
             stack.callback(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, self._interrupt))
+            self._wakeup_fd = stack.enter_context(open_wakeup_pipe())
             stack.enter_context(terminal.no_echo(may_suspend=not self._shell.is_local))
             stack.enter_context(redirect_stdout(stray_output))
             stack.enter_context(redirect_stderr(stray_output))
@@ -369,6 +371,7 @@ class Prompt:
         if parsed.problem:
             self._print([parsed.problem], as_text.BAD)
             return True
+        signal.set_wakeup_fd(self._wakeup_fd)  # asyncio unsets it after each prompt
         self._running = parsed.command
         try:
             partial_lines: list[str] = []

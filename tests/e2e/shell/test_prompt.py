@@ -193,8 +193,9 @@ def test_other_greenlets_run_while_the_prompt_is_open(terminal: PromptTerminal) 
     terminal.wait_prompt("half")
 
 
-def test_blocking_command_shows_notices_and_ends_on_ctrl_c(terminal: PromptTerminal) -> None:
-    terminal.type("block-me\r")
+@pytest.mark.parametrize("command", ["block-me", "block-deaf"])
+def test_blocking_command_shows_notices_and_ends_on_ctrl_c(terminal: PromptTerminal, command: str) -> None:
+    terminal.type(f"{command}\r")
     terminal.wait_line("waiting")
     terminal.emit(signal.SIGUSR1)
     terminal.wait_line(TIME + re.escape("128.84.213.43:9876 --> 7"))

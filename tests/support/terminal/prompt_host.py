@@ -46,6 +46,15 @@ def _wait(fake_node: NodeApi, args: list[str]) -> CommandResult:
     return CommandResult(("waited",))
 
 
+@command("block-deaf", "wait for long, while another thread receives SIGINT")
+def _wait_deaf(fake_node, args):
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
+    try:
+        return _wait(fake_node, args)
+    finally:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
+
+
 @command("break-watch", "have a bug in what watch shows")
 def _break(fake_node: NodeApi, args: list[str]) -> CommandResult:
     fake_node.convergence = lambda: 1 / 0  # type: ignore[method-assign, assignment, return-value]
