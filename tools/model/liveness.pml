@@ -6,6 +6,9 @@
    accuses the target, delivers its withheld records, and competes for the relay's nonce slots and rate limit
    on CROWD streams. Lines between honest nodes arrive within the step. Time passes in ticks of 0.25 s.
 
+   A target that has needed an ack before may be refused for up to 15 s. Its further probes only repeat the
+   nonce, so the second refusal stands for all of them.
+
    Each step prints "step ACTION ARGUMENTS -> the observer's view", which replay.py compares with the core.
    A NO_ switch removes a safeguard, and a WITHOUT_ switch an assumption. */
 

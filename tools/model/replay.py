@@ -51,6 +51,7 @@ _FALSE_STATE = 9  # a genuine record's state is its incarnation, which is smalle
 _TICK_S = 0.25
 _INSTANT_S = 1e-6  # between two steps, so that the observer can order them
 _MAX_WAKES = 100
+_FIREWALL_TIMEOUT_S = 15.0
 _LONG_TICK_S = 2.0  # of refutations.pml
 _REFUTATION_CHECKS = (
     "NO_REPEAT_CHECK",
@@ -304,8 +305,17 @@ class LivenessWorld:
         self._observer.reply(_SUBJECT, self._target.node.local_record.line)
 
     def refuse(self, *_: str) -> None:
-        self.probe()
+        """Refuse a probe. The second stands for all that a member behind a firewall gets within its timeout."""
+        is_second = self.view == "suspect"
         self._refused_since_crash += not self._is_up
+        self._refuse_probe()
+        detector = self._observer.node.membership.detector
+        ends_at = self._observer.mono + _FIREWALL_TIMEOUT_S
+        while is_second and not detector.is_reachable(_SUBJECT) and self._observer.mono < ends_at:
+            self._refuse_probe()
+
+    def _refuse_probe(self) -> None:
+        self.probe()
         self._observer.requests.remove(_SUBJECT)
         self._observer.run(self._observer.node.handle_request_failure, _SUBJECT, RequestFailure("refused"))
 

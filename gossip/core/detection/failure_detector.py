@@ -105,6 +105,10 @@ class FailureDetector:
         """Return the members whose last probe failed and that have not acked since."""
         return [address for address, member in self._suspected.items() if member.suspicion.failed_probes]
 
+    def is_in_doubt(self, member: Address) -> bool:
+        """Return whether a member is under suspicion and has not acked since, even if no probe has ended yet."""
+        return member in self and (self.is_reachable(member) or self.failed_probes(member) > 0)
+
     def is_reachable(self, member: Address) -> bool:
         """Return False if the member is known to be alive only by an ack, even if just once."""
         return self._suspicion_of(member).unreachability is None
@@ -356,8 +360,10 @@ class FailureDetector:
             under_load_s = max(under_load_s, self._rng.uniform(0, longest_s))
         if reason == _TIMEOUT:  # leave time for an ack to arrive first
             return max(self.timeouts.probe_jitter_s(now), under_load_s)
-        if reason == _REFUSED:
-            pause_s = self._refusal_timeout_s(member, now) / (_REFUSALS_UNTIL_DEAD - 1)
+        if reason == _REFUSED:  # not longer behind a firewall, because each failure asks the relays again
+            pause_s = settings.suspicion.refused_s + self.timeouts.distance_extension_s(member, now)
+            if not self.is_reachable(member):  # `refused_s` may be 0
+                pause_s = max(pause_s, settings.suspicion.first_answer_s)
         else:
             pause_s = max(settings.suspicion.first_answer_s, under_load_s)
         return pause_s * self._rng.uniform(1.0, 1.15)
@@ -465,8 +471,6 @@ def _count_failure(suspicion: Suspicion, reason: str, began: float, now: float) 
     if suspicion.failing_since is None:
         suspicion.failing_since = began
         suspicion.relays_asked_at = now
-    elif suspicion.unreachability is not None and suspicion.failed_probes == suspicion.refusals == 1:
-        suspicion.relays_asked_at = now  # a long pause has followed that refusal, so ask them once more
     if reason == _RESET:
         suspicion.silent_since = None
     elif suspicion.silent_since is None:

@@ -416,10 +416,9 @@ class Membership:
         return self.table.count_on_network(Address(host, 1)) > 0
 
     def hears_a_neighbour(self) -> bool:
-        """Return whether a stream is open with a peer that is neither suspect nor dead."""
+        """Return whether a stream is open with a peer that is neither in doubt nor dead."""
         return any(
-            not self.detector.failed_probes(peer) and peer not in self.tombstones
-            for peer in self._neighbours()
+            not self.detector.is_in_doubt(peer) and peer not in self.tombstones for peer in self._neighbours()
         )
 
     def _is_isolated(self) -> bool:

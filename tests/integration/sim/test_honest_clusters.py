@@ -69,6 +69,16 @@ PLANS = {
         nodes=5, faults=(Cut((2,), 10, 20, others=(3,)), Join((2,), 11, 0, target=3))
     ),
     "a node's own link fails twice": Plan(nodes=5, faults=(Outage((5,), 10, 15), Outage((5,), 50, 15))),
+    "a node's own link fails during a pull from far away": Plan(
+        nodes=4,
+        faults=(
+            Distance((1, 2), 0, others=(3, 4), round_trip_s=0.3),
+            Outage((1,), 40, 24.3),
+            Outage((2,), 66.3, 33.6),
+        ),
+        cluster_name="shop",
+        random_seed=50066,
+    ),
 }
 
 

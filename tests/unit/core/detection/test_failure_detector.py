@@ -390,3 +390,17 @@ def test_a_silent_stream_is_needed_until_the_suspicion_is_settled(outcome: str) 
     else:
         world.lose(A, TIMED_OUT)
     assert not world.node.awaits_answer_on(to_a)
+
+
+def test_relays_are_asked_every_two_seconds_while_a_firewall_refuses():
+    """The member gets much longer than that, and may be back for the relays at any time."""
+    world, _ = alive()
+    member = world.node.table.get(nth_address(1))
+    world.node.membership.detector.handle_rejoin_by_ack(member, world.mono)
+    world.failing[member.address] = REFUSED
+    world.apply_output(world.node.handle_dial_failure(member.address, world.now))
+    world.run(20.0)
+    died_at = world.death_time(member.address)
+    probed_at = [at for at, request in world.requests if request.peer == member.address and at <= died_at]
+    assert died_at - probed_at[0] >= 15.0
+    assert max(later - earlier for earlier, later in pairwise(probed_at)) < 2.4
