@@ -25,8 +25,8 @@ class PeerProtocol(StrEnum):
     """What the process at an address understands. `legacy.py` says how legacy peers are treated.
 
     A first-hand record makes a member NATIVE, and an accepted entry without a record makes it LEGACY. A probe
-    that fails other than by a timeout turns NATIVE into UNCONFIRMED. A tombstone that has a record is NATIVE
-    if the node seems to be behind a partition, and otherwise UNCONFIRMED.
+    that fails other than by a timeout turns NATIVE into UNCONFIRMED, until a fresh ack arrives. A tombstone
+    that has a record is NATIVE if the node seems to be behind a partition, and otherwise UNCONFIRMED.
     """
 
     NATIVE = auto()  # it presented a signed record first-hand, so it knows the messages that begin with `#`
@@ -62,6 +62,7 @@ class Suspicion(Struct):
 
     next_probe_at: float  # infinity while a probe is in flight
     raised_at: float  # when the suspicion arose
+    accused_at: float = inf  # when a peer's suspicion was first accepted
     is_disputed: bool = False  # a refutation has arrived, but this node cannot tell its age
     failing_since: float | None = None  # when the first failed probe began
     relays_asked_at: float = inf  # when that probe ended, and the first indirect probe was sent

@@ -354,6 +354,7 @@ class ReplyHandler:
         peer = reply.peer
         now = reply.now
         was_healing = self._membership.is_partition_healing(now.mono)
+        joins_another_group = self._joins_another_group(reply)
         member = self._table.get(peer)
         if member is not None:
             reply.merged.events += self._membership.handle_probe_success(member, now)
@@ -379,9 +380,15 @@ class ReplyHandler:
         if peer in self._streams.awaiting_probe and peer in self._table.native_peers:
             self._streams.awaiting_probe.remove(peer)
             self._broadcaster.dial(peer, out, now)
-        # A peer that has restarted may know no members. The few nodes that find it by themselves dial it.
-        if key is not None and not was_healing and _has_found_restart(reply):
+        # A peer learns of this cluster only from a stream, so the nodes that find it by themselves dial it.
+        if key is not None and (joins_another_group or (not was_healing and _has_found_restart(reply))):
             self._dial_unless_connected(peer, out, now)
+
+    def _joins_another_group(self, reply: _Reply) -> bool:
+        """Return whether a seed or the target of `join` lists no known node, and may be dialled."""
+        if not reply.request.purpose.is_operator_requested or not self._streams.has_room_for_join:
+            return False
+        return not any(line in self._table.lines for line in reply.decoded.seen)
 
     def _remove_leaver(self, reply: _Reply, record: Record, out: Output) -> None:
         """Replace the member with a tombstone, and pass its leave record on."""

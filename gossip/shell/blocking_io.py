@@ -46,8 +46,8 @@ def call_in_thread(function: Callable[[], T], timeout_s: float | None = None) ->
 def open_wakeup_pipe() -> Iterator[int]:
     """Yield a descriptor for `signal.set_wakeup_fd` that wakes gevent's loop.
 
-    Python runs a signal's handler only when the main thread runs. Without the pipe, a signal that arrives just
-    before the loop sleeps, or in another thread, would wait until something else wakes the loop.
+    Python runs a signal's handler only when the main thread runs. Without the pipe, a signal that arrives
+    just before the loop sleeps, or in another thread, would wait until something else wakes the loop.
     """
     reader, writer = os.pipe()
     make_nonblocking(reader)

@@ -305,7 +305,7 @@ class LivenessWorld:
         self._observer.reply(_SUBJECT, self._target.node.local_record.line)
 
     def refuse(self, *_: str) -> None:
-        """Refuse a probe. The second stands for all that a member behind a firewall gets within its timeout."""
+        """Refuse a probe. The second stands for all that a member behind a firewall gets until it dies."""
         is_second = self.view == "suspect"
         self._refused_since_crash += not self._is_up
         self._refuse_probe()

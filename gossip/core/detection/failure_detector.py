@@ -13,9 +13,9 @@ Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
 - A recent refutation arrives (`refutation.py`): the member was only slow, and the suspicion ends.
 - Connections are refused: the process has stopped. The member is dead if they are still refused after
   `suspicion.refused_s`, so a quick restart is not a death.
-- Probes time out: the host may be busy. The member is dead after `suspicion.silent_s`, counted from the start
-  of the suspicion. The timeout grows when this host is overloaded (`congestion.py`), and triples if the
-  member was recently unreachable, because a lossy link drops acks too.
+- Probes time out: the host may be busy. The member is dead once it has been silent for `suspicion.silent_s`,
+  towards this node and towards its relays. The timeout grows when this host is overloaded (`congestion.py`),
+  and triples if the member was recently unreachable, because a lossy link drops acks too.
 - Connections are reset: something is listening, so the silence timer restarts. The member is still dead after
   twice the timeout.
 - The listener sheds the connection: the first few such probes are repeated, and do not count as failures.
@@ -24,8 +24,7 @@ Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
   does not prove that it is still alive, and only adds a grace period (`congestion.py`) with fewer probes.
 - A legacy peer cannot ack, and has its own rule (`legacy.py`).
 
-Both periods grow with distance, and the second also while replies are slow (`timeouts.py`). However long the
-first probe took, the relays get time to answer after it.
+Both periods grow with distance, and the second also while replies are slow (`timeouts.py`).
 
 To a node that was paused, every peer looks silent. Like Lifeguard, the detector blames itself first: after a
 local stall, all suspicions restart.
@@ -55,7 +54,6 @@ _REPORT_BACKOFF_S, _REPORT_BACKOFF_MAX_S = 10.0, 600.0  # exponential back-off f
 _ACK_WAIT_S = 1.0  # how long to wait for an ack before probing an unreachable member that a peer suspects
 _REFUTATION_SPREAD_S = 1.25  # a trip to the farthest neighbour and back
 _SLOW_MEMORY_S = 10.0  # for this long after its refutation, a member is expected to reply late
-_MAX_BACKDATE_S = 1.0  # how much silence before the first probe counts towards the timeout
 _RELAY_SHARE = 0.4  # of `suspicion.silent_s`: the least time that relays get
 _WEAK_LINK_FACTOR = 3  # multiplies the suspicion timeout of a member that was recently unreachable
 _WEAK_LINK_MEMORY_S = 100.0
@@ -97,6 +95,10 @@ class FailureDetector:
     def unreachable_count(self) -> int:
         return sum(member.state is MemberState.UNREACHABLE for member in self._suspected.values())
 
+    @property
+    def in_doubt_count(self) -> int:
+        return sum(map(self.is_in_doubt, self._suspected))
+
     def failed_probes(self, member: Address) -> int:
         """Return the number of consecutive failed probes since the last reply or ack."""
         return self._suspicion_of(member).failed_probes
@@ -106,7 +108,7 @@ class FailureDetector:
         return [address for address, member in self._suspected.items() if member.suspicion.failed_probes]
 
     def is_in_doubt(self, member: Address) -> bool:
-        """Return whether a member is under suspicion and has not acked since, even if no probe has ended yet."""
+        """Return whether a member is under suspicion and has not acked, even if no probe has ended yet."""
         return member in self and (self.is_reachable(member) or self.failed_probes(member) > 0)
 
     def is_reachable(self, member: Address) -> bool:
@@ -158,6 +160,7 @@ class FailureDetector:
         if suspicion.unreachability is None:
             spread_s = max(self.timeouts.probe_jitter_s(now), self.congestion.allowance_s / 2)
             self.suspect(member, now, within_s=spread_s)
+            member.suspicion.accused_at = min(member.suspicion.accused_at, now)
         elif suspicion.next_probe_at > now + _ACK_WAIT_S:
             suspicion.next_probe_at = now + _ACK_WAIT_S
             self.request_indirect_probe(member.address)
@@ -335,10 +338,19 @@ class FailureDetector:
         deadline = min(silent_since + timeout_s, failing_since + 2 * timeout_s)
         if self._seems_overloaded(member):
             deadline = max(deadline, failing_since + timeout_s + self.congestion.grace_s)
-        # If the link has needed an ack before, only the relays' silence says anything about the member.
-        share = _RELAY_SHARE if self.is_reachable(member) else 1.0
-        relays_s = share * self._settings.current.suspicion.silent_s
-        return max(deadline, suspicion.relays_asked_at + relays_s + self.timeouts.extension_s(member, now))
+        return max(deadline, self._relays_deadline(member, now))
+
+    def _relays_deadline(self, member: Address, now: float) -> float:
+        """Return when a member has been silent towards other nodes for `suspicion.silent_s` too.
+
+        This node's own probes may have failed earlier, on a broken link. A peer's suspicion starts the period
+        too, but can be a lie, so the relays always get a share of it.
+        """
+        suspicion = self._suspicion_of(member)
+        silent_s = self._settings.current.suspicion.silent_s
+        since = min(suspicion.relays_asked_at, suspicion.accused_at)
+        deadline = max(since + silent_s, suspicion.relays_asked_at + _RELAY_SHARE * silent_s)
+        return deadline + self.timeouts.extension_s(member, now)
 
     def _seems_overloaded(self, address: Address) -> bool:
         """Return whether a suspected member has just shown signs of load, which may explain its silence."""
@@ -475,8 +487,5 @@ def _count_failure(suspicion: Suspicion, reason: str, began: float, now: float) 
         suspicion.silent_since = None
     elif suspicion.silent_since is None:
         suspicion.silent_since = began
-        if not suspicion.failed_probes and suspicion.unreachability is None:
-            backdated = max(suspicion.raised_at, suspicion.last_ack_at, began - _MAX_BACKDATE_S)
-            suspicion.silent_since = min(began, backdated)
     suspicion.failed_probes += 1
     suspicion.refusals = suspicion.refusals + 1 if reason == _REFUSED else 0

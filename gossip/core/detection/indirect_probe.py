@@ -60,6 +60,7 @@ class _Challenge(NamedTuple):
 
     nonce: bytes
     at: float
+    is_repeated: bool = False  # a peer has sent it again, so none of its relays has fetched an ack
 
 
 class LocalIdentity(Protocol):
@@ -165,13 +166,14 @@ class IndirectProbes:
             if self._try_send(stream_id, now.mono):
                 out.effects.append(SendLines(stream_id, self._sign_ack(nonces, now)))
         elif suspect is not None and suspect in self._membership.members:
-            challenge = _Challenge(nonces[0] if nonces else b"", now.mono)
+            nonce = nonces[0] if nonces else b""
             # Drop the requests of closed streams, or a peer could add an entry with every reconnect.
             earlier = self._relays.get(suspect, {})
             still_open = {each: earlier[each] for each in earlier if self._streams.is_open(each)}
             # A new nonce goes to the back of the queue, or a peer could keep its place by changing nonces.
-            if stream_id in still_open and still_open[stream_id].nonce != challenge.nonce:
+            if stream_id in still_open and still_open[stream_id].nonce != nonce:
                 del still_open[stream_id]
+            challenge = _Challenge(nonce, now.mono, is_repeated=stream_id in still_open)
             self._relays[suspect] = {**still_open, stream_id: challenge}
             self._relay(suspect, out, now)
 
@@ -202,7 +204,7 @@ class IndirectProbes:
         if self._streams.ids_for_peer(target):
             self._relay(target, out, now)
         elif self._can_reach(target):
-            if target in self._membership.detector or not may_ask(target):  # a probe may fetch the ack
+            if self._membership.detector.is_in_doubt(target) or not may_ask(target):  # that may fetch the ack
                 self._defer_probe(target, now.mono)
             elif self._take_probe_budget(target, now.mono):
                 self._defer_probe(target, now.mono)  # for the nonces that do not fit
@@ -240,10 +242,17 @@ class IndirectProbes:
         self._deferred[target] = max(due, withdrawn_at)
 
     def _can_reach(self, target: Address) -> bool:
-        """Return whether a direct probe of a member is likely to fetch an ack."""
+        """Return whether a direct probe of a member may fetch an ack.
+
+        This node's own broken link may have been repaired, so it is tried if no other relay has succeeded.
+        """
         member = self._membership.members[target]
-        is_available = self._membership.detector.is_available(target) and not member.suspicion.failed_probes
-        return member.protocol is PeerProtocol.NATIVE and is_available
+        detector = self._membership.detector
+        if member.protocol is not PeerProtocol.NATIVE or member.suspicion.failed_probes:
+            return False
+        is_last_resort = any(each.is_repeated for each in self._relays[target].values())
+        may_have_link = detector.is_reachable(target) or is_last_resort
+        return may_have_link and not detector.congestion.is_shedding(target)
 
     def _take_probe_budget(self, target: Address, now: float) -> bool:
         """Charge a direct probe of `target` to a waiting member's host. Return False if none can afford it.

@@ -84,6 +84,13 @@ class StreamOverlay:
         return wants_outbound and not any(each.is_outbound for each in self._open.values())
 
     @property
+    def has_room_for_join(self) -> bool:
+        """Whether to dial a seed in addition to the random peers. In a mass start, any node may be a seed."""
+        outbound = len(self._dialling) + sum(each.is_outbound for each in self._open.values())
+        wanted = self._settings.current.streams.dialled
+        return wanted <= outbound < 2 * wanted
+
+    @property
     def has_inbound(self) -> bool:
         """Whether any inbound stream is open."""
         return any(not each.is_outbound for each in self._open.values())

@@ -252,6 +252,8 @@ class Membership:
         match self.lookup(node):
             case Member() as member:
                 evidence = self.detector.handle_ack(member, nonce_drawn_at, now.mono)
+                if evidence is not None:  # the process that a refusal had put in doubt is still running
+                    self.table.set_protocol(member, PeerProtocol.NATIVE)
                 details = Details(relay=source)
                 return [] if evidence is None else self.change_state(node, evidence, now, details)
             case Tombstone(record=Record() as record, last_probe_at=probed_at) if nonce_drawn_at >= probed_at:
@@ -423,7 +425,9 @@ class Membership:
 
     def _is_isolated(self) -> bool:
         """Return whether several members and all neighbours fail at once: the fault is probably here."""
-        return not self.hears_a_neighbour() and self.count_recent_losses() > 1
+        if self.hears_a_neighbour():
+            return False
+        return len(self.tombstones.latest_lost()) + self.detector.in_doubt_count > 1
 
     def count_recent_losses(self) -> int:
         """Return the number of members lost in the latest outage, plus the current suspects."""

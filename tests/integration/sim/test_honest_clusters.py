@@ -65,6 +65,27 @@ PLANS = {
     "a member pauses behind a broken link": Plan(
         nodes=4, faults=(Cut((1,), 10, others=(4,)), Pause((4,), 14, 4.5)), tail_s=10
     ),
+    "a member pauses while a request on a broken link times out": Plan(
+        nodes=7,
+        faults=(
+            Distance((1,), 0, others=(2, 3, 4, 5, 6, 7), round_trip_s=0.15),
+            Cut((4,), 40, 14.6, others=(3,)),
+            Join((4,), 40.3, 0, target=3),
+            Pause((3,), 43.7, 4),
+        ),
+        seeds={1: (1,), 2: (2,), 3: (2,), 4: (4,), 5: (4,), 6: (4,), 7: (4,)},
+        tail_s=10,
+    ),
+    "the only relay's own link has just been repaired": Plan(
+        nodes=4,
+        faults=(
+            Cut((3,), 40, 93.7, others=(2,)),
+            Cut((1,), 42.6, 37.5, others=(4,), how="refused"),
+            Cut((2,), 95, 40, others=(4,)),
+        ),
+        has_secret=False,
+        random_seed=51250,
+    ),
     "join is run over a broken link": Plan(
         nodes=5, faults=(Cut((2,), 10, 20, others=(3,)), Join((2,), 11, 0, target=3))
     ),

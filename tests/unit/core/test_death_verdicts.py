@@ -86,14 +86,14 @@ def test_another_failure_between_two_refusals_restarts_their_count():
 def test_one_failed_probe_is_never_a_death_however_long_it_took():
     suspect = Suspect()
     assert suspect.fail_at(30, RESET) == "suspect"
-    assert suspect.fail_at(32, RESET) == "dead"
+    assert suspect.fail_at(35, RESET) == "dead"
 
 
 @pytest.mark.parametrize(("early_s", "status"), [(STEP_S, "suspect"), (0, "dead")])
-def test_relays_get_two_seconds_after_the_first_failure(early_s, status):
+def test_relays_get_five_seconds_after_the_first_failure(early_s, status):
     suspect = Suspect()
     suspect.fail_at(30, RESET)
-    assert suspect.fail_at(32 - early_s, RESET) == status
+    assert suspect.fail_at(35 - early_s, RESET) == status
 
 
 @pytest.mark.parametrize(("failure", "dead_after_s"), [(REFUSED, 2 + 1), (TIMED_OUT, 5 + 1)])

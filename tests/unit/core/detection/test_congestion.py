@@ -183,7 +183,7 @@ def test_a_member_that_sheds_does_not_delay_the_death_of_another() -> None:
     world.admit(B)
     world.failing[B] = TIMED_OUT
     world.apply_output(world.node.handle_stream_end(world.open_outbound(B), world.now))
-    world.run(5.1)
+    world.run(5.3)  # the first probe, and then the relays' five seconds
     assert world.blacklisted() == {B: "timeout"}
 
 

@@ -61,24 +61,22 @@ def test_a_few_slow_peers_do_not_raise_the_timeouts_of_the_rest() -> None:
     assert timeouts.extension_s(nth_address(0), 10.0) == 0
 
 
-def test_silence_is_counted_from_the_suspicion_that_caused_the_first_probe() -> None:
-    for waited_s, dies_at in ((0.5, 5.0), (10.0, 14.0)):  # a probe that was long delayed is weaker evidence
-        detector = FailureDetector(SETTINGS, Random(1))
-        member = native_member(A)
-        detector.suspect(member, 0.0)
-        assert (
-            detector.handle_probe_failure(member, "timeout", waited_s, waited_s + 0.15)
-            is Evidence.PROBE_FAILURE
-        )
-        assert detector.probe_timeout_s(A, dies_at - 1.0) == pytest.approx(1.0)
-        assert (
-            detector.handle_probe_failure(member, "timeout", waited_s + 0.2, dies_at - 0.1)
-            is Evidence.PROBE_FAILURE
-        )
-        assert (
-            detector.handle_probe_failure(member, "timeout", dies_at - 0.1, dies_at)
-            is Evidence.SUSPICION_TIMEOUT
-        )
+@pytest.mark.parametrize(
+    ("first_probe_s", "accused_at", "dies_at"),
+    [(0.15, None, 5.15), (2.0, None, 7.0), (2.0, 0.5, 5.5), (5.0, 0.5, 7.0)],
+)
+def test_a_member_must_be_silent_towards_other_nodes_too(first_probe_s, accused_at, dies_at):
+    """The first probe may have failed on a broken link. An accusation never leaves the relays under 2 s."""
+    detector = FailureDetector(SETTINGS, Random(1))
+    member = native_member(A)
+    if accused_at is not None:
+        detector.handle_peer_suspicion(member, nth_address(9), accused_at)
+    assert detector.handle_probe_failure(member, "timeout", 0.0, first_probe_s) is Evidence.PROBE_FAILURE
+    assert detector.probe_timeout_s(A, dies_at - 1.0) == pytest.approx(1.0)
+    evidence = detector.handle_probe_failure(member, "timeout", first_probe_s, dies_at - 0.1)
+    assert evidence is Evidence.PROBE_FAILURE
+    evidence = detector.handle_probe_failure(member, "timeout", dies_at - 0.1, dies_at)
+    assert evidence is Evidence.SUSPICION_TIMEOUT
 
 
 @pytest.mark.parametrize(

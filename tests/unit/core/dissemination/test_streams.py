@@ -31,13 +31,15 @@ from tests.support.core.harness import (
 # Whom to dial.
 
 
+def meet(world, member):
+    """Admit a member of the same cluster: it lists this node."""
+    return world.connect_and_reply(member, world.record(member), world.node.local_record)
+
+
 def settled(members: int = 8, **sections: dict[str, object]) -> tuple[NodeHarness, list[int]]:
     """Return a node whose streams are open, and their numbers."""
     world = NodeHarness(**sections)
-    outs = [
-        world.connect_and_reply(nth_address(number), world.record(nth_address(number)))
-        for number in range(members)
-    ]
+    outs = [meet(world, nth_address(number)) for number in range(members)]
     streams = [world.open_outbound(peer) for out in outs for peer in dialled_peers(out)]
     for _ in range(3):
         streams += [world.open_outbound(peer) for peer in dialled_peers(world.tick(2.0))]
@@ -51,7 +53,7 @@ def test_a_node_keeps_so_many_streams_to_different_members(dialled: int) -> None
     members = [nth_address(number) for number in range(8)]
     chosen = []
     for member in members:
-        chosen += dialled_peers(world.connect_and_reply(member, world.record(member)))
+        chosen += dialled_peers(meet(world, member))
     for _ in range(3):
         chosen += dialled_peers(world.tick(2.0))
         world.reply_to_all()
@@ -72,7 +74,15 @@ def test_a_newcomer_dials_each_member_as_soon_as_it_meets_it() -> None:
     for member in (A, B):
         assert dialled_peers(world.connect_and_reply(member, world.record(member))) == [member]
         world.open_outbound(member)
-    assert not dialled_peers(world.connect_and_reply(C, world.record(C)))
+    assert not dialled_peers(meet(world, C))
+
+
+def test_a_few_joined_nodes_that_know_no_member_are_dialled_in_addition():
+    """They would otherwise learn of the cluster only when a member replaces one of its streams."""
+    world, _ = settled(8)
+    alone = [nth_address(number) for number in range(20, 26)]
+    outs = [world.connect_and_reply(each, world.record(each)) for each in alone]
+    assert [peer for out in outs for peer in dialled_peers(out)] == alone[:4]
 
 
 def test_a_node_pulls_from_each_peer_once_the_stream_is_open_so_that_it_misses_nothing_in_between() -> None:
