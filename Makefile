@@ -1,7 +1,8 @@
 # make install  install the `gossipd` command and the library into .venv, with the DNS and template dependencies
 # make run    a live demo cluster with a shell (ARGS="--nodes 9 --liars 2" is passed on)
 # make lesson  a browser lesson on gossip and the effect of false reports (ARGS=--real shows simulated nodes)
-# make test   all tests
+# make test   the tests, except the slow ones (ARGS=tests/e2e/web runs all of those named)
+# make test-slow  the tests of browsers, whole deployments, long simulations and the tools
 # make test-quick  the tests of the core, and of each module that differs from main (or from another commit: SINCE=HEAD)
 # make test-portable  rerun some tests without Linux-only features, emulating macOS (tests/support/portable/)
 # make check  lint, types, tests; CI runs the tests with two Pythons, as an ordinary user (.ci/run)
@@ -30,7 +31,7 @@ DEB := .venv-deb
 DEB_PYTHON ?= /usr/bin/python3
 PIP := python -m pip install --quiet --disable-pip-version-check
 
-.PHONY: install run lesson test test-quick test-portable lint types check sim search model fuzz mutate soak bench docs scorecard figures churn race hosts hosts-install outages outside deb clean
+.PHONY: install run lesson test test-slow test-quick test-portable lint types check sim search model fuzz mutate soak bench docs scorecard figures churn race hosts hosts-install outages outside deb clean
 
 install: $(VENV)/.installed-gossipd
 	@echo "gossipd is installed; now run:  . $(BIN)/activate"
@@ -44,10 +45,13 @@ lesson: $(VENV)/.installed
 # Use seven processes, because many tests mostly wait. A module's tests stay together, as they may share a cluster.
 # Bytecode is compiled first and cached, regardless of the environment: otherwise each of the hundreds of nodes that
 # the tests start would compile it again.
-test: $(VENV)/.installed-dev
-	@echo "testing: about seven minutes on two cores ..."
+test: SELECTION = $(if $(findstring tests/,$(ARGS)),,-m "not slow")
+test-slow: SELECTION = -m slow
+test test-slow: $(VENV)/.installed-dev
+	@echo "testing: about five minutes on two cores ..."
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m compileall -q -j 0 -x test_ gossip tools tests
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -n 7 --dist loadfile --no-loadscope-reorder $(ARGS)
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -n 7 --dist loadfile --no-loadscope-reorder \
+		$(SELECTION) $(ARGS)
 
 # The core's tests always run, and load no gevent because the shared fixtures are left out. tools/select_tests.py
 # selects the tests of the files that changed, and names the files for which it found none.
@@ -68,7 +72,7 @@ lint: $(VENV)/.installed-dev
 types: $(VENV)/.installed-dev
 	$(BIN)/mypy gossip gossipd.py tools
 
-check: lint types test
+check: lint types test test-slow
 
 sim: $(VENV)/.installed
 	@$(BIN)/python -m tools.search --clusters --seeds 200 $(ARGS)

@@ -12,6 +12,8 @@ from tests.compat.released_version import Version051, Version070, unpack
 from tests.support import fork_server
 from tests.support.processes import HOST, LONG_TIMEOUTS, Node, environment, free_ports, wait_until
 
+pytestmark = pytest.mark.slow
+
 both_directions = pytest.mark.parametrize(
     ("tool_version", "node_version"),
     [("released", "current"), ("current", "released")],

@@ -9,6 +9,8 @@ import pytest
 from tests.support.doc_sessions import is_as_shown, needs, reader, running_in, steps_of
 from tests.support.processes import ROOT, wait_until
 
+pytestmark = pytest.mark.slow
+
 
 @needs("make", "uptime", "curl", "prometheus", "promtool", "/usr/sbin/haproxy")
 def test_its_commands_print_what_it_shows(tmp_path: Path) -> None:

@@ -46,6 +46,8 @@ from tests.support.processes import (
     wait_until,
 )
 
+pytestmark = pytest.mark.slow
+
 OWN, WEB, OTHER = (Address.parse(f"10.0.0.{number}:5001") for number in (1, 2, 3))
 SECRET = "abcdEFGHijklMNOPqrstUVWX"
 

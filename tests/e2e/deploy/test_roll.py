@@ -22,6 +22,8 @@ from tests.support.deploy.ssh_site import SshSite, ssh_site
 from tests.support.processes import GOSSIPD, HeadlessNode, Spawn, environment, free_ports
 from tests.support.terminal.emulator import Terminal
 
+pytestmark = pytest.mark.slow
+
 
 def member(name: str, ill: str = "", health: str = "ok", **tags: str) -> Member:
     address, drained = f"10.0.0.{sum(name.encode())}", ill.partition("drained: ")[2] or None

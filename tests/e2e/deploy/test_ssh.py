@@ -27,6 +27,8 @@ from tests.support import fork_server
 from tests.support.processes import GOSSIPD, HOST, ROOT, free_ports, wait_until
 from tests.support.terminal.emulator import Terminal
 
+pytestmark = pytest.mark.slow
+
 PATH = os.environ["PATH"]
 
 

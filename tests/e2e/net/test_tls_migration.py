@@ -9,6 +9,8 @@ import urllib.request
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
+
 from gossip.control.sockets import connect
 from tests.support.control_socket import RawControlClient
 from tests.support.metrics import parse_samples
@@ -23,6 +25,8 @@ from tests.support.processes import (
     wait_until,
 )
 from tests.support.tls import write_tls_files
+
+pytestmark = pytest.mark.slow
 
 NODES = 5
 

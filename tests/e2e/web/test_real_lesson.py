@@ -15,6 +15,8 @@ from gossip.web.standalone import STATIC
 from tests.support.processes import DEADLINE_S, wait_until
 from tests.support.web.frames import limit_frame_rate
 
+pytestmark = pytest.mark.slow
+
 _NOTE_NAMES = """
 window.names = new Set();
 const { fillText } = CanvasRenderingContext2D.prototype;

@@ -20,6 +20,8 @@ from gossip.sim.roster import make_node_address
 from gossip.sim.world import SimulatedWorld
 from tests.support.core.harness import make_settings
 
+pytestmark = pytest.mark.slow
+
 # A slow host, so that 30 nodes overload it as 200 overload a real one.
 SLOW_HOST = CpuLimit(cores=1, handshake_s=0.014, handler_s=0.0004, line_s=0.0001)
 
