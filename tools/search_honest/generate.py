@@ -150,12 +150,14 @@ class _Draw:
             yield Cut((node,), at_s, for_s, others=(peer,), how=how, is_one_way=is_one_way)
 
     def partition(self, at_s: float) -> Iterator[Fault]:
-        """Cut a group off from all other nodes, or only from some of them."""
+        """Cut a group off from all other nodes, or from some of them. It may return by a longer route."""
         group = self._group()
         others = self._others(group)
         if self._rng.random() < 0.3:
             others = tuple(sorted(self._rng.sample(others, max(1, len(others) // 3))))
         yield Cut(group, at_s, self._duration_s(), others=others, how=self._link_failure())
+        if self._rng.random() < 0.25:
+            yield Distance(group, at_s, others=others, round_trip_s=self._rng.choice(_ROUND_TRIPS_S[2:]))
 
     def outage(self, at_s: float) -> Iterator[Fault]:
         """Take a node's own link down, up to three times."""

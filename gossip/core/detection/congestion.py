@@ -8,7 +8,8 @@ suspicion. This feedback is congestion collapse. The remedy is a delay-based win
 The signal is queueing delay, the greater of two estimates:
 
 - *Peer delay* is how much longer a request took than the best request to the same host. Distance therefore
-  does not count. The median across peers is used (`peer_median.py`), which one member cannot raise.
+  does not count. The median across peers is used (`peer_median.py`), which one member cannot raise. A queue's
+  delay varies, so a steady delay on an idle node means a longer route, and the best requests are forgotten.
 - *Local delay* follows from how late this node's timers fire, like Lifeguard's local health. It needs no
   earlier request to compare with, and no peer reports it.
 
@@ -54,6 +55,7 @@ BUSY_REASONS = ("timeout", *CLOSED_REASONS)
 _TARGET_DELAY_S = 0.2
 _BEST_RTT_MAX_AGE_S = 600.0  # then it is measured afresh, because the route may have changed
 _BEST_RTT_FORGET_S = 3600.0  # so that hosts that have left take no memory
+_STEADY_SAMPLES, _STEADY_RATIO = 3, 1.1  # this many delays in a row that differ by at most this factor
 _LAG_SAMPLES = 6
 _WAITS_PER_REQUEST = 4  # how often a request with a handshake waits for a CPU
 
@@ -100,6 +102,7 @@ class CongestionControl:
         self.window = _INITIAL_WINDOW
         self._best_rtts: dict[str, _BestRtt] = {}  # by host
         self._peer_delay = PeerMedian()
+        self._high_delays_s: deque[float] = deque(maxlen=_STEADY_SAMPLES)  # peer delays above the target
         self._lags: deque[float] = deque([0.0] * _LAG_SAMPLES, maxlen=_LAG_SAMPLES)
         self._last_timer_at = -inf
         self._peak_delay_s = 0.0  # of local delay, as of the last timer
@@ -125,12 +128,7 @@ class CongestionControl:
 
     def observe_reply(self, peer: Address, began: float, now: float) -> None:
         """Adjust the window after a native member's reply to a request that started at `began`."""
-        rtt_s = now - began
-        best = self._best_rtts.get(peer.network)
-        self._peer_delay.add(peer, max(0.0, rtt_s - best.rtt_s) if best is not None else 0.0, now)
-        if best is None or rtt_s <= best.rtt_s or now - best.at > _BEST_RTT_MAX_AGE_S:
-            max_hosts = self._settings.current.gossip.max_members
-            put_bounded(self._best_rtts, peer.network, _BestRtt(rtt_s, now), max_hosts)
+        self._measure_peer_delay(peer, now - began, now)
         self._sheds.pop(peer, None)
         self._delay_s = max(self._peer_delay.get(now), self._local_delay_s)
         if self._delay_s > _TARGET_DELAY_S:
@@ -141,6 +139,27 @@ class CongestionControl:
             self._increase(min(factor, 1 + self.window**-2) if is_cautious else factor)
         if self.is_congested:
             self._congested_at = now
+
+    def _measure_peer_delay(self, peer: Address, rtt_s: float, now: float) -> None:
+        """Compare a request with the best one to the same host. After a change of route, start afresh."""
+        best = self._best_rtts.get(peer.network)
+        delay_s = max(0.0, rtt_s - best.rtt_s) if best is not None else 0.0
+        self._peer_delay.add(peer, delay_s, now)
+        if best is None or rtt_s <= best.rtt_s or now - best.at > _BEST_RTT_MAX_AGE_S:
+            max_hosts = self._settings.current.gossip.max_members
+            put_bounded(self._best_rtts, peer.network, _BestRtt(rtt_s, now), max_hosts)
+        if delay_s > _TARGET_DELAY_S:
+            self._high_delays_s.append(delay_s)
+        if self._has_route_changed():
+            self._best_rtts.clear()
+            self._high_delays_s.clear()
+            self._peer_delay = PeerMedian()
+
+    def _has_route_changed(self) -> bool:
+        """Return whether the latest high delays are too steady for a queue, while this host is idle."""
+        delays_s = self._high_delays_s
+        is_steady = len(delays_s) == _STEADY_SAMPLES and max(delays_s) <= _STEADY_RATIO * min(delays_s)
+        return is_steady and not self.allowance_s
 
     def observe_timeout(self, began: float, now: float) -> None:
         """Shrink the window after a request has timed out, if local delay suggests that load is the cause."""

@@ -40,7 +40,7 @@ class PeerSummary(Protocol):
     """What `SelfCheck` needs to know about the cluster. `Membership` implements this."""
 
     @property
-    def native_peer_count(self) -> int: ...
+    def native_peers(self) -> Collection[Address]: ...
 
     def has_member_near(self, host: str) -> bool: ...
 
@@ -74,14 +74,17 @@ class SelfCheck:
     @property
     def clock_ahead_s(self) -> float | None:
         """The median offset from the clocks of a majority that disagrees, or None. Negative if behind."""
-        voters = max(len(self._clocks), min(_CLOCK_WITNESSES, self._membership.native_peer_count))
+        if not self._disputing:
+            return None
+        candidates = {*self._clocks, *self._membership.native_peers}  # a sampled peer may not be a member
+        voters = max(len(self._clocks), min(_CLOCK_WITNESSES, len(candidates)))
         offsets_s = sorted(self._disputing.values())
         return offsets_s[len(offsets_s) // 2] if 2 * len(offsets_s) > voters else None
 
     @property
     def is_reachable(self) -> bool:
         """Whether peers have connected recently enough, or there is no native peer that would."""
-        return self._inbound_rounds_left > 0 or self._saw_inbound or not self._membership.native_peer_count
+        return self._inbound_rounds_left > 0 or self._saw_inbound or not self._membership.native_peers
 
     @property
     def needs_inbound_probe(self) -> bool:
@@ -149,7 +152,7 @@ class SelfCheck:
             self._saw_inbound = False
             interval_s = self._settings.current.gossip.interval_s
             self._inbound_rounds_left = max(_NO_INBOUND_ROUNDS, int(_NO_INBOUND_S / interval_s))
-        elif self._membership.native_peer_count:
+        elif self._membership.native_peers:
             self._inbound_rounds_left -= 1
             if self._inbound_rounds_left == 0:
                 return [ev.NoInboundConnections(self._local_address)]

@@ -27,6 +27,8 @@ from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RequestFailure
 
+_LONG_RETRY_EVERY = 3
+
 
 class OpenRequest(Struct):
     """A request in flight.
@@ -249,13 +251,14 @@ class RequestScheduler:
         """Open the request for `probes`: a retry if `subject` has a tombstone, or else a probe."""
         membership = self._membership
         payload = self._probe_payload(subject)
-        if subject not in membership.tombstones:
+        tombstone = membership.tombstones.get(subject)
+        if tombstone is None:
             return self.open(subject, RequestPurpose.PROBE, now, payload, probes=probes)
         is_early = membership.tombstones.mark_retry_started(subject, now.mono)
         timeout_s = self._settings.current.pull.pull_timeout_s
-        # Scheduled retries are frequent, so they wait only as long as the peer's distance requires. An early
-        # one follows a sign that the peer is back, possibly by a longer route.
-        if not is_early:
+        # Scheduled retries are frequent, so most wait only as long as the peer's distance requires. But it
+        # may be back by a longer route. An early retry follows a sign that it is back.
+        if not is_early and (tombstone.retries + 1) % _LONG_RETRY_EVERY:
             needed_s = 4 * membership.detector.probe_timeout_s(subject, now.mono)
             timeout_s = min(timeout_s, membership.detector.timeouts.allow_for_distance(subject, needed_s))
         return self.open(subject, RequestPurpose.RETRY, now, payload, timeout_s, probes)

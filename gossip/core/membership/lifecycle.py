@@ -10,7 +10,7 @@ are retried at once. Methods return the events that they cause.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 from math import inf
 from random import Random
 
@@ -410,8 +410,8 @@ class Membership:
         return node in self.tombstones
 
     @property
-    def native_peer_count(self) -> int:
-        return len(self.table.native_peers)
+    def native_peers(self) -> Collection[Address]:
+        return self.table.native_peers
 
     def has_member_near(self, host: str) -> bool:
         """Return whether a member shares the IPv4 address or IPv6 /64 of `host`."""

@@ -86,6 +86,16 @@ PLANS = {
         has_secret=False,
         random_seed=51250,
     ),
+    "a site returns by a longer route": Plan(
+        nodes=6,
+        faults=(
+            Cut((5, 6), 20, 40, others=(1, 2, 3, 4)),
+            Distance((5, 6), 30, others=(1, 2, 3, 4), round_trip_s=0.3),
+        ),
+    ),
+    "a dead member returns with a wrong clock": Plan(
+        nodes=3, faults=(WrongClock((1,), 40, offset_s=86_400), Restart((1,), 69.3, 213.8, how="leave"))
+    ),
     "join is run over a broken link": Plan(
         nodes=5, faults=(Cut((2,), 10, 20, others=(3,)), Join((2,), 11, 0, target=3))
     ),

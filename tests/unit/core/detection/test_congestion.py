@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
+from itertools import cycle, pairwise
 from math import inf
 from random import Random
 
@@ -51,7 +51,9 @@ def test_the_window_follows_queueing_delay_and_ignores_distance() -> None:
     assert distant.window > 16
 
     control = control_with_best_rtt(0.001)
-    now = reply_in_turn(control, PEERS, 0.85, 10.0)
+    now = 10.0
+    for peer, queued_s in zip(PEERS, cycle((0.7, 0.85, 1.0))):
+        now = reply_in_turn(control, [peer], queued_s, now)
     assert control.window < 0.1
     assert control.allowance_s == 0
     control.mark_probe_started(now)
@@ -74,7 +76,7 @@ def test_concurrent_slow_replies_shrink_the_window_once() -> None:
 
 def test_a_slower_route_becomes_the_new_baseline() -> None:
     control = control_with_best_rtt(0.001)
-    reply_in_turn(control, 100 * PEERS, 0.8, 1.0)
+    reply_in_turn(control, 2 * PEERS, 0.8, 1.0)  # too steady for a queue
     assert control.window > 16
 
 
