@@ -88,7 +88,6 @@ from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.core.wire.signing import SignatureScheme
 
 _MIN_WAKE_DELAY_S = 0.02
-_MIN_STREAMS_TO_SPARE_ONE = 2
 
 
 class Node:
@@ -239,7 +238,7 @@ class Node:
         if self._local.needs_refresh or clock_went_back:
             self._broadcaster.announce(out, now)
         out.events += self._self_check.begin_round(now, has_inbound_streams=self._streams.has_inbound)
-        if self._self_check.needs_inbound_probe and len(self._streams) >= _MIN_STREAMS_TO_SPARE_ONE:
+        if self._self_check.needs_inbound_probe and len(self._streams) > 0:
             # A peer probes this node if their stream closes without `#end`.
             self._broadcaster.close_stream(self._rng.choice(list(self._streams)), out, now)
         witnesses = self._self_check.choose_clock_witnesses(self.table.native_peers, now.mono, self._rng)

@@ -50,6 +50,7 @@ _ACK_CACHE_S = 0.02  # one signature serves all direct probes within this time
 _MIN_SEND_INTERVAL_S = 0.2  # between two acks on a stream, and between two relayed probes to a member
 _DEFERRED_INTERVAL_S = 0.25  # longer than the target's own limit, so that jitter cannot cost the ack
 _RELAY_TTL_S = 10.0
+_UNANSWERED_S = 1.5  # a nonce that a peer repeats after this time has got no ack from any of its relays
 # Direct probes of one target for one host. The burst covers a prober's back-off until that reaches a minute.
 _PROBE_BURST, _MIN_PROBE_REFILL_S = 6, 30.0
 _HOST_BURST, _HOST_REFILL_S = 256, 0.5  # of all targets together; a prober may have lost a whole rack
@@ -60,7 +61,7 @@ class _Challenge(NamedTuple):
 
     nonce: bytes
     at: float
-    is_repeated: bool = False  # a peer has sent it again, so none of its relays has fetched an ack
+    waited_s: float = 0.0  # between the first and the last time that a peer sent it
 
 
 class LocalIdentity(Protocol):
@@ -173,7 +174,8 @@ class IndirectProbes:
             # A new nonce goes to the back of the queue, or a peer could keep its place by changing nonces.
             if stream_id in still_open and still_open[stream_id].nonce != nonce:
                 del still_open[stream_id]
-            challenge = _Challenge(nonce, now.mono, is_repeated=stream_id in still_open)
+            before = still_open.get(stream_id, _Challenge(nonce, now.mono))
+            challenge = _Challenge(nonce, now.mono, before.waited_s + now.mono - before.at)
             self._relays[suspect] = {**still_open, stream_id: challenge}
             self._relay(suspect, out, now)
 
@@ -250,7 +252,7 @@ class IndirectProbes:
         detector = self._membership.detector
         if member.protocol is not PeerProtocol.NATIVE or member.suspicion.failed_probes:
             return False
-        is_last_resort = any(each.is_repeated for each in self._relays[target].values())
+        is_last_resort = any(each.waited_s >= _UNANSWERED_S for each in self._relays[target].values())
         may_have_link = detector.is_reachable(target) or is_last_resort
         return may_have_link and not detector.congestion.is_shedding(target)
 

@@ -27,7 +27,7 @@ PLANS = {
         faults=(
             CpuQuota((24,), 8, share=0.025),
             Restart(tuple(range(2, 14)), 9, 4, how="leave", keeps_data=True),
-            Pause((24,), 12.8, 3.5),
+            Pause((24,), 12.8, 4.0),
         ),
         tail_s=12,
     ),

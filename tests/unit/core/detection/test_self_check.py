@@ -176,7 +176,7 @@ def test_deaths_during_this_nodes_own_outage_are_no_flaps(lost, has_neighbour, f
     assert world.node.membership.flapping.flapping_count == flapping
 
 
-@pytest.mark.parametrize(("neighbours", "rounds_with_a_close"), [(1, []), (2, [11]), (6, [11, 14, 17])])
+@pytest.mark.parametrize(("neighbours", "rounds_with_a_close"), [(1, [11]), (6, [11, 14, 17])])
 def test_a_node_that_nobody_calls_provokes_probes_before_it_reports_that(neighbours, rounds_with_a_close):
     world = NodeHarness(streams={"dialled": 0})
     for peer in map(nth_address, range(neighbours)):
