@@ -20,6 +20,8 @@ from tests.support.processes import (
     wait_until,
 )
 
+pytestmark = pytest.mark.slow
+
 # Runs Locust with short reporting intervals, so that its files are up to date.
 QUICK = """
 from locust import main, runners, stats
