@@ -1,4 +1,4 @@
-"""Exchange proofs of life: the `#suspect`, `#alive` and `#refute` lines, and the requests that they need.
+"""Exchange proofs of life: the `#suspect` and `#refute` lines, and the requests that they need.
 
 `detection/` decides what a proof is worth, but cannot send anything. This module connects its indirect probes
 and refutations with the streams and requests of `dissemination/`.

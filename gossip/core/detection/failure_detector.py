@@ -191,21 +191,28 @@ class FailureDetector:
         The first probe is short, so that the indirect probe follows soon. Later probes wait longer. So does
         the first if the member seems overloaded, or a new suspicion would keep it busy forever.
         """
-        suspicion = self._suspicion_of(member)
-        timeout_s = max(self.timeouts.probe_timeout_s(member, now), self.congestion.min_probe_timeout_s)
-        first_s = self._settings.current.suspicion.first_answer_s
-        pull_timeout_s = self._settings.current.pull.pull_timeout_s
-        longest_s = self.timeouts.allow_for_distance(member, 4 * max(first_s, timeout_s))
-        is_unreachable = suspicion.unreachability is not None and suspicion.unreachability.is_confirmed
-        seems_overloaded = self._seems_overloaded(member)
-        if is_unreachable or seems_overloaded:  # it may take longer than it used to
-            longest_s = max(longest_s, pull_timeout_s)
-        if suspicion.failing_since is None:
-            is_slow = not self.is_reachable(member) or seems_overloaded
-            return max(timeout_s, min(longest_s, pull_timeout_s)) if is_slow else timeout_s
-        # The last probe ends when the suspicion times out.
-        left_s = self._silence_deadline(member, now) - now
-        return min(longest_s, max(first_s, left_s, self.congestion.min_probe_timeout_s))
+        settings = self._settings.current
+        least_s = self.congestion.min_probe_timeout_s
+        usual_s = max(self.timeouts.probe_timeout_s(member, now), least_s)
+        longest_s = self._longest_probe_s(member, usual_s)
+        if self._suspicion_of(member).failing_since is not None:
+            left_s = self._silence_deadline(member, now) - now  # the last probe ends with the suspicion
+            return min(longest_s, max(settings.suspicion.first_answer_s, left_s, least_s))
+        if self.is_reachable(member) and not self._seems_overloaded(member):
+            return usual_s
+        return max(usual_s, min(longest_s, settings.pull.pull_timeout_s))
+
+    def _longest_probe_s(self, member: Address, usual_s: float) -> float:
+        """Return the upper limit of a probe's timeout. It is higher if the member may have become slower."""
+        settings = self._settings.current
+        longest_s = self.timeouts.allow_for_distance(
+            member, 4 * max(settings.suspicion.first_answer_s, usual_s)
+        )
+        unreachability = self._suspicion_of(member).unreachability
+        is_unreachable = unreachability is not None and unreachability.is_confirmed
+        if is_unreachable or self._seems_overloaded(member):
+            return max(longest_s, settings.pull.pull_timeout_s)
+        return longest_s
 
     # Probe results.
 
