@@ -108,9 +108,6 @@ class Handshakes:
             self._serve(attempt, accept_s, attempt.finish)
             return
 
-        gives_up_at = self._scheduler.now + attempt.client.settings.tls.handshake_timeout_s
-        self._scheduler.call_at(gives_up_at, attempt.time_out)
-
         def arrive() -> None:
             self.accepted[attempt.server.address] += 1
             self._serve(attempt, accept_s, lambda: self._queue(attempt))

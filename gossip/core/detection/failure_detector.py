@@ -194,7 +194,7 @@ class FailureDetector:
         settings = self._settings.current
         least_s = self.congestion.min_probe_timeout_s
         usual_s = max(self.timeouts.probe_timeout_s(member, now), least_s)
-        longest_s = self._longest_probe_s(member, usual_s)
+        longest_s = self._longest_probe_s(member, usual_s, now)
         if self._suspicion_of(member).failing_since is not None:
             left_s = self._silence_deadline(member, now) - now  # the last probe ends with the suspicion
             return min(longest_s, max(settings.suspicion.first_answer_s, left_s, least_s))
@@ -202,15 +202,16 @@ class FailureDetector:
             return usual_s
         return max(usual_s, min(longest_s, settings.pull.pull_timeout_s))
 
-    def _longest_probe_s(self, member: Address, usual_s: float) -> float:
+    def _longest_probe_s(self, member: Address, usual_s: float, now: float) -> float:
         """Return the upper limit of a probe's timeout. It is higher if the member may have become slower."""
         settings = self._settings.current
         longest_s = self.timeouts.allow_for_distance(
             member, 4 * max(settings.suspicion.first_answer_s, usual_s)
         )
         unreachability = self._suspicion_of(member).unreachability
-        is_unreachable = unreachability is not None and unreachability.is_confirmed
-        if is_unreachable or self._seems_overloaded(member):
+        if self._seems_overloaded(member):  # a probe that waits in its backlog costs less than a new one
+            return max(longest_s, settings.pull.pull_timeout_s, self._longest_wait_s(member, now))
+        if unreachability is not None and unreachability.is_confirmed:
             return max(longest_s, settings.pull.pull_timeout_s)
         return longest_s
 
@@ -319,13 +320,17 @@ class FailureDetector:
 
         Each relay would open a connection to it. So relays are asked only near the end of the grace period.
         """
-        is_early = self._spare_s(member.address, now) > 0
+        is_early = self._longest_wait_s(member.address, now) > 0
         return member.suspicion.is_disputed and reason != _REFUSED and is_early
 
-    def _spare_s(self, member: Address, now: float) -> float:
-        """Return how much time a silent member has left, beyond what one more probe and its relays need."""
-        needed_s = 2 * self._settings.current.suspicion.silent_s
-        return max(0.0, self._silence_deadline(member, now) - now - needed_s)
+    def _longest_wait_s(self, member: Address, now: float) -> float:
+        """Return how long a pause or a probe may take early in the grace period, and 0 near its end.
+
+        The end is reserved for one more probe and its relays.
+        """
+        reserved_s = 2 * self._settings.current.suspicion.silent_s
+        spare_s = max(0.0, self._silence_deadline(member, now) - now - reserved_s)
+        return min(spare_s, self.congestion.grace_s / 2)
 
     def _has_timed_out(self, member: Member, now: float) -> bool:
         """Return whether a member's probes have been refused, unanswered or reset for long enough."""
@@ -375,8 +380,7 @@ class FailureDetector:
         settings = self._settings.current
         under_load_s = self.congestion.allowance_s / 2
         if reason != _REFUSED and self._seems_overloaded(member):  # all nodes may be probing it
-            longest_s = min(self._spare_s(member, now), self.congestion.grace_s / 2)
-            under_load_s = max(under_load_s, self._rng.uniform(0, longest_s))
+            under_load_s = max(under_load_s, self._rng.uniform(0, self._longest_wait_s(member, now)))
         if reason == _TIMEOUT:  # leave time for an ack to arrive first
             return max(self.timeouts.probe_jitter_s(now), under_load_s)
         if reason == _REFUSED:  # not longer behind a firewall, because each failure asks the relays again

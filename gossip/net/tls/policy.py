@@ -158,12 +158,11 @@ class TlsPolicy:
     def client_handshake(self, sock: socket.socket, peer: Address, deadline: float) -> TlsConnection:
         """Handshake with `peer`, and verify that its certificate covers its IP. Raise TlsError or OSError."""
         connection = TlsConnection(sock, self._identity, is_server=False)
-        until = min(deadline, monotonic() + self.settings.handshake_timeout_s)
-        connection.settimeout(until - monotonic())
+        connection.settimeout(deadline - monotonic())  # giving up sooner would waste a busy listener's work
         connection.handshake()
         try:
             self._verify_not_revoked(connection)
-            self._verify_host(connection.certificate, peer.host, until)
+            self._verify_host(connection.certificate, peer.host, deadline)
         except TlsError:
             with suppress(OSError):
                 sock.sendall(

@@ -126,7 +126,7 @@ def test_a_peer_that_answers_with_rubbish_fails_the_handshake(
     assert re.match(detail, result.detail or "")
 
 
-def test_a_peer_that_never_ends_its_handshake_is_given_up_after_handshake_timeout_s(
+def test_a_peer_that_never_ends_its_handshake_is_given_up_when_the_request_times_out(
     ours: TlsSettings,
 ) -> None:
     began = time.monotonic()
