@@ -23,7 +23,9 @@ in TCP's congestion avoidance: a node that sends little gets the CPU promptly, e
 Failure detection never waits for the window and ignores peer delay, so a member cannot slow it down by
 replying late. It depends on local delay alone, through the *allowance*: extra time, which is 0 unless this
 node's own host is overloaded. The allowance lengthens the death timeout, spreads out the probes that
-suspicions trigger, extends the life of a refutation, and delays the next dial after a failed one.
+suspicions trigger, extends the life of a refutation, and delays the next dial after a failed one. It also
+limits how often the node begins to check a member, because on a saturated host most suspicions are false and
+each check causes more of them.
 
 An overloaded listener *sheds* load: it closes new connections before the TLS handshake. That halves the
 window, and the request is repeated with back-off instead of counting against the peer. Anybody can close a
@@ -45,6 +47,7 @@ from typing import NamedTuple
 from gossip.core.backoff import backoff_s, jitter
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.detection.peer_median import PeerMedian
+from gossip.core.rate_limit import RateLimit
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 
@@ -73,6 +76,7 @@ _HARMLESS_DELAY_S = 0.1  # local delay that does not affect failure detection
 # An overload lasts longer in a large cluster, and a mostly idle node sees it only in some of its timers.
 _MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S, _MAX_HALF_LIFE_S = 5.0, 0.2, 20.0
 _MAX_ALLOWANCE_S = 25.0
+_CHECK_BURST = 2  # checks of members that an overloaded node may begin at once
 _NODES_PER_GRACE_PERIOD, _MAX_GRACE_PERIODS = 20, 5  # a period is `suspicion.silent_s`
 
 _MAX_EXCUSED_SHEDS = 5  # consecutive ones, per peer
@@ -114,6 +118,7 @@ class CongestionControl:
         self._is_backlogged = False
         self._rounds_without_pull = 0
         self._sheds: dict[Address, _Sheds] = {}
+        self._checks = RateLimit(_CHECK_BURST)
 
     # Measuring.
 
@@ -247,6 +252,10 @@ class CongestionControl:
         """
         excess_s = max(0.0, self._peak_delay_s - _HARMLESS_DELAY_S)
         return min(_MAX_ALLOWANCE_S, excess_s * self._cluster_size / 2)
+
+    def try_check(self, now: float) -> bool:
+        """Return whether a suspicion's first probe, or a probe for a peer, may begin now, and count it."""
+        return not self.allowance_s or self._checks.try_take(None, self.allowance_s / 2, now)
 
     @property
     def grace_s(self) -> float:

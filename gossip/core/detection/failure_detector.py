@@ -181,6 +181,14 @@ class FailureDetector:
         times = (member.suspicion.next_probe_at for member in self._suspected.values())
         return min((at for at in times if at > after), default=inf)
 
+    def admit_probe(self, member: Address, now: float) -> bool:
+        """Return whether a due probe may start. Otherwise postpone it, because this host is overloaded."""
+        suspicion = self._suspected[member].suspicion
+        if suspicion.failing_since is not None or self.congestion.try_check(now):
+            return True
+        suspicion.next_probe_at = now + jitter(self.congestion.allowance_s / 2, 0.5, self._rng)
+        return False
+
     def mark_probe_started(self, member: Address) -> None:
         """Schedule no further probe of a suspected member until the one in flight has a result."""
         self._suspected[member].suspicion.next_probe_at = inf

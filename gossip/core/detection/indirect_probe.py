@@ -206,11 +206,12 @@ class IndirectProbes:
         if self._streams.ids_for_peer(target):
             self._relay(target, out, now)
         elif self._can_reach(target):
-            if self._membership.detector.is_in_doubt(target) or not may_ask(target):  # that may fetch the ack
+            detector = self._membership.detector
+            if detector.is_in_doubt(target) or not may_ask(target):  # a probe may fetch the ack
                 self._defer_probe(target, now.mono)
             elif self._take_probe_budget(target, now.mono):
-                self._defer_probe(target, now.mono)  # for the nonces that do not fit
-                return True
+                self._defer_probe(target, now.mono)  # for the nonces that do not fit, or that have to wait
+                return detector.congestion.try_check(now.mono)
         return False
 
     def next_due(self) -> float:

@@ -217,6 +217,8 @@ class RequestScheduler:
         for peer in select_probe_targets(due, probing, len(self._open), slots):
             if not self.may_open(peer):
                 break
+            if not detector.admit_probe(peer, now.mono):
+                continue
             is_legacy = table.members[peer].protocol is PeerProtocol.LEGACY
             timeout_s = 0.0 if is_legacy else detector.probe_timeout_s(peer, now.mono)
             request = self.open(peer, RequestPurpose.PROBE, now, self._probe_payload(peer), timeout_s)

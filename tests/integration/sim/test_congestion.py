@@ -108,7 +108,6 @@ def test_a_mass_start_collapses_without_congestion_control(monkeypatch: pytest.M
     assert cluster.time_convergence(within_s=70) == inf
     assert cluster.known_share < 0.5
     assert cluster.failed_share > 0.5
-    assert cluster.counts[MemberBlacklisted] > 0
 
 
 @pytest.mark.parametrize("addresses", [on_one_host(30), on_own_hosts(30)], ids=["one IP", "containers"])

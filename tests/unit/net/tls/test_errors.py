@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from gossip.core.settings import TlsSettings
+from gossip.core.settings import PullSettings, TlsSettings
 from gossip.core.wire.reply import RequestFailure
 from gossip.net.tls import certificate_hosts
 from gossip.net.tls.certificates import verification_error
 from gossip.net.tls.identity import load_identity
+from tests.support.daemons import pull_once
 from tests.support.peers import ON_LOOPBACK, Behaviour, FakePeer, discard_until_closed, reset, until
 from tests.support.tls import (
     HOST,
@@ -131,8 +132,11 @@ def test_a_peer_that_never_ends_its_handshake_is_given_up_when_the_request_times
 ) -> None:
     began = time.monotonic()
     with FakePeer(lambda conn, peer: peer.hold()) as peer:
-        assert TlsParty(with_short_handshake(ours)).pull(peer.address) == RequestFailure("timeout")
-        assert time.monotonic() - began > 0.25
+        tls = TlsParty(with_short_handshake(ours)).tls  # that limit is for inbound connections
+        assert pull_once(peer.address, PullSettings(pull_timeout_s=0.6), None, tls=tls) == RequestFailure(
+            "timeout"
+        )
+        assert time.monotonic() - began > 0.55
 
 
 @pytest.mark.parametrize("ends", [lambda conn: None, reset])
