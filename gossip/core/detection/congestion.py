@@ -24,8 +24,8 @@ Failure detection never waits for the window and ignores peer delay, so a member
 replying late. It depends on local delay alone, through the *allowance*: extra time, which is 0 unless this
 node's own host is overloaded. The allowance lengthens the death timeout, spreads out the probes that
 suspicions trigger, extends the life of a refutation, and delays the next dial after a failed one. It also
-limits how often the node begins to check a member, because on a saturated host most suspicions are false and
-each check causes more of them.
+limits the rate of first probes, because on a saturated host most suspicions are false, and each failed probe
+causes more of them.
 
 An overloaded listener *sheds* load: it closes new connections before the TLS handshake. That halves the
 window, and the request is repeated with back-off instead of counting against the peer. Anybody can close a
@@ -76,7 +76,7 @@ _HARMLESS_DELAY_S = 0.1  # local delay that does not affect failure detection
 # An overload lasts longer in a large cluster, and a mostly idle node sees it only in some of its timers.
 _MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S, _MAX_HALF_LIFE_S = 5.0, 0.2, 20.0
 _MAX_ALLOWANCE_S = 25.0
-_CHECK_BURST = 2  # checks of members that an overloaded node may begin at once
+_FIRST_PROBE_BURST = 2  # of an overloaded node
 _NODES_PER_GRACE_PERIOD, _MAX_GRACE_PERIODS = 20, 5  # a period is `suspicion.silent_s`
 
 _MAX_EXCUSED_SHEDS = 5  # consecutive ones, per peer
@@ -118,7 +118,7 @@ class CongestionControl:
         self._is_backlogged = False
         self._rounds_without_pull = 0
         self._sheds: dict[Address, _Sheds] = {}
-        self._checks = RateLimit(_CHECK_BURST)
+        self._first_probes = RateLimit(_FIRST_PROBE_BURST)
 
     # Measuring.
 
@@ -253,9 +253,9 @@ class CongestionControl:
         excess_s = max(0.0, self._peak_delay_s - _HARMLESS_DELAY_S)
         return min(_MAX_ALLOWANCE_S, excess_s * self._cluster_size / 2)
 
-    def try_check(self, now: float) -> bool:
-        """Return whether a suspicion's first probe, or a probe for a peer, may begin now, and count it."""
-        return not self.allowance_s or self._checks.try_take(None, self.allowance_s / 2, now)
+    def try_first_probe(self, now: float) -> bool:
+        """Return whether a suspicion's first probe may begin now, and count it if so."""
+        return not self.allowance_s or self._first_probes.try_take(None, self.allowance_s / 2, now)
 
     @property
     def grace_s(self) -> float:

@@ -184,7 +184,7 @@ class FailureDetector:
     def admit_probe(self, member: Address, now: float) -> bool:
         """Return whether a due probe may start. Otherwise postpone it, because this host is overloaded."""
         suspicion = self._suspected[member].suspicion
-        if suspicion.failing_since is not None or self.congestion.try_check(now):
+        if suspicion.failing_since is not None or self.congestion.try_first_probe(now):
             return True
         suspicion.next_probe_at = now + jitter(self.congestion.allowance_s / 2, 0.5, self._rng)
         return False

@@ -210,8 +210,8 @@ class IndirectProbes:
             if detector.is_in_doubt(target) or not may_ask(target):  # a probe may fetch the ack
                 self._defer_probe(target, now.mono)
             elif self._take_probe_budget(target, now.mono):
-                self._defer_probe(target, now.mono)  # for the nonces that do not fit, or that have to wait
-                return detector.congestion.try_check(now.mono)
+                self._defer_probe(target, now.mono)  # for the nonces that do not fit
+                return True
         return False
 
     def next_due(self) -> float:

@@ -189,6 +189,27 @@ def test_a_member_that_sheds_does_not_delay_the_death_of_another() -> None:
     assert world.blacklisted() == {B: "timeout"}
 
 
+def test_an_overloaded_node_begins_few_probes_at_a_time_but_finds_every_death():
+    world = NodeHarness(tls=TLS, streams={"dialled": 0})
+    world.admit(*PEERS)
+    world.tick()
+    congestion = world.node.membership.detector.congestion
+    for _ in range(6):
+        world.mono += 0.1
+        congestion.observe_timer_lag(0.5, world.mono)
+    outs = [world.node.handle_dial_failure(peer, world.now) for peer in PEERS]
+    began = world.mono
+    world.failing = dict.fromkeys(PEERS, TIMED_OUT)
+    world.requests.clear()
+    spread_s = congestion.allowance_s / 2
+    for out in outs:
+        world.apply_output(out)
+    world.run(90)
+    probed = {each.peer for at, each in world.requests if each.purpose == "check" and at < began + spread_s}
+    assert 2 <= len(probed) <= 4
+    assert set(world.blacklisted()) == set(PEERS)
+
+
 def world_with_candidates(candidates: list[Address], failure: RequestFailure, seed: int = 1) -> NodeHarness:
     """Return a node to which the member A has just reported candidates, whose probes fail."""
     world = NodeHarness(seed, tls=TLS)
