@@ -49,7 +49,7 @@ _SLOWEST = """
     integration/sim/test_honest_clusters e2e/demo/test_demo e2e/client/test_examples e2e/shell/test_prompt
     e2e/net/test_tls_migration e2e/monitoring/test_prometheus_grafana e2e/shell/test_session
     e2e/health/test_starting e2e/health/test_scopes unit/log/ship/test_shipper unit/alerts/test_budget
-    unit/net/test_stream integration/testing/test_world
+    unit/net/test_stream integration/testing/test_world unit/log/ship/test_stream_shipper
 """
 _BROWSER = """
     e2e/web/test_ring_page e2e/web/test_real_lesson e2e/web/test_demo_site e2e/web/test_cluster_page

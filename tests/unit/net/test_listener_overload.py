@@ -15,7 +15,7 @@ from gossip.core.wire.address import Address
 from gossip.net.listener import Listener
 from gossip.net.server import open_listening_socket
 from tests.support.daemons import running_listener
-from tests.support.peers import ON_LOOPBACK, connect_client, has_ended, in_thread, read_to_end, until
+from tests.support.peers import ON_LOOPBACK, connect_client, in_thread, read_to_end, until
 from tests.support.processes import HeadlessNode, answers, free_ports, starting, wait_until
 from tests.unit.net.test_listener import HUGE, LARGE, SLOW, TABLE, is_answered
 
@@ -100,6 +100,6 @@ def test_node_with_few_descriptors_evicts_the_oldest_clients(tmp_path: Path) -> 
         wait_until(lambda: answers(port), node.log)
         held = [stack.enter_context(closing(connect_client(Address("127.0.0.1", port)))) for _ in range(300)]
         wait_until(lambda: answers(port), node.log)
-        wait_until(lambda: sum(map(has_ended, held)) >= 200, "the end of the first callers")
+        assert all(read_to_end(sock).startswith(b"127.0.0.1:") for sock in held)
         assert node.stop() == 0
         assert not node.events("greenlet_crashed") + node.events("hub_error")

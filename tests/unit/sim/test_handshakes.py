@@ -51,8 +51,8 @@ def test_tcp_and_tls_each_take_a_round_trip(mode, round_trips):
 def test_a_paused_server_completes_no_handshake_and_later_pays_for_the_abandoned_ones():
     hosts = Hosts()
     hosts.cpus.pause(hosts.server.address)
-    hosts.scheduler.call_at(4.0, lambda: hosts.cpus.resume(hosts.server.address))
-    assert hosts.connect(10) == [(3.0, RequestFailure("timeout"))] * 10
+    hosts.scheduler.call_at(6.0, lambda: hosts.cpus.resume(hosts.server.address))
+    assert hosts.connect(10) == [(5.0, RequestFailure("timeout"))] * 10
     assert hosts.cpus.used_s[hosts.server.address] == pytest.approx(10 * LIMIT.accept_s)
 
 

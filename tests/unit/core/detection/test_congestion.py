@@ -193,6 +193,7 @@ def test_an_overloaded_node_begins_few_probes_at_a_time_but_finds_every_death():
     world = NodeHarness(tls=TLS, streams={"dialled": 0})
     world.admit(*PEERS)
     world.tick()
+    world.reply_to_all()
     congestion = world.node.membership.detector.congestion
     for _ in range(6):
         world.mono += 0.1
