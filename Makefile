@@ -2,7 +2,7 @@
 # make run    a live demo cluster with a shell (ARGS="--nodes 9 --liars 2" is passed on)
 # make lesson  a browser lesson on gossip and the effect of false reports (ARGS=--real shows simulated nodes)
 # make test   the tests, except the slow ones (ARGS=tests/e2e/web runs all of those named)
-# make test-slow  the tests of browsers, whole deployments, long simulations and the tools
+# make test-slow  the tests of browsers, whole deployments, released versions, long simulations and the tools
 # make test-quick  the tests of the core, and of each module that differs from main (or from another commit: SINCE=HEAD)
 # make test-portable  rerun some tests without Linux-only features, emulating macOS (tests/support/portable/)
 # make check  lint, types, tests; CI runs the tests with two Pythons, as an ordinary user (.ci/run)
@@ -42,7 +42,7 @@ run: $(VENV)/.installed
 lesson: $(VENV)/.installed
 	@$(BIN)/python gossipd.py lesson $(ARGS)
 
-# Use seven processes, because many tests mostly wait. A module's tests stay together, as they may share a cluster.
+# Use six processes, because many tests mostly wait. A module's tests stay together, as they may share a cluster.
 # Bytecode is compiled first and cached, regardless of the environment: otherwise each of the hundreds of nodes that
 # the tests start would compile it again.
 test: SELECTION = $(if $(findstring tests/,$(ARGS)),,-m "not slow")
@@ -50,7 +50,7 @@ test-slow: SELECTION = -m slow
 test test-slow: $(VENV)/.installed-dev
 	@echo "testing: about five minutes on two cores ..."
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m compileall -q -j 0 -x test_ gossip tools tests
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -n 7 --dist loadfile --no-loadscope-reorder \
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -n 6 --dist loadfile --no-loadscope-reorder \
 		$(SELECTION) $(ARGS)
 
 # The core's tests always run, and load no gevent because the shared fixtures are left out. tools/select_tests.py

@@ -13,6 +13,8 @@ from gossip import Cluster
 from tests.compat.released_version import ALL_RELEASED, FOLDER, Released, run_there
 from tests.support.processes import HOST, HeadlessNode, Node, Spawn, free_ports, settings, wait_until
 
+pytestmark = pytest.mark.slow
+
 Seen = dict[str, tuple[int, dict[str, str], str]]
 
 each_released = pytest.mark.parametrize("released", ALL_RELEASED, ids=lambda kind: kind.commit)

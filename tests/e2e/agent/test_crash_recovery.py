@@ -37,6 +37,8 @@ from tests.support.processes import (
     wait_until,
 )
 
+pytestmark = pytest.mark.slow
+
 VICTIMS, LIVES = 2, 25  # 50 kills, on two nodes in parallel, because most of the time is Python's start-up
 BURST = 60  # more than the number of future timestamps that one save reserves
 # Bursts push timestamps ahead of the clock, and each restart adds to that: let peers accept them.
