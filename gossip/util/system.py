@@ -26,6 +26,7 @@ _IP_BIND_ADDRESS_NO_PORT = 24  # linux/in.h
 _SO_NWRITE = 0x1024  # sys/socket.h of macOS
 _FIONWRITE = 0x4004_6677  # sys/filio.h of FreeBSD
 _FILES_MACOS = 10_240  # macOS reports an infinite hard limit, but rejects more than OPEN_MAX
+_native_poll = get_original("select", "poll")  # gevent's version would switch greenlets
 
 
 def try_setsockopt(sock: Any, level: int, option: int, value: int) -> None:
@@ -78,7 +79,7 @@ def has_peer_closed(sock: Any) -> bool:
 
     Only Linux detects this at once. Other systems report it later.
     """
-    poller = get_original("select", "poll")()
+    poller = _native_poll()
     poller.register(sock.fileno(), _POLLRDHUP)
     return bool(poller.poll(0))
 

@@ -46,6 +46,16 @@ class TlsListener(Listener):
         # accepted and after it is admitted or shed, and a late answer looks like a death.
         self._admission = HandshakeAdmission(max_wait_s=tls.settings.handshake_timeout_s / 6)
 
+    def do_handle(self, sock: socket.socket, address: tuple[Any, ...]) -> None:
+        """Drop a TLS client that has given up, or let gevent spawn the handler. Runs in the event loop.
+
+        After a pause, the backlog is full of such clients, and each would delay the others in the queue.
+        """
+        if _is_abandoned_handshake(sock):
+            sock.close()
+        else:
+            super().do_handle(sock, address)
+
     def handle(self, sock: socket.socket, address: tuple[Any, ...]) -> None:
         """Detect the client's protocol and serve it, or reject the client and log the reason."""
         host = client_ip(address)
@@ -112,6 +122,14 @@ class TlsListener(Listener):
         if is_complete:
             connection.send_last(b"")
         return is_complete
+
+
+def _is_abandoned_handshake(sock: socket.socket) -> bool:
+    """Return whether a client has begun a handshake and then closed. This never blocks."""
+    try:
+        return has_peer_closed(sock) and (peek(sock, 0.0) or b"").startswith(_HANDSHAKE)
+    except OSError:  # reset
+        return True
 
 
 def _plaintext_client_error(first: bytes | None, waited_s: float) -> TlsError:

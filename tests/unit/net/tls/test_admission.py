@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import gevent
 import pytest
 from gevent import socket
 from gevent.event import Event
+from gevent.monkey import get_original
 
 from gossip.core.wire.reply import RequestFailure
 from gossip.net.tls import admission
@@ -102,3 +104,19 @@ def test_a_shed_request_is_a_timeout_and_is_not_repeated_in_plain_text(
     (refused,) = server.refusals()
     assert refused.reason == "tls_handshake"
     assert refused.detail == "this node is overloaded: the handshake could not begin within 0.05 s"
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems do not report a close behind unread data")
+def test_a_client_that_has_given_up_is_neither_queued_nor_logged(tmp_path, monkeypatch):
+    monkeypatch.setattr(admission, "HANDSHAKES_MAX", 0)  # every queued client is shed
+    server = TlsParty(with_short_handshake(write_tls_files(tmp_path / "n1")))
+    with running_tls_listener(server, pytest.fail) as address:
+        native = get_original("socket", "SocketType")()  # never yields, so the client stays in the backlog
+        native.connect((address.host, address.port))
+        native.sendall(b"\x16")  # the first byte of a ClientHello
+        native.shutdown(socket.SHUT_WR)
+        with socket.socket(fileno=native.detach()) as client:
+            client.settimeout(WAIT_TIMEOUT_S)
+            with pytest.raises(ConnectionResetError):  # closed without reading
+                client.recv(1)
+    assert server.refusals() == []
