@@ -25,6 +25,7 @@ RECOVERY_S = 30.0
 _VERDICT_S = 10.0  # a verdict may rest on what happened this long ago
 _FLAPPING_S = 300.0 + RECOVERY_S  # a rejoin counts for five minutes, and follows its repair
 _READINESS_S = 60.0
+_FIRST_CONTACT_S = 5.0  # a new member may need this long to connect in turn
 _CLOCK_MEMORY_S = 150.0  # a node may remember a peer's clock for this long
 _POLL_S = 1.0
 
@@ -55,6 +56,8 @@ class PropertyChecker:
         self._world = cluster.world
         self._violations: list[Violation] = []
         self._unready: set[int] = set()  # already reported
+        self._added_at: dict[tuple[int, int], float] = {}  # by observer and member
+        self._world.observe(self._note_addition, ev.MemberAdded)
         self._world.observe(self._check_accuracy, ev.MemberBlacklisted)
         self._world.observe(self._check_flapping, ev.MemberFlapping)
         self._world.call_at(_POLL_S, self._poll_readiness)
@@ -199,6 +202,11 @@ class PropertyChecker:
             text = f"node {observer} marks node {member} as flapping after a fault of its own"
             self._report("blame", observer, member, text)
 
+    def _note_addition(self, sim_node: SimNode, event: ev.Event, now: float) -> None:
+        assert isinstance(event, ev.MemberAdded)
+        numbers = self._cluster.numbers
+        self._added_at[numbers[sim_node.address], numbers[event.member]] = now
+
     def _poll_readiness(self) -> None:
         """Check the nodes whose status makes `/readyz` fail, and schedule the next poll."""
         self._world.call_at(self._world.now + _POLL_S, self._poll_readiness)
@@ -213,14 +221,18 @@ class PropertyChecker:
         """Report an unready node that was healthy for `_READINESS_S`, once.
 
         It must list a peer that was healthy and linked to it for as long, and at least as many such peers as
-        there were wrong clocks recently. The right clocks, including its own, are then the majority.
+        there were wrong clocks recently. The right clocks, including its own, are then the majority. A peer
+        counts once it has been listed for `_FIRST_CONTACT_S`.
         """
         node = self._cluster.numbers[sim_node.address]
         period = self._look_back(_READINESS_S)
         if node in self._unready or node in period.faulty:
             return
+        listed_by = self._world.now - _FIRST_CONTACT_S
         healthy = [
-            peer for peer in self._list_members(sim_node) - period.faulty if period.is_linked(node, peer)
+            peer
+            for peer in self._list_members(sim_node) - period.faulty
+            if period.is_linked(node, peer) and self._added_at.get((node, peer), -inf) <= listed_by
         ]
         wrong_clocks = self._look_back(_CLOCK_MEMORY_S).wrong_clocks - {node}
         if len(healthy) >= max(1, len(wrong_clocks)):

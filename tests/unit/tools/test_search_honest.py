@@ -6,7 +6,7 @@ import pytest
 
 from gossip.core.detection.self_check import SelfCheck
 from gossip.core.effects import Output
-from gossip.core.events import MemberBlacklisted, MemberFlapping
+from gossip.core.events import MemberAdded, MemberBlacklisted, MemberFlapping
 from gossip.core.node import Node
 from tools import search
 from tools.search_honest.cluster import HonestCluster
@@ -76,6 +76,15 @@ def test_only_healthy_nodes_must_be_ready(monkeypatch):
     monkeypatch.setattr(SelfCheck, "is_reachable", False)
     violations = check_plan(Plan(nodes=3, faults=(WrongClock((3,), 0, offset_s=300),)))
     assert {(each.property, each.observer) for each in violations} == {("blame", 1), ("blame", 2)}
+
+
+def test_a_new_member_gets_five_seconds_to_connect(monkeypatch):
+    monkeypatch.setattr(SelfCheck, "is_reachable", False)
+    cluster = HonestCluster(Plan(nodes=2))
+    added_at = []
+    cluster.world.observe(lambda _node, _event, now: added_at.append(now), MemberAdded)
+    first, *_ = PropertyChecker(cluster).run()
+    assert 5 <= first.at_s - added_at[0] <= 6
 
 
 @pytest.mark.parametrize(
