@@ -51,6 +51,8 @@ async def asgi(scope, receive, send):
 GUNICORN = "gunicorn --workers 2 --bind 127.0.0.1:{port} program:wsgi"
 PRELOAD, GEVENT = f"{GUNICORN} --preload", f"{GUNICORN} --preload --worker-class gevent"
 UWSGI = "uwsgi --http-socket 127.0.0.1:{port} -w program:wsgi --master --processes 2 --enable-threads"
+# By default, uWSGI forks without the GIL, so a worker hangs if any thread of the master holds it just then.
+UWSGI_PRELOAD = f"{UWSGI} --py-call-uwsgi-fork-hooks"
 # And how many nodes each has.
 SERVERS = {
     GUNICORN: 2,
@@ -148,7 +150,7 @@ def test_stopped_server_leaves_instead_of_dying(
         assert reported_members == {MemberLeft(each) for each in nodes}
 
 
-@pytest.mark.parametrize("command", [PRELOAD, GEVENT, UWSGI])
+@pytest.mark.parametrize("command", [PRELOAD, GEVENT, UWSGI_PRELOAD])
 def test_workers_of_a_preloaded_app_see_the_current_members(
     command: str, tmp_path: Path, programs: Path, seed: Cluster
 ) -> None:
