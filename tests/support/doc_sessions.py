@@ -61,14 +61,16 @@ def steps_of(page: Path) -> list[Step]:
 def typed_steps(text: str) -> list[Step]:
     """Return what a text says to type, with free ports; numbers may differ in what comes.
 
-    What is typed at a node's own prompt goes to the first node of the text.
+    What is typed at a node's own prompt goes to the first node of the text. In a line that begins with `...`,
+    numbers must match, so that a test can wait for `... 3 members ...`.
     """
     text = with_free_ports(text)
     node = re.search(r"127\.0\.0\.1:\d+", text)
     steps = []
     for prompt, typed, shown in _TYPED.findall(text):
         at_node = f"gossipd call {typed} --socket {node and node[0]}"
-        lines = [_NUMBER.sub("...", line.removeprefix("    ")) for line in shown.splitlines()]
+        lines = [line.removeprefix("    ") for line in shown.splitlines()]
+        lines = [line if line.startswith("...") else _NUMBER.sub("...", line) for line in lines]
         steps.append(Step(typed if prompt == "$" else at_node, lines or ["..."]))
     return steps
 
