@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import os
 import pty
+import shutil
 import signal
 import subprocess
 import sys
@@ -66,7 +67,7 @@ _POLL_S = 0.05  # also the timing error for logs without exact timestamps
 _SETTLE_S = 10.0
 _MASS_START_S = 50.0
 _MASS_START_POLL_S = 0.5
-_MASS_START_TIMEOUT_S = 600.0
+_MASS_START_TIMEOUT_S = 1200.0
 # During overload, each node runs in one of _PARTS turns.
 _OVERLOAD_S = 20.0
 _PARTS = 10
@@ -105,6 +106,7 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--rest-s", type=float, default=20.0, metavar="S", help="idle time (default 20)")
     start = "how many nodes start within 50 s; they need 50 MiB each, and several minutes for each system"
     add("--start", type=int, default=200, metavar="N", help=f"{start}; 0 leaves that out (default 200)")
+    add("--keep-logs", type=Path, metavar="DIR", help="copy each mass start's logs to a new directory in DIR")
     only = parser.add_mutually_exclusive_group().add_argument
     only("--only-mass-start", action="store_true", help="measure only the mass start, and only of gossipd")
     detection = (
@@ -169,7 +171,7 @@ def _measure_mass_starts(args: argparse.Namespace, directory: Path) -> Iterator[
     options = write_credentials(directory)
     for mode in args.modes:
         system = gossipd_system(mode, options[mode])
-        yield RaceResult(system, args.start, _run_mass_start(system, args.start))
+        yield RaceResult(system, args.start, _run_mass_start(system, args))
 
 
 def _measure_systems(args: argparse.Namespace, directory: Path) -> Iterator[RaceResult]:
@@ -189,7 +191,7 @@ def _measure_systems(args: argparse.Namespace, directory: Path) -> Iterator[Race
             yield _run_all_scenarios(system, first, args)
             yield from released
         elif args.start:
-            yield RaceResult(system, first, _run_mass_start(system, args.start))
+            yield RaceResult(system, first, _run_mass_start(system, args))
     for system in rivals:
         yield _run_all_scenarios(system, first, args)
     for size in others:
@@ -203,7 +205,7 @@ def _run_all_scenarios(system: SystemUnderTest, size: int, args: argparse.Namesp
     if system.shell_command is not None:
         measurements["shell_rss_mib"] = [measure_shell_memory(system.shell_command) / 2**20]
     if args.start:
-        measurements |= _run_mass_start(system, args.start)
+        measurements |= _run_mass_start(system, args)
     return RaceResult(system, size, measurements)
 
 
@@ -213,10 +215,15 @@ def _run_lifecycle(system: SystemUnderTest, size: int, args: argparse.Namespace)
     return measure_lifecycle(system, size, args.changes, args.deaths, args.rest_s, Random())
 
 
-def _run_mass_start(system: SystemUnderTest, size: int) -> Measurements:
-    """Print a progress note, and run `measure_mass_start`."""
-    terminal.print_note(f"race: {system.name}, {size} nodes start within {_MASS_START_S:.0f} s ...")
-    return measure_mass_start(system, size)
+def _run_mass_start(system: SystemUnderTest, args: argparse.Namespace) -> Measurements:
+    """Print a progress note, and run `measure_mass_start` as the command line says."""
+    terminal.print_note(f"race: {system.name}, {args.start} nodes start within {_MASS_START_S:.0f} s ...")
+    logs = None
+    if args.keep_logs is not None:
+        args.keep_logs.mkdir(parents=True, exist_ok=True)
+        logs = Path(tempfile.mkdtemp(prefix="mass-start-", dir=args.keep_logs))
+        terminal.print_note(f"race: its logs go to {logs}")
+    return measure_mass_start(system, args.start, logs)
 
 
 # The scenarios.
@@ -299,12 +306,13 @@ def _discard_output(output: RawIOBase, duration_s: float) -> None:
             output.read(4096)
 
 
-def measure_mass_start(system: SystemUnderTest, size: int) -> Measurements:
+def measure_mass_start(system: SystemUnderTest, size: int, keep_logs_in: Path | None = None) -> Measurements:
     """Start `size` nodes within 50 seconds, which saturates the host, and measure convergence and CPU time.
 
-    Then starve all nodes of CPU for a while, and measure how long they take to converge again.
+    Then starve all nodes of CPU for a while, and measure how long they take to converge again. The logs
+    of both phases are copied to the directory `keep_logs_in`, even if the run fails.
     """
-    with temporary_cluster(system, size) as (cluster, addresses):
+    with temporary_cluster(system, size, keep_logs_in) as (cluster, addresses):
         began = monotonic()
         for nth, address in enumerate(addresses):
             sleep(max(0.0, began + nth * _MASS_START_S / size - monotonic()))
@@ -505,8 +513,13 @@ class RaceCluster:
 
 
 @contextmanager
-def temporary_cluster(system: SystemUnderTest, size: int) -> Iterator[tuple[RaceCluster, list[str]]]:
-    """Yield an empty cluster and `size` free addresses for its nodes. Kill all nodes when the block ends."""
+def temporary_cluster(
+    system: SystemUnderTest, size: int, keep_logs_in: Path | None = None
+) -> Iterator[tuple[RaceCluster, list[str]]]:
+    """Yield an empty cluster and `size` free addresses for its nodes.
+
+    When the block ends, kill all nodes, and copy their output to the directory `keep_logs_in`, if given.
+    """
     with tempfile.TemporaryDirectory(prefix="gossipd-race-") as directory:
         cluster = RaceCluster(system, Path(directory))
         try:
@@ -516,6 +529,9 @@ def temporary_cluster(system: SystemUnderTest, size: int) -> Iterator[tuple[Race
                 node.kill()
             for node in cluster.nodes.values():
                 node.wait()
+            if keep_logs_in is not None:
+                for path in (*Path(directory).glob("*.log"), *Path(directory).glob("*.err")):
+                    shutil.copy(path, keep_logs_in)
 
 
 if __name__ == "__main__":

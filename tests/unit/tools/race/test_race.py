@@ -233,7 +233,10 @@ def test_the_lifecycle_is_measured_with_three_real_nodes(monkeypatch: pytest.Mon
 def test_a_mass_start_is_measured(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name, value in (("_MASS_START_S", 1.0), ("_OVERLOAD_S", 1.0), ("_SETTLE_S", 0.0)):
         monkeypatch.setattr(runner, name, value)
-    mass_start = measure_mass_start(gossipd_system("passes", write_credentials(tmp_path)["passes"]), 3)
+    logs = tmp_path / "logs"
+    logs.mkdir()
+    mass_start = measure_mass_start(gossipd_system("passes", write_credentials(tmp_path)["passes"]), 3, logs)
+    assert ['"event":"member_added"' in path.read_text() for path in logs.glob("*.log")] == [True] * 3
     assert 0 <= mass_start["crowd_failed"][0] < 1
     assert (
         0 < mass_start["crowd_joined"][0] < inf
