@@ -215,20 +215,20 @@ class PropertyChecker:
             if status.clock_ahead_s is not None:
                 self._check_unready(sim_node, f"it finds its clock {status.clock_ahead_s:+.0f} s off")
             elif not status.is_reachable:
-                self._check_unready(sim_node, "it finds that no member connects to it")
+                self._check_unready(sim_node, "it finds that no member connects to it", _FIRST_CONTACT_S)
 
-    def _check_unready(self, sim_node: SimNode, why: str) -> None:
+    def _check_unready(self, sim_node: SimNode, why: str, listed_for_s: float = 0.0) -> None:
         """Report an unready node that was healthy for `_READINESS_S`, once.
 
         It must list a peer that was healthy and linked to it for as long, and at least as many such peers as
         there were wrong clocks recently. The right clocks, including its own, are then the majority. A peer
-        counts once it has been listed for `_FIRST_CONTACT_S`.
+        counts once it has been listed for `listed_for_s`.
         """
         node = self._cluster.numbers[sim_node.address]
         period = self._look_back(_READINESS_S)
         if node in self._unready or node in period.faulty:
             return
-        listed_by = self._world.now - _FIRST_CONTACT_S
+        listed_by = self._world.now - listed_for_s
         healthy = [
             peer
             for peer in self._list_members(sim_node) - period.faulty
