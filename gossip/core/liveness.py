@@ -76,13 +76,19 @@ class LivenessExchange:
                 self._broadcaster.close_stream(stream_id, out, now)
 
     def _accept_refutation(self, member: Member, line: bytes, out: Output, now: Instant) -> None:
-        """End the suspicion of a member that has proved to be alive, unless it refuses connections."""
+        """End the suspicion of a member that has proved to be alive, unless it refuses connections.
+
+        On an overloaded host all members are slow, and a flood for each would make them slower still. So an
+        overloaded node forwards a refutation only along the path of the suspicion.
+        """
+        is_awaited = member.address in self._detector or self._indirect_probes.is_relaying(member.address)
         evidence = self._detector.handle_refutation(member, now.mono)
         if evidence is not None:
             out.events += self._membership.change_state(member.address, evidence, now)
             self._requests.cancel_liveness_probe(member.address, out)
             self._indirect_probes.handle_refutation(member.address, now)
-            self._broadcaster.broadcast(out, line)
+            if is_awaited or not self._detector.congestion.allowance_s:
+                self._broadcaster.broadcast(out, line)
 
     def ask_new_neighbour(self, stream_id: int, peer: Address, out: Output, now: Instant) -> None:
         """Send the open indirect probes on a new stream, because `peer` may reach the suspects."""

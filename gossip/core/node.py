@@ -208,17 +208,26 @@ class Node:
         """Handle a timer from a `Schedule` effect. Its lateness feeds the adaptive timeouts."""
         out = Output()
         late_s = now.mono - (self._next_round_at if timer is Timer.ROUND else self._wake_at)
-        self.membership.detector.observe_timer_lag(late_s, now.mono)
         self._refutations.observe_timer_lag(late_s)
-        if late_s > self._settings.current.streams.silent_s:
-            # Peers suspect this node, or have declared it dead. A new incarnation makes the latter retry.
-            self._broadcaster.broadcast(out, self._refutations.refute(now))
-            self._broadcaster.announce(out, now)
+        self._recover_from_pause(late_s, out, now)
+        self.membership.detector.observe_timer_lag(late_s, now.mono)
         if timer is Timer.ROUND:
             self._begin_round(out, now)
         else:
             self._wake_at = inf
         return self._finish(out, now)
+
+    def _recover_from_pause(self, late_s: float, out: Output, now: Instant) -> None:
+        """After a long pause, refute any suspicions, and make the peers that declared this node dead retry.
+
+        The latter takes a new incarnation, which every node must verify. So delays that are usual on an
+        overloaded host do not count, or each would cause more of them.
+        """
+        silent_s = self._settings.current.streams.silent_s
+        if late_s > silent_s:
+            self._broadcaster.broadcast(out, self._refutations.refute(now))
+        if late_s > silent_s + self.membership.detector.congestion.peak_delay_s:
+            self._broadcaster.announce(out, now)
 
     def _begin_round(self, out: Output, now: Instant) -> None:
         """Schedule the next round, expire old state, queue retries, and run anti-entropy with one peer."""

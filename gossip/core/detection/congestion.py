@@ -109,7 +109,7 @@ class CongestionControl:
         self._high_delays_s: deque[float] = deque(maxlen=_STEADY_SAMPLES)  # peer delays above the target
         self._lags: deque[float] = deque([0.0] * _LAG_SAMPLES, maxlen=_LAG_SAMPLES)
         self._last_timer_at = -inf
-        self._peak_delay_s = 0.0  # of local delay, as of the last timer
+        self.peak_delay_s = 0.0  # of local delay, as of the last timer
         self._delay_s = 0.0  # as of the last request that ended
         self._decreased_at = -inf
         self._congested_at = -inf  # when a reply last found this node congested
@@ -128,7 +128,7 @@ class CongestionControl:
             self._lags.append(late_s)
         half_life_s = min(_MAX_HALF_LIFE_S, max(_MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S * self._cluster_size))
         decay = 0.5 ** ((now - self._last_timer_at) / half_life_s)
-        self._peak_delay_s = max(self._local_delay_s, decay * self._peak_delay_s)
+        self.peak_delay_s = max(self._local_delay_s, decay * self.peak_delay_s)
         self._last_timer_at = now
 
     def observe_reply(self, peer: Address, began: float, now: float) -> None:
@@ -250,7 +250,7 @@ class CongestionControl:
 
         A suspect is probed by the whole cluster, so the allowance grows with the cluster's size.
         """
-        excess_s = max(0.0, self._peak_delay_s - _HARMLESS_DELAY_S)
+        excess_s = max(0.0, self.peak_delay_s - _HARMLESS_DELAY_S)
         return min(_MAX_ALLOWANCE_S, excess_s * self._cluster_size / 2)
 
     def try_first_probe(self, now: float) -> bool:

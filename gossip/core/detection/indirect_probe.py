@@ -183,9 +183,13 @@ class IndirectProbes:
         """Drop the nonce that a stream's peer sent before it accepted a refutation of `target`."""
         self._relays.get(target, {}).pop(stream_id, None)
 
+    def is_relaying(self, target: Address) -> bool:
+        """Return whether the nonce of any peer waits for an ack of `target`."""
+        return bool(self._relayed_nonces(target))
+
     def handle_refutation(self, target: Address, now: Instant) -> None:
         """Return to the waiting nonces later: peers that cannot judge the refutation still need an ack."""
-        if self._relayed_nonces(target):
+        if self.is_relaying(target):
             self._defer_probe(target, now.mono)
 
     def take_due_targets(self, now: Instant) -> list[Address]:
@@ -193,7 +197,7 @@ class IndirectProbes:
         due = [target for target, at in self._deferred.items() if at <= now.mono]
         for target in due:
             del self._deferred[target]
-        return [each for each in due if self._relayed_nonces(each) and each in self._membership.members]
+        return [each for each in due if self.is_relaying(each) and each in self._membership.members]
 
     def relay_deferred(
         self, target: Address, out: Output, now: Instant, may_ask: Callable[[Address], bool]

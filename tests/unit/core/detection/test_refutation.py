@@ -64,6 +64,20 @@ def test_after_a_long_pause_a_node_refutes_before_it_reads_any_accusation(late_s
     assert any(line.startswith(REFUTE) for line in sent) is refutes
 
 
+@pytest.mark.parametrize(
+    ("usual_lag_s", "late_s", "announces"), [(0.0, 2.75, True), (0.5, 4.25, False), (0.5, 4.75, True)]
+)
+def test_only_a_pause_that_is_unusual_for_the_host_causes_a_new_record(usual_lag_s, late_s, announces):
+    world = Accused()
+    for ago_s in (1, 0):
+        world.node.membership.detector.observe_timer_lag(usual_lag_s, world.mono - ago_s)
+    before = world.node.local_record
+    world.mono += late_s
+    sent = sent_lines(world.node.handle_timer(Timer.ROUND, world.now))[world.to_a]
+    assert sent[0].startswith(REFUTE)
+    assert world.node.local_record.supersedes(before) is announces
+
+
 def test_a_busy_seed_counts_the_accusation_of_a_client_that_it_has_not_verified():
     world = Accused()
     assert not world.refutes(world.to_a)
