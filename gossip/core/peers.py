@@ -81,6 +81,13 @@ class Suspicion(Struct):
 NO_SUSPICION = Suspicion(next_probe_at=inf, raised_at=-inf)  # shared, so never change it
 
 
+class NewKeyReport(Struct, frozen=True):
+    """A peer's unverified report that a member has another key."""
+
+    source: Address
+    at: float
+
+
 class Member(Struct):
     """A verified node in the member table."""
 
@@ -98,6 +105,8 @@ class Member(Struct):
     uptime: UptimeBound | None = None  # None until it has reported its uptime first-hand
     refutation_signed_at: float = -inf  # the earliest time at which it can have signed its last refutation
     refuted_at: float = -inf  # when a refutation last ended its suspicion
+    new_key_report: NewKeyReport | None = None  # the latest
+    new_key_reported_at: float = -inf  # when a second peer last repeated such a report
 
     @property
     def gossip_line(self) -> bytes:

@@ -1,6 +1,8 @@
 /* Only a recent refutation of the process that last answered the observer ends a suspicion, so malicious
    members delay a dead member's verdict by a bounded time (docs/internals/PROTOCOL.md, "Refutations").
-   A refutation that the observer cannot date only disputes a suspicion. Both kinds add a grace period.
+   A refutation that the observer cannot date only disputes a suspicion. Both kinds add a grace period,
+   and so do reports of a new key, which two malicious members can invent at any time (KEY_REPORTS). Those
+   also double the suspicion timeout.
 
    The target may crash, and restart once with the same key. In the worst case, it signs a refutation in every
    tick and only the attacker receives them. The attacker delivers any of them at any time, forges others, and
@@ -13,7 +15,8 @@
 #define AGE 2                   /* whole ticks within suspicion.silent_s */
 #define SLOW_MEMORY 5           /* ticks after a refutation in which the target seems overloaded */
 /* The ticks of failed probes until the target is dead. */
-#define SILENT (disputed || failing_since - seen < SLOW_MEMORY -> 5 : 3)
+#define IS_RECENT(at) (failing_since - at < SLOW_MEMORY)
+#define SILENT (IS_RECENT(reported) -> 8 : (disputed || IS_RECENT(seen) -> 5 : 3))
 #define NEVER (-1000)
 
 #ifdef WARMUP                   /* a random run would otherwise spend its time with a dead target */
@@ -42,6 +45,7 @@ bool disputed;
 byte known_run;                 /* of its last first-hand reading, or 0 */
 short origin;                   /* on its clock, that process started no earlier than this */
 short seen = NEVER;             /* on its clock, the earliest signing time of the last accepted refutation */
+short reported = NEVER;         /* on its clock, when two peers last reported a new key */
 
 short newest = -1;              /* for the assertions: the last uptime forwarded since that reading */
 short overdue_since = -1;       /* the first failed probe after the last refutation expired */
@@ -152,6 +156,9 @@ end:
 #ifdef NO_SIGNATURE
          d_step { receive() }
 #endif
+#ifdef KEY_REPORTS
+      :: view != dead -> printf("step report_key"); reported = CLOCK
+#endif
       fi;
       d_step {
         if :: forwarded -> view = member :: else fi;
@@ -169,9 +176,12 @@ end:
         :: else
         fi;
         disputed = disputed && view == suspect;
-        assert(!is_overdue);      /* the attacker gains AGE ticks, and one grace period */
+        assert(!is_overdue);      /* the attacker gains AGE ticks, and a longer SILENT */
         assert(!was_dead || view == dead);
-        if :: view == dead -> seen = NEVER; newest = -1; overdue_since = -1 :: else fi;    /* fewer states */
+        if                        /* fewer states */
+        :: view == dead -> seen = NEVER; reported = NEVER; newest = -1; overdue_since = -1
+        :: else
+        fi;
         signer = 0; uptime = 0; there = 0; back = 0;
         counts = false; is_undated = false; disputes = false;
         forwarded = false; is_forged = false; was_dead = false

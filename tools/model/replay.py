@@ -442,6 +442,11 @@ class RefutationsWorld:
         self.is_violated |= self._deliver(Uptime(run, int(1000 * ticks * _LONG_TICK_S)), _ATTACKER_KEY)
         self._from_attacker = self._dial_attacker()  # an invalid signature closes the stream
 
+    def report_key(self) -> None:
+        for _ in range(2):
+            self._observer.receive(self._from_attacker, _record(_SUBJECT, 1, 0, _ATTACKER_KEY).line)
+            self._from_attacker = self._dial_attacker()
+
     def _dial_attacker(self) -> int:
         return self._observer.dial(_record(next(self._attackers), 1, 0, _ATTACKER_KEY))
 

@@ -20,8 +20,9 @@ Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
   twice the timeout.
 - The listener sheds the connection: the first few such probes are repeated, and do not count as failures.
   Later ones count as resets.
-- The member seems overloaded, because it has just replied late, shed a request or refuted a suspicion. That
-  does not prove that it is still alive, and only adds a grace period (`congestion.py`) with fewer probes.
+- The member seems overloaded, because it has just replied late, shed a request or refuted a suspicion, or
+  because peers report its new key, which every node must verify. That does not prove that it is still alive,
+  and only adds a grace period (`congestion.py`) with fewer probes.
 - A legacy peer cannot ack, and has its own rule (`legacy.py`).
 
 Both periods grow with distance, and the second also while replies are slow (`timeouts.py`).
@@ -40,7 +41,7 @@ from gossip.core import legacy
 from gossip.core.backoff import backoff_s, jitter, next_backoff_s
 from gossip.core.detection.congestion import CongestionControl
 from gossip.core.detection.timeouts import AdaptiveTimeouts
-from gossip.core.peers import NO_SUSPICION, Member, PeerProtocol, Suspicion, Unreachability
+from gossip.core.peers import NO_SUSPICION, Member, NewKeyReport, PeerProtocol, Suspicion, Unreachability
 from gossip.core.settings import LiveSettings
 from gossip.core.states import Evidence, MemberState
 from gossip.core.wire.address import Address
@@ -287,6 +288,17 @@ class FailureDetector:
         """Give a member more time to answer. Its suspicion must be disputable."""
         member.suspicion.is_disputed = True
 
+    def handle_new_key_report(self, member: Member, source: Address, now: float) -> None:
+        """Note that `source` relayed a record of `member` with another key, as after a restart without data.
+
+        Such a member is busy with everybody's handshakes, and its acks and refutations count for nothing. The
+        report is not verified, so it takes two peers: one alone could delay every verdict.
+        """
+        previous = member.new_key_report
+        if previous is not None and previous.source != source and now - previous.at < _SLOW_MEMORY_S:
+            member.new_key_reported_at = now
+        member.new_key_report = NewKeyReport(source, now)
+
     def handle_rejoin_by_ack(self, member: Member, now: float) -> None:
         """Probe a member that an ack revived. One more failure and ack will make it unreachable."""
         self._mark_weak_link(member.address, now)
@@ -357,7 +369,8 @@ class FailureDetector:
         silent_since = now if suspicion.silent_since is None else suspicion.silent_since
         deadline = min(silent_since + timeout_s, failing_since + 2 * timeout_s)
         if self._seems_overloaded(member):
-            deadline = max(deadline, failing_since + timeout_s + self.congestion.grace_s)
+            processes = 2 if self._seems_restarted(member) else 1  # the first failures may be the old one's
+            deadline = max(deadline, failing_since + processes * timeout_s + self.congestion.grace_s)
         return max(deadline, self._relays_deadline(member, now))
 
     def _relays_deadline(self, member: Address, now: float) -> float:
@@ -379,9 +392,16 @@ class FailureDetector:
         return member is not None and (
             member.suspicion.is_disputed
             or member.refutation_signed_at > since - _SLOW_MEMORY_S
+            or self._seems_restarted(address)
             or self.congestion.is_shedding(address)
             or self.timeouts.replied_late(address, before=since)
         )
+
+    def _seems_restarted(self, address: Address) -> bool:
+        """Return whether peers have reported a suspected member's new key recently."""
+        member = self._suspected.get(address)
+        recently = self.suspected_since(address) - _SLOW_MEMORY_S
+        return member is not None and member.new_key_reported_at > recently
 
     def _reprobe_delay_s(self, member: Address, reason: str, now: float) -> float:
         """Return how long to wait before the next probe, after one that failed for `reason`."""

@@ -31,6 +31,17 @@ PLANS = {
         ),
         tail_s=12,
     ),
+    "a slow member pauses after its site has restarted without data": Plan(
+        nodes=36,
+        faults=(
+            Distance(tuple(range(1, 21)), 0, others=tuple(range(21, 37)), round_trip_s=0.3),
+            Restart(tuple(range(1, 21)), 20, 3.1, how="crash"),
+            Cut(tuple(range(1, 21)), 20, 7.4, others=tuple(range(21, 37))),
+            CpuQuota((13,), 25.5, share=0.025),
+            Pause((13,), 28.5, 4.2),
+        ),
+        tail_s=20,
+    ),
     "single links are broken": Plan(
         nodes=36,
         faults=tuple(Cut((node,), 10, others=(node + 1,)) for node in range(1, 36, 2)),

@@ -195,6 +195,54 @@ def test_undated_refutations_double_the_timeout_once_and_only_the_first_is_flood
     assert 10.0 <= world.death_time(A) - began < 10.6
 
 
+@pytest.mark.parametrize(
+    ("reporters", "apart_s", "before_s", "silent_s"),
+    [((B, C), 1, 1, 15.0), ((B, B), 1, 1, 5.0), ((B, C), 10, 1, 5.0), ((B, C), 1, 10, 5.0)],
+    ids=["two peers", "one peer", "far apart", "long ago"],
+)
+def test_two_recent_reports_of_a_new_key_give_a_silent_member_more_time(
+    reporters, apart_s, before_s, silent_s
+):
+    world = Observer()
+    for reporter, wait_s in zip(reporters, (apart_s, before_s), strict=True):
+        stream = world.to_b if reporter == B else world.to_c
+        world.apply_output(world.receive(stream, world.record(A, life=1).line))
+        world.run(wait_s)
+    began = world.mono
+    world.failing[A] = TIMED_OUT
+    world.apply_output(world.node.handle_dial_failure(A, world.now))
+    world.run(17.0)
+    assert silent_s <= world.death_time(A) - began < silent_s + 0.6
+
+
+@pytest.mark.parametrize(("failure", "dead_after_s"), [(TIMED_OUT, 15.0), (REFUSED, 2.0)])
+def test_repeated_reports_of_a_new_key_gain_time_only_once_and_excuse_no_refusal(failure, dead_after_s):
+    world = Observer()
+    began = world.mono
+    world.failing[A] = failure
+    world.apply_output(world.node.handle_dial_failure(A, world.now))
+    for life in range(1, 18):
+        world.run(1.0)
+        for stream in (world.to_b, world.to_c):
+            world.apply_output(world.receive(stream, world.record(A, life=life).line))
+    assert dead_after_s <= world.death_time(A) - began < dead_after_s + 1.5
+
+
+@pytest.mark.parametrize("situation", ["suspects the member", "relays a probe", "is not involved"])
+def test_an_overloaded_node_forwards_a_refutation_only_along_the_suspicion(situation):
+    world = Observer()
+    for _ in range(2):
+        world.mono += 1
+        world.node.membership.detector.observe_timer_lag(0.3, world.mono)
+    if situation == "suspects the member":
+        world.node.handle_missed_heartbeat(world.open_inbound(A)[0], world.now)
+    elif situation == "relays a probe":
+        world.receive(world.open_inbound(C)[0], encode_suspect(A, [b"17"]))
+    out = world.receive(world.to_b, world.refutation(A))
+    assert bool(sent_lines(out)) is (situation != "is not involved")
+    assert world.node.table.get(A).refuted_at == world.mono
+
+
 @pytest.mark.parametrize(("nodes", "silent_s"), [(20, 10.0), (60, 20.0), (150, 30.0)])
 def test_the_grace_period_grows_with_the_cluster_and_relays_are_asked_only_near_its_end(nodes, silent_s):
     world = Observer(knows_uptime=False)
