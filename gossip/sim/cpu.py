@@ -31,7 +31,8 @@ class CpuLimit(NamedTuple):
     handler_s: float = 0.0002  # a timer, a reply, or a read from a stream
     line_s: float = 0.00005  # each line of a reply
     start_s: float = 0.3
-    accept_s: float = 0.0003  # each inbound connection, even if its client has given up
+    accept_s: float = 0.0003  # each inbound connection
+    drop_s: float = 0.00013  # the part of that which is spent even on a TLS client that has given up
     shed_s: float = 0.0002  # declining a handshake and logging that
 
 
@@ -70,6 +71,10 @@ class SharedCpus:
         self._jobs[node] = deque([_Job(cost_s, done)])
         self._runnable.append(node)
         self._dispatch()
+
+    def extend_job(self, node: Address, cost_s: float, done: Callable[[], None]) -> None:
+        """Like `run`, but ahead of the node's other jobs. Call it only from the `done` of its last job."""
+        self._jobs[node].appendleft(_Job(cost_s, done))
 
     def set_quota(self, node: Address, share: float | None) -> None:
         """Limit a node to this share of one core, or lift the limit with None."""

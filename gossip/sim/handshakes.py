@@ -9,7 +9,8 @@
 The first line and its reply take another round trip, which the caller simulates. A request therefore takes
 three round trips with TLS, and two without. Admission follows `gossip/net/tls/admission.py`: a few handshakes
 begin at a time, so that heartbeats and acks run in between, and a client that waits too long is shed. The
-server pays for accepting every connection, including those that it sheds and those whose client has given up.
+server pays for accepting every connection, including those that it sheds. Like the real listener, it pays
+less for a client that has given up before then.
 """
 
 from __future__ import annotations
@@ -102,15 +103,20 @@ class Handshakes:
 
     def _begin(self, attempt: _Attempt) -> None:
         """Continue on an established TCP connection."""
-        accept_s = self._cpus.limit.accept_s
+        limit = self._cpus.limit
         if attempt.client.settings.tls.mode == "off":
             self.accepted[attempt.server.address] += 1
-            self._serve(attempt, accept_s, attempt.finish)
+            self._serve(attempt, limit.accept_s, attempt.finish)
             return
 
         def arrive() -> None:
             self.accepted[attempt.server.address] += 1
-            self._serve(attempt, accept_s, lambda: self._queue(attempt))
+            self._serve(attempt, limit.drop_s, accept)
+
+        def accept() -> None:
+            if attempt.done is not None:
+                rest_s = limit.accept_s - limit.drop_s
+                self._cpus.extend_job(attempt.server.address, rest_s, lambda: self._queue(attempt))
 
         self._cpus.run(
             attempt.client.address, self._half_s, lambda: self._send(attempt.client, attempt.server, arrive)

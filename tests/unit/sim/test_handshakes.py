@@ -53,7 +53,7 @@ def test_a_paused_server_completes_no_handshake_and_later_pays_for_the_abandoned
     hosts.cpus.pause(hosts.server.address)
     hosts.scheduler.call_at(6.0, lambda: hosts.cpus.resume(hosts.server.address))
     assert hosts.connect(10) == [(5.0, RequestFailure("timeout"))] * 10
-    assert hosts.cpus.used_s[hosts.server.address] == pytest.approx(10 * LIMIT.accept_s)
+    assert hosts.cpus.used_s[hosts.server.address] == pytest.approx(10 * LIMIT.drop_s)
 
 
 def test_a_throttled_server_sheds_clients_and_pays_for_that():
