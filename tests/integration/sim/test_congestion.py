@@ -23,7 +23,15 @@ from tests.support.core.harness import make_settings
 pytestmark = pytest.mark.slow
 
 # A slow host, so that 30 nodes overload it as 200 overload a real one.
-SLOW_HOST = CpuLimit(cores=1, handshake_s=0.014, handler_s=0.0004, line_s=0.0001)
+SLOW_HOST = CpuLimit(
+    cores=1,
+    handshake_s=0.014,
+    handler_s=0.0004,
+    line_s=0.0001,
+    accept_s=0.0006,
+    drop_s=0.00026,
+    shed_s=0.0004,
+)
 
 
 def on_one_host(count: int, host: str = "10.9.9.9") -> list[Address]:
