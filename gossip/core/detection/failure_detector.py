@@ -22,7 +22,7 @@ Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
   Later ones count as resets.
 - The member seems overloaded, because it has just replied late, shed a request or refuted a suspicion, or
   because peers report its new key, which every node must verify. That does not prove that it is still alive,
-  and only adds a grace period (`congestion.py`) with fewer probes.
+  and only adds a grace period (`congestion.py`) with fewer probes. A new key also adds a second timeout.
 - A legacy peer cannot ack, and has its own rule (`legacy.py`).
 
 Both periods grow with distance, and the second also while replies are slow (`timeouts.py`).
