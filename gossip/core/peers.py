@@ -106,7 +106,7 @@ class Member(Struct):
     refutation_signed_at: float = -inf  # the earliest time at which it can have signed its last refutation
     refuted_at: float = -inf  # when a refutation last ended its suspicion
     new_key_report: NewKeyReport | None = None  # the latest
-    new_key_reported_at: float = -inf  # when a second peer last repeated such a report
+    new_key_corroborated_at: float = -inf  # when a second peer last repeated such a report
 
     @property
     def gossip_line(self) -> bytes:

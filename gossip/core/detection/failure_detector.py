@@ -296,7 +296,7 @@ class FailureDetector:
         """
         previous = member.new_key_report
         if previous is not None and previous.source != source and now - previous.at < _SLOW_MEMORY_S:
-            member.new_key_reported_at = now
+            member.new_key_corroborated_at = now
         member.new_key_report = NewKeyReport(source, now)
 
     def handle_rejoin_by_ack(self, member: Member, now: float) -> None:
@@ -401,7 +401,7 @@ class FailureDetector:
         """Return whether peers have reported a suspected member's new key recently."""
         member = self._suspected.get(address)
         recently = self.suspected_since(address) - _SLOW_MEMORY_S
-        return member is not None and member.new_key_reported_at > recently
+        return member is not None and member.new_key_corroborated_at > recently
 
     def _reprobe_delay_s(self, member: Address, reason: str, now: float) -> float:
         """Return how long to wait before the next probe, after one that failed for `reason`."""
@@ -411,13 +411,24 @@ class FailureDetector:
             under_load_s = max(under_load_s, self._rng.uniform(0, self._longest_wait_s(member, now)))
         if reason == _TIMEOUT:  # leave time for an ack to arrive first
             return max(self.timeouts.probe_jitter_s(now), under_load_s)
-        if reason == _REFUSED:  # not longer behind a firewall, because each failure asks the relays again
-            pause_s = settings.suspicion.refused_s + self.timeouts.distance_extension_s(member, now)
-            if not self.is_reachable(member):  # `refused_s` may be 0
-                pause_s = max(pause_s, settings.suspicion.first_answer_s)
+        if reason == _REFUSED:
+            pause_s = self._pause_after_refusal_s(member, now)
         else:
             pause_s = max(settings.suspicion.first_answer_s, under_load_s)
         return pause_s * self._rng.uniform(1.0, 1.15)
+
+    def _pause_after_refusal_s(self, member: Address, now: float) -> float:
+        """Return the rest of the `suspicion.refused_s` that the first failure began, or else a new period.
+
+        So another failure within the period, such as that of a routine pull, does not delay the verdict. The
+        pause is no longer behind a firewall, because each failure asks the relays again.
+        """
+        settings = self._settings.current.suspicion
+        period_s = settings.refused_s + self.timeouts.distance_extension_s(member, now)
+        if not self.is_reachable(member):  # `refused_s` may be 0
+            period_s = max(period_s, settings.first_answer_s)
+        left_s = self._suspicion_of(member).relays_asked_at + period_s - now
+        return left_s if left_s > 0 else period_s
 
     def request_indirect_probe(self, node: Address) -> None:
         """Queue an indirect probe of `node`, which is sent when the current handler finishes."""

@@ -225,7 +225,7 @@ def test_repeated_reports_of_a_new_key_gain_time_only_once_and_excuse_no_refusal
         world.run(1.0)
         for stream in (world.to_b, world.to_c):
             world.apply_output(world.receive(stream, world.record(A, life=life).line))
-    assert dead_after_s <= world.death_time(A) - began < dead_after_s + 1.5
+    assert dead_after_s <= world.death_time(A) - began < dead_after_s + 0.6
 
 
 @pytest.mark.parametrize("situation", ["suspects the member", "relays a probe", "is not involved"])

@@ -71,6 +71,29 @@ def test_a_member_whose_stream_ended_is_dead_after_a_few_probes(
     assert world.blacklisted() == {gone: failure.reason}
 
 
+@pytest.mark.parametrize("first_failure", [REFUSED, RESET])
+@pytest.mark.parametrize("pull_after_s", [0.7, 1.5, 1.9])
+def test_other_failed_requests_do_not_delay_the_death_of_a_stopped_process(first_failure, pull_after_s):
+    world, stream = alive()
+    gone, began = nth_address(0), world.mono
+    world.failing[gone] = first_failure
+    world.apply_output(world.node.handle_stream_end(stream, world.now))
+    world.run(0.05)
+    world.failing[gone] = REFUSED
+    world.run(pull_after_s)
+    world.apply_output(world.node.connect(gone, world.now))
+    world.run(5.0)
+    assert 2.0 <= world.death_time(gone) - began <= 2.4
+
+
+def test_a_restart_that_follows_a_silence_gets_the_whole_time_for_refusals():
+    detector = FailureDetector(LiveSettings(Settings()), Random(1))
+    member = native_member(A)
+    detector.handle_probe_failure(member, "timeout", 0.0, 0.5)
+    assert detector.handle_probe_failure(member, "refused", 3.0, 3.0) is Evidence.PROBE_FAILURE
+    assert 5.0 <= detector.next_due() <= 5.3
+
+
 def test_a_member_that_has_just_replied_late_may_be_silent_twice_as_long() -> None:
     world, stream = alive()
     slow = nth_address(0)
