@@ -70,8 +70,8 @@ class LivenessExchange:
             case "accepted":
                 self._accept_refutation(member, line, out, now)
             case "undated":
-                self._detector.handle_undated_refutation(member)
-                self._broadcaster.broadcast(out, line)
+                if self._detector.handle_undated_refutation(member, now.mono):
+                    self._broadcaster.broadcast(out, line)
             case "forged":  # or a peer could keep this node busy with signatures
                 self._broadcaster.close_stream(stream_id, out, now)
 

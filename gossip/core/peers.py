@@ -72,11 +72,6 @@ class Suspicion(Struct):
     refusals: int = 0
     unreachability: Unreachability | None = None
 
-    @property
-    def is_disputable(self) -> bool:
-        """Whether an undated refutation counts: only once, and slowness explains no refused connection."""
-        return self is not NO_SUSPICION and not self.is_disputed and not self.refusals
-
 
 NO_SUSPICION = Suspicion(next_probe_at=inf, raised_at=-inf)  # shared, so never change it
 
@@ -105,6 +100,7 @@ class Member(Struct):
     uptime: UptimeBound | None = None  # None until it has reported its uptime first-hand
     refutation_signed_at: float = -inf  # the earliest time at which it can have signed its last refutation
     refuted_at: float = -inf  # when a refutation last ended its suspicion
+    undated_refutation_at: float = -inf  # when a genuine refutation of unknown age last arrived
     new_key_report: NewKeyReport | None = None  # the latest
     new_key_corroborated_at: float = -inf  # when a second peer last repeated such a report
 

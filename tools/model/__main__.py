@@ -54,7 +54,7 @@ CHECKS = (
     Check("limit", "liveness", "WITHOUT_TIMELY_RELAY CROWD=1", "the honest path is too slow"),
     Check("guarantee", "refutations", "TICKS=6", "only a recent refutation ends a suspicion"),
     Check("guarantee", "refutations", "SUSPENDS TICKS=3", "the same, if the observer's host is suspended"),
-    Check("guarantee", "refutations", "KEY_REPORTS TICKS=5", "the same, if liars report a new key"),
+    Check("guarantee", "refutations", "KEY_REPORTS TICKS=4", "the same, if liars report a new key"),
     Check("safeguard", "refutations", "NO_SIGNATURE", "refutations are verified"),
     Check("safeguard", "refutations", "NO_AGE_CHECK", "a withheld refutation expires"),
     Check("safeguard", "refutations", "NO_READING", "only a first-hand uptime dates a refutation"),

@@ -1,6 +1,6 @@
 /* Only a recent refutation of the process that last answered the observer ends a suspicion, so malicious
    members delay a dead member's verdict by a bounded time (docs/internals/PROTOCOL.md, "Refutations").
-   A refutation that the observer cannot date only disputes a suspicion. Both kinds add a grace period,
+   A refutation that the observer cannot date ends no suspicion. Both kinds add a grace period,
    and so do reports of a new key, which two malicious members can invent at any time (KEY_REPORTS). Those
    also double the suspicion timeout.
 
@@ -16,7 +16,7 @@
 #define SLOW_MEMORY 5           /* ticks after a refutation in which the target seems overloaded */
 /* The ticks of failed probes until the target is dead. */
 #define IS_RECENT(at) (failing_since - at < SLOW_MEMORY)
-#define SILENT (IS_RECENT(reported) -> 8 : (disputed || IS_RECENT(seen) -> 5 : 3))
+#define SILENT (IS_RECENT(reported) -> 8 : (disputed || IS_RECENT(undated) || IS_RECENT(seen) -> 5 : 3))
 #define NEVER (-1000)
 
 #ifdef WARMUP                   /* a random run would otherwise spend its time with a dead target */
@@ -45,6 +45,7 @@ bool disputed;
 byte known_run;                 /* of its last first-hand reading, or 0 */
 short origin;                   /* on its clock, that process started no earlier than this */
 short seen = NEVER;             /* on its clock, the earliest signing time of the last accepted refutation */
+short undated = NEVER;          /* on its clock, when an undated one last arrived outside a suspicion */
 short reported = NEVER;         /* on its clock, when two peers last reported a new key */
 
 short newest = -1;              /* for the assertions: the last uptime forwarded since that reading */
@@ -98,6 +99,7 @@ inline receive() {
 #else
   :: is_undated && view == suspect && refusals == 0 && !disputed -> disputes = true
 #endif
+  :: is_undated && view == member -> undated = CLOCK
 #ifdef NO_FINAL_VERDICT
   :: counts && view == dead -> view = member
 #endif
@@ -179,7 +181,8 @@ end:
         assert(!is_overdue);      /* the attacker gains AGE ticks, and a longer SILENT */
         assert(!was_dead || view == dead);
         if                        /* fewer states */
-        :: view == dead -> seen = NEVER; reported = NEVER; newest = -1; overdue_since = -1
+        :: view == dead -> seen = NEVER; undated = NEVER; reported = NEVER; newest = -1; overdue_since = -1
+        :: view != dead && (undated <= seen || undated <= reported) -> undated = NEVER
         :: else
         fi;
         signer = 0; uptime = 0; there = 0; back = 0;

@@ -284,9 +284,13 @@ class FailureDetector:
         member.suspicion.next_probe_at = suspicion.unreachability.retry_at
         return evidence or Evidence.REFUTATION
 
-    def handle_undated_refutation(self, member: Member) -> None:
-        """Give a member more time to answer. Its suspicion must be disputable."""
+    def handle_undated_refutation(self, member: Member, now: float) -> bool:
+        """Give a member more time in its present or next suspicion. Return whether it is under suspicion."""
+        member.undated_refutation_at = now
+        if member.suspicion is NO_SUSPICION:
+            return False
         member.suspicion.is_disputed = True
+        return True
 
     def handle_new_key_report(self, member: Member, source: Address, now: float) -> None:
         """Note that `source` relayed a record of `member` with another key, as after a restart without data.
@@ -391,7 +395,7 @@ class FailureDetector:
         since = self.suspected_since(address)
         return member is not None and (
             member.suspicion.is_disputed
-            or member.refutation_signed_at > since - _SLOW_MEMORY_S
+            or max(member.refutation_signed_at, member.undated_refutation_at) > since - _SLOW_MEMORY_S
             or self._seems_restarted(address)
             or self.congestion.is_shedding(address)
             or self.timeouts.replied_late(address, before=since)

@@ -21,7 +21,7 @@ from typing import Literal
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.detection.indirect_probe import LocalIdentity
 from gossip.core.effects import Instant
-from gossip.core.peers import Member, PeerProtocol
+from gossip.core.peers import NO_SUSPICION, Member, PeerProtocol
 from gossip.core.rate_limit import RateLimit
 from gossip.core.settings import LiveSettings
 from gossip.core.uptime import tighten_bound
@@ -145,7 +145,7 @@ class Refutations:
         put_bounded(self._unasked, member, None, self._settings.current.gossip.max_members)
 
     def judge(self, member: Member, refutation: Refutation, allowance_s: float, now: Instant) -> Verdict:
-        """Accept a genuine refutation once, if it is provably recent. Each suspicion admits one undated one.
+        """Accept a genuine refutation once, if it is provably recent.
 
         An overload delays both the line and the request that dates it, so `allowance_s` extends the limit.
         """
@@ -153,7 +153,7 @@ class Refutations:
         if member.record is None or refutation.key != member.record.key:
             return "ignored"
         if member.uptime is None or refutation.uptime.run > member.uptime.reading.run:
-            if not member.suspicion.is_disputable:
+            if not _admits_undated(member, now.mono):
                 return "ignored"
             return self._check_signature(refutation) or "undated"
         signed_at = member.uptime.earliest_time(refutation.uptime)
@@ -185,3 +185,15 @@ class Refutations:
                 member.uptime = None
             self._unasked = dict.fromkeys(self._members)
         self._wall_offset_s = offset_s
+
+
+def _admits_undated(member: Member, now: float) -> bool:
+    """Return whether an undated refutation is worth verifying, because it may give `member` more time.
+
+    A suspicion admits one, unless connections are refused, which slowness does not explain. Without a
+    suspicion, a refutation still shows that the member is slow, and a probe of it may be about to time out.
+    """
+    suspicion = member.suspicion
+    if suspicion is NO_SUSPICION:
+        return now >= member.undated_refutation_at + _MIN_INTERVAL_S
+    return not suspicion.is_disputed and not suspicion.refusals

@@ -195,6 +195,29 @@ def test_undated_refutations_double_the_timeout_once_and_only_the_first_is_flood
     assert 10.0 <= world.death_time(A) - began < 10.6
 
 
+@pytest.mark.parametrize("restarted", ["this node", "the member"])
+@pytest.mark.parametrize(("before_s", "silent_s"), [(0.0, 10.0), (9.5, 10.0), (10.5, 5.0)])
+def test_an_undated_refutation_shortly_before_a_suspicion_doubles_the_timeout(restarted, before_s, silent_s):
+    world = Observer(knows_uptime=restarted == "the member")
+    assert sent_lines(world.receive(world.to_b, world.refutation(A, run=2))) == {}
+    world.mono += before_s
+    began = world.mono
+    world.failing[A] = TIMED_OUT
+    world.apply_output(world.node.handle_dial_failure(A, world.now))
+    world.run(12.0)
+    assert silent_s <= world.death_time(A) - began < silent_s + 0.6
+
+
+@pytest.mark.parametrize(("after_s", "is_verified"), [(0.5, False), (1.0, True)])
+def test_without_a_suspicion_one_undated_refutation_per_second_is_verified(after_s, is_verified):
+    world = Observer(knows_uptime=False)
+    line = world.refutation(A)
+    world.receive(world.to_b, line)
+    world.mono += after_s
+    forged = line.rpartition(b" ")[0] + b" " + world.refutation(A, 9).rpartition(b" ")[2]
+    assert bool(closed_streams(world.receive(world.to_b, forged))) is is_verified
+
+
 @pytest.mark.parametrize(
     ("reporters", "apart_s", "before_s", "silent_s"),
     [((B, C), 1, 1, 15.0), ((B, B), 1, 1, 5.0), ((B, C), 10, 1, 5.0), ((B, C), 1, 10, 5.0)],
