@@ -182,8 +182,9 @@ class SimulatedStreams:
         return list(self._ends_by_owner[sim_node])
 
     def list_neighbours(self, sim_node: SimNode) -> set[Address]:
-        """Return the nodes at the other ends of a node's open streams."""
-        return {end.other.owner.address for end in self._ends_by_owner[sim_node].values()}
+        """Return the peers of a node's streams, unless the peer has refused or closed the stream."""
+        other_ends = (end.other for end in self._ends_by_owner[sim_node].values())
+        return {end.owner.address for end in other_ends if end.is_open or end.is_lost}
 
     # Sending.
 

@@ -58,6 +58,19 @@ def test_a_death_is_false_if_the_member_ran_and_could_be_reached(faults, is_fals
     assert judge(lambda member: MemberBlacklisted(member, "timeout", 1.0), faults) == ["accuracy"] * is_false
 
 
+def test_a_peer_that_refuses_every_stream_is_never_a_neighbour():
+    """The client's end of a refused stream stays open for a round trip."""
+    far = Distance((1,), 0, others=(2,), round_trip_s=0.5)
+    cluster = HonestCluster(Plan(nodes=2, faults=(far, WrongClock((2,), 0, offset_s=90))))
+    streams = cluster.world.streams
+    open_ends = 0
+    for tenths in range(100, 300):
+        cluster.world.run_until(tenths / 10)
+        open_ends += len(streams.list_ids(cluster.find_running(2)))
+        assert streams.list_neighbours(cluster.find_running(2)) == set()
+    assert open_ends > 0
+
+
 @pytest.mark.parametrize(
     ("faults", "is_wrong"),
     [
