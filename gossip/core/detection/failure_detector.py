@@ -424,8 +424,8 @@ class FailureDetector:
     def _pause_after_refusal_s(self, member: Address, now: float) -> float:
         """Return the rest of the `suspicion.refused_s` that the first failure began, or else a new period.
 
-        So another failure within the period, such as that of a routine pull, does not delay the verdict. The
-        pause is no longer behind a firewall, because each failure asks the relays again.
+        So another failure within the period, such as that of a routine pull, does not delay the verdict. A
+        firewall lengthens the timeout but not this pause, because each failure asks the relays again.
         """
         settings = self._settings.current.suspicion
         period_s = settings.refused_s + self.timeouts.distance_extension_s(member, now)
