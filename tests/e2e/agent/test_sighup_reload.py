@@ -26,11 +26,12 @@ def dialled(number: int) -> str:
     return f"[streams]\ndialled = {number}\n"
 
 
-def blocks_sighup(process: Process) -> bool:
-    """Return whether a process has SIGHUP blocked."""
-    status = Path(f"/proc/{process.popen.pid}/status").read_text()
-    blocked = next(line.split()[1] for line in status.splitlines() if line.startswith("SigBlk"))
-    return bool(int(blocked, 16) >> (signal.SIGHUP - 1) & 1)
+@pytest.fixture
+def pipe(tmp_path: Path) -> Path:
+    """A configuration file that holds its reader in start-up, until the test has written to it."""
+    found = tmp_path / "pipe.toml"
+    os.mkfifo(found)
+    return found
 
 
 # Which sources are read again.
@@ -130,20 +131,21 @@ def test_sighup_reloads_all_or_nothing(spawn: Spawn, file: Path) -> None:
     assert node.stop() == 0
 
 
-def test_sighup_during_start_up_is_deferred(spawn: Spawn, file: Path) -> None:
-    node = spawn(HeadlessNode, free_ports(1)[0], "--config", "my.toml")
-    wait_until(lambda: blocks_sighup(node), "the first line of gossipd.py")
-    node.popen.send_signal(signal.SIGHUP)
-    node.wait_event("settings_reloaded")
-    assert not blocks_sighup(node)
+def test_sighup_during_start_up_is_deferred(spawn: Spawn, file: Path, pipe: Path) -> None:
+    node = spawn(HeadlessNode, free_ports(1)[0], "--config", pipe.name)
+    with pipe.open("w") as writer:  # waits for the node to open the pipe
+        node.popen.send_signal(signal.SIGHUP)
+        file.replace(pipe)  # for the reload
+        writer.write(dialled(3))
+    node.wait_event("setting_changed", setting="streams.dialled", previous=3, value=1)
     assert node.stop() == 0
 
 
-def test_sighup_ends_a_command_that_runs_no_node(spawn: Spawn) -> None:
-    """The process is forked from one that blocks SIGHUP, so the signal waits for `main`."""
-    playing = spawn(Process, "sim", "--nodes", "400", "--trials", "1000")
-    playing.popen.send_signal(signal.SIGHUP)
-    assert playing.wait_exit() == -signal.SIGHUP
+def test_sighup_ends_a_command_that_runs_no_node(spawn: Spawn, pipe: Path) -> None:
+    simulation = spawn(Process, "sim", "--config", pipe.name)
+    with pipe.open("w"):  # by now, `gossipd.py` has blocked the signal, and `main` must have unblocked it
+        simulation.popen.send_signal(signal.SIGHUP)
+        assert simulation.wait_exit() == -signal.SIGHUP
 
 
 def test_set_and_reload_in_a_shell(spawn: Spawn, file: Path) -> None:
