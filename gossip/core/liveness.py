@@ -70,25 +70,31 @@ class LivenessExchange:
             case "accepted":
                 self._accept_refutation(member, line, out, now)
             case "undated":
-                if self._detector.handle_undated_refutation(member, now.mono):
+                self._detector.handle_undated_refutation(member, now.mono)
+                if self._forwards_refutation(member):
                     self._broadcaster.broadcast(out, line)
             case "forged":  # or a peer could keep this node busy with signatures
                 self._broadcaster.close_stream(stream_id, out, now)
 
     def _accept_refutation(self, member: Member, line: bytes, out: Output, now: Instant) -> None:
-        """End the suspicion of a member that has proved to be alive, unless it refuses connections.
-
-        On an overloaded host all members are slow, and a flood for each would make them slower still. So an
-        overloaded node forwards a refutation only along the path of the suspicion.
-        """
-        is_awaited = member.address in self._detector or self._indirect_probes.is_relaying(member.address)
+        """End the suspicion of a member that has proved to be alive, unless it refuses connections."""
+        forwards = self._forwards_refutation(member)  # while the suspicion is still open
         evidence = self._detector.handle_refutation(member, now.mono)
         if evidence is not None:
             out.events += self._membership.change_state(member.address, evidence, now)
             self._requests.cancel_liveness_probe(member.address, out)
             self._indirect_probes.handle_refutation(member.address, now)
-            if is_awaited or not self._detector.congestion.allowance_s:
+            if forwards:
                 self._broadcaster.broadcast(out, line)
+
+    def _forwards_refutation(self, member: Member) -> bool:
+        """Return whether to pass on a genuine refutation of `member`.
+
+        On an overloaded host all members are slow, and a flood for each would make them slower still. So an
+        overloaded node forwards a refutation only along the path of the suspicion.
+        """
+        is_awaited = member.address in self._detector or self._indirect_probes.is_relaying(member.address)
+        return is_awaited or not self._detector.congestion.allowance_s
 
     def ask_new_neighbour(self, stream_id: int, peer: Address, out: Output, now: Instant) -> None:
         """Send the open indirect probes on a new stream, because `peer` may reach the suspects."""

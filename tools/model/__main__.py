@@ -62,6 +62,7 @@ CHECKS = (
     Check("safeguard", "refutations", "NO_RUN_CHECK", "only the process that last answered counts"),
     Check("safeguard", "refutations", "NO_REPEAT_CHECK", "a refutation is forwarded once"),
     Check("safeguard", "refutations", "NO_DISPUTE_LIMIT", "a suspicion admits one undated refutation"),
+    Check("safeguard", "refutations", "NO_UNDATED_INTERVAL", "an undated refutation does not circulate"),
     Check("safeguard", "refutations", "NO_REFUSAL_RULE", "a refutation does not excuse a refused probe"),
     Check("safeguard", "refutations", "NO_FINAL_VERDICT", "a refutation does not revive the dead"),
     Check("safeguard", "refutations", "NO_SUSPEND_CHECK SUSPENDS", "a suspend voids all readings"),

@@ -14,6 +14,7 @@
 
 #define AGE 2                   /* whole ticks within suspicion.silent_s */
 #define SLOW_MEMORY 5           /* ticks after a refutation in which the target seems overloaded */
+#define UNDATED_INTERVAL 3      /* ticks between two undated refutations that count outside a suspicion */
 /* The ticks of failed probes until the target is dead. */
 #define IS_RECENT(at) (failing_since - at < SLOW_MEMORY)
 #define SILENT (IS_RECENT(reported) -> 8 : (disputed || IS_RECENT(undated) || IS_RECENT(seen) -> 5 : 3))
@@ -45,7 +46,7 @@ bool disputed;
 byte known_run;                 /* of its last first-hand reading, or 0 */
 short origin;                   /* on its clock, that process started no earlier than this */
 short seen = NEVER;             /* on its clock, the earliest signing time of the last accepted refutation */
-short undated = NEVER;          /* on its clock, when an undated one last arrived outside a suspicion */
+short undated = NEVER;          /* on its clock, when an undated one last counted */
 short reported = NEVER;         /* on its clock, when two peers last reported a new key */
 
 short newest = -1;              /* for the assertions: the last uptime forwarded since that reading */
@@ -99,7 +100,11 @@ inline receive() {
 #else
   :: is_undated && view == suspect && refusals == 0 && !disputed -> disputes = true
 #endif
-  :: is_undated && view == member -> undated = CLOCK
+#ifdef NO_UNDATED_INTERVAL
+  :: is_undated && view == member -> warns = true
+#else
+  :: is_undated && view == member && CLOCK - undated >= UNDATED_INTERVAL -> warns = true
+#endif
 #ifdef NO_FINAL_VERDICT
   :: counts && view == dead -> view = member
 #endif
@@ -109,7 +114,7 @@ inline receive() {
 
 active proctype world() {
   byte signer, uptime, there, back;
-  bool counts, is_undated, disputes, forwarded, is_forged, is_overdue, was_dead;
+  bool counts, is_undated, disputes, warns, forwarded, is_forged, is_overdue, was_dead;
 end:
   do
   :: atomic {
@@ -164,7 +169,7 @@ end:
       fi;
       d_step {
         if :: forwarded -> view = member :: else fi;
-        printf(" -> %e %d\n", view, forwarded || disputes);
+        printf(" -> %e %d\n", view, forwarded || disputes || warns);
 #ifdef WARMUP
         steps++;
 #endif
@@ -174,7 +179,9 @@ end:
            assert(!is_forged && now - (started[signer] + uptime) <= AGE);
            assert(signer == known_run && uptime > newest && refusals == 0);
            failing_since = 0; newest = uptime
-        :: disputes -> assert(!is_forged && !disputed && known_run != runs); disputed = true
+        :: disputes -> assert(!is_forged && !disputed && known_run != runs); disputed = true; undated = CLOCK
+        :: warns ->
+           assert(!is_forged && known_run != runs && CLOCK - undated >= UNDATED_INTERVAL); undated = CLOCK
         :: else
         fi;
         disputed = disputed && view == suspect;
@@ -182,11 +189,12 @@ end:
         assert(!was_dead || view == dead);
         if                        /* fewer states */
         :: view == dead -> seen = NEVER; undated = NEVER; reported = NEVER; newest = -1; overdue_since = -1
-        :: view != dead && (undated <= seen || undated <= reported) -> undated = NEVER
+        :: view != dead && CLOCK - undated >= UNDATED_INTERVAL && (undated <= seen || undated <= reported) ->
+           undated = NEVER
         :: else
         fi;
         signer = 0; uptime = 0; there = 0; back = 0;
-        counts = false; is_undated = false; disputes = false;
+        counts = false; is_undated = false; disputes = false; warns = false;
         forwarded = false; is_forged = false; was_dead = false
       }
     }

@@ -53,9 +53,11 @@ _INSTANT_S = 1e-6  # between two steps, so that the observer can order them
 _MAX_WAKES = 100
 _FIREWALL_TIMEOUT_S = 15.0
 _LONG_TICK_S = 2.0  # of refutations.pml
+_UNDATED_INTERVAL_S = 3 * _LONG_TICK_S
 _REFUTATION_CHECKS = (
     "NO_REPEAT_CHECK",
     "NO_DISPUTE_LIMIT",
+    "NO_UNDATED_INTERVAL",
     "NO_REFUSAL_RULE",
     "NO_READING",
     "NO_RUN_CHECK",
@@ -368,6 +370,7 @@ class RefutationsWorld:
         self._has_forwarded = False
         self._was_refused = False
         self._is_disputed = False
+        self._undated_at = -inf  # when the observer last forwarded an undated refutation
         self.is_violated = False
 
     def perform(self, step: Step) -> None:
@@ -429,11 +432,20 @@ class RefutationsWorld:
             and not self._was_refused
             and _SUBJECT in self._observer.node.table
         )
-        if not self._deliver(uptime, 1):
-            return
-        if _status_of_subject(self._observer.node) == "suspect":  # forwarded, but no proof of life
+        detector = self._observer.node.membership.detector
+        was_suspect = _status_of_subject(self._observer.node) == "suspect"
+        handle_undated = detector.handle_undated_refutation
+        with patch.object(detector, "handle_undated_refutation", wraps=handle_undated) as spy:
+            if not self._deliver(uptime, 1):
+                return
+        is_suspect = _status_of_subject(self._observer.node) == "suspect"
+        if is_suspect:  # forwarded, but no proof of life
             self.is_violated |= self._is_disputed or self._was_refused
             self._is_disputed = True
+            self._undated_at = self._now_s
+        elif spy.called and not was_suspect:
+            self.is_violated |= self._now_s - self._undated_at < _UNDATED_INTERVAL_S
+            self._undated_at = self._now_s
         else:
             self._forwarded.add(uptime)
             self.is_violated |= not may_count
@@ -510,6 +522,8 @@ def _skip_refutation_check(safeguard: str) -> AbstractContextManager[Any]:
             member.refutation_signed_at = -inf
         elif safeguard == "NO_DISPUTE_LIMIT" and member.suspicion.is_disputed:
             member.suspicion.is_disputed = False
+        elif safeguard == "NO_UNDATED_INTERVAL":
+            member.undated_refutation_at = -inf
         elif safeguard == "NO_REFUSAL_RULE" and member.suspicion.refusals:
             member.suspicion.refusals = 0
         elif safeguard == "NO_READING" and bound is None:

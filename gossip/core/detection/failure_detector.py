@@ -284,13 +284,11 @@ class FailureDetector:
         member.suspicion.next_probe_at = suspicion.unreachability.retry_at
         return evidence or Evidence.REFUTATION
 
-    def handle_undated_refutation(self, member: Member, now: float) -> bool:
-        """Give a member more time in its present or next suspicion. Return whether it is under suspicion."""
+    def handle_undated_refutation(self, member: Member, now: float) -> None:
+        """Give a member more time in its present or next suspicion."""
         member.undated_refutation_at = now
-        if member.suspicion is NO_SUSPICION:
-            return False
-        member.suspicion.is_disputed = True
-        return True
+        if member.suspicion is not NO_SUSPICION:
+            member.suspicion.is_disputed = True
 
     def handle_new_key_report(self, member: Member, source: Address, now: float) -> None:
         """Note that `source` relayed a record of `member` with another key, as after a restart without data.

@@ -42,6 +42,7 @@ _RELAYED_PROBERS = 3
 _ACCUSATION_TTL_S = 3.0
 _MIN_INTERVAL_S = 1.0  # between two refutations of this node
 _MIN_ACCEPTED_INTERVAL_S = _MIN_INTERVAL_S / 2  # between two of a member
+_MIN_UNDATED_INTERVAL_S = 5.0  # longer than a flood takes, because only this limit ends the flood
 _BURST, _REFILL_S = 5, 60.0  # so that malicious neighbours cannot make this node flood the cluster
 _LATE_TIMER_S = 0.25  # this node really is slow, so its next refutation is free
 _ASKED_PER_ROUND = 16
@@ -85,19 +86,21 @@ class Refutations:
 
         A relayed line usually stands for one broken link, and needs only an ack. But a node may keep its
         streams alive while all other connections time out. So a relayed line counts too if it has the nonces
-        of several probers, or if this node knows that it is slow.
+        of several probers. A node that knows that it is slow waits for no further sign, because it may be
+        unable to answer later.
         """
-        if is_relayed_probe(line) and len(parse_nonces(line)) < _RELAYED_PROBERS and not self._was_slow:
-            return None
         if now.mono < self._refuted_at + _MIN_INTERVAL_S:  # it was probably sent before the last one arrived
+            return None
+        if self._was_slow:
+            return self.refute(now)
+        if is_relayed_probe(line) and len(parse_nonces(line)) < _RELAYED_PROBERS:
             return None
         since = now.mono - _ACCUSATION_TTL_S
         self._accused_at = {peer: at for peer, at in self._accused_at.items() if at > since}
         self._accused_at[neighbour] = now.mono
         if len(self._accused_at) < _ACCUSERS:
             return None
-        may_refute = self._was_slow or self._budget.try_take(None, _REFILL_S, now.mono)
-        return self.refute(now) if may_refute else None
+        return self.refute(now) if self._budget.try_take(None, _REFILL_S, now.mono) else None
 
     def refute(self, now: Instant) -> bytes:
         """Return a new refutation to flood."""
@@ -188,12 +191,12 @@ class Refutations:
 
 
 def _admits_undated(member: Member, now: float) -> bool:
-    """Return whether an undated refutation is worth verifying, because it may give `member` more time.
+    """Return whether an undated refutation is worth verifying and forwarding: it may give `member` time.
 
     A suspicion admits one, unless connections are refused, which slowness does not explain. Without a
     suspicion, a refutation still shows that the member is slow, and a probe of it may be about to time out.
     """
     suspicion = member.suspicion
     if suspicion is NO_SUSPICION:
-        return now >= member.undated_refutation_at + _MIN_INTERVAL_S
+        return now >= member.undated_refutation_at + _MIN_UNDATED_INTERVAL_S
     return not suspicion.is_disputed and not suspicion.refusals

@@ -52,7 +52,8 @@ class Observer(NodeHarness):
         out = self.receive(self.to_b, line)
         is_flooded = line in sent_lines(out).get(self.to_c, [])
         if not was_suspect:
-            return is_flooded
+            is_undated = is_flooded and self.node.table.get(A).refuted_at < self.mono
+            return is_flooded and not is_undated
         is_cleared = ev.SuspicionCleared(A) in out.events
         assert is_flooded or not is_cleared
         assert is_cleared or not is_flooded or self.node.table.get(A).suspicion.is_disputed
@@ -199,7 +200,7 @@ def test_undated_refutations_double_the_timeout_once_and_only_the_first_is_flood
 @pytest.mark.parametrize(("before_s", "silent_s"), [(0.0, 10.0), (9.5, 10.0), (10.5, 5.0)])
 def test_an_undated_refutation_shortly_before_a_suspicion_doubles_the_timeout(restarted, before_s, silent_s):
     world = Observer(knows_uptime=restarted == "the member")
-    assert sent_lines(world.receive(world.to_b, world.refutation(A, run=2))) == {}
+    world.receive(world.to_b, world.refutation(A, run=2))
     world.mono += before_s
     began = world.mono
     world.failing[A] = TIMED_OUT
@@ -208,8 +209,21 @@ def test_an_undated_refutation_shortly_before_a_suspicion_doubles_the_timeout(re
     assert silent_s <= world.death_time(A) - began < silent_s + 0.6
 
 
-@pytest.mark.parametrize(("after_s", "is_verified"), [(0.5, False), (1.0, True)])
-def test_without_a_suspicion_one_undated_refutation_per_second_is_verified(after_s, is_verified):
+@pytest.mark.parametrize("restarted", ["this node", "the member"])
+def test_without_a_suspicion_one_undated_refutation_in_five_seconds_is_flooded(restarted):
+    """The nodes that suspect the member may have no streams to each other."""
+    world = Observer(knows_uptime=restarted == "the member")
+    flooded_at = []
+    for second in range(12):
+        line = world.refutation(A, run=2)
+        if line in sent_lines(world.receive(world.to_b, line)).get(world.to_c, []):
+            flooded_at.append(second)
+        world.mono += 1
+    assert flooded_at == [0, 5, 10]
+
+
+@pytest.mark.parametrize(("after_s", "is_verified"), [(4.875, False), (5.0, True)])
+def test_without_a_suspicion_one_undated_refutation_in_five_seconds_is_verified(after_s, is_verified):
     world = Observer(knows_uptime=False)
     line = world.refutation(A)
     world.receive(world.to_b, line)
@@ -252,8 +266,9 @@ def test_repeated_reports_of_a_new_key_gain_time_only_once_and_excuse_no_refusal
 
 
 @pytest.mark.parametrize("situation", ["suspects the member", "relays a probe", "is not involved"])
-def test_an_overloaded_node_forwards_a_refutation_only_along_the_suspicion(situation):
-    world = Observer()
+@pytest.mark.parametrize("is_dated", [True, False])
+def test_an_overloaded_node_forwards_a_refutation_only_along_the_suspicion(situation, is_dated):
+    world = Observer(knows_uptime=is_dated)
     for _ in range(2):
         world.mono += 1
         world.node.membership.detector.observe_timer_lag(0.3, world.mono)
@@ -263,7 +278,8 @@ def test_an_overloaded_node_forwards_a_refutation_only_along_the_suspicion(situa
         world.receive(world.open_inbound(C)[0], encode_suspect(A, [b"17"]))
     out = world.receive(world.to_b, world.refutation(A))
     assert bool(sent_lines(out)) is (situation != "is not involved")
-    assert world.node.table.get(A).refuted_at == world.mono
+    member = world.node.table.get(A)
+    assert (member.refuted_at if is_dated else member.undated_refutation_at) == world.mono
 
 
 @pytest.mark.parametrize(("nodes", "silent_s"), [(20, 10.0), (60, 20.0), (150, 30.0)])
@@ -285,12 +301,11 @@ def test_the_grace_period_grows_with_the_cluster_and_relays_are_asked_only_near_
     assert silent_s - 10.0 <= asked_at[0] < silent_s - 4.0
 
 
-@pytest.mark.parametrize("situation", ["no suspicion", "a refused probe", "a forged line"])
+@pytest.mark.parametrize("situation", ["a refused probe", "a forged line"])
 def test_an_undated_refutation_must_be_genuine_and_explain_a_silence(situation):
     world = Observer(knows_uptime=False)
     line = world.refutation(A)
-    if situation != "no suspicion":
-        world.suspect(REFUSED if situation == "a refused probe" else TIMED_OUT)
+    world.suspect(REFUSED if situation == "a refused probe" else TIMED_OUT)
     if situation == "a forged line":
         line = line.rpartition(b" ")[0] + b" " + world.refutation(A, 9).rpartition(b" ")[2]
     out = world.receive(world.to_b, line)

@@ -104,14 +104,14 @@ def test_relayed_lines_count_if_they_stand_for_three_probers(nonces, refutes):
     assert [world.refutes(world.to_a, relayed), world.refutes(world.to_b, relayed)] == [False, refutes]
 
 
-def test_a_slow_node_also_refutes_what_two_neighbours_relay_but_only_once():
+@pytest.mark.parametrize("line", [ACCUSATION, encode_relayed_probe(OWN, [b"17"])], ids=["own", "relayed"])
+def test_a_slow_node_refutes_the_first_suspicion_that_it_hears_but_only_once(line):
     world = Accused()
-    relayed = encode_relayed_probe(OWN, [b"17"])
     world.mono += 0.25
     world.node.handle_timer(Timer.ROUND, world.now)
-    assert [world.refutes(world.to_a, relayed), world.refutes(world.to_b, relayed)] == [False, True]
+    assert world.refutes(world.to_a, line)
     world.mono += 2.0
-    assert [world.refutes(world.to_a, relayed), world.refutes(world.to_b, relayed)] == [False, False]
+    assert not world.refutes(world.to_b, line)
 
 
 @pytest.mark.parametrize(("apart_s", "refutes"), [(2.875, True), (3.0, False)])
