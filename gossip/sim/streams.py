@@ -53,6 +53,7 @@ class StreamEnd:
     owner: SimNode
     generation: int
     stream_id: int
+    opened_at: float
     other: StreamEnd = field(init=False)
     is_open: bool = True
     is_lost: bool = False  # its host lost power, so the other end was not notified
@@ -146,8 +147,8 @@ class SimulatedStreams:
         After `back_s`, call `conclude` with the client's end, or with None if the target sent no greeting.
         """
         world = self._world
-        server_end = StreamEnd(target, target.generation, next(self._stream_ids))
-        client_end = StreamEnd(client, generation, next(self._stream_ids))
+        server_end = StreamEnd(target, target.generation, next(self._stream_ids), world.now)
+        client_end = StreamEnd(client, generation, next(self._stream_ids), world.now)
         server_end.other = client_end
         client_end.other = server_end
         for end in (server_end, client_end):
@@ -181,10 +182,10 @@ class SimulatedStreams:
         """Return the ids of a node's open stream ends."""
         return list(self._ends_by_owner[sim_node])
 
-    def list_neighbours(self, sim_node: SimNode) -> set[Address]:
-        """Return the peers of a node's streams, unless the peer has refused or closed the stream."""
-        other_ends = (end.other for end in self._ends_by_owner[sim_node].values())
-        return {end.owner.address for end in other_ends if end.is_open or end.is_lost}
+    def list_far_ends(self, sim_node: SimNode) -> list[StreamEnd]:
+        """Return the peers' ends of a node's streams, unless the peer has refused or closed the stream."""
+        far_ends = (end.other for end in self._ends_by_owner[sim_node].values())
+        return [end for end in far_ends if end.is_open or end.is_lost]
 
     # Sending.
 

@@ -23,6 +23,7 @@ from tools.search_honest.truth import Period
 
 RECOVERY_S = 30.0
 _VERDICT_S = 10.0  # a verdict may rest on what happened this long ago
+_RELAY_S = 2.0  # a new stream needs this long to carry an indirect probe and its ack
 _FLAPPING_S = 300.0 + RECOVERY_S  # a rejoin counts for five minutes, and follows its repair
 _READINESS_S = 60.0
 _FIRST_CONTACT_S = 5.0  # a new member may need this long to connect in turn
@@ -126,9 +127,8 @@ class PropertyChecker:
         known = sim_node.node.membership.last_record_of(address)
         if known is not None and known.key != self._world.nodes[address].node.local_record.key:
             return False
-        numbers = self._cluster.numbers
-        observer = numbers[sim_node.address]
-        neighbours = {numbers[each] for each in self._world.streams.list_neighbours(sim_node)} - {member}
+        observer = self._cluster.numbers[sim_node.address]
+        neighbours = self._list_neighbours(sim_node, observer in period.wrong_clocks) - {member}
         relays = [
             each
             for each in neighbours - period.faulty
@@ -137,6 +137,19 @@ class PropertyChecker:
             and member in self._list_members(self._world.nodes[self._cluster.addresses[each]])
         ]
         return 2 * len(relays) > len(neighbours)
+
+    def _list_neighbours(self, sim_node: SimNode, has_wrong_clock: bool) -> set[int]:
+        """Return the peers with which a node has had a stream for `_RELAY_S`.
+
+        A clock that is set back costs the node its key. Peers then no longer authenticate the streams that it
+        has dialled, and they refuse new ones while the clock is wrong. Such a stream does not count.
+        """
+        return {
+            self._cluster.numbers[end.owner.address]
+            for end in self._world.streams.list_far_ends(sim_node)
+            if end.opened_at <= self._world.now - _RELAY_S
+            and (not has_wrong_clock or end.owner.node.is_stream_authenticated(end.stream_id))
+        }
 
     # Recovery.
 

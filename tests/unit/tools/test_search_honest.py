@@ -27,11 +27,12 @@ from tools.search_honest.properties import PropertyChecker, check_plan
 TWICE_OFFLINE = (Outage((1,), 10, 1), Outage((1,), 15, 1))
 
 
-def judge(make_event, faults):
+def judge(make_event, faults, prepare=lambda cluster: None):
     """Return the properties that node 1 of 4 violates by emitting an event about node 2 at 20 s."""
     cluster = HonestCluster(Plan(nodes=4, faults=faults))
     checker = PropertyChecker(cluster)
     earlier = len(checker.run(until_s=20))
+    prepare(cluster)
     cluster.world.apply_output(cluster.find_running(1), Output(events=[make_event(cluster.addresses[2])]))
     return [violation.property for violation in checker.run(until_s=20)[earlier:]]
 
@@ -58,6 +59,29 @@ def test_a_death_is_false_if_the_member_ran_and_could_be_reached(faults, is_fals
     assert judge(lambda member: MemberBlacklisted(member, "timeout", 1.0), faults) == ["accuracy"] * is_false
 
 
+@pytest.mark.parametrize(
+    ("age_s", "is_authenticated", "clock_offset_s", "is_false"),
+    [
+        (2.0, True, 0, True),
+        (1.875, True, 0, False),
+        (2.0, False, 0, True),
+        (2.0, True, 300, True),
+        (2.0, False, 300, False),
+    ],
+)
+def test_a_stream_is_no_path_to_a_member_if_it_is_new_or_a_wrong_clock_has_spoilt_it(
+    age_s, is_authenticated, clock_offset_s, is_false, monkeypatch
+):
+    def change_streams(cluster):
+        monkeypatch.setattr(Node, "is_stream_authenticated", lambda _node, _stream_id: is_authenticated)
+        for end in cluster.world.streams.list_far_ends(cluster.find_running(1)):
+            end.opened_at = cluster.world.now - age_s
+
+    faults = (Cut((1,), 19, others=(2,)), WrongClock((1,), 19.9, offset_s=clock_offset_s))
+    violated = judge(lambda member: MemberBlacklisted(member, "timeout", 1.0), faults, change_streams)
+    assert violated == ["accuracy"] * is_false
+
+
 def test_a_peer_that_refuses_every_stream_is_never_a_neighbour():
     """The client's end of a refused stream stays open for a round trip."""
     far = Distance((1,), 0, others=(2,), round_trip_s=0.5)
@@ -67,7 +91,7 @@ def test_a_peer_that_refuses_every_stream_is_never_a_neighbour():
     for tenths in range(100, 300):
         cluster.world.run_until(tenths / 10)
         open_ends += len(streams.list_ids(cluster.find_running(2)))
-        assert streams.list_neighbours(cluster.find_running(2)) == set()
+        assert streams.list_far_ends(cluster.find_running(2)) == []
     assert open_ends > 0
 
 
