@@ -333,9 +333,16 @@ class Node:
         for line in reply.data.splitlines() if request.payload.startswith(ASK) else ():
             ack = parse_ack(line)
             if ack is not None and ack.address == peer:
-                self._self_check.observe_peer_clock(peer, ack.time_ms / 1000, now)
+                self._observe_clock(peer, ack.time_ms / 1000, now)
                 self._indirect_probes.handle_ack(line, peer, out, now)
         return self._finish(out, now)
+
+    def _observe_clock(self, peer: Address, time_s: float, now: Instant) -> None:
+        """Use the wall-clock time that a peer has just reported first-hand."""
+        self._self_check.observe_peer_clock(peer, time_s, now)
+        member = self.table.get(peer)
+        if member is not None:
+            self.membership.detector.observe_clock_offset(member, time_s - now.wall, now.mono)
 
     def inspect(
         self, peer: Address, reply: RawReply, now: Instant, each: LineIterator = iter

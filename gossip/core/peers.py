@@ -103,6 +103,7 @@ class Member(Struct):
     undated_refutation_at: float = -inf  # when a genuine refutation of unknown age last arrived
     new_key_report: NewKeyReport | None = None  # the latest
     new_key_corroborated_at: float = -inf  # when a second peer last repeated such a report
+    clock_disagreed_at: float = -inf  # when its clock was last too far from this node's for a stream
 
     @property
     def gossip_line(self) -> bytes:

@@ -20,9 +20,10 @@ Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
   twice the timeout.
 - The listener sheds the connection: the first few such probes are repeated, and do not count as failures.
   Later ones count as resets.
-- The member seems overloaded, because it has just replied late, shed a request or refuted a suspicion, or
-  because peers report its new key, which every node must verify. That does not prove that it is still alive,
-  and only adds a grace period (`congestion.py`) with fewer probes. A new key also adds a second timeout.
+- The member seems overloaded, because it has just replied late, shed a request or refuted a suspicion. Or it
+  cannot refute, and must answer every node itself: it has a new key, or a wrong clock keeps it from having
+  streams. That does not prove that it is still alive, and only adds a grace period (`congestion.py`) with
+  fewer probes. A new key also adds a second timeout.
 - A legacy peer cannot ack, and has its own rule (`legacy.py`).
 
 Both periods grow with distance, and the second also while replies are slow (`timeouts.py`).
@@ -55,6 +56,7 @@ _REPORT_BACKOFF_S, _REPORT_BACKOFF_MAX_S = 10.0, 600.0  # exponential back-off f
 _ACK_WAIT_S = 1.0  # how long to wait for an ack before probing an unreachable member that a peer suspects
 _REFUTATION_SPREAD_S = 1.25  # a trip to the farthest neighbour and back
 _SLOW_MEMORY_S = 10.0  # for this long after its refutation, a member is expected to reply late
+_CLOCK_MEMORY_S = 120.0  # a member is probed again while it refuses streams
 _RELAY_SHARE = 0.4  # of `suspicion.silent_s`: the least time that relays get
 _WEAK_LINK_FACTOR = 3  # multiplies the suspicion timeout of a member that was recently unreachable
 _WEAK_LINK_MEMORY_S = 100.0
@@ -301,6 +303,14 @@ class FailureDetector:
             member.new_key_corroborated_at = now
         member.new_key_report = NewKeyReport(source, now)
 
+    def observe_clock_offset(self, member: Member, offset_s: float, now: float) -> None:
+        """Note how far the clock in a member's own reply was from this node's.
+
+        If the two disagree, one of the nodes has no streams, so no refutation can get from one to the other.
+        """
+        if abs(offset_s) > self._settings.current.gossip.max_clock_skew_s:
+            member.clock_disagreed_at = now
+
     def handle_rejoin_by_ack(self, member: Member, now: float) -> None:
         """Probe a member that an ack revived. One more failure and ack will make it unreachable."""
         self._mark_weak_link(member.address, now)
@@ -388,13 +398,14 @@ class FailureDetector:
         return deadline + self.timeouts.extension_s(member, now)
 
     def _seems_overloaded(self, address: Address) -> bool:
-        """Return whether a suspected member has just shown signs of load, which may explain its silence."""
+        """Return whether a suspected member has just shown signs of load, or cannot refute to avoid it."""
         member = self._suspected.get(address)
         since = self.suspected_since(address)
         return member is not None and (
             member.suspicion.is_disputed
             or max(member.refutation_signed_at, member.undated_refutation_at) > since - _SLOW_MEMORY_S
             or self._seems_restarted(address)
+            or member.clock_disagreed_at > since - _CLOCK_MEMORY_S
             or self.congestion.is_shedding(address)
             or self.timeouts.replied_late(address, before=since)
         )

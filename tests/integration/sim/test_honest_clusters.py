@@ -42,6 +42,11 @@ PLANS = {
         ),
         tail_s=20,
     ),
+    "a slow member pauses while its wrong clock keeps it from having streams": Plan(
+        nodes=16,
+        faults=(WrongClock((1,), 0, offset_s=90), CpuQuota((1,), 40, share=0.025), Pause((1,), 43, 4.2)),
+        tail_s=15,
+    ),
     "single links are broken": Plan(
         nodes=36,
         faults=tuple(Cut((node,), 10, others=(node + 1,)) for node in range(1, 36, 2)),

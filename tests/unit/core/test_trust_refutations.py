@@ -265,6 +265,23 @@ def test_repeated_reports_of_a_new_key_gain_time_only_once_and_excuse_no_refusal
     assert dead_after_s <= world.death_time(A) - began < dead_after_s + 0.6
 
 
+@pytest.mark.parametrize(
+    ("offset_s", "before_s", "silent_s"),
+    [(61, 1, 10.0), (-61, 119, 10.0), (59, 1, 5.0), (61, 121, 5.0)],
+    ids=["ahead", "behind", "tolerated", "long ago"],
+)
+def test_a_member_whose_clock_rules_out_streams_may_be_silent_twice_as_long(offset_s, before_s, silent_s):
+    world = Observer()
+    world.node.handle_dial_failure(A, world.now)
+    world.reply(A, world.record(A), world.ack(A, age_s=-offset_s))
+    world.apply_output(world.wake_after(before_s))
+    began = world.mono
+    world.failing[A] = TIMED_OUT
+    world.apply_output(world.node.handle_dial_failure(A, world.now))
+    world.run(12.0)
+    assert silent_s <= world.death_time(A) - began < silent_s + 0.6
+
+
 @pytest.mark.parametrize("situation", ["suspects the member", "relays a probe", "is not involved"])
 @pytest.mark.parametrize("is_dated", [True, False])
 def test_an_overloaded_node_forwards_a_refutation_only_along_the_suspicion(situation, is_dated):
