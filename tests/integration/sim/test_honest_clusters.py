@@ -74,6 +74,18 @@ PLANS = {
         cluster_name="shop",
         faults=(Join((1,), 6, 0, target=3), Cut((3, 4), 20, 20, others=(1, 2)), Restart((3, 4), 20, 15)),
     ),
+    "two sites restart without data behind one partition": Plan(
+        nodes=21,
+        seeds={node: (1 if node < 13 else 13 if node < 21 else 21,) for node in range(1, 22)},
+        faults=(
+            Distance((21,), 0, others=tuple(range(1, 21)), round_trip_s=0.5),
+            Join((1,), 6, 0, target=13),
+            Join((1,), 6, 0, target=21),
+            Cut(tuple(range(1, 13)), 30, 40, others=tuple(range(13, 22))),
+            Restart(tuple(range(13, 22)), 45, 3, how="crash"),
+        ),
+        random_seed=5,
+    ),
     "one clock is wrong": Plan(nodes=10, faults=(WrongClock((10,), 150, offset_s=300),), tail_s=90),
     "the only seed's clock is wrong at first": Plan(
         nodes=3, faults=(WrongClock((1,), 0, 70.7, offset_s=-300),)

@@ -459,3 +459,16 @@ def test_a_restarted_member_is_dialled_by_the_nodes_that_discover_it(told: bool)
         world.node.connect(member, world.now)
     assert (member in dialled_peers(world.reply(member, back))) is not told
     assert world.node._streams.has_peer(member) is not told
+
+
+@pytest.mark.parametrize(("life", "dials"), [(0, range(1)), (1, range(2, 13))], ids=["same keys", "new keys"])
+def test_after_a_partition_a_few_members_are_dialled_if_they_have_lost_their_keys(life, dials, monkeypatch):
+    world, _ = settled(60)
+    lost = [each for each in map(nth_address, range(60)) if not world.node._streams.has_peer(each)][:40]
+    for member in lost:
+        world.lose(member)
+    monkeypatch.setattr(world.node.membership, "is_partition_healing", lambda now: True)
+    dialled = []
+    for member in lost:
+        dialled += dialled_peers(world.connect_and_reply(member, world.record(member, age_s=0, life=life)))
+    assert len(dialled) in dials
