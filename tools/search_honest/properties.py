@@ -112,6 +112,8 @@ class PropertyChecker:
             return
         if event.status == "left" and any(member in each.nodes for each in self._plan.find(Restart, 0, now)):
             return  # the leave did happen, and its record may arrive late
+        if member in self._list_strangers(observer) and self._has_unseen_key(sim_node, member):
+            return  # the verdict is about its previous process
         if period.is_linked(observer, member):
             self._report("accuracy", observer, member, f"{text}, although the link between them works")
         elif self._is_reached_by_neighbours(sim_node, member, period):
@@ -123,9 +125,7 @@ class PropertyChecker:
         Return False if the member has a key that the node has not seen first-hand, as after it lost its data
         or its clock was set back. The trust rule forbids accepting that key, and so its acks, from a relay.
         """
-        address = self._cluster.addresses[member]
-        known = sim_node.node.membership.last_record_of(address)
-        if known is not None and known.key != self._world.nodes[address].node.local_record.key:
+        if self._has_unseen_key(sim_node, member):
             return False
         observer = self._cluster.numbers[sim_node.address]
         neighbours = self._list_neighbours(sim_node, observer in period.wrong_clocks) - {member}
@@ -137,6 +137,25 @@ class PropertyChecker:
             and member in self._list_members(self._world.nodes[self._cluster.addresses[each]])
         ]
         return 2 * len(relays) > len(neighbours)
+
+    def _has_unseen_key(self, sim_node: SimNode, member: int) -> bool:
+        """Return whether a node knows `member` by an earlier key."""
+        address = self._cluster.addresses[member]
+        known = sim_node.node.membership.last_record_of(address)
+        return known is not None and known.key != self._world.nodes[address].node.local_record.key
+
+    def _list_strangers(self, node: int) -> set[int]:
+        """Return the members that `node` may be unable to tell from a stranger at a reused address.
+
+        These are the members that have lost their data, except its seeds, if the cluster has neither a secret
+        nor a name.
+        """
+        plan = self._plan
+        if plan.has_secret or plan.cluster_name:
+            return set()
+        restarts = plan.find(Restart, 0, self._world.now)
+        emptied = {each for fault in restarts if not fault.keeps_data for each in fault.nodes}
+        return emptied - {*plan.seeds_of(node)}
 
     def _list_neighbours(self, sim_node: SimNode, has_wrong_clock: bool) -> set[int]:
         """Return the peers with which a node has had a stream for `_RELAY_S`.
@@ -171,19 +190,14 @@ class PropertyChecker:
     def _list_contacts(self, node: int) -> Iterator[int]:
         """Yield the nodes that `node` has reason to contact: its seeds, its members and its dead members.
 
-        A member that left is expected to make contact itself. Without a secret or a cluster name, a member
-        that has lost its data cannot be told from a stranger at a reused address, so only seeds lead to it.
+        A member that left is expected to make contact itself, and so is one that looks like a stranger.
         """
-        plan = self._plan
-        yield from plan.seeds_of(node)
+        yield from self._plan.seeds_of(node)
         sim_node = self._world.nodes[self._cluster.addresses[node]]
         tombstones = sim_node.node.views.tombstones(self._world.read_clock(sim_node))
         dead = [row.entry.address for row in tombstones if row.status == "dead" and row.state is not None]
         known = self._list_members(sim_node) | {self._cluster.numbers[address] for address in dead}
-        if not (plan.has_secret or plan.cluster_name):
-            restarts = plan.find(Restart, 0, self._world.now)
-            known -= {each for fault in restarts if not fault.keeps_data for each in fault.nodes}
-        yield from known
+        yield from known - self._list_strangers(node)
 
     def _check_recovery(self, groups: dict[int, set[int]], period: Period) -> None:
         """Report each node that does not list all nodes of its group to which it has a working link."""

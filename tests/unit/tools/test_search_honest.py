@@ -82,6 +82,19 @@ def test_a_stream_is_no_path_to_a_member_if_it_is_new_or_a_wrong_clock_has_spoil
     assert violated == ["accuracy"] * is_false
 
 
+@pytest.mark.parametrize(("has_secret", "is_false"), [(True, True), (False, False)])
+def test_without_a_secret_a_member_that_lost_its_data_may_be_taken_for_a_stranger(has_secret, is_false):
+    cluster = HonestCluster(Plan(nodes=4, has_secret=has_secret, faults=(Restart((2,), 5, 1),)))
+    checker = PropertyChecker(cluster)
+    checker.run(until_s=4)
+    observer, member = cluster.find_running(1), cluster.addresses[2]
+    old_record = observer.node.table.record_of(member)
+    earlier = len(checker.run(until_s=20))
+    observer.node.table.get(member).record = old_record
+    cluster.world.apply_output(observer, Output(events=[MemberBlacklisted(member, "timeout", 1.0)]))
+    assert len(checker.run(until_s=20)[earlier:]) == is_false
+
+
 def test_a_peer_that_refuses_every_stream_is_never_a_neighbour():
     """The client's end of a refused stream stays open for a round trip."""
     far = Distance((1,), 0, others=(2,), round_trip_s=0.5)
