@@ -243,6 +243,8 @@ class Node:
         self._broadcaster.limiter.expire(now.mono)
         self._indirect_probes.expire(now.mono)
         out.events += self.membership.expire(now)
+        timeouts = self.membership.detector.timeouts
+        timeouts.observe_neighbours(self._streams.peers(), self._streams.dialled_peers())
         clock_went_back = self.local_record.incarnation_ms > self._local.max_incarnation_ms(now)
         if self._local.needs_refresh or clock_went_back:
             self._broadcaster.announce(out, now)

@@ -6,16 +6,19 @@ reply later still. So timeouts scale with:
 - the median RTT of recent replies, which a few slow peers cannot raise (`peer_median.py`);
 - how late this node's own timers fire, the counterpart of Lifeguard's local health;
 - the target's minimum RTT, which reflects its distance, and is remembered for as long as its tombstone;
+- the minimum RTT of the stream neighbours, which relay the acks;
 - for a first probe, the target's own recent RTTs.
 
-On a quiet network all three are small, and failures are detected as fast as the settings allow. Slow samples
-age out quickly, because nodes that start together are slow for only a few seconds.
+On a quiet network all of these are small, and failures are detected as fast as the settings allow. Slow
+samples age out quickly, because nodes that start together are slow for only a few seconds.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterable
 from math import inf
+from statistics import median_low
 from typing import NamedTuple
 
 from gossip.core.detection.peer_median import PeerMedian
@@ -47,6 +50,7 @@ class AdaptiveTimeouts:
         self._samples: deque[_RttSample] = deque(maxlen=_MAX_SAMPLES)
         self._median_rtt = PeerMedian()
         self._median_min_rtt = PeerMedian()
+        self._relay_rtt_s = 0.0
         self._local_lag_s = 0.0
         self._last_stall_at = -inf
 
@@ -67,6 +71,17 @@ class AdaptiveTimeouts:
                 self._replied_late_at[peer] = now
             else:
                 self._replied_late_at.pop(peer, None)
+
+    def observe_neighbours(self, neighbours: Iterable[Address], dialled: Iterable[Address]) -> None:
+        """Note how far away most relays are. They may all be at another site, such as that of the seed.
+
+        Any member can open a stream, so those that this node has not `dialled` can only lower the result.
+        """
+        self._relay_rtt_s = min(self._median_of(neighbours), self._median_of(dialled))
+
+    def _median_of(self, peers: Iterable[Address]) -> float:
+        """Return the median of the minimum RTTs of `peers`, or 0 if none is known."""
+        return median_low([self._min_rtt_s[peer] for peer in peers if peer in self._min_rtt_s] or [0.0])
 
     def observe_timer_lag(self, late_s: float, now: float) -> bool:
         """Update the lag estimate with a timer's lateness. Return whether the process had stalled."""
@@ -112,9 +127,10 @@ class AdaptiveTimeouts:
     def distance_extension_s(self, peer: Address, now: float) -> float:
         """Return how much longer than configured an ack of `peer` may take, for distance alone: 0 on a LAN.
 
-        The ack may need a relay's own request, and a trip to that relay, a typical member, and back.
+        The ack may need a relay's own request, and a trip to that relay and back. The relay is a neighbour,
+        or a typical member that becomes one.
         """
-        min_rtt_s = max(self._min_rtt_s.get(peer, 0.0), self._median_min_rtt.get(now))
+        min_rtt_s = max(self._min_rtt_s.get(peer, 0.0), self._relay_rtt_s, self._median_min_rtt.get(now))
         return self._extend_s(_MIN_RTT_FACTOR * min_rtt_s)
 
     def extension_s(self, peer: Address, now: float) -> float:

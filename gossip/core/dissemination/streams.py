@@ -108,6 +108,10 @@ class StreamOverlay:
         """Yield the peer of each open stream."""
         return (stream.peer for stream in self._open.values())
 
+    def dialled_peers(self) -> Iterator[Address]:
+        """Yield the peer of each outbound stream."""
+        return (stream.peer for stream in self._open.values() if stream.is_outbound)
+
     def has_peer(self, peer: Address) -> bool:
         """Return whether a stream with `peer` is open or being dialled."""
         return peer in self._dialling or any(stream.peer == peer for stream in self._open.values())

@@ -115,6 +115,23 @@ def test_a_near_member_gets_more_time_if_most_relays_are_distant():
 
 
 @pytest.mark.parametrize(
+    ("dialled", "accepted", "extension_s"),
+    [("fffn", "", 3.0), ("ffnn", "", 0), ("ffff", "nnnn", 0), ("nnnn", "ffffff", 0), ("", "", 0)],
+    ids=["most are far", "half are far", "near clients", "far clients", "no streams"],
+)
+def test_a_near_member_gets_more_time_if_the_neighbours_are_at_a_small_distant_site(
+    dialled, accepted, extension_s
+):
+    timeouts = AdaptiveTimeouts(SETTINGS)
+    observe_replies(timeouts, 1.0, 2.0, range(40, 50))
+    observe_replies(timeouts, 0.01, 2.0, range(40))
+    numbers = {"n": iter(range(1, 40)), "f": iter(range(40, 50))}
+    neighbours = [nth_address(next(numbers[site])) for site in dialled + accepted]
+    timeouts.observe_neighbours(neighbours, neighbours[: len(dialled)])
+    assert timeouts.distance_extension_s(nth_address(0), 3.0) == pytest.approx(extension_s)
+
+
+@pytest.mark.parametrize(
     ("took_s", "at", "is_late"),
     [
         ([1.5], 20.0, True),
