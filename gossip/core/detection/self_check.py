@@ -31,7 +31,7 @@ _MIN_LOSSES = 3  # this many simultaneous deaths, with no other traffic, suggest
 _SILENCE_S = 2.0
 _SETTLING_S = 10.0  # the time needed to find live members again after a partition
 _CLOCKS_MAX = 64
-_CLOCK_WITNESSES = 5  # most of this many members, or of all if there are fewer, must disagree
+_CLOCK_WITNESSES = 15  # most of this many members, or of all if there are fewer, must disagree
 _CLOCK_RECHECK_S = 30.0
 _CLOCK_TTL_S = 120.0  # how long a clock sample counts; peers are probed again while they refuse streams
 
@@ -115,13 +115,13 @@ class SelfCheck:
     def choose_clock_witnesses(self, members: Collection[Address], now: float, rng: Random) -> list[Address]:
         """Return the members to probe for their clocks: none unless a peer disagrees.
 
-        Further members are asked if few were. So are those that disagree, if they could become the majority,
-        because their clocks may have been corrected.
+        Further members are asked until those that disagree are outnumbered, because a wrong clock gets itself
+        sampled. If they could become the majority, they are asked again: their clocks may be right by now.
         """
         if not self._disputing:
             return []
         unasked = sorted(member for member in members if member not in self._clocks)
-        missing = max(0, _CLOCK_WITNESSES - len(self._clocks))
+        missing = max(0, min(_CLOCK_WITNESSES, 2 * len(self._disputing) + 1) - len(self._clocks))
         witnesses = rng.sample(unasked, min(missing, len(unasked)))
         if 2 * len(self._disputing) > min(_CLOCK_WITNESSES, len(members)):
             outdated = (peer for peer in self._disputing if now - self._clocks[peer][1] > _CLOCK_RECHECK_S)

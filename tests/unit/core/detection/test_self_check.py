@@ -121,11 +121,14 @@ def test_one_wrong_clock_among_the_others_says_nothing_about_this_one():
         (3, [-900, -900], -900),
         (3, [900, -900, 0], None),
         (9, [900, 900], None),
-        (9, [700, 900, 800], 800),
-        (9, [900] * 3 + [0] * 3, None),
+        (5, [700, 900, 800], 800),
+        (25, [700, 900, 800, -900, -900], None),
+        (25, [900] * 7, None),
+        (25, [900] * 8, 900),
+        (25, [900] * 8 + [0] * 8, None),
     ],
 )
-def test_the_clock_is_blamed_only_if_most_of_five_members_disagree_in_one_direction(
+def test_the_clock_is_blamed_only_if_most_of_fifteen_members_disagree_in_one_direction(
     members, ahead_s, blamed_s
 ):
     world = NodeHarness()
@@ -135,7 +138,7 @@ def test_the_clock_is_blamed_only_if_most_of_five_members_disagree_in_one_direct
     assert world.node.views.status().clock_ahead_s == blamed_s
 
 
-@pytest.mark.parametrize(("ahead_s", "witnesses"), [(0, 0), (900, 4)])
+@pytest.mark.parametrize(("ahead_s", "witnesses"), [(0, 0), (900, 2)])
 def test_after_a_disagreement_further_members_are_asked_for_their_clocks_once(ahead_s, witnesses):
     world = NodeHarness(streams={"dialled": 0})
     members = [A, *map(nth_address, range(9))]
@@ -148,6 +151,16 @@ def test_after_a_disagreement_further_members_are_asked_for_their_clocks_once(ah
             asked += [peer] * is_probe
             world.reply(peer, world.record(peer), world.ack(peer) if is_probe else SAME)
     assert len(asked) == len(set(asked) - {A}) == witnesses
+
+
+def test_a_node_whose_own_clock_is_wrong_finds_a_majority_within_three_rounds():
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(A, *map(nth_address, range(40)))
+    world.node._self_check.observe_peer_clock(A, world.now.wall - 900, world.now)
+    for _ in range(3):
+        for peer, request in requests_by_peer(world.tick()).items():
+            world.reply(peer, world.record(peer), world.ack(peer, 900) if ASK in request.payload else SAME)
+    assert world.node.views.status().clock_ahead_s == pytest.approx(900)
 
 
 def test_open_streams_to_suspects_do_not_hide_a_partition():
