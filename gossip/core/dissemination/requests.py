@@ -258,11 +258,13 @@ class RequestScheduler:
             return self.open(subject, RequestPurpose.PROBE, now, payload, probes=probes)
         is_early = membership.tombstones.mark_retry_started(subject, now.mono)
         timeout_s = self._settings.current.pull.pull_timeout_s
-        # Scheduled retries are frequent, so most wait only as long as the peer's distance requires. But it
-        # may be back by a longer route. An early retry follows a sign that it is back.
+        # Scheduled retries are frequent, so most wait only as long as a pull or the peer's distance requires.
+        # But it may be back by a far longer route. An early retry follows a sign that it is back.
         if not is_early and (tombstone.retries + 1) % _LONG_RETRY_EVERY:
-            needed_s = 4 * membership.detector.probe_timeout_s(subject, now.mono)
-            timeout_s = min(timeout_s, membership.detector.timeouts.allow_for_distance(subject, needed_s))
+            timeouts = membership.detector.timeouts
+            distance_s = 4 * membership.detector.probe_timeout_s(subject, now.mono)
+            needed_s = max(distance_s, timeouts.pull_timeout_s(subject, now.mono))
+            timeout_s = min(timeout_s, timeouts.allow_for_distance(subject, needed_s))
         return self.open(subject, RequestPurpose.RETRY, now, payload, timeout_s, probes)
 
     def _probe_payload(self, peer: Address) -> bytes:
