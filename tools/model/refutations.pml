@@ -2,7 +2,8 @@
    members delay a dead member's verdict by a bounded time (docs/internals/PROTOCOL.md, "Refutations").
    A refutation that the observer cannot date ends no suspicion. Both kinds add a grace period,
    and so do reports of a new key, which two malicious members can invent at any time (KEY_REPORTS). Those
-   also double the suspicion timeout.
+   also double the suspicion timeout. No refutation ends a suspicion while probes are refused, but one that
+   was signed after the first failure makes refusals count like silence.
 
    The target may crash, and restart once with the same key. In the worst case, it signs a refutation in every
    tick and only the attacker receives them. The attacker delivers any of them at any time, forges others, and
@@ -61,7 +62,7 @@ inline fail(is_refused) {
   if :: view == member -> view = suspect; failing_since = CLOCK :: else fi;
   refusals = (is_refused -> (refusals == 0 -> 1 : 2) : 0);
   if
-  :: CLOCK - failing_since >= SILENT || (refusals == 2 && CLOCK > failing_since) ->
+  :: CLOCK - failing_since >= SILENT || (refusals == 2 && CLOCK > failing_since && seen <= failing_since) ->
      view = dead; failing_since = 0; refusals = 0
   :: else
   fi;

@@ -12,7 +12,8 @@ Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
   *unreachable*.
 - A recent refutation arrives (`refutation.py`): the member was only slow, and the suspicion ends.
 - Connections are refused: the process has stopped. The member is dead if they are still refused after
-  `suspicion.refused_s`, so a quick restart is not a death.
+  `suspicion.refused_s`, so a quick restart is not a death. But if it has signed a refutation since the first
+  failure, a firewall is refusing, which says no more than silence does.
 - Probes time out: the host may be busy. The member is dead once it has been silent for `suspicion.silent_s`,
   towards this node and towards its relays. The timeout grows when this host is overloaded (`congestion.py`),
   and triples if the member was recently unreachable, because a lossy link drops acks too.
@@ -369,7 +370,8 @@ class FailureDetector:
         suspicion = member.suspicion
         failing_s = now - self.suspected_since(member.address)
         refused_s = self._refusal_timeout_s(member.address, now)
-        if suspicion.refusals >= _REFUSALS_UNTIL_DEAD and failing_s >= refused_s:
+        has_outlived_failure = member.refutation_signed_at > suspicion.relays_asked_at  # a firewall refuses
+        if suspicion.refusals >= _REFUSALS_UNTIL_DEAD and failing_s >= refused_s and not has_outlived_failure:
             return True
         return suspicion.failed_probes >= 2 and now >= self._silence_deadline(member.address, now)
 

@@ -398,6 +398,18 @@ def test_a_refutation_does_not_explain_a_refused_connection():
     assert not world.accepts(world.refutation(A))
 
 
+@pytest.mark.parametrize(("age_s", "dead_after_s"), [(0.25, 10.0), (0.75, 2.0)], ids=["after", "before"])
+def test_refusals_count_like_silence_if_the_member_has_refuted_since_the_first(age_s, dead_after_s):
+    world = Observer()
+    began = world.mono
+    world.failing[A] = REFUSED
+    world.apply_output(world.node.handle_dial_failure(A, world.now))
+    world.run(0.5)
+    world.apply_output(world.receive(world.to_b, world.refutation(A, age_s)))
+    world.run(15.0)
+    assert dead_after_s <= world.death_time(A) - began < dead_after_s + 2.4
+
+
 def test_a_refutation_revives_no_tombstone():
     world = Observer()
     world.lose(A, TIMED_OUT)
