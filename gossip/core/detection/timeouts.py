@@ -18,7 +18,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 from math import inf
-from statistics import median_low
 from typing import NamedTuple
 
 from gossip.core.detection.peer_median import PeerMedian
@@ -80,8 +79,9 @@ class AdaptiveTimeouts:
         self._relay_rtt_s = min(self._median_of(neighbours), self._median_of(dialled))
 
     def _median_of(self, peers: Iterable[Address]) -> float:
-        """Return the median of the minimum RTTs of `peers`, or 0 if none is known."""
-        return median_low([self._min_rtt_s[peer] for peer in peers if peer in self._min_rtt_s] or [0.0])
+        """Return the lower median of the minimum RTTs of `peers`, or 0 if none is known."""
+        rtts_s = sorted(self._min_rtt_s[peer] for peer in peers if peer in self._min_rtt_s)
+        return rtts_s[(len(rtts_s) - 1) // 2] if rtts_s else 0.0
 
     def observe_timer_lag(self, late_s: float, now: float) -> bool:
         """Update the lag estimate with a timer's lateness. Return whether the process had stalled."""
