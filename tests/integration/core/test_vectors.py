@@ -298,8 +298,11 @@ def test_accepting_a_refutation(case: Case) -> None:
     judge = second.RefutationJudge(case["reading"] or "", requested_ms_ago, key, target["cluster"])
     for line, counts in ((case["accepted_before"], True), (case["line"], case["counts"])):
         if line is not None:
+            member = world.node.table.get(address)
+            signed_at = member.refutation_signed_at
             forwarded = sent_lines(world.receive(stream, line.encode())).get(stream, [])
-            assert (line.encode() in forwarded) == judge.counts(line) == counts
+            assert (member.refutation_signed_at > signed_at) == judge.counts(line) == counts
+            assert (line.encode() in forwarded) == (counts or member.undated_refutation_at == world.mono)
 
 
 @each(VECTORS["secrets"])
