@@ -296,13 +296,14 @@ def test_accepting_a_refutation(case: Case) -> None:
     world.mono += answered_ms_ago / 1000
     key = bytes.fromhex(target["key"])
     judge = second.RefutationJudge(case["reading"] or "", requested_ms_ago, key, target["cluster"])
+    is_undated = case["comment"] in ("of a later process", "without a reading")
     for line, counts in ((case["accepted_before"], True), (case["line"], case["counts"])):
         if line is not None:
             member = world.node.table.get(address)
             signed_at = member.refutation_signed_at
             forwarded = sent_lines(world.receive(stream, line.encode())).get(stream, [])
             assert (member.refutation_signed_at > signed_at) == judge.counts(line) == counts
-            assert (line.encode() in forwarded) == (counts or member.undated_refutation_at == world.mono)
+            assert (line.encode() in forwarded) == (counts or is_undated)
 
 
 @each(VECTORS["secrets"])

@@ -122,6 +122,7 @@ def test_one_wrong_clock_among_the_others_says_nothing_about_this_one():
         (3, [900, -900, 0], None),
         (9, [900, 900], None),
         (5, [700, 900, 800], 800),
+        (9, [900] * 3 + [0] * 3, None),
         (25, [700, 900, 800, -900, -900], None),
         (25, [900] * 7, None),
         (25, [900] * 8, 900),

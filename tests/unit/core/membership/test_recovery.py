@@ -135,7 +135,7 @@ def test_a_seed_is_retried_about_every_blacklist_base_s_unless_it_is_banned(is_s
     assert min(delays) >= 0.5 * BASE_S
 
 
-@pytest.mark.parametrize(("rtt_s", "timeout_s"), [(0.001, 2.0), (0.5, 4.0), (1.0, 5.0)])
+@pytest.mark.parametrize(("rtt_s", "timeout_s"), [(0.001, 2.0), (0.25, 2.0), (0.5, 4.0), (1.0, 5.0)])
 def test_the_timeout_of_a_scheduled_retry_follows_the_distance_before_the_death(rtt_s, timeout_s):
     world = NodeHarness(streams={"dialled": 0})
     world.admit_distant(A, rtt_s)
