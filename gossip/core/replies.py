@@ -353,7 +353,7 @@ class ReplyHandler:
         """Admit or update the peer, and merge what it relays."""
         peer = reply.peer
         now = reply.now
-        may_dial_returner = self._may_dial_returner(peer, record, now)
+        may_dial_on_return = self._may_dial_on_return(peer, record, now)
         joins_another_group = self._joins_another_group(reply)
         member = self._table.get(peer)
         if member is not None:
@@ -381,14 +381,15 @@ class ReplyHandler:
             self._streams.awaiting_probe.remove(peer)
             self._broadcaster.dial(peer, out, now)
         # A peer learns of this cluster only from a stream, so the nodes that find it by themselves dial it.
-        if key is not None and (joins_another_group or (may_dial_returner and _has_found_restart(reply))):
+        if key is not None and (joins_another_group or (may_dial_on_return and _has_found_restart(reply))):
             self._dial_unless_connected(peer, out, now)
 
-    def _may_dial_returner(self, peer: Address, record: Record | None, now: Instant) -> bool:
+    def _may_dial_on_return(self, peer: Address, record: Record | None, now: Instant) -> bool:
         """Return whether to dial `peer`, if this reply shows that it has restarted or returned.
 
-        While a partition heals, every node finds every member of the other side, and most of those remember
-        the cluster. Only one with a new key may not, and it gets the chance that any member has of a stream.
+        While a partition heals, every node finds every member of the other side, and cannot dial them all.
+        Only a member with a new key may have forgotten the cluster. It is dialled with the same probability
+        with which a node picks any member for a stream.
         """
         if not self._membership.is_partition_healing(now.mono):
             return True

@@ -369,9 +369,7 @@ class FailureDetector:
         """Return whether a member's probes have been refused, unanswered or reset for long enough."""
         suspicion = member.suspicion
         failing_s = now - self.suspected_since(member.address)
-        refused_s = self._refusal_timeout_s(member.address, now)
-        has_outlived_failure = member.refutation_signed_at > suspicion.relays_asked_at  # a firewall refuses
-        if suspicion.refusals >= _REFUSALS_UNTIL_DEAD and failing_s >= refused_s and not has_outlived_failure:
+        if suspicion.refusals >= _REFUSALS_UNTIL_DEAD and failing_s >= self._refusal_timeout_s(member, now):
             return True
         return suspicion.failed_probes >= 2 and now >= self._silence_deadline(member.address, now)
 
@@ -523,14 +521,19 @@ class FailureDetector:
             peer: at for peer, at in self._weak_links.items() if now - at < _WEAK_LINK_MEMORY_S
         } | {member: now}
 
-    def _refusal_timeout_s(self, member: Address, now: float) -> float:
+    def _refusal_timeout_s(self, member: Member, now: float) -> float:
         """Return how long `member` may refuse connections before it is dead.
 
-        If it has needed acks before, a firewall is probably refusing, which says no more than silence does.
+        A firewall's refusals say no more than silence does. They probably come from one if the member has
+        needed acks before. If it has signed a refutation since the first failure, only the deadline for
+        silence applies.
         """
-        if not self.is_reachable(member):
-            return max(self._settings.current.suspicion.refused_s, self._suspicion_timeout_s(member, now))
-        return self._settings.current.suspicion.refused_s + self.timeouts.distance_extension_s(member, now)
+        if member.refutation_signed_at > member.suspicion.relays_asked_at:
+            return inf
+        refused_s = self._settings.current.suspicion.refused_s
+        if not self.is_reachable(member.address):
+            return max(refused_s, self._suspicion_timeout_s(member.address, now))
+        return refused_s + self.timeouts.distance_extension_s(member.address, now)
 
     def _suspicion_timeout_s(self, member: Address, now: float) -> float:
         """Return how long `member` may be silent before it is dead: longer under load or over a weak link."""

@@ -115,8 +115,9 @@ class SelfCheck:
     def choose_clock_witnesses(self, members: Collection[Address], now: float, rng: Random) -> list[Address]:
         """Return the members to probe for their clocks: none unless a peer disagrees.
 
-        Further members are asked until those that disagree are outnumbered, because a wrong clock gets itself
-        sampled. If they could become the majority, they are asked again: their clocks may be right by now.
+        Peers with wrong clocks are probed most often, so further members are asked until they outnumber the
+        peers that disagree. If those could become the majority, they are asked again, because their clocks
+        may have been corrected.
         """
         if not self._disputing:
             return []

@@ -20,7 +20,7 @@ from collections.abc import Iterable
 from math import inf
 from typing import NamedTuple
 
-from gossip.core.detection.peer_median import PeerMedian
+from gossip.core.detection.peer_median import PeerMedian, lower_median
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 
@@ -76,12 +76,11 @@ class AdaptiveTimeouts:
 
         Any member can open a stream, so those that this node has not `dialled` can only lower the result.
         """
-        self._relay_rtt_s = min(self._median_of(neighbours), self._median_of(dialled))
+        self._relay_rtt_s = min(self._median_distance_s(neighbours), self._median_distance_s(dialled))
 
-    def _median_of(self, peers: Iterable[Address]) -> float:
+    def _median_distance_s(self, peers: Iterable[Address]) -> float:
         """Return the lower median of the minimum RTTs of `peers`, or 0 if none is known."""
-        rtts_s = sorted(self._min_rtt_s[peer] for peer in peers if peer in self._min_rtt_s)
-        return rtts_s[(len(rtts_s) - 1) // 2] if rtts_s else 0.0
+        return lower_median(self._min_rtt_s[peer] for peer in peers if peer in self._min_rtt_s)
 
     def observe_timer_lag(self, late_s: float, now: float) -> bool:
         """Update the lag estimate with a timer's lateness. Return whether the process had stalled."""
