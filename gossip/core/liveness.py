@@ -19,7 +19,7 @@ from gossip.core.peers import Member
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import parse_refutation, parse_suspect
 
-_MAX_SUSPECTS_PER_DIAL = 64
+_MAX_SUSPECTS_PER_STREAM = 64
 
 
 class LivenessExchange:
@@ -96,10 +96,10 @@ class LivenessExchange:
         is_awaited = member.address in self._detector or self._indirect_probes.is_relaying(member.address)
         return is_awaited or not self._detector.congestion.allowance_s
 
-    def ask_new_neighbour(self, stream_id: int, peer: Address, out: Output, now: Instant) -> None:
-        """Send the open indirect probes on a new stream, because `peer` may reach the suspects."""
-        for suspect in self._detector.suspects()[:_MAX_SUSPECTS_PER_DIAL]:
-            if suspect != peer and self._table.record_of(suspect) is not None:
+    def ask_new_neighbour(self, stream_id: int, out: Output, now: Instant) -> None:
+        """Send the open indirect probes on a new stream, whose peer may reach a suspect, or be one."""
+        for suspect in self._detector.suspects()[:_MAX_SUSPECTS_PER_STREAM]:
+            if self._table.record_of(suspect) is not None:
                 probe = self._indirect_probes.build_indirect_probe(suspect, now)
                 out.effects.append(SendLines(stream_id, probe + b"\n"))
 
@@ -120,5 +120,10 @@ class LivenessExchange:
         for target in self._indirect_probes.take_due_targets(now):
             if self._indirect_probes.relay_deferred(target, out, now, self._requests.may_ask):
                 out.effects.append(self._requests.ask(target, now))
+        self._detector.repeat_indirect_probes(now.mono)
         for suspect in self._detector.take_indirect_probe_targets():
             self._broadcaster.broadcast(out, self._indirect_probes.build_indirect_probe(suspect, now))
+
+    def next_due(self) -> float:
+        """Return when to call `send_due_probes` again, or infinity."""
+        return min(self._indirect_probes.next_due(), self._detector.next_repeat_at)

@@ -494,6 +494,7 @@ class Node:
             self._broadcaster.close_stream(evicted, out, now)
         if evicted != stream_id:
             out.effects.append(SendLines(stream_id, self.table.encode_local_record() + self._leave_line))
+            self._liveness.ask_new_neighbour(stream_id, out, now)
         if not self.membership.detector.is_reachable(client):  # the link may have recovered
             self.membership.schedule_probe(client, now)
         if not is_authenticated:
@@ -516,7 +517,7 @@ class Node:
             out.effects.append(SendLines(evicted, END + b"\n"))
             self._broadcaster.close_stream(evicted, out, now)
         out.effects.append(SendLines(stream_id, self.local_record.line + b"\n" + self._leave_line))
-        self._liveness.ask_new_neighbour(stream_id, peer, out, now)
+        self._liveness.ask_new_neighbour(stream_id, out, now)
         # Pull only now that the stream is open, or updates in between would be missed. A stream that this one
         # replaces was open until now, so then none was.
         if not replaced:
@@ -715,7 +716,7 @@ class Node:
             self._requests.next_due(now),
             self._streams.next_due(),
             self._broadcaster.limiter.next_due(),
-            self._indirect_probes.next_due(),
+            self._liveness.next_due(),
         )
         if due < self._wake_at:
             self._wake_at = max(due, now.mono + _MIN_WAKE_DELAY_S)

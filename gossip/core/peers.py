@@ -66,6 +66,8 @@ class Suspicion(Struct):
     is_disputed: bool = False  # a refutation has arrived, but this node cannot tell its age
     failing_since: float | None = None  # when the first failed probe began
     relays_asked_at: float = inf  # when that probe ended, and the first indirect probe was sent
+    next_indirect_probe_at: float = inf  # unless another direct probe fails first
+    relays_spared_at: float = -inf  # when an indirect probe was last left for the end of the suspicion
     silent_since: float | None = None  # the start of the current silence; a connection reset restarts it
     last_ack_at: float = -inf
     failed_probes: int = 0  # since the last reply or ack

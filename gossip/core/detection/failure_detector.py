@@ -5,7 +5,8 @@ node's own probes and the member's signed proofs of life count. A peer's suspici
 probe.
 
 A missed heartbeat, a broken stream or a peer's suspicion opens a `Suspicion` and schedules a direct probe.
-Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
+Each failed probe requests an indirect probe (`indirect_probe.py`). Probes can take long, so near the verdict
+a timer repeats it too. Then:
 
 - An ack arrives for a nonce drawn since the failure: the member is alive, but this node cannot connect to it.
   It stays a member and is probed with exponential back-off, up to a minute. After the second such ack it is
@@ -59,6 +60,7 @@ _REFUTATION_SPREAD_S = 1.25  # a trip to the farthest neighbour and back
 _SLOW_MEMORY_S = 10.0  # for this long after its refutation, a member is expected to reply late
 _CLOCK_MEMORY_S = 120.0  # a member is probed again while it refuses streams
 _RELAY_SHARE = 0.4  # of `suspicion.silent_s`: the least time that relays get
+_REPEAT_SHARE = 0.5  # of `suspicion.silent_s`: the interval at which an indirect probe is repeated
 _WEAK_LINK_FACTOR = 3  # multiplies the suspicion timeout of a member that was recently unreachable
 _WEAK_LINK_MEMORY_S = 100.0
 
@@ -87,6 +89,7 @@ class FailureDetector:
         self._peer_reports: dict[Address, dict[Address, _PeerReport]] = {}
         self._weak_links: dict[Address, float] = {}  # when each member was last alive but unreachable
         self._indirect_probe_targets: list[Address] = []
+        self.next_repeat_at = inf  # when to call `repeat_indirect_probes`
         self.version = 0  # changes when a member becomes unreachable or reachable
 
     def __contains__(self, address: object) -> bool:
@@ -344,25 +347,43 @@ class FailureDetector:
         else:
             suspicion.next_probe_at = now + self._reprobe_delay_s(member.address, reason, now)
             is_dead = self._has_timed_out(member, now)
-            if not is_dead and not self._spares_relays(member, reason, now):
-                self.request_indirect_probe(member.address)
+            if not is_dead:
+                self._ask_relays(member, now, can_wait=suspicion.is_disputed and reason != _REFUSED)
         return Evidence.SUSPICION_TIMEOUT if is_dead else Evidence.PROBE_FAILURE
 
-    def _spares_relays(self, member: Member, reason: str, now: float) -> bool:
-        """Return whether an indirect probe can wait, because the suspect is probably only overloaded.
+    def repeat_indirect_probes(self, now: float) -> None:
+        """Request the unanswered indirect probes that are due again: a relay may reach the suspect by now."""
+        if now < self.next_repeat_at:
+            return
+        suspects = self._suspected.values()
+        for member in suspects:
+            if member.suspicion.next_indirect_probe_at <= now:
+                self._ask_relays(member, now, can_wait=True)
+        self.next_repeat_at = min((each.suspicion.next_indirect_probe_at for each in suspects), default=inf)
 
-        Each relay would open a connection to it. So relays are asked only near the end of the grace period.
+    def _ask_relays(self, member: Member, now: float, *, can_wait: bool) -> None:
+        """Request an indirect probe of a suspect, and schedule the next.
+
+        Each relay may open a connection, which burdens a suspect that is only overloaded. So a probe that
+        `can_wait` is sent only near the verdict.
         """
-        is_early = self._longest_wait_s(member.address, now) > 0
-        return member.suspicion.is_disputed and reason != _REFUSED and is_early
+        suspicion = member.suspicion
+        if can_wait and self._longest_wait_s(member.address, now) > 0:
+            suspicion.relays_spared_at = now
+        else:
+            self.request_indirect_probe(member.address)
+        interval_s = _REPEAT_SHARE * self._settings.current.suspicion.silent_s + self.congestion.allowance_s
+        suspicion.next_indirect_probe_at = now + interval_s
+        self.next_repeat_at = min(self.next_repeat_at, suspicion.next_indirect_probe_at)
+
+    @property
+    def _reserved_s(self) -> float:
+        """The time at the end of a long suspicion that is reserved for one more probe and its relays."""
+        return 2 * self._settings.current.suspicion.silent_s
 
     def _longest_wait_s(self, member: Address, now: float) -> float:
-        """Return how long a pause or a probe may take early in the grace period, and 0 near its end.
-
-        The end is reserved for one more probe and its relays.
-        """
-        reserved_s = 2 * self._settings.current.suspicion.silent_s
-        spare_s = max(0.0, self._silence_deadline(member, now) - now - reserved_s)
+        """Return how long a pause or a probe may take early in the grace period, and 0 near its end."""
+        spare_s = max(0.0, self._silence_deadline(member, now) - now - self._reserved_s)
         return min(spare_s, self.congestion.grace_s / 2)
 
     def _has_timed_out(self, member: Member, now: float) -> bool:
@@ -389,13 +410,15 @@ class FailureDetector:
         """Return when a member has been silent towards other nodes for `suspicion.silent_s` too.
 
         This node's own probes may have failed earlier, on a broken link. A peer's suspicion starts the period
-        too, but can be a lie, so the relays always get a share of it.
+        too, but can be a lie, so the relays always get a share of it. Relays that were spared keep their
+        reserved time, even if the timeouts have shrunk since.
         """
         suspicion = self._suspicion_of(member)
         silent_s = self._settings.current.suspicion.silent_s
         since = min(suspicion.relays_asked_at, suspicion.accused_at)
         deadline = max(since + silent_s, suspicion.relays_asked_at + _RELAY_SHARE * silent_s)
-        return deadline + self.timeouts.extension_s(member, now)
+        deadline += self.timeouts.extension_s(member, now)
+        return max(deadline, suspicion.relays_spared_at + self._reserved_s)
 
     def _seems_overloaded(self, address: Address) -> bool:
         """Return whether a suspected member has just shown signs of load, or cannot refute to avoid it."""

@@ -8,7 +8,8 @@ as a direct reply does, even if a malicious peer relays it, and it cannot be rep
 
 A node plays three roles:
 
-- The *prober* sends an indirect probe on all its streams after each failed direct probe.
+- The *prober* sends an indirect probe on all its streams after each failed direct probe, and on each
+  stream that opens during the suspicion.
 - A *relay* remembers who asked, and passes their nonces to the target: on a stream if it has one, and
   otherwise in a direct probe. It relays only acks received from the target itself, so an ack travels at most
   two hops.

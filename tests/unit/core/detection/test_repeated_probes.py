@@ -1,0 +1,62 @@
+"""Before a verdict, all neighbours are asked to relay, however long the direct probes take."""
+
+from itertools import pairwise
+
+import pytest
+
+from gossip.core import events as ev
+from tests.support.core.harness import TIMED_OUT, A, B, C, NodeHarness, indirect_probe_targets
+
+
+class Prober(NodeHarness):
+    """A node with a stream to B, whose probes of A time out. `asked_at` lists its indirect probes."""
+
+    def __init__(self, rtt_s=0.0):
+        super().__init__(streams={"dialled": 0})
+        self.admit(B, C)
+        self.admit_distant(A, rtt_s)
+        self.relay = self.open_outbound(B)
+        self.asked_at = []
+        self.failing[A] = TIMED_OUT
+        self.apply_output(self.node.handle_dial_failure(A, self.now))
+        self.run(self.requests[0][1].timeout_s + 0.01)
+
+    def apply_output(self, out):
+        super().apply_output(out)
+        if A in self.node.table and A in indirect_probe_targets(out).get(self.relay, []):
+            self.asked_at.append(self.mono)
+
+
+@pytest.mark.parametrize("client", [C, A], ids=["a relay", "the suspect"])
+def test_a_peer_that_dials_during_a_suspicion_gets_the_indirect_probe(client):
+    world = Prober()
+    stream, out = world.open_inbound(client)
+    assert indirect_probe_targets(out) == {stream: [A]}
+    assert world.receive(stream, world.ack(A)).events == [ev.SuspicionCleared(A)]
+
+
+def test_the_indirect_probe_is_repeated_during_the_long_probe_of_a_distant_member():
+    world = Prober(rtt_s=1.0)
+    world.run(20)
+    assert world.requests[1][1].timeout_s > 5
+    gaps_s = [later - earlier for earlier, later in pairwise([*world.asked_at, world.death_time(A)])]
+    assert max(gaps_s) == pytest.approx(2.5)
+
+
+def test_an_ack_ends_the_repeats():
+    world = Prober(rtt_s=1.0)
+    world.apply_output(world.receive(world.relay, world.ack(A)))
+    world.run(4)
+    assert len(world.asked_at) == 1
+
+
+def test_relays_that_were_spared_keep_their_time_when_the_grace_period_shrinks():
+    world = Prober()
+    congestion = world.node.membership.detector.congestion
+    congestion.begin_round(world.mono, members=100, waiting=0)
+    world.apply_output(world.receive(world.relay, world.refutation(A)))
+    world.run(12)
+    assert len(world.asked_at) == 1
+    congestion.begin_round(world.mono, members=3, waiting=0)
+    world.run(20)
+    assert world.death_time(A) - world.asked_at[1] >= 7.5
