@@ -353,7 +353,7 @@ class ReplyHandler:
         """Admit or update the peer, and merge what it relays."""
         peer = reply.peer
         now = reply.now
-        may_dial_on_return = self._may_dial_on_return(peer, record, now)
+        dials_on_return = self._dials_on_return(reply, record)
         joins_another_group = self._joins_another_group(reply)
         member = self._table.get(peer)
         if member is not None:
@@ -380,22 +380,28 @@ class ReplyHandler:
         if peer in self._streams.awaiting_probe and peer in self._table.native_peers:
             self._streams.awaiting_probe.remove(peer)
             self._broadcaster.dial(peer, out, now)
-        # A peer learns of this cluster only from a stream, so the nodes that find it by themselves dial it.
-        if key is not None and (joins_another_group or (may_dial_on_return and _has_found_restart(reply))):
+        if key is not None and (joins_another_group or dials_on_return):
             self._dial_unless_connected(peer, out, now)
 
-    def _may_dial_on_return(self, peer: Address, record: Record | None, now: Instant) -> bool:
-        """Return whether to dial `peer`, if this reply shows that it has restarted or returned.
+    def _dials_on_return(self, reply: _Reply, record: Record | None) -> bool:
+        """Return whether to dial a peer that has restarted or returned. Call this before merging the reply.
 
-        While a partition heals, every node finds every member of the other side, and cannot dial them all.
-        Only a member with a new key may have forgotten the cluster. It is dialled with the same probability
-        with which a node picks any member for a stream.
+        The peer may have forgotten the cluster, and learns of it only from a stream. So a node that finds the
+        peer by itself dials it, except while a partition heals and every node finds every member of the other
+        side. That one dial may fail. So all other nodes dial a peer that has a new key, with the probability
+        with which they pick any member for a stream.
         """
-        if not self._membership.is_partition_healing(now.mono):
-            return True
-        if record is None or self._membership.is_trusted_key(peer, record.key):
+        known = self._membership.lookup(reply.peer)
+        if known is None or record is None:
             return False
-        return self._rng.random() * len(self._table.native_peers) < self._settings.current.streams.dialled
+        has_new_key = known.record is not None and known.record.key != record.key
+        if isinstance(known, Member) and not has_new_key:
+            return False
+        is_finder = all(probe.source is None for probe in reply.request.probes)
+        if is_finder and not self._membership.is_partition_healing(reply.now.mono):
+            return True
+        dialled = self._settings.current.streams.dialled
+        return has_new_key and self._rng.random() * len(self._table.native_peers) < dialled
 
     def _joins_another_group(self, reply: _Reply) -> bool:
         """Return whether a seed or the target of `join` lists no known node, and may be dialled."""
@@ -632,9 +638,3 @@ def _names_itself(peer: Address, decoded: DecodedReply) -> bool:
     """
     prefixes = (f"{peer},".encode("ascii"), _record_prefix(peer))
     return any(line.startswith(prefixes) for line in decoded.seen)
-
-
-def _has_found_restart(reply: _Reply) -> bool:
-    """Return whether the peer is back or has a new key, and no other peer reported that first."""
-    is_back = any(isinstance(each, ev.MemberRejoined | ev.KeyChanged) for each in reply.merged.events)
-    return is_back and all(probe.source is None for probe in reply.request.probes)

@@ -443,22 +443,24 @@ def test_an_idle_node_is_seldom_woken() -> None:
     assert wakes <= 4
 
 
-@pytest.mark.parametrize("told", [False, True], ids=["found by itself", "heard from others"])
-def test_a_restarted_member_is_dialled_by_the_nodes_that_discover_it(told: bool) -> None:
-    """It may know no members. Nodes that only get a report must not all dial it."""
-    world, streams = settled(8)
-    stream, member = (
-        streams[0],
-        next(nth_address(n) for n in range(8) if not world.node._streams.has_peer(nth_address(n))),
-    )
-    back = world.record(member, age_s=0, life=1)
-    if told:
-        world.receive(stream, back)
-        world.wake_after(0.1)
-    else:
-        world.node.connect(member, world.now)
-    assert (member in dialled_peers(world.reply(member, back))) is not told
-    assert world.node._streams.has_peer(member) is not told
+@pytest.mark.parametrize(
+    ("is_reported", "dials"), [(False, [40]), (True, range(1, 9))], ids=["found by itself", "reported"]
+)
+def test_a_restarted_member_is_dialled_by_its_finder_and_by_a_few_other_nodes(is_reported, dials):
+    """It may know no members, and the finder's dial may fail. But not all nodes must dial it."""
+    world, streams = settled(60)
+    restarted = [each for each in map(nth_address, range(60)) if not world.node._streams.has_peer(each)][:40]
+    dialled = []
+    for member in restarted:
+        back = world.record(member, age_s=0, life=1)
+        if is_reported:
+            world.receive(streams[0], back)
+            world.wake_after(0.1)
+        else:
+            world.node.connect(member, world.now)
+        dialled += dialled_peers(world.reply(member, back))
+    assert len(dialled) in dials
+    assert dialled == list(filter(world.node._streams.has_peer, restarted))
 
 
 @pytest.mark.parametrize(("life", "dials"), [(0, range(1)), (1, range(2, 13))], ids=["same keys", "new keys"])
