@@ -695,7 +695,7 @@ class Node:
 
         Also close streams to peers that were just banned, and record the events for `explain`.
         """
-        self._requests.launch(out, now)
+        self._requests.launch(out, now, self.anti_entropy.build_admission_pull)
         self.anti_entropy.resume_truncated_pull(out, now)
         if any(isinstance(event, ev.MemberBlacklisted) for event in out.events):
             # A partition event goes first, because it explains the deaths that follow.

@@ -18,7 +18,7 @@ from gossip.core import events as ev
 from gossip.sim.node import SimNode
 from gossip.sim.simulation import reduced_gc
 from tools.search_honest.cluster import HonestCluster
-from tools.search_honest.plan import Plan, Restart
+from tools.search_honest.plan import Join, Plan, Restart
 from tools.search_honest.truth import Period
 
 RECOVERY_S = 30.0
@@ -190,9 +190,13 @@ class PropertyChecker:
     def _list_contacts(self, node: int) -> Iterator[int]:
         """Yield the nodes that `node` has reason to contact: its seeds, its members and its dead members.
 
-        A member that left is expected to make contact itself, and so is one that looks like a stranger.
+        A member that left is expected to make contact itself, and so is one that looks like a stranger. The
+        target of `join` counts at the moment of the command.
         """
         yield from self._plan.seeds_of(node)
+        for fault in self._plan.faults:
+            if isinstance(fault, Join) and node in fault.nodes and fault.at_s == self._world.now:
+                yield fault.target
         sim_node = self._world.nodes[self._cluster.addresses[node]]
         tombstones = sim_node.node.views.tombstones(self._world.read_clock(sim_node))
         dead = [row.entry.address for row in tombstones if row.status == "dead" and row.state is not None]

@@ -76,6 +76,16 @@ class AntiEntropy:
         wants_uptime = peer is not None and self._refutations.needs_uptime(peer, now)
         return encode_pull(self._table.digests, self._messages.bucket_digests(now), wants_uptime=wants_uptime)
 
+    def build_admission_pull(self, peer: Address, now: Instant) -> bytes | None:
+        """Return the `#pull` line that verifies a stream's client, or None for a member or any other node.
+
+        The client may be the only link to another group, whose records do not count on an inbound stream. A
+        pull in place of the probe fetches them without a further handshake.
+        """
+        if peer in self._table or self._streams.inbound_since(peer) is None:
+            return None
+        return self.build_pull(now, peer)
+
     def begin_round(self, out: Output, now: Instant) -> None:
         """Compare digests on a stream, or else pull from the next member."""
         stream_id = self._choose_stream()

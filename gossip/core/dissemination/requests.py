@@ -9,6 +9,7 @@ Probes that may reach a legacy peer have a budget per round, and carry no payloa
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from math import inf
 
 from msgspec import Struct, field
@@ -28,6 +29,9 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RequestFailure
 
 _LONG_RETRY_EVERY = 3
+
+# Returns a `#pull` line to send in place of the queued probe of a peer, or None.
+PullBuilder = Callable[[Address, Instant], bytes | None]
 
 
 class OpenRequest(Struct):
@@ -184,12 +188,12 @@ class RequestScheduler:
         queue.wake()
         self._congestion.begin_round(now.mono, len(self._membership.table), queue.credible_subject_count)
 
-    def launch(self, out: Output, now: Instant) -> None:
+    def launch(self, out: Output, now: Instant, build_pull: PullBuilder) -> None:
         """Add the due probes and retries to `out`, suspects first, as far as the limits allow."""
         self._probe_suspects(out, now)
         if self._membership.tombstones.next_due() <= now.mono:
             self._membership.queue_due_retries(now, self)
-        self._probe_queued(out, now)
+        self._probe_queued(out, now, build_pull)
 
     def next_due(self, now: Instant) -> float:
         """Return when to call `launch` again. Probes that are waiting for a slot need no timer."""
@@ -227,7 +231,7 @@ class RequestScheduler:
             self._liveness_probes += 1
             detector.mark_probe_started(peer)
 
-    def _probe_queued(self, out: Output, now: Instant) -> None:
+    def _probe_queued(self, out: Output, now: Instant, build_pull: PullBuilder) -> None:
         """Start probes from the probe queue until the slots, the window or the due probes run out."""
         slots = self._settings.current.attention.max_open_pulls
         self._blocked_until = -inf
@@ -244,15 +248,19 @@ class RequestScheduler:
                 return
             if all(probe.may_be_legacy for probe in probes):
                 self._legacy_budget.left -= 1
-            out.effects.append(self._open_queued_probe(probes[0].subject, probes, now))
+            out.effects.append(self._open_queued_probe(probes[0].subject, probes, now, build_pull))
             self._in_window[probes[0].subject] = now.mono
             self._congestion.mark_probe_started(now.mono)
         self._blocked_until = inf
 
-    def _open_queued_probe(self, subject: Address, probes: list[PendingProbe], now: Instant) -> SendRequest:
+    def _open_queued_probe(
+        self, subject: Address, probes: list[PendingProbe], now: Instant, build_pull: PullBuilder
+    ) -> SendRequest:
         """Open the request for `probes`: a retry if `subject` has a tombstone, or else a probe."""
         membership = self._membership
         payload = self._probe_payload(subject)
+        if payload:  # a possible legacy peer gets no line at all
+            payload = build_pull(subject, now) or payload
         tombstone = membership.tombstones.get(subject)
         if tombstone is None:
             return self.open(subject, RequestPurpose.PROBE, now, payload, probes=probes)

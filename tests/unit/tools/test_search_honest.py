@@ -16,6 +16,7 @@ from tools.search_honest.plan import (
     Cut,
     Distance,
     Fault,
+    Join,
     Outage,
     Pause,
     Plan,
@@ -152,6 +153,13 @@ def test_recovery_is_required_of_the_healthy_nodes_that_are_connected(monkeypatc
     assert [(each.property, each.observer) for each in check_plan(plan)] == [
         ("recovery", node) for node in observers
     ]
+
+
+def test_recovery_is_required_after_a_join_command(monkeypatch):
+    plan = Plan(nodes=2, seeds={2: ()}, faults=(Join((1,), 6, 0, target=2),))
+    assert check_plan(plan) == []
+    monkeypatch.setattr(Node, "connect", lambda *_: Output())
+    assert [(each.property, each.observer) for each in check_plan(plan)] == [("recovery", 1), ("recovery", 2)]
 
 
 def test_plans_are_reproducible_and_cover_all_sizes_and_faults():

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from gossip.core.effects import Output
 from gossip.core.wire.address import Address
-from gossip.core.wire.messages import encode_pull
+from gossip.core.wire.messages import ASK, PULL, encode_pull
 from tests.support.core.harness import (
     OUTSIDER,
     A,
@@ -145,3 +147,21 @@ def test_without_tls_candidates_get_no_payload() -> None:
     join = requests_by_peer(world.node.handle_join([A], world.now))[A]
     ask = requests_by_peer(world.connect_and_reply(A, world.record(A), world.record(B)))[B]
     assert [join.payload, ask.payload] == [b"", b""]
+
+
+@pytest.mark.parametrize("was_member", [False, True])
+def test_a_client_is_admitted_by_a_pull_that_finds_its_group(was_member):
+    world = NodeHarness(streams={"dialled": 0}, tls={**BY_TLS, "secret": ("cluster.secret",)})
+    if was_member:
+        world.admit(A)
+        world.lose(A)
+    _, out = world.open_inbound(A, life=1)
+    assert requests_by_peer(out)[A].payload.startswith(PULL)
+    out = world.reply(A, world.record(A, life=1), world.record(B))
+    assert A in world.node.table
+    assert requests_by_peer(out)[B].payload.startswith(ASK)
+
+
+def test_a_client_that_may_be_a_legacy_peer_gets_no_pull():
+    _, out = NodeHarness().open_inbound(A)
+    assert requests_by_peer(out)[A].payload == b""
