@@ -2,7 +2,7 @@
 
 - No inbound connections: behind a firewall, a node lists every peer but no peer lists it. This is reported
   after a number of rounds in which no peer connected. Peers with TLS connect so rarely that this can be
-  chance, so the node first provokes a few probes.
+  chance, so the node first provokes a few probes. It keeps doing so after the report, to notice a repair.
 - Partition: a node without a network sees all peers die. This is reported when several members are lost
   together, no stream is open, and nothing was received recently.
 - Clock skew: peers reject the records of a node whose clock is wrong. This is reported when the clocks in
@@ -25,6 +25,7 @@ from gossip.core.wire.address import Address
 
 _NO_INBOUND_ROUNDS = 20
 _PROVOKE_AT_ROUNDS_LEFT = (9, 6, 3)
+_PROVOKE_AGAIN_ROUNDS = 10  # after the report; by themselves, peers retry only about once a minute
 _NO_INBOUND_S = 60.0  # peers may have longer rounds
 _NO_INBOUND_ROUNDS_NEW = 3  # peers probe a new node immediately
 _MIN_LOSSES = 3  # this many simultaneous deaths, with no other traffic, suggest a partition
@@ -89,7 +90,9 @@ class SelfCheck:
     @property
     def needs_inbound_probe(self) -> bool:
         """Whether to provoke a peer's probe in this round, because no peer has connected for a while."""
-        return self._inbound_rounds_left in _PROVOKE_AT_ROUNDS_LEFT
+        left = self._inbound_rounds_left
+        is_repeat = not self.is_reachable and left < 0 and left % _PROVOKE_AGAIN_ROUNDS == 0
+        return left in _PROVOKE_AT_ROUNDS_LEFT or is_repeat
 
     @property
     def is_partitioned(self) -> bool:

@@ -203,6 +203,17 @@ def test_a_node_that_nobody_calls_provokes_probes_before_it_reports_that(neighbo
     assert events_of_type(rounds[-1], ev.NoInboundConnections)
 
 
+def test_an_unreachable_node_keeps_provoking_probes_until_a_peer_connects():
+    world = NodeHarness(streams={"dialled": 0})
+    for peer in map(nth_address, range(8)):
+        world.admit(peer)
+        world.open_outbound(peer)
+    world.node.reply_to(A.host, ASK, world.now)
+    assert [number for number in range(45) if closed_streams(world.tick())] == [11, 14, 17, 30, 40]
+    world.node.reply_to(A.host, ASK, world.now)
+    assert not any(closed_streams(world.tick()) for _ in range(10))
+
+
 @pytest.mark.parametrize("was_isolated", [False, True])
 def test_a_death_just_after_this_nodes_own_outage_is_no_flap(was_isolated):
     world = NodeHarness(streams={"dialled": 0})

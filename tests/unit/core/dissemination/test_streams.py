@@ -120,6 +120,7 @@ def test_a_stream_is_replaced_after_a_while_and_the_old_one_ends_when_the_new_on
     world, streams = settled(streams={"dialled": 2, "renew_s": 60.0})
     replaced = set()
     for _ in range(200):
+        world.node.reply_to(A.host, b"#ask", world.now)  # or the node closes streams to provoke a probe
         for peer in dialled_peers(world.tick(1.0)):
             number = world.next_stream()
             out = world.node.handle_outbound_stream(number, peer, world.now)
