@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tools.search_honest.cluster import HonestCluster
 from tools.search_honest.plan import (
     CpuQuota,
     Cut,
@@ -144,3 +145,10 @@ PLANS = {
 @pytest.mark.parametrize("situation", PLANS)
 def test_no_property_is_violated(situation):
     assert [violation.text for violation in check_plan(PLANS[situation])] == []
+
+
+def test_two_sites_merge_within_a_round_of_a_join_command():
+    seeds = {node: (1 if node < 16 else 16,) for node in range(1, 31)}
+    world = HonestCluster(Plan(nodes=30, seeds=seeds, faults=(Join((1,), 6, 0, target=16),))).world
+    world.run_until(9)
+    assert {len(each.node.table) for each in world.live_nodes()} == {29}
