@@ -195,12 +195,10 @@ class ReplyHandler:
         took_s = now.mono - request.began
         self._requests.observe_failure(peer, failure, now)
         novelty = self._failures.classify(peer, request.purpose, failure.reason)
-        # A timeout that fires late means that this process stalled, not the peer. A shed involves no timer.
-        is_local = failure.is_local or (
-            failure.reason == "timeout"
-            and not failure.is_shed
-            and detector.observe_timer_lag(took_s - request.timeout_s, now.mono)
-        )
+        # A failure long after the timeout means that this process stalled. Even a refusal is then outdated.
+        late_s = took_s - request.timeout_s
+        has_expired = late_s > 0 or (failure.reason == "timeout" and not failure.is_shed)
+        is_local = failure.is_local or (has_expired and detector.observe_timer_lag(late_s, now.mono))
         counts = not is_local and request.repeat_at is None and not self._is_obsolete(peer, request)
         out = Output(events=self._count_failure(peer, request, failure, now) if counts else [])
         finished = ev.PullFailed(

@@ -26,13 +26,15 @@ STEP_S = 1 / 16  # exact in binary, so that a probe can fail at the very end of 
 class Suspect:
     """A node whose stream to its member A has just ended. The first probe is in flight."""
 
-    def __init__(self, rtt_s=0.0):
+    def __init__(self, rtt_s=0.0, first_timeout_s=None):
         self.world = NodeHarness(streams={"dialled": 0})
         self.world.admit_distant(A, rtt_s)
         self.world.admit(B)
         self.relay = self.world.open_outbound(B)
         self.began = self.world.mono
         self.world.node.handle_stream_end(self.world.open_inbound(A)[0], self.world.now)
+        if first_timeout_s is not None:
+            self.world.node._requests.require(A).timeout_s = first_timeout_s
         self.is_probing = True
         self.nonces = ()
 
@@ -83,15 +85,25 @@ def test_another_failure_between_two_refusals_restarts_their_count():
     assert statuses == ["suspect", "suspect", "suspect", "dead"]
 
 
-def test_one_failed_probe_is_never_a_death_however_long_it_took():
+@pytest.mark.parametrize("failure", [REFUSED, RESET, TIMED_OUT, RequestFailure("unreachable")])
+def test_a_failure_that_this_node_reads_after_its_own_pause_restarts_the_suspicion(failure):
+    """The member may have restarted during the pause."""
     suspect = Suspect()
+    suspect.fail_at(0, failure)
+    suspect.world.node.connect(A, suspect.world.now)  # serves as the next probe
+    suspect.is_probing = True
+    assert [suspect.fail_at(after_s, failure) for after_s in (30, 31, 41)] == ["suspect", "suspect", "dead"]
+
+
+def test_one_failed_probe_is_never_a_death_however_long_it_took():
+    suspect = Suspect(first_timeout_s=30)
     assert suspect.fail_at(30, RESET) == "suspect"
     assert suspect.fail_at(35, RESET) == "dead"
 
 
 @pytest.mark.parametrize(("early_s", "status"), [(STEP_S, "suspect"), (0, "dead")])
 def test_relays_get_five_seconds_after_the_first_failure(early_s, status):
-    suspect = Suspect()
+    suspect = Suspect(first_timeout_s=30)
     suspect.fail_at(30, RESET)
     assert suspect.fail_at(35 - early_s, RESET) == status
 

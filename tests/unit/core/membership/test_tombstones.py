@@ -203,7 +203,7 @@ def test_a_dead_node_is_retried_after_its_back_off_and_rejoins_when_it_replies()
 def test_a_retry_that_became_due_again_while_one_was_under_way_waits_for_the_new_back_off() -> None:
     world = blacklisted_world()
     assert (A, RequestPurpose.RETRY) in request_purposes(world.tick(60.0))
-    assert requested_peers(world.tick(60.0).effects) == []
+    assert requested_peers(world.tick().effects) == []
     assert requested_peers(world.fail(A).effects) == []
     assert requested_peers(world.tick().effects) == []
 
