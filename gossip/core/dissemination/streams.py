@@ -85,10 +85,9 @@ class StreamOverlay:
 
     @property
     def has_room_for_join(self) -> bool:
-        """Whether to dial a seed in addition to the random peers. In a mass start, any node may be a seed."""
+        """Whether to dial a seed ahead of the random peers. In a mass start, any node may be a seed."""
         outbound = len(self._dialling) + sum(each.is_outbound for each in self._open.values())
-        wanted = self._settings.current.streams.dialled
-        return wanted <= outbound < 2 * wanted
+        return outbound < 2 * self._settings.current.streams.dialled
 
     @property
     def has_inbound(self) -> bool:

@@ -85,6 +85,12 @@ def test_a_few_joined_nodes_that_know_no_member_are_dialled_in_addition():
     assert [peer for out in outs for peer in dialled_peers(out)] == alone[:4]
 
 
+def test_a_joined_node_is_dialled_even_while_a_stream_is_missing():
+    world, streams = settled(8)
+    world.node.handle_stream_end(streams[0], world.now)
+    assert dialled_peers(world.connect_and_reply(A, world.record(A))) == [A]
+
+
 def test_a_node_pulls_from_each_peer_once_the_stream_is_open_so_that_it_misses_nothing_in_between() -> None:
     world = NodeHarness()
     (join,) = requests_by_peer(world.node.handle_join([A], world.now))
