@@ -48,6 +48,22 @@ def test_several_losses_without_traffic_are_a_partition_until_traffic_resumes():
     assert len(back) == 1 and not world.node.views.status().is_partitioned
 
 
+@pytest.mark.parametrize(("rounds_before", "is_reachable"), [(1, True), (21, False)])
+def test_a_partition_neither_causes_nor_ends_the_report_that_no_peer_connects(rounds_before, is_reachable):
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(A, B, C, D)
+    world.node.reply_to(A.host, ASK, world.now)
+    for _ in range(rounds_before):
+        world.tick()
+        world.reply_to_all()
+    for member in (A, B, C):
+        world.lose(member, TIMED_OUT)
+    for _ in range(25):
+        world.tick()
+    status = world.node.views.status()
+    assert (status.is_partitioned, status.is_reachable) == (True, is_reachable)
+
+
 def test_the_survivor_of_two_is_not_partitioned():
     world = NodeHarness()
     world.admit(A)
