@@ -326,7 +326,7 @@ def test_a_newer_record_of_a_dead_member_triggers_one_retry_and_is_forwarded() -
     assert world.blacklisted() == {}
 
 
-def test_a_lost_member_rejoins_by_hello_with_its_key_but_not_with_another() -> None:
+def test_a_lost_member_rejoins_by_hello_with_its_key() -> None:
     world = NodeHarness()
     world.admit(A, B)
     for peer in A, B:
@@ -340,6 +340,13 @@ def test_a_lost_member_rejoins_by_hello_with_its_key_but_not_with_another() -> N
     world.mono += 0.1
     world.receive(stream, world.ack(A))
     assert world.node.views.members(world.now)[1].status == "ok"
+
+
+def test_a_hello_with_another_key_only_causes_a_retry_of_a_lost_member():
+    world = NodeHarness()
+    world.admit(A, B)
+    world.lose(B)
+    world.mono += 1.0
     _, out = world.open_inbound(B, life=1)
     assert requests_by_peer(out)[B].purpose == RequestPurpose.RETRY
     world.fail(B)
