@@ -27,6 +27,7 @@ from gossip.core.dissemination.streams import Stream, StreamOverlay
 from gossip.core.effects import BufferedReply, Instant, Output, ReplyStep, SendLines, SendRequest
 from gossip.core.events import RequestPurpose
 from gossip.core.membership.lifecycle import Membership
+from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.membership.table import bucket_of
 from gossip.core.settings import LiveSettings
 from gossip.core.user_messages import UserMessages
@@ -76,15 +77,16 @@ class AntiEntropy:
         wants_uptime = peer is not None and self._refutations.needs_uptime(peer, now)
         return encode_pull(self._table.digests, self._messages.bucket_digests(now), wants_uptime=wants_uptime)
 
-    def build_admission_pull(self, peer: Address, now: Instant) -> bytes | None:
+    def build_admission_pull(self, peer: Address, probes: list[PendingProbe], now: Instant) -> bytes | None:
         """Return the `#pull` line that verifies a stream's client, or None for a member or any other node.
 
         The client may be the only link to another group, whose records do not count on an inbound stream. A
-        pull in place of the probe fetches them without a further handshake.
+        pull in place of the probe fetches them without a further handshake. The stream may be closed
+        already, because a seed often has no room for it.
         """
-        if peer in self._table or self._streams.inbound_since(peer) is None:
-            return None
-        return self.build_pull(now, peer)
+        has_dialled = any(probe.reason is ProbeReason.INBOUND for probe in probes)
+        is_client = has_dialled or self._streams.inbound_since(peer) is not None
+        return self.build_pull(now, peer) if is_client and peer not in self._table else None
 
     def begin_round(self, out: Output, now: Instant) -> None:
         """Compare digests on a stream, or else pull from the next member."""

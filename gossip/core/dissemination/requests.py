@@ -30,8 +30,8 @@ from gossip.core.wire.reply import RequestFailure
 
 _LONG_RETRY_EVERY = 3
 
-# Returns a `#pull` line to send in place of the queued probe of a peer, or None.
-PullBuilder = Callable[[Address, Instant], bytes | None]
+# Returns a `#pull` line to send in place of the queued probes of a peer, or None.
+PullBuilder = Callable[[Address, list[PendingProbe], Instant], bytes | None]
 
 
 class OpenRequest(Struct):
@@ -260,7 +260,7 @@ class RequestScheduler:
         membership = self._membership
         payload = self._probe_payload(subject)
         if payload:  # a possible legacy peer gets no line at all
-            payload = build_pull(subject, now) or payload
+            payload = build_pull(subject, probes, now) or payload
         tombstone = membership.tombstones.get(subject)
         if tombstone is None:
             return self.open(subject, RequestPurpose.PROBE, now, payload, probes=probes)

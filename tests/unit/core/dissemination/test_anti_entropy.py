@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.core.effects import Output
+from gossip.core.effects import CloseStream, Output
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK, PULL, encode_pull
 from tests.support.core.harness import (
@@ -160,6 +160,15 @@ def test_a_client_is_admitted_by_a_pull_that_finds_its_group(was_member):
     out = world.reply(A, world.record(A, life=1), world.record(B))
     assert A in world.node.table
     assert requests_by_peer(out)[B].payload.startswith(ASK)
+
+
+def test_a_client_whose_stream_finds_no_room_is_admitted_by_a_pull_too():
+    tls = {**BY_TLS, "secret": ("cluster.secret",)}
+    world = NodeHarness(streams={"dialled": 0, "accepted_max": 1}, tls=tls)
+    world.open_inbound(B)
+    stream, out = world.open_inbound(A)
+    assert CloseStream(stream) in out.effects
+    assert requests_by_peer(out)[A].payload.startswith(PULL)
 
 
 def test_a_client_that_may_be_a_legacy_peer_gets_no_pull():
