@@ -261,6 +261,8 @@ class Node:
             out.effects.append(ResolveJoinNames())
         self.anti_entropy.begin_round(out, now)
         self._liveness.ask_for_uptimes(out, now)
+        is_available = self.membership.detector.is_available
+        self._dial(self._streams.choose_peers_to_redial(self.table, now.mono, is_available), out, now)
 
     # Updates: made locally, received on a stream, or found in a reply.
 
@@ -706,7 +708,8 @@ class Node:
             for stream_id in self._streams.ids_for_peer(peer) if self.membership.is_unwelcome(peer) else ():
                 self._broadcaster.close_stream(stream_id, out, now)
         self._liveness.send_due_probes(out, now)
-        self._dial_missing_streams(out, now)
+        is_available = self.membership.detector.is_available
+        self._dial(self._streams.choose_peers_to_dial(self.table, now.mono, is_available), out, now)
         self._broadcaster.flush(out, now)
         self._provenance.observe_events(out.events, now.wall, self.table)
         if self._settings.current.node.data_dir and self._saved_version not in (None, self._version):
@@ -723,15 +726,15 @@ class Node:
             out.effects.append(Schedule(Timer.WAKE, self._wake_at))
         return out
 
-    def _dial_missing_streams(self, out: Output, now: Instant) -> None:
-        """Dial the missing outbound streams. A suspect, or a member from the snapshot, is probed first.
+    def _dial(self, peers: Sequence[Address], out: Output, now: Instant) -> None:
+        """Dial the members that the overlay chose. A suspect, or a member from the snapshot, is probed first.
 
         Their addresses may have been reused. A hello makes the listener admit this node, so dialling a
         stranger would merge two clusters. A suspect gets no extra probe, because the failure detector spreads
         its probes out under load.
         """
         detector = self.membership.detector
-        for peer in self._streams.choose_peers_to_dial(self.table, now.mono, detector.is_available):
+        for peer in peers:
             if self.table.members[peer].contacted_at is not None and peer not in detector:
                 self._broadcaster.dial(peer, out, now)
             elif peer in self._requests:

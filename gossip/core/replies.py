@@ -351,7 +351,8 @@ class ReplyHandler:
         """Admit or update the peer, and merge what it relays."""
         peer = reply.peer
         now = reply.now
-        dials_on_return = self._dials_on_return(reply, record)
+        has_new_key = self._has_new_key(peer, record)
+        dials_on_return = record is not None and self._dials_on_return(reply, has_new_key=has_new_key)
         joins_another_group = self._joins_another_group(reply)
         member = self._table.get(peer)
         if member is not None:
@@ -380,8 +381,15 @@ class ReplyHandler:
             self._broadcaster.dial(peer, out, now)
         if key is not None and (joins_another_group or dials_on_return):
             self._dial_unless_connected(peer, out, now)
+            if joins_another_group or has_new_key:  # with its old key, it has also kept its members
+                self._streams.require_stream(peer, now.mono)
 
-    def _dials_on_return(self, reply: _Reply, record: Record | None) -> bool:
+    def _has_new_key(self, peer: Address, record: Record | None) -> bool:
+        """Return whether the peer's own `record` replaces the key of a current or former member."""
+        known = self._membership.last_record_of(peer)
+        return known is not None and record is not None and known.key != record.key
+
+    def _dials_on_return(self, reply: _Reply, *, has_new_key: bool) -> bool:
         """Return whether to dial a peer that has restarted or returned. Call this before merging the reply.
 
         The peer may have forgotten the cluster, and learns of it only from a stream. So a node that finds the
@@ -390,10 +398,7 @@ class ReplyHandler:
         with which they pick any member for a stream.
         """
         known = self._membership.lookup(reply.peer)
-        if known is None or record is None:
-            return False
-        has_new_key = known.record is not None and known.record.key != record.key
-        if isinstance(known, Member) and not has_new_key:
+        if known is None or (isinstance(known, Member) and not has_new_key):
             return False
         is_finder = all(probe.source is None for probe in reply.request.probes)
         if is_finder and not self._membership.is_partition_healing(reply.now.mono):
@@ -402,10 +407,13 @@ class ReplyHandler:
         return has_new_key and self._rng.random() * len(self._table.native_peers) < dialled
 
     def _joins_another_group(self, reply: _Reply) -> bool:
-        """Return whether a seed or the target of `join` lists no known node, and may be dialled."""
+        """Return whether a seed or the target of `join` lists no known node, and may be dialled.
+
+        A node without members needs no such dial, because the peer is the only one that it can pick.
+        """
         if not reply.request.purpose.is_operator_requested or not self._streams.has_room_for_join:
             return False
-        return not any(line in self._table.lines for line in reply.decoded.seen)
+        return len(self._table) > 0 and not any(line in self._table.lines for line in reply.decoded.seen)
 
     def _remove_leaver(self, reply: _Reply, record: Record, out: Output) -> None:
         """Replace the member with a tombstone, and pass its leave record on."""

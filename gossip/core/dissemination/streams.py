@@ -4,6 +4,10 @@ Each node dials `streams.dialled` random native members, and accepts up to `stre
 streams. Outbound streams are replaced about every `streams.renew_s`, so an attacker cannot eclipse a node for
 long.
 
+A member that has lost its data or was just joined may know nobody, and learns of the cluster only from a
+hello. A random dial can take minutes to reach it, so a stream to such a member is *required*: the dial is
+repeated until the two nodes have a stream.
+
 Streams also carry heartbeats. The interpreter sends an empty line on an idle stream, and calls
 `Node.handle_missed_heartbeat` when the peer is silent, which triggers a probe. A silent stream stays open
 while its peer is under suspicion, because it is the cheapest way for a slow peer to answer.
@@ -18,6 +22,7 @@ from random import Random
 
 from msgspec import Struct
 
+from gossip.core.bounded_dict import put_bounded
 from gossip.core.membership.peer_selection import PeerSelector
 from gossip.core.membership.table import MemberTable
 from gossip.core.settings import LiveSettings
@@ -62,6 +67,7 @@ class StreamOverlay:
         self._open: dict[int, Stream] = {}
         self._dialling: set[Address] = set()
         self.awaiting_probe: set[Address] = set()  # peers that are dialled only if their probe succeeds
+        self._required: dict[Address, float] = {}  # when to check for a stream with each of these peers
         self._dial_at = 0.0
         self._exhausted_at_count = inf  # the number of native peers when none was left to dial
 
@@ -141,6 +147,25 @@ class StreamOverlay:
             chosen.append(peer)
         is_short = lasting + len(self._dialling) < self._settings.current.streams.dialled
         self._dial_at = now + _REDIAL_S if is_short else min(renewals, default=inf)
+        return chosen
+
+    def require_stream(self, peer: Address, now: float) -> None:
+        """Let `choose_peers_to_redial` check, after `blacklist_base_s`, that a stream with `peer` is open."""
+        check_at = now + self._settings.current.blacklist.blacklist_base_s
+        put_bounded(self._required, peer, check_at, MAX_EXTRA_OUTBOUND)
+
+    def choose_peers_to_redial(
+        self, table: MemberTable, now: float, is_available: Callable[[Address], bool]
+    ) -> list[Address]:
+        """Return the members that still lack their required stream, and mark them as dialling."""
+        chosen: list[Address] = []
+        for peer in [peer for peer, check_at in self._required.items() if check_at <= now]:
+            if self.ids_for_peer(peer):
+                del self._required[peer]
+            elif peer in table.native_peers and is_available(peer) and peer not in self._dialling:
+                self.require_stream(peer, now)
+                self._dialling.add(peer)
+                chosen.append(peer)
         return chosen
 
     def mark_dialling(self, peer: Address) -> None:

@@ -65,6 +65,11 @@ PLANS = {
         nodes=3, faults=(LateStart((3,), 0, 10), Cut((3,), 10, 5, others=(2,), how="unreachable"))
     ),
     "the first node returns without data": Plan(nodes=3, faults=(Restart((1,), 10, 195, how="leave"),)),
+    "the first node returns without data, and its clock is wrong while it is dialled": Plan(
+        nodes=20,
+        faults=(Restart((1,), 10, 3, how="leave"), WrongClock((1,), 13.1, 10, offset_s=300)),
+        has_secret=False,
+    ),
     "the first node returns after the others have restarted": Plan(
         nodes=3,
         faults=(Restart((1,), 10, 240, how="leave"), Restart((2, 3), 70, 20, how="leave", keeps_data=True)),

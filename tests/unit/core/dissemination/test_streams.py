@@ -91,6 +91,49 @@ def test_a_joined_node_is_dialled_even_while_a_stream_is_missing():
     assert dialled_peers(world.connect_and_reply(A, world.record(A))) == [A]
 
 
+def fail_dials(world, peer, rounds, life=0):
+    """Run rounds in which each dial of `peer` fails, although it answers probes. Return the dials' times."""
+    times = []
+    began = world.mono
+    for _ in range(rounds):
+        world.node.reply_to(B.host, b"#ask", world.now)  # or the node closes streams to provoke a probe
+        if peer in dialled_peers(world.tick(1.0)):
+            times.append(world.mono - began)
+            world.node.handle_dial_failure(peer, world.now)
+            world.reply(peer, world.record(peer, age_s=0, life=life))
+        world.reply_to_all()
+    return times
+
+
+@pytest.mark.parametrize(
+    ("case", "dials"), [("joined", [10, 20]), ("lost its data", [10, 20]), ("kept its data", [])]
+)
+def test_the_dial_of_a_member_that_may_know_nobody_is_repeated(case, dials):
+    world, _ = settled(8, streams={"renew_s": 600.0})
+    life = int(case == "lost its data")
+    if case != "joined":
+        meet(world, A)
+        world.lose(A)
+    listed = [] if case == "joined" else [world.node.local_record]
+    assert dialled_peers(world.connect_and_reply(A, world.record(A, age_s=0, life=life), *listed)) == [A]
+    world.node.handle_dial_failure(A, world.now)
+    world.reply_to_all()
+    assert fail_dials(world, A, 25, life) == dials
+
+
+@pytest.mark.parametrize("direction", ["outbound", "inbound"])
+def test_a_stream_in_either_direction_ends_the_repeated_dials(direction):
+    world, _ = settled(8, streams={"renew_s": 600.0})
+    world.connect_and_reply(A, world.record(A))
+    world.node.handle_dial_failure(A, world.now)
+    world.reply_to_all()
+    stream = world.open_outbound(A) if direction == "outbound" else world.open_inbound(A)[0]
+    assert fail_dials(world, A, 11) == []
+    world.receive(stream, END)
+    world.node.handle_stream_end(stream, world.now)
+    assert fail_dials(world, A, 25) == []
+
+
 def test_a_node_pulls_from_each_peer_once_the_stream_is_open_so_that_it_misses_nothing_in_between() -> None:
     world = NodeHarness()
     (join,) = requests_by_peer(world.node.handle_join([A], world.now))
