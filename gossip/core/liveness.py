@@ -104,10 +104,15 @@ class LivenessExchange:
                 out.effects.append(SendLines(stream_id, probe + b"\n"))
 
     def ask_for_uptimes(self, out: Output, now: Instant) -> None:
-        """Probe a few members whose refutations this node could not date, unless it has more urgent work."""
-        if len(self._membership.probe_queue) > 0 or self._detector.congestion.is_congested:
-            return
-        self.ask_members(self._refutations.list_unasked(), out, now)
+        """Probe a few members whose refutations this node could not date, unless it has more urgent work.
+
+        These probes get only what all open requests leave of the congestion window. Otherwise a slow node
+        would queue them faster than it completes them, and have no time left for the probes of its peers.
+        """
+        congestion = self._detector.congestion
+        room = int(congestion.window) - len(self._requests)
+        if room > 0 and not congestion.is_congested and len(self._membership.probe_queue) == 0:
+            self.ask_members(self._refutations.list_unasked(room), out, now)
 
     def ask_members(self, members: Iterable[Address], out: Output, now: Instant) -> None:
         """Probe native members for their clocks and uptimes, except those that are busy or suspected."""

@@ -120,9 +120,9 @@ class Refutations:
         member = self._members.get(peer)
         return member is None or member.uptime is None or now.mono - member.uptime.at > _BOUND_RENEWAL_S
 
-    def list_unasked(self) -> list[Address]:
-        """Return a few native members that should be probed for their uptime in this round."""
-        due = list(islice(self._unasked, _ASKED_PER_ROUND))
+    def list_unasked(self, limit: int) -> list[Address]:
+        """Return a few native members, at most `limit`, to probe for their uptime in this round."""
+        due = list(islice(self._unasked, min(limit, _ASKED_PER_ROUND)))
         for address in due:
             member = self._members.get(address)
             del self._unasked[address]

@@ -531,6 +531,15 @@ def test_members_that_were_never_asked_for_their_uptime_are_probed_once_and_sixt
     assert 16 <= counts[0] <= 17 and sum(counts[:2]) >= 24 and counts[2] <= 1  # one is the round's pull
 
 
+def test_a_node_whose_requests_stay_open_asks_for_no_more_uptimes_than_its_window_allows():
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(*map(nth_address, range(40)))
+    world.node = world.new_node(saved=world.node.snapshot(world.now))
+    requests = [request for _ in range(3) for request in requests_by_peer(world.tick()).values()]
+    window = world.node.membership.detector.congestion.window
+    assert 16 <= sum(request.payload == encode_ask() for request in requests) <= window < 20
+
+
 @pytest.mark.parametrize(
     ("work", "is_asked"), [("none", True), ("queued probe", False), ("congestion", False)]
 )
