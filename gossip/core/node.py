@@ -511,7 +511,7 @@ class Node:
         The interpreter chooses `stream_id`. The stream is closed if the peer is no longer a welcome member.
         """
         if self.membership.is_unwelcome(peer) or peer not in self.table:  # this changed while dialling
-            self._streams.handle_dial_failure(peer, now.mono)
+            self._streams.cancel_dial(peer, now.mono)
             return self._finish(Output([CloseStream(stream_id)]), now)
         out = Output(events=[ev.StreamOpened(peer, dialled=True)])
         replaced = self._streams.add_outbound(stream_id, peer, now.mono)
@@ -744,7 +744,7 @@ class Node:
                 probe = self._indirect_probes.build_direct_probe(peer)
                 out.effects.append(self._requests.open(peer, RequestPurpose.PROBE, now, probe))
             else:
-                self._streams.handle_dial_failure(peer, now.mono)
+                self._streams.cancel_dial(peer, now.mono)
 
     @property
     def _version(self) -> int:

@@ -369,6 +369,7 @@ class ReplyHandler:
             self._measure(member, reply)
         if key is not None:
             self._streams.authenticate(peer, key)
+            self._streams.handle_reply(peer, now.mono)
         self._close_reply(reply, out, answered=True)
 
         is_first_contact = reply.request.purpose.is_operator_requested and not reply.request.payload

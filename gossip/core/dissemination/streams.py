@@ -8,6 +8,9 @@ A member that has lost its data or was just joined may know nobody, and learns o
 hello. A random dial can take minutes to reach it, so a stream to such a member is *required*: the dial is
 repeated until the two nodes have a stream.
 
+A member that answers a probe just after a failed dial has *refused* the stream, usually because of a wrong
+clock. Further dials are likely to fail too, and each costs both nodes two connections, so the node backs off.
+
 Streams also carry heartbeats. The interpreter sends an empty line on an idle stream, and calls
 `Node.handle_missed_heartbeat` when the peer is silent, which triggers a probe. A silent stream stays open
 while its peer is under suspicion, because it is the cheapest way for a slow peer to answer.
@@ -22,13 +25,14 @@ from random import Random
 
 from msgspec import Struct
 
+from gossip.core.backoff import jitter, next_backoff_s
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.membership.peer_selection import PeerSelector
 from gossip.core.membership.table import MemberTable
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 
-_REDIAL_S = 1.0
+_REDIAL_S, _REFUSED_MAX_S = 1.0, 8.0
 MAX_EXTRA_OUTBOUND = 32  # outbound streams beyond `streams.dialled`, such as those to restarted members
 
 
@@ -68,6 +72,8 @@ class StreamOverlay:
         self._dialling: set[Address] = set()
         self.awaiting_probe: set[Address] = set()  # peers that are dialled only if their probe succeeds
         self._required: dict[Address, float] = {}  # when to check for a stream with each of these peers
+        self._last_failed: Address | None = None  # the peer of the last failed dial, until it replies
+        self._refusal_wait_s = 0.0  # grows with each refusal since a dial last succeeded
         self._dial_at = 0.0
         self._exhausted_at_count = inf  # the number of native peers when none was left to dial
 
@@ -169,12 +175,14 @@ class StreamOverlay:
         return chosen
 
     def mark_dialling(self, peer: Address) -> None:
-        """Mark `peer` as being dialled, until `add_outbound` or `handle_dial_failure`."""
+        """Mark `peer` as being dialled, until the stream opens, or the dial fails or is cancelled."""
         self._dialling.add(peer)
 
     def add_outbound(self, stream_id: int, peer: Address, now: float) -> list[int]:
         """Register an outbound stream. Return at most one stream to close: expired, or over the limit."""
         self._dialling.discard(peer)
+        self._last_failed = None
+        self._refusal_wait_s = 0.0
         renew_at = now + self._settings.current.streams.renew_s * self._rng.uniform(0.5, 1.5)
         outbound = {other: stream for other, stream in self._open.items() if stream.is_outbound}
         replaced = [other for other, stream in outbound.items() if stream.renew_at <= now]
@@ -186,16 +194,30 @@ class StreamOverlay:
         self._dial_at = min(self._dial_at, renew_at)
         return replaced[:1]
 
-    def handle_dial_failure(self, peer: Address, now: float, extra_s: float = 0.0) -> None:
+    def handle_dial_failure(self, peer: Address, now: float, extra_s: float) -> None:
         """Record that dialling `peer` failed, and delay the next dial by about a second plus `extra_s`."""
+        self._last_failed = peer
+        self.cancel_dial(peer, now, extra_s)
+
+    def handle_reply(self, peer: Address, now: float) -> None:
+        """Note that a member has replied. If the last failed dial was to that member, back off."""
+        if peer == self._last_failed:
+            self._last_failed = None
+            if self._refusal_wait_s:  # one refusal may be chance
+                self.cancel_awaited_dial(peer, now)
+                self._dial_at = max(self._dial_at, now + jitter(self._refusal_wait_s, 0.25, self._rng))
+            self._refusal_wait_s = next_backoff_s(self._refusal_wait_s, _REDIAL_S, _REFUSED_MAX_S)
+
+    def cancel_dial(self, peer: Address, now: float, extra_s: float = 0.0) -> None:
+        """Give up dialling `peer`, and delay the next dial by about a second plus `extra_s`."""
         self._dialling.discard(peer)
-        self._dial_at = now + (_REDIAL_S + extra_s) * self._rng.uniform(0.5, 1.5)
+        self._dial_at = now + jitter(_REDIAL_S + extra_s, 0.5, self._rng)
 
     def cancel_awaited_dial(self, peer: Address, now: float) -> None:
         """Give up dialling `peer`, if that was waiting for a probe."""
         if peer in self.awaiting_probe:
             self.awaiting_probe.remove(peer)
-            self.handle_dial_failure(peer, now)
+            self.cancel_dial(peer, now)
 
     def add_inbound(self, stream_id: int, stream: Stream) -> int | None:
         """Register an inbound stream. Return the id of a stream to close, possibly the new one, or None.

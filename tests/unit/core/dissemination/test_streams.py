@@ -206,6 +206,49 @@ def test_a_member_that_ends_each_stream_at_once_is_not_dialled_all_the_time() ->
     assert 3 <= tries <= 50
 
 
+def count_failed_dials(world, for_s, *, is_refusal):
+    """Fail every dial for `for_s`. After a refusal the peer answers its probe, and otherwise it does not."""
+    dials = 0
+    for _ in range(round(10 * for_s)):
+        outs = [world.wake_after(0.1)]
+        while outs:
+            out = outs.pop()
+            dials += len(dialled_peers(out))
+            outs += [world.node.handle_dial_failure(peer, world.now) for peer in dialled_peers(out)]
+            for peer in requested_peers(out.effects):
+                outs.append(world.reply(peer, SAME) if is_refusal else world.fail(peer))
+    return dials
+
+
+def without_streams(members):
+    """Return a node whose streams have all ended."""
+    world, streams = settled(members)
+    for stream in streams:
+        world.receive(stream, END)
+        world.node.handle_stream_end(stream, world.now)
+    return world
+
+
+@pytest.mark.parametrize(("members", "dials_at_once"), [(1, 1), (40, 4)])
+def test_a_node_whose_dials_are_refused_backs_off_to_eight_seconds(members, dials_at_once):
+    world = without_streams(members)
+    count_failed_dials(world, 20, is_refusal=True)
+    assert 6 <= count_failed_dials(world, 60, is_refusal=True) / dials_at_once <= 11
+
+
+def test_a_node_whose_peers_are_down_keeps_looking_for_neighbours():
+    assert count_failed_dials(without_streams(100), 10, is_refusal=False) >= 4 * 6
+
+
+def test_a_successful_dial_ends_the_back_off():
+    world = without_streams(40)
+    count_failed_dials(world, 20, is_refusal=True)
+    stream = world.open_outbound(nth_address(0))
+    world.receive(stream, END)
+    world.node.handle_stream_end(stream, world.now)
+    assert count_failed_dials(world, 3, is_refusal=True) >= 4 * 2
+
+
 # Which clients get a stream.
 
 
