@@ -64,6 +64,7 @@ def test_a_fault_affects_only_its_targets(lan: HostNetwork) -> None:
 
 
 def test_an_environment_without_namespaces_gives_a_skip_reason(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(switch, "_PROGRAMS", ("sh", "unshare"))
     monkeypatch.setattr(switch, "_HOLD", "echo no such right >&2")
     with pytest.raises(HostsError, match="no such right"), create_network():
         pass
