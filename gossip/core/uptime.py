@@ -20,6 +20,11 @@ class UptimeBound(NamedTuple):
     reading: Uptime
     at: float
 
+    @property
+    def started_at(self) -> float:
+        """The earliest local time at which the member's process can have started, ignoring drift."""
+        return self.at - self.reading.ms / 1000
+
     def earliest_time(self, reading: Uptime) -> float | None:
         """Return the earliest local time at which the member had this uptime; None for another process."""
         if reading.run != self.reading.run:

@@ -23,9 +23,9 @@ a timer repeats it too. Then:
 - The listener sheds the connection: the first few such probes are repeated, and do not count as failures.
   Later ones count as resets.
 - The member seems overloaded, because it has just replied late, shed a request or refuted a suspicion. Or it
-  cannot refute, and must answer every node itself: it has a new key, or a wrong clock keeps it from having
-  streams. That does not prove that it is still alive, and only adds a grace period (`congestion.py`) with
-  fewer probes. A new key also adds a second timeout.
+  cannot refute, and must answer every node itself: it has a new key, or it may have no streams, because it
+  has just started or has a wrong clock. That does not prove that it is still alive, and only adds a grace
+  period (`congestion.py`) with fewer probes. A new key also adds a second timeout.
 - A legacy peer cannot ack, and has its own rule (`legacy.py`).
 
 Both periods grow with distance, and the second also while replies are slow (`timeouts.py`).
@@ -57,7 +57,7 @@ _MAX_REPORTS_PER_PEER = 8  # unconfirmed suspicions accepted from one peer
 _REPORT_BACKOFF_S, _REPORT_BACKOFF_MAX_S = 10.0, 600.0  # exponential back-off for a repeated suspicion
 _ACK_WAIT_S = 1.0  # how long to wait for an ack before probing an unreachable member that a peer suspects
 _REFUTATION_SPREAD_S = 1.25  # a trip to the farthest neighbour and back
-_SLOW_MEMORY_S = 10.0  # for this long after its refutation, a member is expected to reply late
+_SLOW_MEMORY_S = 10.0  # for this long after its start or a refutation, a member is expected to reply late
 _CLOCK_MEMORY_S = 120.0  # a member is probed again while it refuses streams
 _RELAY_SHARE = 0.4  # of `suspicion.silent_s`: the least time that relays get
 _REPEAT_SHARE = 0.5  # of `suspicion.silent_s`: the interval at which an indirect probe is repeated
@@ -428,7 +428,7 @@ class FailureDetector:
             member.suspicion.is_disputed
             or max(member.refutation_signed_at, member.undated_refutation_at) > since - _SLOW_MEMORY_S
             or self._seems_restarted(address)
-            or member.clock_disagreed_at > since - _CLOCK_MEMORY_S
+            or _may_lack_streams(member, since)
             or self.congestion.is_shedding(address)
             or self.timeouts.replied_late(address, before=since)
         )
@@ -567,6 +567,12 @@ class FailureDetector:
             if now - self._weak_links.get(member, -inf) < _WEAK_LINK_MEMORY_S
             else limit_s
         )
+
+
+def _may_lack_streams(member: Member, at: float) -> bool:
+    """Return whether a member's own replies show that it had just started at `at`, or had a wrong clock."""
+    has_just_started = member.uptime is not None and member.uptime.started_at > at - _SLOW_MEMORY_S
+    return has_just_started or member.clock_disagreed_at > at - _CLOCK_MEMORY_S
 
 
 def _count_failure(suspicion: Suspicion, reason: str, began: float, now: float) -> None:

@@ -5,7 +5,15 @@ import pytest
 from gossip.core import events as ev
 from gossip.core.effects import CancelRequest, Output
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
-from gossip.core.wire.messages import SAME, asks_for_uptime, encode_ask, encode_suspect, parse_nonces
+from gossip.core.wire.messages import (
+    SAME,
+    Uptime,
+    asks_for_uptime,
+    encode_ask,
+    encode_suspect,
+    encode_uptime,
+    parse_nonces,
+)
 from tests.support.core.harness import (
     OWN,
     REFUSED,
@@ -280,6 +288,20 @@ def test_a_member_whose_clock_rules_out_streams_may_be_silent_twice_as_long(offs
     world.apply_output(world.node.handle_dial_failure(A, world.now))
     world.run(12.0)
     assert silent_s <= world.death_time(A) - began < silent_s + 0.6
+
+
+@pytest.mark.parametrize(
+    ("before_s", "failure", "dead_after_s"), [(7, TIMED_OUT, 10.0), (9, TIMED_OUT, 5.0), (1, REFUSED, 2.0)]
+)
+def test_a_member_that_has_just_started_may_be_silent_twice_as_long(before_s, failure, dead_after_s):
+    world = Observer(knows_uptime=False)
+    world.connect_and_reply(A, world.record(A), encode_uptime(Uptime(run=1, ms=2000)))
+    world.apply_output(world.wake_after(before_s))
+    began = world.mono
+    world.failing[A] = failure
+    world.apply_output(world.node.handle_dial_failure(A, world.now))
+    world.run(12.0)
+    assert dead_after_s <= world.death_time(A) - began < dead_after_s + 0.6
 
 
 @pytest.mark.parametrize("situation", ["suspects the member", "relays a probe", "is not involved"])
