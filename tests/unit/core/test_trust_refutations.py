@@ -54,6 +54,14 @@ class Observer(NodeHarness):
         self.start_probe()
         self.fail(A, failure)
 
+    def time_until_death(self, failure, within_s):
+        """Let all probes of A fail from now on. Return how long its verdict takes."""
+        began = self.mono
+        self.failing[A] = failure
+        self.apply_output(self.node.handle_dial_failure(A, self.now))
+        self.run(within_s)
+        return self.death_time(A) - began
+
     def accepts(self, line):
         """Deliver a line from B. Return whether it counted as proof of life, which must be flooded."""
         was_suspect = self.status == "suspect"
@@ -180,11 +188,7 @@ def test_a_member_that_has_just_refuted_may_be_silent_twice_as_long(after_s, sil
     world = Observer()
     assert world.accepts(world.refutation(A))
     world.mono += after_s
-    began = world.mono
-    world.failing[A] = TIMED_OUT
-    world.apply_output(world.node.handle_dial_failure(A, world.now))
-    world.run(12.0)
-    assert silent_s <= world.death_time(A) - began < silent_s + 0.6
+    assert silent_s <= world.time_until_death(TIMED_OUT, 12.0) < silent_s + 0.6
 
 
 @pytest.mark.parametrize("restarted", ["this node", "the member"])
@@ -210,11 +214,7 @@ def test_an_undated_refutation_shortly_before_a_suspicion_doubles_the_timeout(re
     world = Observer(knows_uptime=restarted == "the member")
     world.receive(world.to_b, world.refutation(A, run=2))
     world.mono += before_s
-    began = world.mono
-    world.failing[A] = TIMED_OUT
-    world.apply_output(world.node.handle_dial_failure(A, world.now))
-    world.run(12.0)
-    assert silent_s <= world.death_time(A) - began < silent_s + 0.6
+    assert silent_s <= world.time_until_death(TIMED_OUT, 12.0) < silent_s + 0.6
 
 
 @pytest.mark.parametrize("restarted", ["this node", "the member"])
@@ -253,11 +253,7 @@ def test_two_recent_reports_of_a_new_key_give_a_silent_member_more_time(
         stream = world.to_b if reporter == B else world.to_c
         world.apply_output(world.receive(stream, world.record(A, life=1).line))
         world.run(wait_s)
-    began = world.mono
-    world.failing[A] = TIMED_OUT
-    world.apply_output(world.node.handle_dial_failure(A, world.now))
-    world.run(17.0)
-    assert silent_s <= world.death_time(A) - began < silent_s + 0.6
+    assert silent_s <= world.time_until_death(TIMED_OUT, 17.0) < silent_s + 0.6
 
 
 @pytest.mark.parametrize(("failure", "dead_after_s"), [(TIMED_OUT, 15.0), (REFUSED, 2.0)])
@@ -283,11 +279,7 @@ def test_a_member_whose_clock_rules_out_streams_may_be_silent_twice_as_long(offs
     world.node.handle_dial_failure(A, world.now)
     world.reply(A, world.record(A), world.ack(A, age_s=-offset_s))
     world.apply_output(world.wake_after(before_s))
-    began = world.mono
-    world.failing[A] = TIMED_OUT
-    world.apply_output(world.node.handle_dial_failure(A, world.now))
-    world.run(12.0)
-    assert silent_s <= world.death_time(A) - began < silent_s + 0.6
+    assert silent_s <= world.time_until_death(TIMED_OUT, 12.0) < silent_s + 0.6
 
 
 @pytest.mark.parametrize(
@@ -297,11 +289,7 @@ def test_a_member_that_has_just_started_may_be_silent_twice_as_long(before_s, fa
     world = Observer(knows_uptime=False)
     world.connect_and_reply(A, world.record(A), encode_uptime(Uptime(run=1, ms=2000)))
     world.apply_output(world.wake_after(before_s))
-    began = world.mono
-    world.failing[A] = failure
-    world.apply_output(world.node.handle_dial_failure(A, world.now))
-    world.run(12.0)
-    assert dead_after_s <= world.death_time(A) - began < dead_after_s + 0.6
+    assert dead_after_s <= world.time_until_death(failure, 12.0) < dead_after_s + 0.6
 
 
 @pytest.mark.parametrize("situation", ["suspects the member", "relays a probe", "is not involved"])
