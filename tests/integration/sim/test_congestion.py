@@ -57,6 +57,7 @@ class NoCongestionControl(CongestionControl):
 
 def switch_off_congestion_control(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failure_detector, "CongestionControl", NoCongestionControl)
+    monkeypatch.setattr(failure_detector, "_may_lack_streams", lambda member, at: False)  # no grace at start
 
 
 class Cluster:
