@@ -552,7 +552,7 @@ class Daemon:
     def _send_request(self, effect: SendRequest) -> RawReply | RequestFailure:
         """Perform the network exchange of a request, without involving the core."""
         if not self.wait_for_link(effect.peer, effect.timeout_s):
-            return RequestFailure("timeout")
+            return RequestFailure("timeout", is_connect_timeout=True)
         return send_request(
             effect.peer,
             request=effect.payload,

@@ -151,7 +151,12 @@ def connect_via(
             return sock
         defer_handshake_ack(sock)  # the first bytes travel with the last packet of the TCP handshake
         sock.settimeout(timeout_s)
-        sock.connect((peer.host, peer.port))
+        try:
+            sock.connect((peer.host, peer.port))
+        except TimeoutError:
+            if _is_connected(sock):  # a busy process may see its timer before the connection
+                raise
+            raise ConnectTimeoutError from None
         connection = sock if transport is None else transport(sock, peer, deadline)
         with suppress(ConnectionError):  # the peer may have replied and closed without reading the line
             connection.sendall(line + b"\n")
@@ -171,6 +176,19 @@ def start_connecting(sock: socket.socket, peer: Address) -> None:
     error_number = sock.connect_ex((peer.host, peer.port))
     if error_number not in (0, errno.EINPROGRESS, errno.EWOULDBLOCK):
         raise OSError(error_number, os.strerror(error_number))
+
+
+def _is_connected(sock: socket.socket) -> bool:
+    """Return whether the TCP handshake has completed."""
+    try:
+        sock.getpeername()
+    except OSError:
+        return False
+    return True
+
+
+class ConnectTimeoutError(TimeoutError):
+    """The peer's host did not answer the TCP handshake in time."""
 
 
 def _bind_source(sock: socket.socket, source: str) -> None:
@@ -214,7 +232,9 @@ def _read_result(
     except OSError as error:
         return failure_from_error(error, reader.size)
     if end in (ReplyEnd.TIMEOUT, ReplyEnd.RESET) and not reader.has_line:
-        return RequestFailure(str(end), reader.size)
+        is_connecting = isinstance(connection, ReadOnlySocket) and not _is_connected(connection)
+        is_connect_timeout = is_connecting and end is ReplyEnd.TIMEOUT
+        return RequestFailure(str(end), reader.size, is_connect_timeout=is_connect_timeout)
     reply = reader.to_reply(end)
     if reply.data.startswith(TLS_REQUIRED_LINE):
         return RequestFailure(str(TlsReason.REQUIRED), reader.size, detail=_TLS_ONLY)
@@ -236,7 +256,7 @@ def failure_from_error(error: OSError, received: int = 0) -> RequestFailure:
     if isinstance(error, PeerOverloadedError):
         return RequestFailure("timeout", received, detail=str(error), is_shed=True)
     if isinstance(error, TimeoutError):
-        return RequestFailure("timeout", received)
+        return RequestFailure("timeout", received, is_connect_timeout=isinstance(error, ConnectTimeoutError))
     if isinstance(error, SourceIpLostError):
         return RequestFailure("unreachable", received, detail=error.strerror)
     if error.errno in _LOCAL_ERRORS:

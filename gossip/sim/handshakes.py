@@ -42,6 +42,7 @@ class _Attempt:
     done: ConnectCallback | None
     generation: int = 0  # of the server's process when its kernel answered
     admitted_at: float = 0.0
+    is_connected: bool = False  # the TCP handshake has completed
 
     def finish(self, failure: RequestFailure | None = None) -> None:
         """Pass the result to the client, unless it already has one."""
@@ -51,7 +52,7 @@ class _Attempt:
             done(failure)
 
     def time_out(self) -> None:
-        self.finish(RequestFailure("timeout"))
+        self.finish(RequestFailure("timeout", is_connect_timeout=not self.is_connected))
 
 
 class Handshakes:
@@ -103,6 +104,7 @@ class Handshakes:
 
     def _begin(self, attempt: _Attempt) -> None:
         """Continue on an established TCP connection."""
+        attempt.is_connected = True
         limit = self._cpus.limit
         if attempt.client.settings.tls.mode == "off":
             self.accepted[attempt.server.address] += 1

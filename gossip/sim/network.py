@@ -105,9 +105,14 @@ def start_pull(
     request: SendRequest,
     target: Endpoint | None,
     done: PullCallback,
+    *,
+    is_connected: bool = False,
 ) -> None:
-    """Start a pull from `target`, which is None if nothing listens at the address. Call `done` once."""
-    steps = _run_pull(scheduler, network, client, request, target)
+    """Start a pull from `target`, which is None if nothing listens at the address. Call `done` once.
+
+    `is_connected` means that the caller has already simulated the handshakes.
+    """
+    steps = _run_pull(scheduler, network, client, request, target, is_connected=is_connected)
 
     def resume() -> None:
         try:
@@ -121,7 +126,13 @@ def start_pull(
 
 
 def _run_pull(
-    scheduler: Scheduler, network: SimNetwork, client: Endpoint, request: SendRequest, target: Endpoint | None
+    scheduler: Scheduler,
+    network: SimNetwork,
+    client: Endpoint,
+    request: SendRequest,
+    target: Endpoint | None,
+    *,
+    is_connected: bool,
 ) -> Generator[float, None, PullOutcome]:
     """Simulate one pull as a coroutine: yield each virtual time to resume at, and return the outcome."""
     now = scheduler.now
@@ -136,7 +147,7 @@ def _run_pull(
         or arrives >= deadline
     ):
         yield deadline
-        return RequestFailure("timeout")
+        return RequestFailure("timeout", is_connect_timeout=not is_connected)
     if network.draw_loss(network.links.loss):
         yield arrives
         return RequestFailure("reset")

@@ -327,7 +327,7 @@ class SimulatedWorld(Scheduler):
                 done(failure)
             else:
                 rest = replace(request, timeout_s=deadline - self.now)
-                start_pull(self, self.network, client, rest, target, done)
+                start_pull(self, self.network, client, rest, target, done, is_connected=True)
 
         return self.handshakes.connect(client, target, deadline, pull)
 

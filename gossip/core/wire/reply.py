@@ -37,6 +37,7 @@ class RequestFailure(NamedTuple):
     is_local: bool = False  # this host ran out of descriptors or ports; the peer is not at fault
     detail: str | None = None  # an explanation for the operator
     is_shed: bool = False  # the peer's listener declined the connection because it is overloaded
+    is_connect_timeout: bool = False  # not even the TCP handshake, which needs only the kernel, completed
 
 
 class ReplyReader:

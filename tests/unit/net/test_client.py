@@ -201,17 +201,20 @@ def test_a_peer_that_never_sends_times_out() -> None:
         assert time.monotonic() - began > 0.45
 
 
-def test_a_peer_that_never_accepts_times_out() -> None:
+@pytest.mark.parametrize("line", [b"", b"#ask"], ids=["silent", "with a line"])
+@pytest.mark.parametrize("is_backlog_full", [False, True])
+def test_a_timeout_says_whether_the_peers_kernel_completed_the_handshake(line, is_backlog_full):
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
         server.listen(0)
-        crowd = [socket.socket() for _ in range(4)]
+        crowd = [socket.socket() for _ in range(4 * is_backlog_full)]
         for sock in crowd:
             sock.setblocking(False)
             sock.connect_ex(server.getsockname())
-        assert pull_once(Address(*server.getsockname()), HASTY, None) == RequestFailure("timeout", 0)
+        failure = client.send_request(Address(*server.getsockname()), line, b"", HASTY, 0.5, None)
         for sock in crowd:
             sock.close()
+    assert failure == RequestFailure("timeout", is_connect_timeout=is_backlog_full)
 
 
 def test_partial_line_followed_by_a_stall_is_returned_as_a_quiet_reply() -> None:

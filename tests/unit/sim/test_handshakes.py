@@ -80,7 +80,7 @@ def test_a_quota_is_spent_at_full_speed_in_each_period():
 def test_a_firewall_rejects_at_once_or_drops(reason, after_s):
     hosts = Hosts(round_trip_s=0.1)
     hosts.network.firewall = lambda *_: reason
-    assert hosts.connect() == [(after_s, RequestFailure(reason))]
+    assert hosts.connect() == [(after_s, RequestFailure(reason, is_connect_timeout=reason == "timeout"))]
 
 
 def test_a_dropped_syn_is_repeated_with_back_off():
