@@ -20,8 +20,9 @@ from math import inf
 from random import Random
 
 from gossip.core.effects import Instant
-from gossip.core.peers import Member, PeerProtocol, Tombstone
+from gossip.core.peers import Member, Tombstone
 from gossip.core.settings import LiveSettings, Settings
+from gossip.core.states import PeerProtocol
 from gossip.core.wire.address import Address, is_loopback
 from gossip.core.wire.legacy_table import EntryRules
 from gossip.core.wire.record import Record

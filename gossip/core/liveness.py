@@ -16,6 +16,7 @@ from gossip.core.dissemination.streams import Stream
 from gossip.core.effects import Instant, Output, SendLines
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.peers import Member
+from gossip.core.states import Evidence
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import parse_refutation, parse_suspect
 
@@ -56,8 +57,10 @@ class LivenessExchange:
                 self._broadcaster.broadcast(out, refutation)
         self._indirect_probes.handle_indirect_probe(line, stream_id, out, now)
 
-    def handle_refute_line(self, line: bytes, stream_id: int, out: Output, now: Instant) -> None:
-        """Apply a member's refutation from an authenticated stream, and flood it if it had an effect.
+    def handle_refute_line(
+        self, line: bytes, stream_id: int, stream: Stream, out: Output, now: Instant
+    ) -> None:
+        """Apply a member's refutation from an authenticated stream, and flood it unless it is ignored.
 
         It goes back to its sender too, for whom it withdraws this node's indirect probe.
         """
@@ -66,26 +69,18 @@ class LivenessExchange:
         if refutation is None or member is None:
             return
         self._indirect_probes.withdraw(member.address, stream_id)
-        match self._refutations.judge(member, refutation, self._detector.congestion.allowance_s, now):
-            case "accepted":
-                self._accept_refutation(member, line, out, now)
-            case "undated":
-                self._detector.handle_undated_refutation(member, now.mono)
-                if self._forwards_refutation(member):
-                    self._broadcaster.broadcast(out, line)
-            case "forged":  # or a peer could keep this node busy with signatures
-                self._broadcaster.close_stream(stream_id, out, now)
-
-    def _accept_refutation(self, member: Member, line: bytes, out: Output, now: Instant) -> None:
-        """End the suspicion of a member that has proved to be alive, unless it refuses connections."""
-        forwards = self._forwards_refutation(member)  # while the suspicion is still open
-        evidence = self._detector.handle_refutation(member, now.mono)
-        if evidence is not None:
-            out.events += self._membership.change_state(member.address, evidence, now)
+        verdict = self._refutations.judge(member, refutation, now)
+        if verdict == "forged":  # or a peer could keep this node busy with signatures
+            self._broadcaster.close_stream(stream_id, out, now)
+        if verdict not in ("accepted", "undated"):
+            return
+        if self._forwards_refutation(member):
+            self._broadcaster.broadcast(out, line)
+        self._detector.mark_busy(member, now.mono)
+        if verdict == "accepted":
+            out.events += self._membership.handle_proof_of_life(member, Evidence.REFUTATION, stream.peer, now)
             self._requests.cancel_liveness_probe(member.address, out)
             self._indirect_probes.handle_refutation(member.address, now)
-            if forwards:
-                self._broadcaster.broadcast(out, line)
 
     def _forwards_refutation(self, member: Member) -> bool:
         """Return whether to pass on a genuine refutation of `member`.
@@ -93,8 +88,9 @@ class LivenessExchange:
         On an overloaded host all members are slow, and a flood for each would make them slower still. So an
         overloaded node forwards a refutation only along the path of the suspicion.
         """
-        is_awaited = member.address in self._detector or self._indirect_probes.is_relaying(member.address)
-        return is_awaited or not self._detector.congestion.allowance_s
+        address = member.address
+        is_awaited = self._detector.is_in_doubt(address) or self._indirect_probes.is_relaying(address)
+        return is_awaited or not self._detector.lag.allowance_s
 
     def ask_new_neighbour(self, stream_id: int, out: Output, now: Instant) -> None:
         """Send the open indirect probes on a new stream, whose peer may reach a suspect, or be one."""
@@ -103,19 +99,8 @@ class LivenessExchange:
                 probe = self._indirect_probes.build_indirect_probe(suspect, now)
                 out.effects.append(SendLines(stream_id, probe + b"\n"))
 
-    def ask_for_uptimes(self, out: Output, now: Instant) -> None:
-        """Probe a few members whose refutations this node could not date, unless it has more urgent work.
-
-        These probes get only what all open requests leave of the congestion window. Otherwise a slow node
-        would queue them faster than it completes them, and have no time left for the probes of its peers.
-        """
-        congestion = self._detector.congestion
-        room = int(congestion.window) - len(self._requests)
-        if room > 0 and not congestion.is_congested and len(self._membership.probe_queue) == 0:
-            self.ask_members(self._refutations.list_unasked(room), out, now)
-
     def ask_members(self, members: Iterable[Address], out: Output, now: Instant) -> None:
-        """Probe native members for their clocks and uptimes, except those that are busy or suspected."""
+        """Probe native members for their clocks, except those that are busy or suspected."""
         for peer in members:
             if peer not in self._detector and self._requests.may_ask(peer):
                 out.effects.append(self._requests.ask(peer, now))

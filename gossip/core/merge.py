@@ -23,9 +23,9 @@ from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
-from gossip.core.peers import Member, PeerProtocol, Tombstone
+from gossip.core.peers import Member, Tombstone
 from gossip.core.settings import LiveSettings
-from gossip.core.states import Evidence, MemberState
+from gossip.core.states import Evidence, MemberState, PeerProtocol
 from gossip.core.user_messages import EVENT_PREFIX, UserMessage, UserMessages
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
@@ -154,9 +154,11 @@ class RecordMerger:
         """Merge an unverified record about another node that `source` delivered.
 
         A newer record under a member's trusted key is verified and accepted. A record with an unknown address
-        or key at most triggers a probe.
+        or key at most triggers a probe. A record from the future admits no node, but keeps a member whose
+        clock runs ahead up to date. With hearsay, anybody may have signed it, so it never counts.
         """
-        if self.is_from_future(record, now):
+        may_be_ahead = record.address in self._table and self._settings.current.gossip.trust == "verify"
+        if self.is_from_future(record, now) and not may_be_ahead:
             return
         match self._membership.lookup(record.address):
             case Tombstone() as tombstone:

@@ -118,6 +118,7 @@ class Node:
         self._streams = StreamOverlay(live, rng)
         self.membership = Membership(live, self._local.record, rng, self._streams.peers)
         self.table = self.membership.table
+        self._lag = self.membership.detector.lag
         self._hearsay = HearsayVerifier(live, self.membership, self._local, rng)
         self._leave_line = b""  # a leave record for the former address, if the node has moved
         if saved is not None:
@@ -126,7 +127,7 @@ class Node:
             if saved.address != address:
                 self._leave_line = self._local.sign_leave_record(saved.address).line + b"\n"
 
-        self._refutations = Refutations(live, self._local, self.table.members, now)
+        self._refutations = Refutations(live, self._local, self.table.members, self._lag, now)
         self._indirect_probes = IndirectProbes(live, self._local, self.membership, self._streams, signatures)
         self._requests = RequestScheduler(
             live, address, self.membership, self._hearsay, self._indirect_probes
@@ -143,7 +144,7 @@ class Node:
         )
         self.messages = UserMessages(live, self._local, self.membership, now, saved.messages if saved else ())
         self.anti_entropy = AntiEntropy(
-            live, self.membership, self.messages, self._streams, self._requests, self._refutations, rng
+            live, self.membership, self.messages, self._streams, self._requests, rng
         )
         self._merger = RecordMerger(live, self.membership, self._hearsay, self._local, self.messages)
         self._convergence = ConvergenceTracker(self.table)
@@ -191,8 +192,7 @@ class Node:
     def awaits_answer_on(self, stream_id: int) -> bool:
         """Return whether to keep a silent stream open, because its peer may answer a suspicion there."""
         stream = self._streams.get(stream_id)
-        detector = self.membership.detector
-        return stream is not None and stream.peer in detector and detector.is_reachable(stream.peer)
+        return stream is not None and self.membership.detector.is_in_doubt(stream.peer)
 
     # Rounds.
 
@@ -205,10 +205,9 @@ class Node:
         return self._finish(out, now)
 
     def handle_timer(self, timer: Timer, now: Instant) -> Output:
-        """Handle a timer from a `Schedule` effect. Its lateness feeds the adaptive timeouts."""
+        """Handle a timer from a `Schedule` effect. Its lateness is this node's lag."""
         out = Output()
         late_s = now.mono - (self._next_round_at if timer is Timer.ROUND else self._wake_at)
-        self._refutations.observe_timer_lag(late_s)
         self._recover_from_pause(late_s, out, now)
         self.membership.detector.observe_timer_lag(late_s, now.mono)
         if timer is Timer.ROUND:
@@ -226,7 +225,7 @@ class Node:
         silent_s = self._settings.current.streams.silent_s
         if late_s > silent_s:
             self._broadcaster.broadcast(out, self._refutations.refute(now))
-        if late_s > silent_s + self.membership.detector.congestion.peak_delay_s:
+        if late_s > silent_s + self._lag.peak_delay_s:
             self._broadcaster.announce(out, now)
 
     def _begin_round(self, out: Output, now: Instant) -> None:
@@ -243,8 +242,6 @@ class Node:
         self._broadcaster.limiter.expire(now.mono)
         self._indirect_probes.expire(now.mono)
         out.events += self.membership.expire(now)
-        timeouts = self.membership.detector.timeouts
-        timeouts.observe_neighbours(self._streams.peers(), self._streams.dialled_peers())
         clock_went_back = self.local_record.incarnation_ms > self._local.max_incarnation_ms(now)
         if self._local.needs_refresh or clock_went_back:
             self._broadcaster.announce(out, now)
@@ -260,7 +257,6 @@ class Node:
         if self._join_schedule.begin_round(now.mono):
             out.effects.append(ResolveJoinNames())
         self.anti_entropy.begin_round(out, now)
-        self._liveness.ask_for_uptimes(out, now)
         is_available = self.membership.detector.is_available
         self._dial(self._streams.choose_peers_to_redial(self.table, now.mono, is_available), out, now)
 
@@ -317,7 +313,7 @@ class Node:
         elif line.startswith(SUSPECT):
             self._liveness.handle_suspect_line(line, stream_id, stream, out, now)
         elif line.startswith(REFUTE) and stream.is_authenticated:
-            self._liveness.handle_refute_line(line, stream_id, out, now)
+            self._liveness.handle_refute_line(line, stream_id, stream, out, now)
         elif line.startswith(PULL):
             self.anti_entropy.answer_comparison(line, stream_id, stream, out, now)
         elif line.startswith(COMPARED):
@@ -386,15 +382,13 @@ class Node:
 
     def handle_dial_failure(self, peer: Address, now: Instant) -> Output:
         """Handle an `OpenStream` that failed or was refused, and suspect the peer."""
-        self._streams.handle_dial_failure(peer, now.mono, self.membership.detector.congestion.allowance_s)
+        self._streams.handle_dial_failure(peer, now.mono, self._lag.allowance_s)
         self._suspect(peer, now)
         return self._finish(Output(), now)
 
     def _suspect(self, peer: Address, now: Instant) -> None:
         """Schedule a probe of `peer`, if it is a member: at once, unless this host is overloaded."""
-        self.membership.schedule_probe(
-            peer, now, within_s=self.membership.detector.congestion.allowance_s / 2
-        )
+        self.membership.schedule_probe(peer, now, within_s=self._lag.allowance_s / 2)
 
     def handle_request_failure(self, peer: Address, failure: RequestFailure, now: Instant) -> Output:
         """Handle a `SendRequest` that failed before a whole line was read."""
@@ -426,7 +420,7 @@ class Node:
     def _first_request(self, peer: Address, purpose: RequestPurpose, now: Instant) -> SendRequest:
         """Open a request to a node that is treated as unknown: a pull if it cannot be a legacy peer."""
         may_send = legacy.may_send_first(self._settings.current, known=None)
-        payload = self.anti_entropy.build_pull(now, peer) if may_send else b""
+        payload = self.anti_entropy.build_pull(now) if may_send else b""
         return self._requests.open(peer, purpose, now, payload)
 
     # Inbound requests and streams.
@@ -445,14 +439,14 @@ class Node:
 
     def _build_reply(self, client_host: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep]:
         """Return the reply to a direct probe or a pull. Any other request, or b"", gets the legacy table."""
-        uptime = self._refutations.build_uptime_line(now) if request and asks_for_uptime(request) else b""
         if request.split(b" ")[0] == ASK:
             ack = self._indirect_probes.ack_for_request(request, now)
+            uptime = self._refutations.build_uptime_line(now) if asks_for_uptime(request) else b""
             return self.table.encode_local_record() + ack + uptime
         theirs = parse_pull(request)
         if theirs is None:
             return self.table.legacy.serve(client_host, now.mono)
-        return self.anti_entropy.reply_to_pull(theirs, uptime, now)
+        return self.anti_entropy.reply_to_pull(theirs, self._refutations.build_uptime_line(now), now)
 
     def handle_inbound_stream(
         self,
@@ -735,7 +729,7 @@ class Node:
         """
         detector = self.membership.detector
         for peer in peers:
-            if self.table.members[peer].contacted_at is not None and peer not in detector:
+            if self.table.members[peer].contacted_at is not None and not detector.is_in_doubt(peer):
                 self._broadcaster.dial(peer, out, now)
             elif peer in self._requests:
                 self._streams.awaiting_probe.add(peer)

@@ -6,32 +6,16 @@ another of the three groups, the object is replaced, and its facts go with it. T
 
 from __future__ import annotations
 
-from enum import StrEnum, auto
 from math import inf
 
 from msgspec import Struct, field
 
 from gossip.core.events import FIRST_HAND, Novelty, format_relayed_source
-from gossip.core.states import MemberState
+from gossip.core.states import MemberState, PeerProtocol
 from gossip.core.uptime import UptimeBound
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import Record
-
-_ACKS_UNTIL_UNREACHABLE = 2  # each after a failed probe
-
-
-class PeerProtocol(StrEnum):
-    """What the process at an address understands. `legacy.py` says how legacy peers are treated.
-
-    A first-hand record makes a member NATIVE, and an accepted entry without a record makes it LEGACY. A probe
-    that fails other than by a timeout turns NATIVE into UNCONFIRMED, until a fresh ack arrives. A tombstone
-    that has a record is NATIVE if the node seems to be behind a partition, and otherwise UNCONFIRMED.
-    """
-
-    NATIVE = auto()  # it presented a signed record first-hand, so it knows the messages that begin with `#`
-    UNCONFIRMED = auto()  # it was native, but may have stopped, and a legacy peer may have taken its port
-    LEGACY = auto()  # no record of it is known, as for Pygossip
 
 
 class Candidate(Struct):
@@ -44,45 +28,31 @@ class Candidate(Struct):
     reported_ms: int = 0  # the highest incarnation that led to the last probe; a higher one is not ignored
 
 
-class Unreachability(Struct):
-    """Evidence that a member is alive although this node's direct probes fail."""
+class Recheck(Struct):
+    """The later probe that a proof of life leaves, because the proof says nothing about this node's link."""
 
-    since: float
-    acks: int  # consecutive failed probes that were followed by an ack
-    retry_at: float = inf  # the next probe, unless a new suspicion comes first
-
-    @property
-    def is_confirmed(self) -> bool:
-        """Whether there were enough acks to call the member unreachable."""
-        return self.acks >= _ACKS_UNTIL_UNREACHABLE
+    since: float  # when the first proof arrived
+    due_at: float = inf  # infinity from a failed recheck until the next proof
+    failures: int = 0  # of rechecks
+    is_link_broken: bool = False  # the last failed probe before a proof did not even connect
 
 
 class Suspicion(Struct):
     """The probing of a member that may be dead. The member stays ALIVE until the first probe has failed."""
 
     next_probe_at: float  # infinity while a probe is in flight
-    raised_at: float  # when the suspicion arose
-    accused_at: float = inf  # when a peer's suspicion was first accepted
-    is_disputed: bool = False  # a refutation has arrived, but this node cannot tell its age
-    failing_since: float | None = None  # when the first failed probe began
-    relays_asked_at: float = inf  # when that probe ended, and the first indirect probe was sent
-    next_indirect_probe_at: float = inf  # unless another direct probe fails first
-    relays_spared_at: float = -inf  # when an indirect probe was last left for the end of the suspicion
-    silent_since: float | None = None  # the start of the current silence; a connection reset restarts it
-    last_ack_at: float = -inf
-    failed_probes: int = 0  # since the last reply or ack
-    refusals: int = 0
-    unreachability: Unreachability | None = None
+    since: float  # when the first failed probe began; before that, when the suspicion arose
+    is_settled: bool = False  # a proof of life has arrived, and only the recheck remains
+    accused_at: float = inf  # when a peer's accusation was first accepted
+    relays_asked_at: float = inf  # when the first failed probe ended, and an indirect probe was sent
+    next_indirect_probe_at: float = inf
+    failed_probes: int = 0  # since the last reply or proof of life
+    has_connected: bool = True  # the member's host accepted the connection of the last failed probe
+    refused_since: float = inf  # since when every probe has been refused
+    recheck: Recheck | None = None
 
 
-NO_SUSPICION = Suspicion(next_probe_at=inf, raised_at=-inf)  # shared, so never change it
-
-
-class NewKeyReport(Struct, frozen=True):
-    """A peer's unverified report that a member has another key."""
-
-    source: Address
-    at: float
+NO_SUSPICION = Suspicion(next_probe_at=inf, since=-inf, is_settled=True)  # shared, so never change it
 
 
 class Member(Struct):
@@ -101,11 +71,10 @@ class Member(Struct):
     last_rtt_s: float | None = None  # the duration of the last request that it answered
     uptime: UptimeBound | None = None  # None until it has reported its uptime first-hand
     refutation_signed_at: float = -inf  # the earliest time at which it can have signed its last refutation
-    refuted_at: float = -inf  # when a refutation last ended its suspicion
     undated_refutation_at: float = -inf  # when a genuine refutation of unknown age last arrived
-    new_key_report: NewKeyReport | None = None  # the latest
-    new_key_corroborated_at: float = -inf  # when a second peer last repeated such a report
-    clock_disagreed_at: float = -inf  # when its clock was last too far from this node's for a stream
+    proved_at: float = -inf  # when its last proof of life arrived
+    busy_until: float = -inf  # a suspicion that begins earlier may get a grace period
+    weak_link_at: float = -inf  # when a proof of life last showed that this node's link to it is broken
 
     @property
     def gossip_line(self) -> bytes:
@@ -157,6 +126,14 @@ class Tombstone(Struct):
     def is_lost(self) -> bool:
         """Whether the node has died, and has a key with which it can prove that it is back."""
         return self.has_died and self.protocol is not PeerProtocol.LEGACY
+
+    @property
+    def may_return_by_ack(self) -> bool:
+        """Whether an ack revives the node: it is lost, or has left and signed a newer record since."""
+        has_restarted = (
+            self.state is MemberState.LEFT and self.record is not None and not self.record.is_leaving
+        )
+        return self.is_lost or has_restarted
 
     def novelty_of(self, reason: str) -> Novelty:
         """Return "routine" if the previous retry failed for the same reason, and otherwise "known"."""

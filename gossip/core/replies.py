@@ -304,14 +304,18 @@ class ReplyHandler:
         return not reply.raw.data.removeprefix(self._table.header).startswith(entry.line)
 
     def _read_own_record(self, reply: _Reply, line: bytes | None) -> Record | None:
-        """Return the peer's own record `line`, if valid and not from the future. Report an invalid one."""
+        """Return the peer's own record `line`, if it is valid. Report an invalid one.
+
+        A record from the future admits no node. But a member stays one if its clock runs ahead, and must not
+        be listed with an outdated record.
+        """
         if line is None:
             return None
         known = self._table.record_of(reply.peer)
         if known is not None and known.line == line:
             return known
         record = parse_record(line)
-        if record is not None and self._merger.is_from_future(record, reply.now):
+        if record is not None and known is None and self._merger.is_from_future(record, reply.now):
             return None
         if record is not None and self._local.verify(record.line, record.key):
             self._rejected_records.pop(reply.peer, None)
@@ -375,7 +379,7 @@ class ReplyHandler:
         is_first_contact = reply.request.purpose.is_operator_requested and not reply.request.payload
         if key is not None and is_first_contact and not self._streams.awaits_first_outbound:
             # The peer is native, so pull the signed records that its table of entries lacks.
-            pull = self._anti_entropy.build_pull(now, peer)
+            pull = self._anti_entropy.build_pull(now)
             out.effects.append(self._requests.open(peer, RequestPurpose.PROBE, now, pull))
         if peer in self._streams.awaiting_probe and peer in self._table.native_peers:
             self._streams.awaiting_probe.remove(peer)
@@ -511,7 +515,13 @@ class ReplyHandler:
         if request.purpose is RequestPurpose.JOIN and peer not in self._table:
             return []
         return membership.handle_probe_failure(
-            peer, failure.reason, now, request.probes, request.began, is_shed=failure.is_shed
+            peer,
+            failure.reason,
+            now,
+            request.probes,
+            request.began,
+            is_shed=failure.is_shed,
+            has_connected=failure.has_connected,
         )
 
     # Steps that the outcomes share.
@@ -538,17 +548,15 @@ class ReplyHandler:
         """Store the round-trip time and uptime of a member that has replied."""
         request = reply.request
         now = reply.now
-        is_first = member.last_rtt_s is None
         member.last_rtt_s = now.mono - request.began
         if member.record is None:  # a legacy peer's RTT includes waiting for the end of its table
             return
         detector = self._membership.detector
-        detector.observe_rtt(member.address, request.began, now.mono)
+        detector.timeouts.observe_rtt(member.address, request.began, now.mono)
         began = Instant(request.began_wall, request.began)
-        self._refutations.observe_reply(member, request.payload, reply.raw.data, began, now)
-        # A silent request yields no uptime, and a member that is busy starting only seems distant.
-        if is_first and (not request.payload or detector.timeouts.is_distant(member.address)):
-            self._refutations.ask_soon(member.address)
+        self._refutations.observe_reply(member, reply.raw.data, began, now)
+        if member.uptime is not None:  # a process that has just started has no streams for a refutation yet
+            detector.mark_busy(member, member.uptime.started_at)
 
     def _check_claims(self, reply: _Reply, entry: Entry, record: Record | None) -> None:
         """Settle the reports about a peer that has described itself, and any doubt about its address."""

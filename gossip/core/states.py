@@ -14,7 +14,7 @@ each node has its own view, and states are never gossiped.
 `TRANSITIONS` is the whole machine, and evidence for which it has no row changes nothing. A row that leads
 back to the same state only emits its event. Only `Membership.change_state` (`membership/lifecycle.py`)
 applies a row. A node that restarts from its snapshot begins with its members ALIVE, and its tombstones as
-they were.
+they were. `VerdictTerms` says when a suspicion times out, and `PeerProtocol` what a member understands.
 
 Flapping and health are not states; they describe a member in any state. Nor is the digit that users call a
 node's "state", which is `entry.state`.
@@ -38,8 +38,8 @@ class MemberState(StrEnum):
     REJECTED = auto()  # that probe failed, so reports of it are ignored for a while
 
     ALIVE = auto()
-    SUSPECT = auto()  # its last probe failed, and it has not acked since
-    UNREACHABLE = auto()  # it acks through other members, but this node's own probes fail
+    SUSPECT = auto()  # its last probe failed, and it has given no proof of life since
+    UNREACHABLE = auto()  # it gives proofs of life, but this node's own probes fail
 
     DEAD = auto()
     REPLACED = auto()  # dead, and a younger member has its name; users see "left"
@@ -49,6 +49,19 @@ class MemberState(StrEnum):
     BLOCKED = auto()  # by the operator; the only tombstone that is never retried and never expires
 
 
+class PeerProtocol(StrEnum):
+    """What the process at an address understands. `legacy.py` says how legacy peers are treated.
+
+    A first-hand record makes a member NATIVE, and an accepted entry without a record makes it LEGACY. A probe
+    that fails other than by a timeout turns NATIVE into UNCONFIRMED, until a fresh ack arrives. A tombstone
+    that has a record is NATIVE if the node seems to be behind a partition, and otherwise UNCONFIRMED.
+    """
+
+    NATIVE = auto()  # it presented a signed record first-hand, so it knows the messages that begin with `#`
+    UNCONFIRMED = auto()  # it was native, but may have stopped, and a legacy peer may have taken its port
+    LEGACY = auto()  # no record of it is known, as for Pygossip
+
+
 class Evidence(StrEnum):
     """What can change the state of an address."""
 
@@ -56,10 +69,10 @@ class Evidence(StrEnum):
     REPLY = auto()  # it answers a request; to be admitted, with its own record or entry
     HELLO = auto()  # it dials this node, and signs the hello with its trusted key
     ACK = auto()  # it signs a fresh nonce with its trusted key; any peer may relay the ack
-    REPEATED_ACK = auto()  # for the second time in a row, a direct probe fails and an ack follows
     REFUTATION = auto()  # it floods a signed uptime that is provably recent (`detection/refutation.py`)
+    REPEATED_PROOF = auto()  # after an ack or a refutation, the recheck fails too, and another follows
     PROBE_FAILURE = auto()  # a request fails, or the reply does not qualify it as a member
-    SUSPICION_TIMEOUT = auto()  # probes have failed for long enough (`detection/failure_detector.py`)
+    SUSPICION_TIMEOUT = auto()  # two probes have failed, and the time that `VerdictTerms` gives has come
     CONNECT_FAILURE = auto()  # the operator's `join` command (`Node.connect`) fails; not a pull from a seed
     LEAVE_RECORD = auto()  # first-hand from a member, or relayed and signed with its trusted key
     STRIKES = auto()  # it has sent too many forgeries or false reports (`membership/reputation.py`)
@@ -113,7 +126,7 @@ TRANSITIONS = (
     Transition({SUSPECT, UNREACHABLE}, Evidence.REPLY, ALIVE, ev.SuspicionCleared),
     Transition({SUSPECT}, Evidence.ACK, ALIVE, ev.SuspicionCleared),
     Transition({SUSPECT}, Evidence.REFUTATION, ALIVE, ev.SuspicionCleared),
-    Transition({ALIVE, SUSPECT}, Evidence.REPEATED_ACK, UNREACHABLE, ev.MemberUnreachable),
+    Transition({ALIVE, SUSPECT}, Evidence.REPEATED_PROOF, UNREACHABLE, ev.MemberUnreachable),
     # Removal.
     Transition(MEMBERS, Evidence.SUSPICION_TIMEOUT, DEAD, ev.MemberBlacklisted),
     Transition(MEMBERS | {DEAD, REPLACED}, Evidence.LEAVE_RECORD, LEFT, ev.MemberBlacklisted),
@@ -121,7 +134,7 @@ TRANSITIONS = (
     # Tombstones.
     Transition(_RETRIED, Evidence.REPLY, ALIVE, ev.MemberRejoined),
     Transition({DEAD, REPLACED}, Evidence.HELLO, ALIVE, ev.MemberRejoined),
-    Transition({DEAD, REPLACED}, Evidence.ACK, ALIVE, ev.MemberRejoined),
+    Transition({DEAD, REPLACED, LEFT}, Evidence.ACK, ALIVE, ev.MemberRejoined),  # LEFT: after a newer record
     Transition({DEAD}, Evidence.NAME_TAKEN, REPLACED, None),
     Transition(_RETRIED, Evidence.EXPIRY, UNKNOWN, ev.MemberForgotten),
     # The operator.
@@ -136,3 +149,38 @@ _BY_CAUSE = {(state, each.evidence): each for each in TRANSITIONS for state in e
 def find_transition(state: MemberState, evidence: Evidence) -> Transition | None:
     """Return the transition that `evidence` causes in `state`, or None if it changes nothing."""
     return _BY_CAUSE.get((state, evidence))
+
+
+class VerdictTerms(NamedTuple):
+    """Everything that decides when a member whose probes fail is dead. Times are monotonic seconds.
+
+    term           default              reason
+    -------------  -------------------  ----------------------------------------------------------------------
+    silent_since                        The first probe may have failed on a broken link, so silence counts
+                                        from when the relays were asked, or from a peer's earlier accusation.
+    silent_s       5 s                  A process may pause.
+    local_lag_s    0, or up to 25 s     This node's own host is overloaded, so every reply is read late.
+    grace_s        0, or 5 to 25 s      The member seems busy, and may have to answer every node. It applies
+                                        only while its host accepts connections, which a lost host does not.
+    weak_link_s    0, or 10 s           This node recently could not connect to the live member, and a lossy
+                                        link drops acks too.
+    refused_since                       A refusal shows that the process has stopped. Infinite without one,
+                                        or if a proof of life has shown that a firewall refuses.
+    refused_s      2 s                  A quick restart is not a death.
+    network_s      0, or up to 7 s      The member or the relays are far away, or replies are slow.
+    """
+
+    silent_since: float
+    silent_s: float
+    local_lag_s: float
+    grace_s: float
+    weak_link_s: float
+    refused_since: float
+    refused_s: float
+    network_s: float
+
+
+def compute_verdict_time(terms: VerdictTerms) -> float:
+    """Return when the member is dead, unless a reply or a proof of life arrives first."""
+    timeout_s = terms.silent_s + terms.local_lag_s + terms.grace_s + terms.weak_link_s
+    return min(terms.silent_since + timeout_s, terms.refused_since + terms.refused_s) + terms.network_s

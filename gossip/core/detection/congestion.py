@@ -10,8 +10,8 @@ The signal is queueing delay, the greater of two estimates:
 - *Peer delay* is how much longer a request took than the best request to the same host. Distance therefore
   does not count. The median across peers is used (`peer_median.py`), which one member cannot raise. A queue's
   delay varies, so a steady delay on an idle node means a longer route, and the best requests are forgotten.
-- *Local delay* follows from how late this node's timers fire, like Lifeguard's local health. It needs no
-  earlier request to compare with, and no peer reports it.
+- *Local delay* follows from how late this node's timers fire (`local_lag.py`). It needs no earlier request to
+  compare with.
 
 The *window* limits the concurrent probes from the probe queue, most of which verify candidates. It grows
 while the delay is below a target, and shrinks at most once per round trip while the delay is above. Hundreds
@@ -21,11 +21,7 @@ While the window is small, the node also skips most anti-entropy pulls. Afterwar
 in TCP's congestion avoidance: a node that sends little gets the CPU promptly, even on a saturated host.
 
 Failure detection never waits for the window and ignores peer delay, so a member cannot slow it down by
-replying late. It depends on local delay alone, through the *allowance*: extra time, which is 0 unless this
-node's own host is overloaded. The allowance lengthens the death timeout, spreads out the probes that
-suspicions trigger, extends the life of a refutation, and delays the next dial after a failed one. It also
-limits the rate of first probes, because on a saturated host most suspicions are false, and each failed probe
-causes more of them.
+replying late.
 
 An overloaded listener *sheds* load: it closes new connections before the TLS handshake. That halves the
 window, and the request is repeated with back-off instead of counting against the peer. Anybody can close a
@@ -46,8 +42,8 @@ from typing import NamedTuple
 
 from gossip.core.backoff import backoff_s, jitter
 from gossip.core.bounded_dict import put_bounded
+from gossip.core.detection.local_lag import LocalLag
 from gossip.core.detection.peer_median import PeerMedian
-from gossip.core.rate_limit import RateLimit
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 
@@ -59,8 +55,6 @@ _TARGET_DELAY_S = 0.2
 _BEST_RTT_MAX_AGE_S = 600.0  # then it is measured afresh, because the route may have changed
 _BEST_RTT_FORGET_S = 3600.0  # so that hosts that have left take no memory
 _STEADY_SAMPLES, _STEADY_RATIO = 3, 1.1  # this many delays in a row that differ by at most this factor
-_LAG_SAMPLES = 6
-_WAITS_PER_REQUEST = 4  # how often a request with a handshake waits for a CPU
 
 _INITIAL_WINDOW = 16.0
 _MIN_DECREASE, _MAX_INCREASE = 0.25, 2.0  # limits of the factor by which one result changes the window
@@ -71,13 +65,6 @@ _OVERDUE_S = 1.0  # after this time plus twice the delay, an open request no lon
 _CONGESTED_WINDOW = 2.0  # a node whose window is smaller is congested
 _AVOIDANCE_S = 30.0  # for this long afterwards, the window grows by at most 1 per round trip
 _PULL_EVERY_ROUNDS, _PULL_EVERY_ROUNDS_BACKLOGGED = 3, 10  # while congested
-
-_HARMLESS_DELAY_S = 0.1  # local delay that does not affect failure detection
-# An overload lasts longer in a large cluster, and a mostly idle node sees it only in some of its timers.
-_MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S, _MAX_HALF_LIFE_S = 5.0, 0.2, 20.0
-_MAX_ALLOWANCE_S = 25.0
-_FIRST_PROBE_BURST = 2  # of an overloaded node
-_NODES_PER_GRACE_PERIOD, _MAX_GRACE_PERIODS = 20, 5  # a period is `suspicion.silent_s`
 
 _MAX_EXCUSED_SHEDS = 5  # consecutive ones, per peer
 _SHED_RETRY_S, _SHED_RETRY_MAX_S = 0.25, 4.0
@@ -100,42 +87,29 @@ class _Sheds(NamedTuple):
 class CongestionControl:
     """Measure queueing delay, and decide how much this node may send. Times are monotonic seconds."""
 
-    def __init__(self, settings: LiveSettings, rng: Random) -> None:
+    def __init__(self, settings: LiveSettings, rng: Random, lag: LocalLag) -> None:
         self._settings = settings
+        self._lag = lag
         self._rng = rng
         self.window = _INITIAL_WINDOW
         self._best_rtts: dict[str, _BestRtt] = {}  # by host
         self._peer_delay = PeerMedian()
         self._high_delays_s: deque[float] = deque(maxlen=_STEADY_SAMPLES)  # peer delays above the target
-        self._lags: deque[float] = deque([0.0] * _LAG_SAMPLES, maxlen=_LAG_SAMPLES)
-        self._last_timer_at = -inf
-        self.peak_delay_s = 0.0  # of local delay, as of the last timer
         self._delay_s = 0.0  # as of the last request that ended
         self._decreased_at = -inf
         self._congested_at = -inf  # when a reply last found this node congested
         self._paused_until = -inf
-        self._cluster_size = 1
         self._is_backlogged = False
         self._rounds_without_pull = 0
         self._sheds: dict[Address, _Sheds] = {}
-        self._first_probes = RateLimit(_FIRST_PROBE_BURST)
 
     # Measuring.
-
-    def observe_timer_lag(self, late_s: float, now: float) -> None:
-        """Record how late a timer fired. Timers that were held up by the same pause count once."""
-        if now - self._last_timer_at > late_s / 10:
-            self._lags.append(late_s)
-        half_life_s = min(_MAX_HALF_LIFE_S, max(_MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S * self._cluster_size))
-        decay = 0.5 ** ((now - self._last_timer_at) / half_life_s)
-        self.peak_delay_s = max(self._local_delay_s, decay * self.peak_delay_s)
-        self._last_timer_at = now
 
     def observe_reply(self, peer: Address, began: float, now: float) -> None:
         """Adjust the window after a native member's reply to a request that started at `began`."""
         self._measure_peer_delay(peer, now - began, now)
         self._sheds.pop(peer, None)
-        self._delay_s = max(self._peer_delay.get(now), self._local_delay_s)
+        self._delay_s = max(self._peer_delay.get(now), self._lag.delay_s)
         if self._delay_s > _TARGET_DELAY_S:
             self._decrease(_TARGET_DELAY_S / self._delay_s, began, now)
         else:
@@ -164,12 +138,12 @@ class CongestionControl:
         """Return whether the latest high delays are too steady for a queue, while this host is idle."""
         delays_s = self._high_delays_s
         is_steady = len(delays_s) == _STEADY_SAMPLES and max(delays_s) <= _STEADY_RATIO * min(delays_s)
-        return is_steady and not self.allowance_s
+        return is_steady and not self._lag.allowance_s
 
     def observe_timeout(self, began: float, now: float) -> None:
         """Shrink the window after a request has timed out, if local delay suggests that load is the cause."""
-        if self._local_delay_s > _TARGET_DELAY_S:
-            self._delay_s = max(self._delay_s, self._local_delay_s)
+        if self._lag.delay_s > _TARGET_DELAY_S:
+            self._delay_s = max(self._delay_s, self._lag.delay_s)
             self._decrease(_TARGET_DELAY_S / self._delay_s, began, now)
 
     def excuse_shed(self, peer: Address, began: float, now: float, members_on_host: int) -> float | None:
@@ -189,7 +163,7 @@ class CongestionControl:
         put_bounded(self._sheds, peer, _Sheds(times + 1, now), self._settings.current.attention.queue_max)
         if times >= _MAX_EXCUSED_SHEDS:
             return None
-        wait_s = max(backoff_s(_SHED_RETRY_S, times, _SHED_RETRY_MAX_S), self.allowance_s / 2)
+        wait_s = max(backoff_s(_SHED_RETRY_S, times, _SHED_RETRY_MAX_S), self._lag.allowance_s / 2)
         return now + jitter(wait_s, 0.5, self._rng)
 
     def begin_round(self, now: float, members: int, waiting: int) -> None:
@@ -197,13 +171,13 @@ class CongestionControl:
 
         An idle node gets few replies to measure, so its window also recovers with time.
         """
-        self._cluster_size = 1 + members + waiting
+        self._lag.cluster_size = 1 + members + waiting
         self._is_backlogged = waiting > 0
         self._sheds = {peer: each for peer, each in self._sheds.items() if now - each.at < _SHED_MEMORY_S}
         expired = takewhile(lambda host: now - self._best_rtts[host].at > _BEST_RTT_FORGET_S, self._best_rtts)
         for host in list(expired):
             del self._best_rtts[host]
-        if not waiting and self._local_delay_s < _TARGET_DELAY_S / _MAX_INCREASE:
+        if not waiting and self._lag.delay_s < _TARGET_DELAY_S / _MAX_INCREASE:
             self._increase(_MAX_INCREASE)
 
     # Limits on sending.
@@ -242,43 +216,7 @@ class CongestionControl:
         self._rounds_without_pull = 0
         return True
 
-    # Failure detection.
-
-    @property
-    def allowance_s(self) -> float:
-        """How much longer than usual a live member may take to reply: 0 unless this host is overloaded.
-
-        A suspect is probed by the whole cluster, so the allowance grows with the cluster's size.
-        """
-        excess_s = max(0.0, self.peak_delay_s - _HARMLESS_DELAY_S)
-        return min(_MAX_ALLOWANCE_S, excess_s * self._cluster_size / 2)
-
-    def try_first_probe(self, now: float) -> bool:
-        """Return whether a suspicion's first probe may begin now, and count it if so."""
-        return not self.allowance_s or self._first_probes.try_take(None, self.allowance_s / 2, now)
-
-    @property
-    def grace_s(self) -> float:
-        """How much longer than usual a member may be silent if that member seems overloaded.
-
-        It may have to serve a handshake to every node, so the grace grows with the cluster's size. In a mass
-        start, this node does not know that size yet, but its allowance shows the load.
-        """
-        period_s = self._settings.current.suspicion.silent_s
-        periods = max(1.0, self._cluster_size / _NODES_PER_GRACE_PERIOD)
-        return min(_MAX_GRACE_PERIODS * period_s, periods * period_s + 2 * self.allowance_s)
-
-    @property
-    def min_probe_timeout_s(self) -> float:
-        """The least time to wait for a suspect, so that a probe is not abandoned in a listener's queue."""
-        return min(self.allowance_s, self._settings.current.tls.handshake_timeout_s)
-
     # Helpers.
-
-    @property
-    def _local_delay_s(self) -> float:
-        """The delay that waiting for a CPU adds to a request. A single late timer does not count."""
-        return _WAITS_PER_REQUEST * sorted(self._lags)[-2]
 
     def _increase(self, factor: float) -> None:
         """Multiply the window by `factor`, adding at most 1, so that it at most doubles per round trip."""
@@ -288,6 +226,6 @@ class CongestionControl:
     def _decrease(self, factor: float, began: float, now: float) -> None:
         """Multiply the window by `factor`, unless the request that says so began before the last decrease."""
         if began >= self._decreased_at:
-            smallest = min(1.0, _MIN_CLUSTER_WINDOW / self._cluster_size)
+            smallest = min(1.0, _MIN_CLUSTER_WINDOW / self._lag.cluster_size)
             self.window = max(smallest, self.window * max(_MIN_DECREASE, factor))
             self._decreased_at = now

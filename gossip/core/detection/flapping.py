@@ -5,11 +5,16 @@ within five minutes mark a member as flapping. The mark is cleared after a minut
 relapse doubles that period, up to ten minutes. The mark does not affect membership; it lets consumers damp
 their reactions. A death does not count if this node had an outage of its own at any time during the
 suspicion (`Membership._is_isolated`).
+
+A member that is silent most of the time may answer each suspicion just before its verdict. So once a member
+has been suspect for a third of the last minute, the end of each further suspicion is a transition too. A
+third suffices, because a suspicion begins only about two seconds into a silence.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from msgspec import Struct
 
@@ -20,6 +25,7 @@ FLAP_THRESHOLD = 3  # transitions within the window
 _FLAP_WINDOW_S = 300.0
 STABLE_S = 60.0  # flapping ends after this long without a transition
 _STABLE_MAX_S = 600.0
+_SILENCE_WINDOW_S, _MAX_SILENCE_S = 60.0, 20.0
 
 
 def find_flapping_start(transitions: Iterable[float], now: float) -> float | None:
@@ -36,6 +42,11 @@ def _within_window(transitions: Iterable[float], now: float) -> list[float]:
     return [at for at in transitions if at > now - _FLAP_WINDOW_S]
 
 
+class _Silence(NamedTuple):
+    ended_at: float
+    lasted_s: float
+
+
 class _FlapHistory(Struct):
     """The times of a member's recent transitions, and its flapping state."""
 
@@ -49,6 +60,7 @@ class FlapDetector:
 
     def __init__(self) -> None:
         self._histories: dict[Address, _FlapHistory] = {}
+        self._silences: dict[Address, list[_Silence]] = {}  # those of about the last minute
         self.version = 0  # changes when a member starts or stops flapping
 
     @property
@@ -70,8 +82,20 @@ class FlapDetector:
         self.version += 1
         return len(history.changes)
 
+    def observe_silence(self, member: Address, lasted_s: float, now: float) -> bool:
+        """Record a suspicion that the member has survived. Return whether it counts as a transition."""
+        silences = [
+            each for each in self._silences.get(member, ()) if each.ended_at > now - _SILENCE_WINDOW_S
+        ]
+        self._silences[member] = [*silences, _Silence(now, lasted_s)]
+        return sum(each.lasted_s for each in self._silences[member]) >= _MAX_SILENCE_S
+
     def expire(self, now: float) -> list[tuple[Address, float]]:
         """Return each member that stops flapping now, with how long it flapped. Drop old histories."""
+        since = now - _SILENCE_WINDOW_S
+        self._silences = {
+            member: each for member, each in self._silences.items() if each[-1].ended_at > since
+        }
         settled = []
         for member, history in list(self._histories.items()):
             stable_s = now - history.changes[-1]

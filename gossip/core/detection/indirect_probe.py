@@ -8,14 +8,14 @@ as a direct reply does, even if a malicious peer relays it, and it cannot be rep
 
 A node plays three roles:
 
-- The *prober* sends an indirect probe on all its streams after each failed direct probe, and on each
-  stream that opens during the suspicion.
+- The *prober* sends an indirect probe on all its streams after a failed direct probe, repeats it during the
+  suspicion, and sends it on each stream that opens in that time.
 - A *relay* remembers who asked, and passes their nonces to the target: on a stream if it has one, and
   otherwise in a direct probe. It relays only acks received from the target itself, so an ack travels at most
   two hops.
 - The *target* signs an ack for the nonces that it receives.
 
-The same line also accuses the target (`FailureDetector.handle_peer_suspicion`). The two have separate limits:
+The same line also accuses the target (`FailureDetector.handle_accusation`). The two have separate limits:
 one accusation is enough to start a suspicion, whereas a prober with a broken link needs a relay every time.
 """
 
@@ -29,9 +29,10 @@ from typing import NamedTuple, Protocol
 from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.effects import Instant, Output, SendLines
 from gossip.core.events import Event
-from gossip.core.peers import Member, PeerProtocol
+from gossip.core.peers import Member
 from gossip.core.rate_limit import RateLimit
 from gossip.core.settings import LiveSettings
+from gossip.core.states import PeerProtocol
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import (
     MAX_NONCES,
@@ -52,7 +53,7 @@ _MIN_SEND_INTERVAL_S = 0.2  # between two acks on a stream, and between two rela
 _DEFERRED_INTERVAL_S = 0.25  # longer than the target's own limit, so that jitter cannot cost the ack
 _RELAY_TTL_S = 10.0
 _UNANSWERED_S = 1.5  # a nonce that a peer repeats after this time has got no ack from any of its relays
-# Direct probes of one target for one host. The burst covers a prober's back-off until that reaches a minute.
+# Direct probes of one target for one IP. The burst covers a prober's back-off until that reaches a minute.
 _PROBE_BURST, _MIN_PROBE_REFILL_S = 6, 30.0
 _HOST_BURST, _HOST_REFILL_S = 256, 0.5  # of all targets together; a prober may have lost a whole rack
 
@@ -70,6 +71,7 @@ class LocalIdentity(Protocol):
 
     record: Record
     secret: bytes
+    disputed_keys: dict[bytes, None]
 
     def sign(self, unsigned: bytes) -> bytes: ...
 
@@ -102,7 +104,7 @@ class OpenStreams(Protocol):
 
     def is_open(self, stream_id: int) -> bool: ...
 
-    def authenticated_network(self, stream_id: int) -> str | None: ...
+    def authenticated_host(self, stream_id: int) -> str | None: ...
 
     def ids_for_peer(self, peer: Address) -> list[int]: ...
 
@@ -235,7 +237,7 @@ class IndirectProbes:
         if not self._try_send(target, now.mono):
             self._defer(target, now.mono)
             return
-        own_nonce = [self._nonce_for(target, now)] if target in self._membership.detector else []
+        own_nonce = [self._nonce_for(target, now)] if self._membership.detector.is_in_doubt(target) else []
         probe = encode_relayed_probe(target, [*self._relayed_nonces(target), *own_nonce]) + b"\n"
         out.effects += [SendLines(each, probe) for each in target_streams]
 
@@ -245,8 +247,8 @@ class IndirectProbes:
         Just after a refutation, wait until the peers that accept it have withdrawn their nonces.
         """
         detector = self._membership.detector
-        withdrawn_at = detector.refutation_spread_at(self._membership.members[target])
-        due = self._deferred.get(target, now + _DEFERRED_INTERVAL_S + detector.congestion.allowance_s / 4)
+        withdrawn_at = detector.proof_spread_at(self._membership.members[target])
+        due = self._deferred.get(target, now + _DEFERRED_INTERVAL_S + detector.lag.allowance_s / 4)
         self._deferred[target] = max(due, withdrawn_at)
 
     def _can_reach(self, target: Address) -> bool:
@@ -263,17 +265,18 @@ class IndirectProbes:
         return may_have_link and not detector.congestion.is_shedding(target)
 
     def _take_probe_budget(self, target: Address, now: float) -> bool:
-        """Charge a direct probe of `target` to a waiting member's host. Return False if none can afford it.
+        """Charge a direct probe of `target` to a waiting member's IP. Return False if none can afford it.
 
         A malicious member can ask every node. So budgets refill more slowly in a large cluster: after the
-        burst, all nodes together send a victim at most one probe per second on its behalf.
+        burst, all nodes together send a victim at most one probe per second on its behalf. A budget
+        per IPv6 /64 would let one member spend that of all members in its subnet.
         """
         refill_s = max(_MIN_PROBE_REFILL_S, len(self._membership.members))
         waiting = (stream_id for stream_id, each in self._relays[target].items() if each.nonce)
         return any(
-            self._probe_budget.try_take((network, target), refill_s, now)
-            and self._host_budget.try_take(network, _HOST_REFILL_S, now)
-            for network in filter(None, map(self._streams.authenticated_network, waiting))
+            self._probe_budget.try_take((host, target), refill_s, now)
+            and self._host_budget.try_take(host, _HOST_REFILL_S, now)
+            for host in filter(None, map(self._streams.authenticated_host, waiting))
         )
 
     def _defer(self, target: Address, now: float) -> None:

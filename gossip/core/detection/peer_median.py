@@ -7,7 +7,7 @@ first within each host and then across hosts. A tie goes to the lower value.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from typing import NamedTuple
 
 from gossip.core.bounded_dict import put_bounded
@@ -46,10 +46,5 @@ def _recent_median(samples: Collection[_Sample], now: float) -> _Sample:
         return next(iter(samples))
     recent = sum(sample.at > now - _RECENT_S for sample in samples)
     latest = [*samples][-max(_MIN_SAMPLES, recent) :]
-    return _Sample(latest[-1].at, lower_median(sample.value for sample in latest))
-
-
-def lower_median(values: Iterable[float]) -> float:
-    """Return the middle value, the lower of two middle values, or 0 if there is none."""
-    ordered = sorted(values)
-    return ordered[(len(ordered) - 1) // 2] if ordered else 0.0
+    values = sorted(sample.value for sample in latest)
+    return _Sample(latest[-1].at, values[(len(values) - 1) // 2])

@@ -4,24 +4,23 @@
 
 A suspicion spreads to every node. If each needed its own proof of life, a member that was only slow would
 spend its CPU on handshakes, and be declared dead for that reason. So, as in SWIM, the suspect floods a
-refutation. Nodes that accept it drop their suspicion and cancel their probes.
+refutation. Nodes that accept it settle their suspicion and cancel their probes.
 
 A malicious member can withhold a signed line and deliver it later. So a node accepts a refutation only if it
 can prove that the line is a few seconds old at most (`core/uptime.py`). Just after either node has restarted,
-the age is unknown. Such an *undated* refutation proves nothing, and only gives probes and acks more time.
+the age is unknown. Such an *undated* refutation proves nothing, and only shows that the member is busy.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from itertools import islice
 from math import inf
 from typing import Literal
 
-from gossip.core.bounded_dict import put_bounded
 from gossip.core.detection.indirect_probe import LocalIdentity
+from gossip.core.detection.local_lag import LocalLag
 from gossip.core.effects import Instant
-from gossip.core.peers import NO_SUSPICION, Member, PeerProtocol
+from gossip.core.peers import Member
 from gossip.core.rate_limit import RateLimit
 from gossip.core.settings import LiveSettings
 from gossip.core.uptime import tighten_bound
@@ -29,7 +28,6 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.messages import (
     Refutation,
     Uptime,
-    asks_for_uptime,
     encode_refutation,
     encode_uptime,
     find_uptime,
@@ -44,9 +42,6 @@ _MIN_INTERVAL_S = 1.0  # between two refutations of this node
 _MIN_ACCEPTED_INTERVAL_S = _MIN_INTERVAL_S / 2  # between two of a member
 _MIN_UNDATED_INTERVAL_S = 5.0  # longer than a flood takes, because only this limit ends the flood
 _BURST, _REFILL_S = 5, 60.0  # so that malicious neighbours cannot make this node flood the cluster
-_LATE_TIMER_S = 0.25  # this node really is slow, so its next refutation is free
-_ASKED_PER_ROUND = 16
-_BOUND_RENEWAL_S = 300.0
 _MAX_SLEW_S = 1.0  # NTP corrects small errors by changing the rate of the monotonic clock too
 
 Verdict = Literal["accepted", "undated", "ignored", "forged"]
@@ -56,19 +51,22 @@ class Refutations:
     """Decide when this node refutes a suspicion, and which refutations of members are proof of life."""
 
     def __init__(
-        self, settings: LiveSettings, local: LocalIdentity, members: Mapping[Address, Member], now: Instant
+        self,
+        settings: LiveSettings,
+        local: LocalIdentity,
+        members: Mapping[Address, Member],
+        lag: LocalLag,
+        now: Instant,
     ) -> None:
         self._settings = settings
         self._local = local
         self._members = members
+        self._lag = lag
         self._run = local.record.incarnation_ms
         self._started_at = now.mono
         self._accused_at: dict[Address, float] = {}  # by neighbour, since the last refutation
         self._refuted_at = -inf
         self._budget = RateLimit(_BURST)
-        self._was_slow = False
-        # Members to ask for their uptime: restored ones, and those whose first request was silent or slow.
-        self._unasked = dict.fromkeys(members)
         self._wall_offset_s = now.wall - now.mono
 
     # This node as the suspect.
@@ -76,10 +74,6 @@ class Refutations:
     def build_uptime_line(self, now: Instant) -> bytes:
         """Return the `#uptime` line for a reply, with its newline. It is unsigned, so nobody can flood it."""
         return encode_uptime(self._read_uptime(now)) + b"\n"
-
-    def observe_timer_lag(self, late_s: float) -> None:
-        """Note how late a timer fired."""
-        self._was_slow |= late_s >= _LATE_TIMER_S
 
     def answer_accusation(self, line: bytes, neighbour: Address, now: Instant) -> bytes | None:
         """Count a neighbour's `#suspect` line about this node. Return a refutation to flood, or None.
@@ -91,7 +85,7 @@ class Refutations:
         """
         if now.mono < self._refuted_at + _MIN_INTERVAL_S:  # it was probably sent before the last one arrived
             return None
-        if self._was_slow:
+        if self._lag.slow_at > self._refuted_at:
             return self.refute(now)
         if is_relayed_probe(line) and len(parse_nonces(line)) < _RELAYED_PROBERS:
             return None
@@ -104,7 +98,6 @@ class Refutations:
 
     def refute(self, now: Instant) -> bytes:
         """Return a new refutation to flood."""
-        self._was_slow = False
         self._accused_at = {}
         self._refuted_at = now.mono
         own = self._local.record
@@ -115,24 +108,7 @@ class Refutations:
 
     # This node as an observer.
 
-    def needs_uptime(self, peer: Address, now: Instant) -> bool:
-        """Return whether a pull from `peer` should ask for its uptime, because drift loosens the bound."""
-        member = self._members.get(peer)
-        return member is None or member.uptime is None or now.mono - member.uptime.at > _BOUND_RENEWAL_S
-
-    def list_unasked(self, limit: int) -> list[Address]:
-        """Return a few native members, at most `limit`, to probe for their uptime in this round."""
-        due = list(islice(self._unasked, min(limit, _ASKED_PER_ROUND)))
-        for address in due:
-            member = self._members.get(address)
-            del self._unasked[address]
-            if member is not None and member.protocol is PeerProtocol.NATIVE:
-                self._unasked[address] = None  # to the back, until it has replied
-        return [address for address in due if address in self._unasked]
-
-    def observe_reply(
-        self, member: Member, request: bytes, reply: bytes, began: Instant, now: Instant
-    ) -> None:
+    def observe_reply(self, member: Member, reply: bytes, began: Instant, now: Instant) -> None:
         """Store the uptime, if any, in a member's own reply to a request that started at `began`."""
         self._drop_bounds_after_suspend(now)
         if now.wall - began.wall > now.mono - began.mono + _MAX_SLEW_S:  # it may predate that suspend
@@ -140,31 +116,19 @@ class Refutations:
         reading = find_uptime(reply)
         if reading is not None:
             member.uptime = tighten_bound(member.uptime, reading, began.mono, now.mono)
-        if asks_for_uptime(request):
-            self._unasked.pop(member.address, None)
 
-    def ask_soon(self, member: Address) -> None:
-        """Add a member to those that `list_unasked` returns."""
-        put_bounded(self._unasked, member, None, self._settings.current.gossip.max_members)
-
-    def judge(self, member: Member, refutation: Refutation, allowance_s: float, now: Instant) -> Verdict:
-        """Accept a genuine refutation once, if it is provably recent.
-
-        An overload delays both the line and the request that dates it, so `allowance_s` extends the limit.
-        """
+    def judge(self, member: Member, refutation: Refutation, now: Instant) -> Verdict:
+        """Accept a genuine refutation once, if it is provably recent."""
         self._drop_bounds_after_suspend(now)
-        if member.record is None or refutation.key != member.record.key:
+        is_trusted = member.record is not None and refutation.key == member.record.key
+        if not is_trusted or refutation.key in self._local.disputed_keys:
             return "ignored"
         if member.uptime is None or refutation.uptime.run > member.uptime.reading.run:
-            if not _admits_undated(member, now.mono):
-                return "ignored"
-            return self._check_signature(refutation) or "undated"
+            return self._judge_undated(member, refutation, now.mono)
         signed_at = member.uptime.earliest_time(refutation.uptime)
-        if signed_at is None:
+        if signed_at is None or signed_at <= self._expired_at(member, now.mono):
             return "ignored"
-        is_new = signed_at >= member.refutation_signed_at + _MIN_ACCEPTED_INTERVAL_S
-        is_recent = signed_at > now.mono - self._settings.current.suspicion.silent_s - allowance_s
-        if not (is_new and is_recent):
+        if signed_at < member.refutation_signed_at + _MIN_ACCEPTED_INTERVAL_S:
             return "ignored"
         if problem := self._check_signature(refutation):
             return problem
@@ -173,6 +137,24 @@ class Refutations:
             return "ignored"
         member.refutation_signed_at = signed_at
         return "accepted"
+
+    def _expired_at(self, member: Member, now: float) -> float:
+        """Return the latest signing time at which a refutation is too old.
+
+        An overload delays both the line and the request that dates it. Slowness does not explain a failure to
+        connect, so after one, a refutation must be as fresh as an ack.
+        """
+        oldest = now - self._settings.current.suspicion.silent_s - self._lag.allowance_s
+        return oldest if member.suspicion.has_connected else max(oldest, member.suspicion.since)
+
+    def _judge_undated(self, member: Member, refutation: Refutation, now: float) -> Verdict:
+        """Verify a refutation of unknown age, unless it is a repeat or cannot give the member any time."""
+        if now < member.undated_refutation_at + _MIN_UNDATED_INTERVAL_S or not member.suspicion.has_connected:
+            return "ignored"
+        if problem := self._check_signature(refutation):
+            return problem
+        member.undated_refutation_at = now
+        return "undated"
 
     def _check_signature(self, refutation: Refutation) -> Verdict | None:
         """Return the verdict on a refutation whose signature is invalid, and None for a valid one."""
@@ -186,17 +168,4 @@ class Refutations:
         if offset_s > self._wall_offset_s + _MAX_SLEW_S:
             for member in self._members.values():
                 member.uptime = None
-            self._unasked = dict.fromkeys(self._members)
         self._wall_offset_s = offset_s
-
-
-def _admits_undated(member: Member, now: float) -> bool:
-    """Return whether an undated refutation is worth verifying and forwarding: it may give `member` time.
-
-    A suspicion admits one, unless connections are refused, which slowness does not explain. Without a
-    suspicion, a refutation still shows that the member is slow, and a probe of it may be about to time out.
-    """
-    suspicion = member.suspicion
-    if suspicion is NO_SUSPICION:
-        return now >= member.undated_refutation_at + _MIN_UNDATED_INTERVAL_S
-    return not suspicion.is_disputed and not suspicion.refusals

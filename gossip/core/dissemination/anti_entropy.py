@@ -21,7 +21,6 @@ from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from random import Random
 
-from gossip.core.detection.refutation import Refutations
 from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.dissemination.streams import Stream, StreamOverlay
 from gossip.core.effects import BufferedReply, Instant, Output, ReplyStep, SendLines, SendRequest
@@ -53,7 +52,6 @@ class AntiEntropy:
         messages: UserMessages,
         streams: StreamOverlay,
         requests: RequestScheduler,
-        refutations: Refutations,
         rng: Random,
     ) -> None:
         self._settings = settings
@@ -62,7 +60,6 @@ class AntiEntropy:
         self._messages = messages
         self._streams = streams
         self._requests = requests
-        self._refutations = refutations
         self._rng = rng
         self._pending: set[int] = set()  # streams on which a `#compared` is due
         self._unresponsive: set[int] = set()  # streams on which none came
@@ -72,10 +69,9 @@ class AntiEntropy:
 
     # Pulling.
 
-    def build_pull(self, now: Instant, peer: Address | None = None) -> bytes:
-        """Return the `#pull` line with this node's digests: a request to `peer`, or else for a stream."""
-        wants_uptime = peer is not None and self._refutations.needs_uptime(peer, now)
-        return encode_pull(self._table.digests, self._messages.bucket_digests(now), wants_uptime=wants_uptime)
+    def build_pull(self, now: Instant) -> bytes:
+        """Return the `#pull` line with this node's digests."""
+        return encode_pull(self._table.digests, self._messages.bucket_digests(now))
 
     def build_admission_pull(self, peer: Address, probes: list[PendingProbe], now: Instant) -> bytes | None:
         """Return the `#pull` line that verifies a stream's client, or None for a member or any other node.
@@ -86,7 +82,7 @@ class AntiEntropy:
         """
         has_dialled = any(probe.reason is ProbeReason.INBOUND for probe in probes)
         is_client = has_dialled or self._streams.inbound_since(peer) is not None
-        return self.build_pull(now, peer) if is_client and peer not in self._table else None
+        return self.build_pull(now) if is_client and peer not in self._table else None
 
     def begin_round(self, out: Output, now: Instant) -> None:
         """Compare digests on a stream, or else pull from the next member."""
@@ -103,7 +99,7 @@ class AntiEntropy:
         if peer in self._capable_peers:
             self._compare(stream_id, out, now)
         elif self._requests.may_open(peer):
-            pull = self.build_pull(now, peer)
+            pull = self.build_pull(now)
             out.effects.append(self._requests.open(peer, RequestPurpose.PROBE, now, pull))
 
     def handle_compared(self, line: bytes, stream_id: int, peer: Address, out: Output, now: Instant) -> bool:
@@ -143,7 +139,7 @@ class AntiEntropy:
         if peer not in self._table.native_peers:
             return self._requests.open(peer, RequestPurpose.ROUND, now)
         timeout_s = self._membership.detector.timeouts.pull_timeout_s(peer, now.mono)
-        return self._requests.open(peer, RequestPurpose.ROUND, now, self.build_pull(now, peer), timeout_s)
+        return self._requests.open(peer, RequestPurpose.ROUND, now, self.build_pull(now), timeout_s)
 
     def _may_pull(self, peer: Address) -> bool:
         """Return whether `peer` is reachable and not overloaded, and a request to it may be opened."""
@@ -191,7 +187,7 @@ class AntiEntropy:
 
         Digests do not cover tombstones. So recent deaths are sent as suspicions, which make a peer that
         missed one probe the node itself, and recent leave records are sent too. The reply ends with
-        `last_line`, which may be empty.
+        `last_line`.
         """
         table = self._table
         membership = self._membership

@@ -23,8 +23,8 @@ from gossip.core.events import RequestPurpose
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.probe_queue import PendingProbe
-from gossip.core.peers import PeerProtocol
 from gossip.core.settings import LiveSettings
+from gossip.core.states import PeerProtocol
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RequestFailure
 
@@ -105,7 +105,7 @@ class RequestScheduler:
         return self.may_open(peer) and 2 * len(self._open) < self._settings.current.attention.max_open_pulls
 
     def ask(self, peer: Address, now: Instant) -> SendRequest:
-        """Open a direct probe of a native member that is not under suspicion, for its ack or its uptime."""
+        """Open a direct probe of a native member that is not under suspicion, for its ack or its clock."""
         timeouts = self._membership.detector.timeouts
         timeout_s = timeouts.allow_for_distance(peer, timeouts.pull_timeout_s(peer, now.mono))
         return self.open(peer, RequestPurpose.PROBE, now, self._probe_payload(peer), timeout_s)
@@ -145,15 +145,14 @@ class RequestScheduler:
             for probe in request.probes:
                 probe.due = request.repeat_at
                 self._membership.queue_probe(probe)
-        elif answered is None and peer in self._membership.detector:
-            # The result was inconclusive, so probe the suspect again.
-            self._membership.schedule_probe(peer, now, self._settings.current.suspicion.first_answer_s)
+        elif answered is None:
+            self._membership.detector.repeat_probe(peer, now.mono)
         return request
 
     def cancel_liveness_probe(self, peer: Address, out: Output) -> None:
-        """Ask the interpreter to give up the probe of a member that is no longer under suspicion."""
+        """Ask the interpreter to give up the probe of a member whose suspicion is settled, but no recheck."""
         request = self._open.get(peer)
-        if request is None or request.probes or peer in self._membership.detector:
+        if request is None or request.probes or self._membership.detector.is_recheck(peer, request.began):
             return
         if request.is_liveness_probe and request.purpose is RequestPurpose.PROBE:  # no operator waits for it
             out.effects.append(CancelRequest(peer))
@@ -167,7 +166,8 @@ class RequestScheduler:
         """
         request = self.require(peer)
         is_closed = failure.reason in CLOSED_REASONS and self._settings.current.tls.mode != "off"
-        if peer in self._membership.detector and not self._congestion.allowance_s:
+        detector = self._membership.detector
+        if detector.is_in_doubt(peer) and not detector.lag.allowance_s:
             is_closed = False
         if failure.reason == "timeout" and not failure.is_shed:
             self._congestion.observe_timeout(request.began, now.mono)
@@ -176,6 +176,8 @@ class RequestScheduler:
             and not request.purpose.is_operator_requested
             and peer not in self._membership.tombstones
         ):
+            if member := self._membership.table.get(peer):
+                detector.mark_busy(member, now.mono)
             members = self._membership.table.count_on_network(peer)
             request.repeat_at = self._congestion.excuse_shed(peer, request.began, now.mono, members)
 
@@ -221,8 +223,6 @@ class RequestScheduler:
         for peer in select_probe_targets(due, probing, len(self._open), slots):
             if not self.may_open(peer):
                 break
-            if not detector.admit_probe(peer, now.mono):
-                continue
             is_legacy = table.members[peer].protocol is PeerProtocol.LEGACY
             timeout_s = 0.0 if is_legacy else detector.probe_timeout_s(peer, now.mono)
             request = self.open(peer, RequestPurpose.PROBE, now, self._probe_payload(peer), timeout_s)

@@ -110,18 +110,14 @@ class StreamOverlay:
         """Yield the ids of the inbound streams."""
         return (stream_id for stream_id, stream in self._open.items() if not stream.is_outbound)
 
-    def authenticated_network(self, stream_id: int) -> str | None:
-        """Return the network at the other end of a stream, or None unless it is open and authenticated."""
+    def authenticated_host(self, stream_id: int) -> str | None:
+        """Return the IP at the other end of a stream, or None unless it is open and authenticated."""
         stream = self._open.get(stream_id)
-        return stream.network if stream is not None and stream.is_authenticated else None
+        return stream.host if stream is not None and stream.is_authenticated else None
 
     def peers(self) -> Iterator[Address]:
         """Yield the peer of each open stream."""
         return (stream.peer for stream in self._open.values())
-
-    def dialled_peers(self) -> Iterator[Address]:
-        """Yield the peer of each outbound stream."""
-        return (stream.peer for stream in self._open.values() if stream.is_outbound)
 
     def has_peer(self, peer: Address) -> bool:
         """Return whether a stream with `peer` is open or being dialled."""

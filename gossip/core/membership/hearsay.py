@@ -23,9 +23,9 @@ from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.membership.reputation import Reputation
-from gossip.core.peers import Member, PeerProtocol
+from gossip.core.peers import Member
 from gossip.core.settings import LiveSettings
-from gossip.core.states import Evidence, MemberState
+from gossip.core.states import Evidence, MemberState, PeerProtocol
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import Record
@@ -76,7 +76,8 @@ class HearsayVerifier:
             return [ev.HintIgnored(subject, source, distrust)] if reason is ProbeReason.HINT else []
         known = membership.lookup(subject)
         if isinstance(known, Member) and isinstance(report, Record):
-            membership.detector.handle_new_key_report(known, source, now.mono)
+            # With a new key, it must answer every node itself: no relay can vouch for it.
+            membership.detector.mark_busy(known, now.mono)
         is_known_legacy = known is not None and known.protocol is PeerProtocol.LEGACY
         entry, record = (None, report) if isinstance(report, Record) else (report, None)
         due = max(now.mono, after)

@@ -28,9 +28,17 @@ from gossip.core.membership.peer_selection import PeerSelector
 from gossip.core.membership.probe_queue import PendingProbe, ProbeQueue, ProbeReason
 from gossip.core.membership.table import MemberTable
 from gossip.core.membership.tombstones import STATUS_BY_STATE, Tombstones
-from gossip.core.peers import Candidate, Member, Peer, PeerProtocol, Tombstone
+from gossip.core.peers import Candidate, Member, Peer, Tombstone
 from gossip.core.settings import LiveSettings
-from gossip.core.states import CANDIDATES, MEMBERS, TOMBSTONES, Evidence, MemberState, find_transition
+from gossip.core.states import (
+    CANDIDATES,
+    MEMBERS,
+    TOMBSTONES,
+    Evidence,
+    MemberState,
+    PeerProtocol,
+    find_transition,
+)
 from gossip.core.wire.address import Address, is_in_networks
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import encode_cluster_header
@@ -47,7 +55,7 @@ class Details(Struct, frozen=True):
 
     reason: str = ""  # why a request failed
     source: str = ""  # how the node was discovered
-    relay: Address | None = None  # the peer that delivered an ack
+    relay: Address | None = None  # the peer that delivered a proof of life
     entry: Entry | None = None  # the node's own entry and record, if the evidence includes them
     record: Record | None = None
 
@@ -204,14 +212,15 @@ class Membership:
         member = self.table.get(address)
         if member is None or member.protocol is PeerProtocol.LEGACY:
             return []
-        is_accepted = self.detector.handle_peer_suspicion(member, source, now.mono)
+        is_accepted = self.detector.handle_accusation(member, source, now.mono)
         return [ev.SuspicionReceived(address, source)] if is_accepted else []
 
     def handle_probe_success(self, member: Member, now: Instant) -> list[ev.Event]:
         """Clear any suspicion of a member that has replied, and record the time of contact."""
+        flapping = self._count_silence(member, now)
         self.detector.clear_suspicion(member)
         member.contacted_at = now.mono
-        return self.change_state(member.address, Evidence.REPLY, now)
+        return self.change_state(member.address, Evidence.REPLY, now) + flapping
 
     def handle_probe_failure(
         self,
@@ -222,6 +231,7 @@ class Membership:
         began: float = inf,
         *,
         is_shed: bool = False,
+        has_connected: bool = True,
     ) -> list[ev.Event]:
         """Apply a failed request, or a reply that does not qualify the peer as a member.
 
@@ -230,15 +240,15 @@ class Membership:
         match self.lookup(address):
             case Member() as member:
                 self.table.set_protocol(member, legacy.protocol_after_failure(member.protocol, reason))
-                # A shed is reported as a timeout, but like a reset it shows that something is listening.
-                symptom = "reset" if is_shed else reason
-                evidence = self.detector.handle_probe_failure(member, symptom, began, now.mono)
+                evidence = self.detector.handle_probe_failure(
+                    member, reason, began, now.mono, has_connected=has_connected
+                )
                 if self._is_isolated():
                     self._isolated_at = now.mono
                 details = Details(reason=reason)
                 return [] if evidence is None else self.change_state(address, evidence, now, details)
             case Tombstone() as tombstone:
-                if tombstone.is_lost and not is_shed:  # relays would only add to a listener's overload
+                if tombstone.may_return_by_ack and not is_shed:  # relays would add to a listener's overload
                     tombstone.last_probe_at = min(began, now.mono)
                     self.detector.request_indirect_probe(address)
                 return self._reschedule_retry(tombstone, reason, now)
@@ -250,18 +260,23 @@ class Membership:
     ) -> list[ev.Event]:
         """Apply a verified ack that `source` delivered. A fresh enough ack revives a lost member."""
         match self.lookup(node):
-            case Member() as member:
-                evidence = self.detector.handle_ack(member, nonce_drawn_at, now.mono)
-                if evidence is not None:  # the process that a refusal had put in doubt is still running
-                    self.table.set_protocol(member, PeerProtocol.NATIVE)
-                details = Details(relay=source)
-                return [] if evidence is None else self.change_state(node, evidence, now, details)
+            case Member(suspicion=suspicion) as member if nonce_drawn_at >= suspicion.since:
+                return self.handle_proof_of_life(member, Evidence.ACK, source, now)
             case Tombstone(record=Record() as record, last_probe_at=probed_at) if nonce_drawn_at >= probed_at:
                 events = self.revive(record, Evidence.ACK, now)
                 if events:
                     self.detector.handle_rejoin_by_ack(self.table.members[node], now.mono)
                 return events
         return []
+
+    def handle_proof_of_life(
+        self, member: Member, proof: Evidence, source: Address, now: Instant
+    ) -> list[ev.Event]:
+        """Apply a verified and fresh ack or refutation that `source` delivered."""
+        flapping = self._count_silence(member, now)
+        evidence = self.detector.handle_proof_of_life(member, proof, now.mono)
+        self.table.set_protocol(member, PeerProtocol.NATIVE)  # no other program has taken its port
+        return self.change_state(member.address, evidence, now, Details(relay=source)) + flapping
 
     def revive(self, record: Record, proof: Evidence, now: Instant) -> list[ev.Event]:
         """Readmit a lost member that proved its key by a hello or an ack, if there is room.
@@ -434,9 +449,9 @@ class Membership:
         return len(self.tombstones.latest_lost()) + len(self.detector)
 
     def ack_key(self, node: Address) -> bytes | None:
-        """Return the key that verifies acks of a current or lost member, or None for any other node."""
+        """Return the key that verifies acks of a member or of a node that may return by one, or None."""
         tombstone = self.tombstones.get(node)
-        known = tombstone if tombstone is not None and tombstone.is_lost else self.table.get(node)
+        known = tombstone if tombstone is not None and tombstone.may_return_by_ack else self.table.get(node)
         return known.record.key if known is not None and known.record is not None else None
 
     def suspected_since(self, node: Address) -> float:
@@ -523,8 +538,17 @@ class Membership:
                     self.change_state(tombstone.address, Evidence.NAME_TAKEN, now)
                     break
 
+    def _count_silence(self, member: Member, now: Instant) -> list[ev.Event]:
+        """Count a suspicion that is about to end towards flapping, unless this node may have caused it."""
+        suspicion = member.suspicion
+        silent_s = now.mono - suspicion.relays_asked_at - self.detector.lag.allowance_s
+        if silent_s <= 0 or self._isolated_at >= suspicion.since:
+            return []
+        is_flap = self.flapping.observe_silence(member.address, silent_s, now.mono)
+        return self._count_flap(member.address, now) if is_flap else []
+
     def _count_flap(self, member: Address, now: Instant) -> list[ev.Event]:
-        """Count a death or rejoin, and return MemberFlapping if the member starts flapping."""
+        """Count a transition, and return MemberFlapping if the member starts flapping."""
         changes = self.flapping.observe_transition(member, now.mono)
         return [ev.MemberFlapping(member, changes, self.name_of(member))] if changes else []
 

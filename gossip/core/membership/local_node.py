@@ -15,6 +15,7 @@ from math import ceil
 
 from msgspec import Struct, field
 
+from gossip.core.bounded_dict import put_bounded
 from gossip.core.effects import Instant
 from gossip.core.events import ClientRejection
 from gossip.core.settings import LiveSettings, resolve_checks
@@ -67,6 +68,7 @@ class LocalNode:
         self._starting: dict[str, str] = {}
         self._announced_health: HealthFailure | None = None
         self._is_leaving = False
+        self.disputed_keys: dict[bytes, None] = {}  # these have made a signature that libraries disagree on
         self._started_at = int(now.wall)
         # Legacy entries have whole seconds. Of two states within one second, legacy peers keep the greater.
         self._highest_entry = Entry(address, 0, 0)
@@ -147,9 +149,18 @@ class LocalNode:
         return verify_line(line, key, self._settings.current.node.cluster, self._signatures)
 
     def is_forged(self, line: bytes, key: bytes) -> bool:
-        """Return whether every implementation rejects a line that `verify` did, so its sender is to blame."""
-        cluster = self._settings.current.node.cluster
-        return not is_line_disputed(line, key, cluster, self._signatures)
+        """Return whether every implementation rejects a line that `verify` did, so its sender is to blame.
+
+        The check is slow, and the owner of a key can make any number of disputed signatures. So after the
+        first, no sender is blamed for a line with that key.
+        """
+        if key in self.disputed_keys:
+            return False
+        settings = self._settings.current
+        is_disputed = is_line_disputed(line, key, settings.node.cluster, self._signatures)
+        if is_disputed:
+            put_bounded(self.disputed_keys, key, None, settings.gossip.max_members)
+        return not is_disputed
 
     def hello_problem(self, hello: StreamHello, now: Instant) -> ClientRejection | None:
         """Return why a stream hello is invalid (signature, time or recipient), or None.

@@ -15,8 +15,8 @@ from functools import lru_cache
 from hashlib import blake2b
 
 from gossip.core.legacy import LegacyTable
-from gossip.core.peers import Member, PeerProtocol
-from gossip.core.states import MemberState
+from gossip.core.peers import Member
+from gossip.core.states import MemberState, PeerProtocol
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import BUCKETS

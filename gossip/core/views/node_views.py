@@ -139,8 +139,8 @@ class NodeViews:
         if member is None:
             return None
         strikes, distrusted_s = self._reputation.penalties(address, now.mono)
-        unreachability = member.suspicion.unreachability if member.state is MemberState.UNREACHABLE else None
-        unreachable_since = None if unreachability is None else unreachability.since
+        recheck = member.suspicion.recheck if member.state is MemberState.UNREACHABLE else None
+        unreachable_since = None if recheck is None else recheck.since
         flapping_since = membership.flapping.flapping_since(address)
         is_suspect = member.state is MemberState.SUSPECT
         is_healthy = _is_in_service(member.record) or keep_unhealthy

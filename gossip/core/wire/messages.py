@@ -3,9 +3,8 @@
 A *request* is one line on a short TCP connection. A *stream* stays open and carries lines both ways.
 
     request                           reply
-    #ask [NONCES]                     direct probe: the peer's record and an ack
-    #pull DIGESTS [EVENTS]            anti-entropy: #same, or the buckets that differ
-    either, with a last field uptime  the same reply, and then #uptime RUN MILLISECONDS
+    #ask [NONCES [uptime]]            direct probe: the peer's record, an ack, and on request #uptime RUN MS
+    #pull DIGESTS [EVENTS]            anti-entropy: #same, or the buckets that differ; then #uptime RUN MS
     #stream FROM TO TIME KEY SIG      opens a stream: the peer's record
 
     on a stream
@@ -140,10 +139,8 @@ class Digest(NamedTuple):
     events: Sequence[int] = ()
 
 
-def encode_pull(members: Sequence[int], events: Sequence[int] = (), *, wants_uptime: bool = False) -> bytes:
+def encode_pull(members: Sequence[int], events: Sequence[int] = ()) -> bytes:
     """Build the `#pull` line that asks for the buckets that differ from these digests."""
-    if wants_uptime:  # the second field is always EVENTS
-        return b" ".join((encode_pull(members, events or [0] * BUCKETS), _WANTS_UPTIME))
     return PULL + b" ".join(b64encode(_DIGESTS.pack(*digests)) for digests in (members, events) if digests)
 
 
@@ -169,7 +166,7 @@ def encode_ask(nonces: Sequence[bytes] = ()) -> bytes:
 
 
 def asks_for_uptime(request: bytes) -> bool:
-    """Return whether the reply to an `#ask` or `#pull` request must end with `#uptime`."""
+    """Return whether the reply to an `#ask` request must end with `#uptime`."""
     return _WANTS_UPTIME in request.split(b" ")[2:]
 
 

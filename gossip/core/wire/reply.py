@@ -20,6 +20,7 @@ class ReplyEnd(StrEnum):
 
 # After these, an incomplete last line is not the peer's fault.
 TRUNCATING_ENDS = frozenset({ReplyEnd.TIMEOUT, ReplyEnd.RESET, ReplyEnd.MAX_BYTES, ReplyEnd.MAX_LINES})
+_REJECTIONS = ("refused", "unreachable", "eacces", "eperm")  # by the peer's kernel, a router or a firewall
 
 
 class RawReply(NamedTuple):
@@ -38,6 +39,11 @@ class RequestFailure(NamedTuple):
     detail: str | None = None  # an explanation for the operator
     is_shed: bool = False  # the peer's listener declined the connection because it is overloaded
     is_connect_timeout: bool = False  # not even the TCP handshake, which needs only the kernel, completed
+
+    @property
+    def has_connected(self) -> bool:
+        """Whether the peer's host accepted the connection."""
+        return not self.is_connect_timeout and self.reason not in _REJECTIONS
 
 
 class ReplyReader:

@@ -8,9 +8,9 @@ import pytest
 
 from gossip.core import events as ev
 from gossip.core.membership.tombstones import LEFT, Tombstones
-from gossip.core.peers import PeerProtocol, Tombstone
+from gossip.core.peers import Tombstone
 from gossip.core.settings import LiveSettings, Settings
-from gossip.core.states import MemberState
+from gossip.core.states import MemberState, PeerProtocol
 from gossip.core.views.provenance import Provenance
 from gossip.core.wire.messages import encode_pull, encode_suspect
 from tests.support.core.harness import (

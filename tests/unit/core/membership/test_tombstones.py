@@ -11,9 +11,9 @@ from gossip.core import events as ev
 from gossip.core.effects import Output, Timer
 from gossip.core.events import RequestPurpose
 from gossip.core.membership.tombstones import Tombstones
-from gossip.core.peers import PeerProtocol, Tombstone
+from gossip.core.peers import Tombstone
 from gossip.core.settings import LiveSettings
-from gossip.core.states import MemberState
+from gossip.core.states import MemberState, PeerProtocol
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import encode_pull, encode_suspect
