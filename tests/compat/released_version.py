@@ -105,4 +105,11 @@ class Version070(Released):
     program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
-ALL_RELEASED = (Released, LaterReleased, Version030, Version051, Version070)
+class Version080(Released):
+    """A node of version 0.8.0."""
+
+    commit = "5e872c5a"
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
+
+
+ALL_RELEASED = (Released, LaterReleased, Version030, Version051, Version070, Version080)

@@ -1,4 +1,4 @@
-"""Versions 0.5.1 and 0.7.0 beside the current code, in the features that earlier releases did not have.
+"""Versions from 0.5.1 on beside the current code, in the features that earlier releases did not have.
 
 `test_promises_live.py` covers what all releases have in common.
 """
@@ -8,7 +8,7 @@ import json
 import pytest
 
 from gossip.sim import scenario
-from tests.compat.released_version import Version051, Version070, unpack
+from tests.compat.released_version import Version051, Version070, Version080, unpack
 from tests.support import fork_server
 from tests.support.processes import HOST, LONG_TIMEOUTS, Node, environment, free_ports, wait_until
 
@@ -21,7 +21,7 @@ both_directions = pytest.mark.parametrize(
 )
 
 
-@pytest.fixture(params=[Version051, Version070], ids=lambda version: version.commit)
+@pytest.fixture(params=[Version051, Version070, Version080], ids=lambda version: version.commit)
 def released(request):
     unpack(request.param.commit)
     return request.param

@@ -12,7 +12,7 @@ try:  # up to 0.5.1
     from gossip.shell.control.protocol import Answer, Complete, Follow, Happened, Hello, Look, Looked, Offers
     from gossip.shell.control.protocol import Outcome, Run, Trace, Traced, Untrace, encode
     from gossip.shell.control.sockets import reach
-except ModuleNotFoundError:  # 0.7.0
+except ModuleNotFoundError:  # 0.7.0 and later
     from gossip.control.protocol import CompleteRequest as Complete
     from gossip.control.protocol import CompletionsMessage as Offers
     from gossip.control.protocol import EventMessage as Happened

@@ -197,21 +197,21 @@ def test_ratios_need_the_other_column_in_the_same_run() -> None:
     assert "relative" not in format_report([stuck], 200)
 
 
-def test_detection_is_compared_with_0_7_0(monkeypatch, capsys):
+def test_detection_is_compared_with_0_8_0(monkeypatch, capsys):
     def measure(racer, *_):
         assert Path(next(part for part in racer.command(A, B, Path()) if part.endswith(".py"))).is_file()
         return (
             {"killed": [2.0], "stopped": [5.0]}
-            if "0.7.0" in racer.name
+            if "0.8.0" in racer.name
             else {"killed": [2.1], "stopped": [6.0]}
         )
 
     monkeypatch.setattr(runner, "measure_lifecycle", measure)
     assert runner.main(["--only-detection", "--modes", "plaintext"]) == 0
     rows = capsys.readouterr().out.splitlines()
-    assert "|  | gossipd, 20 nodes | gossipd 0.7.0, 20 nodes | target |" in rows
-    assert "| detection of `kill -9`, relative to release 0.7.0 | 1.05 | at most 1.10 |" in rows
-    assert "| detection of a frozen process, relative to release 0.7.0 | 1.20 MISSED | at most 1.10 |" in rows
+    assert "|  | gossipd, 20 nodes | gossipd 0.8.0, 20 nodes | target |" in rows
+    assert "| detection of `kill -9`, relative to release 0.8.0 | 1.05 | at most 1.10 |" in rows
+    assert "| detection of a frozen process, relative to release 0.8.0 | 1.20 MISSED | at most 1.10 |" in rows
 
 
 @pytest.mark.parametrize("name", ["gossipd", "Serf"])
