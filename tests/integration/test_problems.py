@@ -278,6 +278,23 @@ def test_a_problem_keeps_its_start_time_until_it_ends(monkeypatch):
     assert [each.since for each in node.own_problems()] == [1200]
 
 
+def test_a_check_that_fails_on_a_drained_host_is_only_a_warning():
+    node = Node()
+    node.own_fields = {"failing": HTTP_503, "drained": "new disk", "ill_since": 1000}
+    severities = {each["kind"]: each["severity"] for each in read_status(node)["problems"]}
+    assert severities == {"check_failing": "warning", "drained": "warning"}
+
+
+@pytest.mark.parametrize(
+    "admitted", [ev.MemberAdded(STRANGER, 0, 1, "join"), ev.MemberRejoined(STRANGER, 0, 9.0)]
+)
+def test_a_refusal_ends_when_a_node_on_that_host_becomes_a_member(admitted):
+    node = Node()
+    node.receive(*(TlsRefused(host, "tls_other_secret", "") for host in (STRANGER.host, "127.0.0.10")))
+    node.receive(admitted)
+    assert [each.subject for each in node.own_problems()] == ["127.0.0.10"]
+
+
 def test_refused_clients_cannot_flood_the_list():
     node = Node()
     node.receive(*(TlsRefused(f"127.0.1.{number}", "tls_other_secret", "") for number in range(200)))

@@ -25,6 +25,7 @@ from gossip.core.settings import SettingDifference, Settings, StreamSettings, Tl
 from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.net.client import connect
 from gossip.net.stream import PeerStream
+from gossip.net.tls.connection import TlsConnection
 from gossip.net.tls.events import TlsCrlExpired, TlsCrlLoaded
 from gossip.net.tls.files import TlsFileError
 from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, until
@@ -131,6 +132,28 @@ def test_reload_closes_only_the_streams_of_the_revoked_peer(
     assert len(gevent.joinall(running[:2], WAIT_TIMEOUT_S)) == 2
     assert all(running[2:])
     gevent.killall(running)
+
+
+@pytest.mark.parametrize("direction", ["inbound", "outbound"])
+@pytest.mark.parametrize(("trusts", "is_refused"), [("Ours", False), ("Theirs", True)])
+def test_a_peer_whose_ca_a_reload_drops_during_the_handshake_is_refused(
+    ours, stolen, tmp_path, monkeypatch, direction, trusts, is_refused
+):
+    """A reload aborts only the connections that have finished their handshake."""
+    node = TlsParty(ours)
+    pending = [write_tls_files(tmp_path / "new", issuer=trusts, trusts=trusts)]
+    handshake = TlsConnection.handshake
+
+    def handshake_and_reload(connection):
+        handshake(connection)
+        if pending:  # both sides have begun with the old files
+            assert node.tls.reload(pending.pop()) is None
+
+    monkeypatch.setattr(TlsConnection, "handshake", handshake_and_reload)
+    peer = TlsParty(stolen)
+    result = pull(peer, node) if direction == "inbound" else pull(node, peer)
+    assert not pending
+    assert isinstance(result, RequestFailure) == is_refused
 
 
 def test_crl_applies_only_to_its_own_ca(ours: TlsSettings, stolen: TlsSettings, tmp_path: Path) -> None:
