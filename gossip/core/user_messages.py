@@ -5,8 +5,8 @@
 
 The sender signs each message with the key of its record. Delivery is at most once. A message is valid for 60
 seconds, and a replay cache holds every accepted line until it has expired. A user's message from before this
-node started is never delivered, since the previous process may already have delivered it. Quotas per sender
-and per network bound the cache.
+node started is never delivered, since the previous process may already have delivered it. Quotas per sender,
+per IP and per network bound the cache.
 
 Events are flooded on streams, and anti-entropy repairs losses: the cache is batched by the second of sending,
 and each batch contributes to the digest of one bucket.
@@ -17,7 +17,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence, Set
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from msgspec import Struct
 
@@ -52,6 +52,7 @@ _MAX_AGE_S = 60
 _MAX_PER_SENDER = 100
 _SHARED_QUOTA = 4096
 _EMPTY_TEXT = b"-"
+_Key = TypeVar("_Key")
 _NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}", re.ASCII)
 _LINE = re.compile(
     rb"#(event|question) (\S{3,47}) ([1-9][0-9]{0,14}) ([A-Za-z0-9._:-]{1,64}) ([\x21-\x7e]{1,512}) "
@@ -161,6 +162,7 @@ class UserMessages:
         self._latest_ms = 0
         self._batches: dict[int, _SecondBatch] = {}
         self._by_sender: Counter[_QuotaKey] = Counter()
+        self._by_ip: Counter[str] = Counter()
         self._by_network: Counter[str] = Counter()
         self.version = 0
         messages = [*filter(None, map(parse_user_message, restored))]
@@ -258,11 +260,13 @@ class UserMessages:
         for second, batch in list(self._batches.items()):
             if batch.expires_at <= now.mono and second < now.wall - _MAX_AGE_S:
                 self._by_sender.subtract(batch.lines.values())
+                self._by_ip.subtract(origin.sender.host for origin in batch.lines.values())
                 self._by_network.subtract(origin.sender.network for origin in batch.lines.values())
                 del self._batches[second]
                 self.version += 1
         # Unary plus drops the counts that have reached zero.
         self._by_sender = +self._by_sender
+        self._by_ip = +self._by_ip
         self._by_network = +self._by_network
 
     # Helpers.
@@ -287,15 +291,18 @@ class UserMessages:
         """Return whether the message's sender has used up its quota.
 
         With many senders, each gets a fair share of `_SHARED_QUOTA`. That lower limit applies only once the
-        sender's network has also used its share, because one host can pose as a thousand members.
+        sender's IP and its network have also used their shares: one host can pose as a thousand members, and
+        honest members may share its IPv6 /64.
         """
         sent = self._by_sender[message.quota_key]
-        sent_by_network = self._by_network[message.sender.network]
         if sent >= _MAX_PER_SENDER:
             return True
-        senders = len(self._by_sender) + (0 if sent else 1)
-        networks = len(self._by_network) + (0 if sent_by_network else 1)
-        return sent >= max(1, _SHARED_QUOTA // senders) and sent_by_network >= _SHARED_QUOTA // networks
+        return (
+            sent > 0
+            and _has_used_share(self._by_sender, message.quota_key)
+            and _has_used_share(self._by_ip, message.sender.host)
+            and _has_used_share(self._by_network, message.sender.network)
+        )
 
     def _sign(self, kind: bytes, name: str, text: str, to: str, now: Instant) -> UserMessage:
         """Build and sign a message with the line prefix `kind` and a timestamp that makes it unique.
@@ -332,5 +339,11 @@ class UserMessages:
             batch.digest ^= hash_line(message.line)
             batch.encoded_events = None
         self._by_sender[message.quota_key] += 1
+        self._by_ip[message.sender.host] += 1
         self._by_network[message.sender.network] += 1
         self.version += 1
+
+
+def _has_used_share(counts: Counter[_Key], key: _Key) -> bool:
+    """Return whether `key`, which has a count, has reached an equal share of `_SHARED_QUOTA`."""
+    return counts[key] >= _SHARED_QUOTA // len(counts)

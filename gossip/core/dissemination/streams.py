@@ -272,12 +272,16 @@ class StreamOverlay:
 def _choose_eviction(streams: Mapping[int, Stream]) -> int:
     """Return the stream to close when there are too many.
 
-    Unauthenticated streams go first. Among equals, choose the newest on the network with the most streams.
+    Unauthenticated streams go first. Among equals, choose the newest on the network with the most streams,
+    and there on the IP with the most: honest members may share an IPv6 /64 with a malicious host.
     """
     per_network = Counter((known.is_authenticated, known.network) for known in streams.values())
+    per_ip = Counter((known.is_authenticated, known.host) for known in streams.values())
 
-    def is_dispensable(stream_id: int) -> tuple[bool, int, int]:
+    def is_dispensable(stream_id: int) -> tuple[bool, int, int, int]:
         known = streams[stream_id]
-        return not known.is_authenticated, per_network[known.is_authenticated, known.network], stream_id
+        on_network = per_network[known.is_authenticated, known.network]
+        on_ip = per_ip[known.is_authenticated, known.host]
+        return not known.is_authenticated, on_network, on_ip, stream_id
 
     return max(streams, key=is_dispensable)

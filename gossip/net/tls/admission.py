@@ -3,8 +3,8 @@
 A handshake costs about a hundred times as much CPU as a heartbeat, and anybody can start one. So:
 
 - Only a few handshakes begin per event loop iteration. Heartbeats, acks and timers run in between.
-- Other clients wait in fair queues, one per source network. Networks that have presented a valid certificate
-  get every second turn and some reserved slots, so clients without one cannot crowd out members.
+- Other clients wait in fair queues, by source network and IP. Networks that have presented a valid
+  certificate get every second turn and some reserved slots, so clients without one cannot crowd out members.
 - A client that has waited too long is shed before it costs any cryptography.
 - The number of handshakes in progress is limited. A stalled handshake is aborted to make room.
 """
@@ -41,33 +41,42 @@ class OverloadError(TlsError):
 
 
 class _FairQueue:
-    """Waiting clients, served round-robin by network and in order of arrival within a network.
+    """Waiting clients, served round-robin by network, then round-robin by IP, then in order of arrival.
 
+    One host may have all IPs of an IPv6 /64, or a whole cluster may share one, so both levels are needed.
     A client of this queue may begin while fewer than `slots` handshakes are in progress.
     """
 
     def __init__(self, slots: int) -> None:
         self.slots = slots
-        self._flows: OrderedDict[str, OrderedDict[Event, None]] = OrderedDict()
+        self._networks: OrderedDict[str, OrderedDict[str, OrderedDict[Event, None]]] = OrderedDict()
 
     def __bool__(self) -> bool:
-        return bool(self._flows)
+        return bool(self._networks)
 
-    def add(self, network: str, turn: Event) -> None:
-        self._flows.setdefault(network, OrderedDict())[turn] = None
+    def add(self, network: str, host: str, turn: Event) -> None:
+        flows = self._networks.setdefault(network, OrderedDict())
+        flows.setdefault(host, OrderedDict())[turn] = None
 
-    def discard(self, network: str, turn: Event) -> None:
-        if network in self._flows:
-            self._flows[network].pop(turn, None)
-            if not self._flows[network]:
-                del self._flows[network]
+    def discard(self, network: str, host: str, turn: Event) -> None:
+        flows = self._networks.get(network)
+        if flows is None or host not in flows:
+            return
+        flows[host].pop(turn, None)
+        if not flows[host]:
+            del flows[host]
+        if not flows:
+            del self._networks[network]
 
     def pop(self) -> Event:
         """Remove and return the next client's turn. The queue must not be empty."""
-        network, flow = self._flows.popitem(last=False)
+        network, flows = self._networks.popitem(last=False)
+        host, flow = flows.popitem(last=False)
         turn, _ = flow.popitem(last=False)
         if flow:
-            self._flows[network] = flow
+            flows[host] = flow
+        if flows:
+            self._networks[network] = flows
         return turn
 
 
@@ -96,7 +105,7 @@ class HandshakeAdmission:
         queue = self._trusted if network in self._trusted_networks else self._unknown
         self._schedule(0.0)
         if queue or not self._budget or not self._has_slot(queue):
-            self._wait_for_turn(queue, network)
+            self._wait_for_turn(queue, network, host)
         else:
             self._budget -= 1
         self._in_progress[gevent.getcurrent()] = monotonic()
@@ -109,14 +118,14 @@ class HandshakeAdmission:
         """Prefer the network of `host` from now on, because a client there presented a valid certificate."""
         put_bounded(self._trusted_networks, Address(host, 0).network, None, _TRUSTED_MAX)
 
-    def _wait_for_turn(self, queue: _FairQueue, network: str) -> None:
+    def _wait_for_turn(self, queue: _FairQueue, network: str, host: str) -> None:
         """Queue the current greenlet until `_admit_waiting` picks it. Raise OverloadError."""
         turn = Event()
-        queue.add(network, turn)
+        queue.add(network, host, turn)
         try:
             turn.wait(self._max_wait_s)
         finally:
-            queue.discard(network, turn)
+            queue.discard(network, host, turn)
             if turn.is_set():
                 self._waking -= 1
         if not turn.is_set():

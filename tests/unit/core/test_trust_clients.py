@@ -165,6 +165,15 @@ def test_inbound_streams_are_limited_and_the_newest_of_the_busiest_host_goes():
     assert (closed_streams(out), sent_lines(out)) == ([stream], {})
 
 
+def test_the_members_on_one_ip_cannot_take_the_inbound_streams_of_their_whole_64():
+    world = quiet_node(streams={"dialled": 0, "accepted_max": 3})
+    crowd = [Address("2001:db8::bad", port) for port in (1, 2, 3)]
+    neighbour = Address("2001:db8::1", 5001)
+    world.admit(*crowd, neighbour)
+    streams = [world.open_inbound(member)[0] for member in crowd]
+    assert closed_streams(world.open_inbound(neighbour)[1]) == [streams[-1]]
+
+
 def test_outbound_streams_are_limited_too():
     world = quiet_node()
     members = [nth_address(number) for number in range(MAX_EXTRA_OUTBOUND + 1)]

@@ -93,6 +93,23 @@ def test_the_members_of_one_host_reduce_only_their_own_share(monkeypatch):
         world.tick(SKEW_S + 60)
 
 
+def test_the_members_on_one_ip_do_not_reduce_the_share_of_another_ip_in_their_64(monkeypatch):
+    monkeypatch.setattr(user_messages, "_SHARED_QUOTA", 13)
+    crowd = [Address("2001:db8::bad", port) for port in (1, 2, 3)]
+    neighbour = Address("2001:db8::1", 5001)
+    world = node_with(*crowd, neighbour)
+    for _ in range(2):
+        assert [count_accepted(world, sender) for sender in (*crowd, neighbour)] == [13, 6, 4, 6]
+        world.tick(SKEW_S + 61)
+
+
+def test_a_host_with_many_ips_in_one_64_reduces_only_the_share_of_that_64(monkeypatch):
+    monkeypatch.setattr(user_messages, "_SHARED_QUOTA", 13)
+    crowd = [Address(f"2001:db8::{number}", 5001) for number in (1, 2, 3)]
+    world = node_with(*crowd, B)
+    assert [count_accepted(world, sender) for sender in (*crowd, B)] == [13, 6, 4, 6]
+
+
 def test_every_accepted_message_is_saved_so_that_a_restart_permits_no_replay():
     world = NodeHarness(node={"data_dir": "data"})
     world.admit(A)

@@ -64,6 +64,14 @@ def test_a_newcomer_does_not_wait_behind_a_crowd_from_one_network(crowd: str) ->
     assert order.index(MEMBER) <= HANDSHAKES_PER_ITERATION + 1
 
 
+def test_a_member_does_not_wait_behind_a_crowd_from_another_ip_in_its_64() -> None:
+    gate = HandshakeAdmission(WAIT_TIMEOUT_S)
+    member = "2001:db8::1"
+    gate.trust(member)
+    order = admission_order(gate, [*["2001:db8::bad"] * 200, member])
+    assert order.index(member) <= HANDSHAKES_PER_ITERATION + 1
+
+
 def test_members_and_unknown_networks_take_turns() -> None:
     gate = HandshakeAdmission(WAIT_TIMEOUT_S)
     gate.trust(MEMBER)
