@@ -48,7 +48,8 @@ class Suspicion(Struct):
     next_indirect_probe_at: float = inf
     failed_probes: int = 0  # since the last reply or proof of life
     has_connected: bool = True  # the member's host accepted the connection of the last failed probe
-    refused_since: float = inf  # since when every probe has been refused
+    connected_since: float = inf  # when the first failed probe that had connected ended
+    closed_since: float = inf  # since when every probe has been refused or reset
     recheck: Recheck | None = None
 
 

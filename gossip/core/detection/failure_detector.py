@@ -32,6 +32,7 @@ from gossip.core.settings import LiveSettings
 from gossip.core.states import Evidence, MemberState, PeerProtocol, VerdictTerms, compute_verdict_time
 from gossip.core.wire.address import Address
 
+_CLOSED = ("refused", "reset")  # a process that is being killed resets connections before it refuses them
 _RECHECK_S, _RECHECK_MAX_S = 2.0, 60.0
 _PROOF_SPREAD_S = 1.25  # a trip to the farthest neighbour and back
 _BROKEN_LINK_QUIET_S = 20.0  # or the nodes that cannot reach a member would keep accusing it to each other
@@ -272,7 +273,9 @@ class FailureDetector:
         suspicion.is_settled = False
         suspicion.failed_probes += 1
         suspicion.has_connected = has_connected
-        suspicion.refused_since = min(suspicion.refused_since, now) if reason == "refused" else inf
+        if has_connected:
+            suspicion.connected_since = min(suspicion.connected_since, now)
+        suspicion.closed_since = min(suspicion.closed_since, now) if reason in _CLOSED else inf
         if suspicion.recheck is not None and is_recheck:
             suspicion.recheck.failures += 1
             suspicion.recheck.due_at = inf
@@ -309,14 +312,17 @@ class FailureDetector:
         suspicion = member.suspicion
         # An accusation can be a lie, so the relays always get a share of the period.
         earliest = suspicion.relays_asked_at - (1 - _RELAY_SHARE) * settings.silent_s
+        has_stopped = not suspicion.has_connected and self.is_reachable(member.address)
         is_weak_link = now < member.weak_link_at + _WEAK_LINK_MEMORY_S
+        silent_since = max(earliest, min(suspicion.relays_asked_at, suspicion.accused_at))
+        grace_s = self._grace_s(member)
         return VerdictTerms(
-            silent_since=max(earliest, min(suspicion.relays_asked_at, suspicion.accused_at)),
+            silent_since=suspicion.connected_since if grace_s else silent_since,
             silent_s=settings.silent_s,
             local_lag_s=self.lag.allowance_s,
-            grace_s=self._grace_s(member),
+            grace_s=grace_s,
             weak_link_s=_WEAK_LINK_PERIODS * settings.silent_s if is_weak_link else 0.0,
-            refused_since=suspicion.refused_since if self.is_reachable(member.address) else inf,
+            refused_since=suspicion.closed_since if has_stopped else inf,
             refused_s=settings.refused_s,
             network_s=self.timeouts.extension_s(member.address, now),
         )

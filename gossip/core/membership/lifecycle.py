@@ -539,11 +539,11 @@ class Membership:
                     break
 
     def _count_silence(self, member: Member, now: Instant) -> list[ev.Event]:
-        """Count a suspicion that is about to end towards flapping, unless this node may have caused it."""
+        """Count a suspicion that is about to end towards flapping, unless the link or this node caused it."""
         suspicion = member.suspicion
-        silent_s = now.mono - suspicion.relays_asked_at - self.detector.lag.allowance_s
-        if silent_s <= 0 or self._isolated_at >= suspicion.since:
+        if suspicion.is_settled or not suspicion.has_connected or self._isolated_at >= suspicion.since:
             return []
+        silent_s = max(0.0, now.mono - suspicion.since - self.detector.lag.allowance_s)
         is_flap = self.flapping.observe_silence(member.address, silent_s, now.mono)
         return self._count_flap(member.address, now) if is_flap else []
 

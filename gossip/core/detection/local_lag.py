@@ -1,0 +1,58 @@
+"""Local lag: how late this node's own timers fire. It is Lifeguard's local health, measured in seconds.
+
+To a node that gets too little CPU, every peer looks slow. This is the only measurement of that, and no peer
+reports it. Congestion control, the failure detector and refutations all read it.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from math import inf
+
+_SAMPLES = 6
+_WAITS_PER_REQUEST = 4  # how often a request with a handshake waits for a CPU
+_SLOW_S, _STALL_S = 0.25, 1.0
+_HARMLESS_DELAY_S = 0.1
+_MAX_ALLOWANCE_S = 25.0
+# An overload lasts longer in a large cluster, and a mostly idle node sees it only in some of its timers.
+_MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S, _MAX_HALF_LIFE_S = 5.0, 0.2, 20.0
+
+
+class LocalLag:
+    """The lateness of recent timers, and what follows from it. Times are monotonic seconds."""
+
+    def __init__(self) -> None:
+        self.cluster_size = 1  # including the nodes that wait to be verified
+        self.peak_delay_s = 0.0  # a decaying maximum of `delay_s`
+        self.slow_at = -inf  # when a timer last fired so late that peers may notice
+        self.stalled_at = -inf  # when one last fired so late that this node's measurements are void
+        self._lags: deque[float] = deque([0.0] * _SAMPLES, maxlen=_SAMPLES)
+        self._last_timer_at = -inf
+
+    def observe(self, late_s: float, now: float) -> bool:
+        """Record how late a timer fired, and return whether the process had stalled."""
+        if now - self._last_timer_at > late_s / 10:  # timers that were held up by the same pause count once
+            self._lags.append(late_s)
+        half_life_s = min(_MAX_HALF_LIFE_S, max(_MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S * self.cluster_size))
+        decay = 0.5 ** ((now - self._last_timer_at) / half_life_s)
+        self.peak_delay_s = max(self.delay_s, decay * self.peak_delay_s)
+        self._last_timer_at = now
+        if late_s >= _SLOW_S:
+            self.slow_at = now
+        if late_s >= _STALL_S:
+            self.stalled_at = now
+        return late_s >= _STALL_S
+
+    @property
+    def delay_s(self) -> float:
+        """The delay that waiting for a CPU adds to a request. A single late timer does not count."""
+        return _WAITS_PER_REQUEST * sorted(self._lags)[-2]
+
+    @property
+    def allowance_s(self) -> float:
+        """How much longer than usual a live member may take to reply: 0 unless this host is overloaded.
+
+        A suspect is probed by the whole cluster, so the allowance grows with the cluster's size.
+        """
+        excess_s = max(0.0, self.peak_delay_s - _HARMLESS_DELAY_S)
+        return min(_MAX_ALLOWANCE_S, excess_s * self.cluster_size / 2)
