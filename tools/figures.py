@@ -119,7 +119,7 @@ def measure_join_time(nodes: int, seed: int) -> tuple[float, str]:
 
 
 def measure_idle_traffic(nodes: int, seed: int) -> tuple[float, str]:
-    """Measure the bytes that a node receives per round while nothing changes."""
+    """Measure the bytes that a node receives per idle round: requests, replies and stream data."""
     found = _run_checked(nodes=nodes, news=0, rounds=10.0, seed=seed)
     read = found.bytes / nodes / found.rounds
     return read, f"{nodes} idle nodes: {read:.0f} bytes read per node and round"

@@ -65,7 +65,7 @@ class SimulatedWorld(Scheduler):
         self.handshakes = Handshakes(self, self.network, self.cpus) if self.cpus is not None else None
         self.alive_count = 0
         self.connections = 0
-        self.bytes_read = 0  # by all nodes, in replies and on streams
+        self.bytes_read = 0  # by all nodes: replies, the requests that they answer, and streams
         self.pulls_outside: Counter[Address] = Counter()  # where no node of the cluster listens
         self.signatures = SeededSignatures(Random(f"{seed} keys"))
         self.streams = SimulatedStreams(self, Random(f"{seed} heartbeats"))
@@ -294,7 +294,7 @@ class SimulatedWorld(Scheduler):
             """Deliver the result, or None for a cancellation, unless the request has ended."""
             if sim_node.open_requests.get(request.peer) is cancel:
                 del sim_node.open_requests[request.peer]
-                self._deliver_result(sim_node, request.peer, result)
+                self._deliver_result(sim_node, request, result)
 
         def done(result: RawReply | RequestFailure) -> None:
             lines = result.data.count(b"\n") if isinstance(result, RawReply) else 0
@@ -332,9 +332,10 @@ class SimulatedWorld(Scheduler):
         return self.handshakes.connect(client, target, deadline, pull)
 
     def _deliver_result(
-        self, sim_node: SimNode, peer: Address, result: RawReply | RequestFailure | None
+        self, sim_node: SimNode, request: SendRequest, result: RawReply | RequestFailure | None
     ) -> None:
         """Pass the outcome of a request, or None if it was cancelled, to the core that sent it."""
+        peer = request.peer
         now = self.read_clock(sim_node)
         if result is None:
             sim_node.node.abandon_request(peer, now)
@@ -342,7 +343,7 @@ class SimulatedWorld(Scheduler):
             self.bytes_read += result.received
             self.apply_output(sim_node, sim_node.node.handle_request_failure(peer, result, now))
         else:
-            self.bytes_read += len(result.data)
+            self.bytes_read += len(request.payload) + len(result.data)
             self.apply_output(sim_node, sim_node.node.handle_reply(peer, result, now))
 
     def _schedule(self, sim_node: SimNode, timer: Timer, mono: float) -> None:

@@ -44,3 +44,14 @@ def test_a_refused_hello_is_a_failed_dial():
     world.streams.dial(one, other.address, b"#stream nonsense")
     world.run_until(10.1)
     assert opened == []
+
+
+def test_the_bytes_read_include_requests_and_hellos():
+    world = SimulatedWorld(1)
+    sent = []
+    world.on_send.append(sent.append)
+    for sim_node in start_cluster(world, Settings(), 2):
+        sim_node.reply_filter = lambda reply: sent.append(reply) or reply
+    world.run_until(10)
+    assert any(data.startswith(b"#stream") for data in sent)
+    assert world.bytes_read == sum(map(len, sent))
