@@ -91,10 +91,14 @@ class Handshakes:
         reason = network.firewall(client, server.address)
         if reason is None and (server.silent or network.is_blocked(client, server.address)):
             reason = "timeout"
-        if reason == "timeout":
+        is_lost = bool(network.packet_loss) and (
+            network.draw_packet_loss(client, server.address)  # the SYN
+            or network.draw_packet_loss(server.address, client)  # its answer
+        )
+        if reason == "timeout" or is_lost:
             self._scheduler.call_at(now + retry_s, lambda: self._send_syn(attempt, 2 * retry_s))
             return
-        answered_at = now + 2 * network.draw_delay_s(client, server.address)
+        answered_at = now + 2 * network.draw_latency_s(client, server.address)
         if reason is not None or not server.alive:
             failure = RequestFailure(reason or "refused")
             self._scheduler.call_at(answered_at, lambda: attempt.finish(failure))
@@ -194,7 +198,7 @@ class Handshakes:
         self._send(attempt.server, attempt.client, lambda: attempt.finish(failure))
 
     def _send(self, sender: Endpoint, receiver: Endpoint, arrive: Callable[[], None]) -> None:
-        """Call `arrive` after the latency of the link, unless the link drops the packet."""
+        """Call `arrive` after the delay of the link, unless the link is blocked."""
         if not self._network.is_blocked(sender.address, receiver.address):
             delay_s = self._network.draw_delay_s(sender.address, receiver.address)
             self._scheduler.call_at(self._scheduler.now + delay_s, arrive)

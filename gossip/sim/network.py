@@ -15,6 +15,7 @@ from gossip.sim.node import Endpoint
 from gossip.sim.scenario import Links
 
 _CRC_RANGE = 2**32
+FIRST_RETRANSMISSION_S = 0.2  # the least that Linux waits, in addition to a round trip
 
 LinkFilter = Callable[[Address, Address], bool]  # (client, peer) -> whether the connection is blocked
 
@@ -36,6 +37,7 @@ class SimNetwork:
 
     `filters` drop packets. `firewall` returns the reason for which a client's new connections to a peer fail,
     or None; it applies in `handshakes.py`. `distance_s` returns a link's one-way latency above the baseline.
+    `packet_loss` is the share of packets, below 1, that a host's own link drops in each direction.
     """
 
     def __init__(self, links: Links, rng: Random) -> None:
@@ -43,6 +45,7 @@ class SimNetwork:
         self.filters: list[LinkFilter] = []
         self.firewall: Callable[[Address, Address], str | None] = lambda client, peer: None
         self.distance_s: Callable[[Address, Address], float] = lambda sender, receiver: 0.0
+        self.packet_loss: dict[Address, float] = {}
         self.extra_s: dict[Address, float] = {}  # by sender
         self.bytes_per_s: dict[Address, int] = {}  # of all connections to and from these nodes
         self.healed_at = float("-inf")  # the virtual time when the last partition ended
@@ -50,6 +53,19 @@ class SimNetwork:
         self._salt = rng.getrandbits(32)
 
     def draw_delay_s(self, sender: Address, receiver: Address) -> float:
+        """Draw how long data takes to arrive. TCP repeats a lost packet after a timeout that doubles."""
+        delay_s = self.draw_latency_s(sender, receiver)
+        timeout_s = FIRST_RETRANSMISSION_S + 2 * delay_s
+        while self.packet_loss and self.draw_packet_loss(sender, receiver):
+            delay_s += timeout_s
+            timeout_s *= 2
+        return delay_s
+
+    def draw_packet_loss(self, sender: Address, receiver: Address) -> bool:
+        """Return whether the link of either host drops a packet."""
+        return any(self.draw_loss(self.packet_loss.get(host, 0.0)) for host in (sender, receiver))
+
+    def draw_latency_s(self, sender: Address, receiver: Address) -> float:
         """Draw the one-way latency of a packet, including any extra delay of its sender."""
         links = self.links
         drawn = self._rng.random()
@@ -85,7 +101,7 @@ class SimNetwork:
         self.healed_at = now
         links = self.links
         self.links = Links(links.delay, links.delay_low_s, links.delay_high_s)
-        for faults in (self.filters, self.extra_s, self.bytes_per_s):
+        for faults in (self.filters, self.packet_loss, self.extra_s, self.bytes_per_s):
             faults.clear()
 
 

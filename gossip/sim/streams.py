@@ -17,11 +17,10 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RequestFailure
 from gossip.sim.cpu import SharedCpus
 from gossip.sim.handshakes import Handshakes
-from gossip.sim.network import SimNetwork
+from gossip.sim.network import FIRST_RETRANSMISSION_S, SimNetwork
 from gossip.sim.node import SimNode
 
 _WATCH_S = 2.0  # how often to check whether the tickers are still needed
-_FIRST_RETRANSMISSION_S = 0.2
 _MAX_RETRANSMISSION_S = 120.0
 
 
@@ -68,8 +67,9 @@ class SimulatedStreams:
     """All streams of a world: ordered, reliable connections with the latency of their links.
 
     As in the daemon, each node has a ticker that sends heartbeats and counts the silence on its streams. To
-    save time, the tickers run only while a fault may silence a stream, and heartbeats have no latency. As in
-    TCP, data that a link drops is retransmitted with exponential back-off.
+    save time, the tickers run only while a fault may silence a stream, and heartbeats have no latency
+    unless the link loses packets. As in TCP, data that a link drops is retransmitted with exponential
+    back-off.
     """
 
     def __init__(self, world: World, rng: Random) -> None:
@@ -202,7 +202,7 @@ class SimulatedStreams:
             if not self._is_blocked(end):
                 return False
             end.unacknowledged = []
-            self._retransmit(end, _FIRST_RETRANSMISSION_S)
+            self._retransmit(end, FIRST_RETRANSMISSION_S)
         end.unacknowledged.append(data)
         return True
 
@@ -331,6 +331,7 @@ class SimulatedStreams:
         if (
             world.cpus is not None
             or self._network.filters
+            or self._network.packet_loss
             or any(sim_node.frozen_until > world.now for sim_node in world.nodes.values())
             or any(end.other.is_lost or end.unacknowledged is not None for end in self._ends.values())
         ):
@@ -369,7 +370,11 @@ class SimulatedStreams:
             self._break(end)
             return
         if not self._hold_back(end):
-            other.has_data = True
+            lossy = self._network.packet_loss
+            if lossy and (end.owner.address in lossy or other.owner.address in lossy):
+                self._deliver(end, b"")
+            else:
+                other.has_data = True
             if other.is_lost and not other.owner.silent:  # the host is back, and resets the connection
                 self._break(end)
                 return

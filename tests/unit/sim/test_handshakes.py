@@ -87,3 +87,21 @@ def test_a_dropped_syn_is_repeated_with_back_off():
     hosts = Hosts("off")
     hosts.network.filters.append(lambda *_: hosts.scheduler.now < 1.5)
     assert hosts.connect() == [(pytest.approx(3.0, abs=0.01), None)]
+
+
+def test_packet_loss_delays_a_syn_by_whole_retries_and_may_time_out_the_connect():
+    hosts = Hosts("off")
+    hosts.network.packet_loss[hosts.server.address] = 0.3
+    results = {(round(at), failure) for at, failure in hosts.connect(100)}
+    assert results == {
+        (0, None),
+        (1, None),
+        (3, None),
+        (5, RequestFailure("timeout", is_connect_timeout=True)),
+    }
+
+
+def test_data_that_is_lost_after_the_syn_is_no_connect_timeout():
+    hosts = Hosts(round_trip_s=0.1)
+    hosts.scheduler.call_at(0.05, lambda: hosts.network.packet_loss.update({hosts.server.address: 0.999}))
+    assert hosts.connect() == [(5.0, RequestFailure("timeout"))]
