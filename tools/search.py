@@ -121,7 +121,8 @@ def _parse_incidents(text: str) -> tuple[str, ...]:
 def _parse_arguments(argv: Sequence[str]) -> Namespace:
     """Parse the command line. The options of the honest search imply `--only honest`."""
     parser = CommandLineParser(
-        prog="python -m tools.search", description="Search for accepted lies, false deaths and slow recovery."
+        prog="python -m tools.search",
+        description="Search for accepted lies, false or late deaths and slow recovery.",
     )
     add = parser.add_argument
     clusters = "play random clusters, and search with every second seed only"

@@ -19,10 +19,12 @@ from tools.search_honest.plan import (
     CpuQuota,
     Cut,
     Distance,
+    FailingCheck,
     Fault,
     Join,
     LateStart,
     Outage,
+    PacketLoss,
     Pause,
     Plan,
     Restart,
@@ -43,6 +45,9 @@ class HonestCluster:
         self.plan = plan
         self.world = SimulatedWorld(plan.random_seed, _LAN, CpuLimit(cores=plan.nodes, start_s=0.0))
         self.addresses = {node: make_node_address(node) for node in range(1, plan.nodes + 1)}
+        for subnet, nodes in enumerate(plan.subnets, start=1):
+            for node in nodes:
+                self.addresses[node] = Address(f"fd00:{subnet}::{node}", self.addresses[node].port)
         self.numbers = {address: node for node, address in self.addresses.items()}
         self._clocks = {node: self._draw_clock(node) for node in self.addresses}
         self._failures: dict[_Link, str] = {}  # how new connections fail
@@ -116,6 +121,8 @@ class HonestCluster:
                 case Join() if sim_node is not None:
                     join = partial(self._join, sim_node, self.addresses[fault.target])
                     world.when_awake(sim_node, sim_node.generation, join)
+                case FailingCheck():
+                    self._set_check_result(node, "refused")
 
     def _repair(self, fault: Fault) -> None:
         """End a fault."""
@@ -128,6 +135,21 @@ class HonestCluster:
                     self._start(node, keeps_data=fault.keeps_data)
                 case LateStart():
                     self._start(node)
+                case FailingCheck():
+                    self._set_check_result(node, None)
+
+    def _set_check_result(self, node: int, why: str | None) -> None:
+        """Pass the result of a health check to a node as soon as it is awake, unless it is stopped."""
+        world = self.world
+        sim_node = self.find_running(node)
+        if sim_node is None:
+            return
+
+        def report() -> None:
+            out = sim_node.node.set_health_check_result("web", why, world.read_clock(sim_node))
+            world.apply_output(sim_node, out)
+
+        world.when_awake(sim_node, sim_node.generation, report)
 
     def _stop(self, sim_node: SimNode, fault: Restart) -> None:
         """Stop a node. A paused process cannot announce a leave, and a loss of power resets the uptime."""
@@ -156,6 +178,11 @@ class HonestCluster:
                         fault.others, fault.nodes
                     )
                     self._delays_s |= dict.fromkeys(links, fault.round_trip_s / 2)
+            case PacketLoss():
+                losses = sorted(self.plan.find(PacketLoss, now, now), key=lambda each: each.share)
+                self.world.network.packet_loss = {
+                    self.addresses[node]: each.share for each in losses for node in each.nodes
+                }
             case CpuQuota():
                 assert self.world.cpus is not None
                 for node in changed.nodes:

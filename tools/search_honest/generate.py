@@ -12,17 +12,21 @@ from math import inf
 from random import Random
 from typing import get_args
 
+from msgspec.structs import replace
+
 from tools.search_honest.plan import (
     START_S,
     CpuQuota,
     Cut,
     Distance,
+    FailingCheck,
     Fault,
     Join,
     LateStart,
     LinkFailure,
     Nodes,
     Outage,
+    PacketLoss,
     Pause,
     Plan,
     Restart,
@@ -41,6 +45,7 @@ _HOURS_UP_TO_NODES = 5
 _OFTEN_MINUTES_UP_TO_NODES = 16
 _LARGE_NODES = 50
 _RELAYING_S = 60.0
+_TAILS_S = (30.0, 30.0, 120.0)  # the longest lets the cluster become idle
 _MAX_GROUP_LINKS = 1600  # each link that a fault breaks costs CPU time for as long as the fault lasts
 
 
@@ -92,6 +97,13 @@ class _Draw:
         failure: LinkFailure = self._rng.choice(("timeout", *get_args(LinkFailure)))
         return failure
 
+    def _cpu_share(self) -> float:
+        """Return a CPU quota. The smallest grows with the cluster."""
+        return max(self._rng.choice((0.025, 0.025, 0.05, 0.1)), len(self._all) / 4000)
+
+    def _clock_offset_s(self) -> float:
+        return self._rng.choice((-1, 1)) * self._rng.choice((5, 20, 45, 90, 300, 300, 3600, 86_400))
+
     def _restart(self, nodes: Nodes, at_s: float, for_s: float) -> Restart:
         rng = self._rng
         return Restart(
@@ -119,6 +131,10 @@ class _Draw:
         seeds = {node: site[:1] for site in self.sites for node in site}
         return seeds, [Join((1,), START_S + 1, 0.0, target=site[0]) for site in self.sites[1:]]
 
+    def draw_subnets(self) -> tuple[Nodes, ...]:
+        """Return no IPv6 subnets, one for all nodes, or one for each site."""
+        return self._rng.choice(((), (), (self._all,), tuple(self.sites)))
+
     # Incidents.
 
     def pause(self, at_s: float) -> Iterator[Fault]:
@@ -133,9 +149,9 @@ class _Draw:
                 yield Pause(nodes, first.until_s + self._between(12, 40), self._between(6, 20))
 
     def cpu(self, at_s: float) -> Iterator[Fault]:
-        """Limit a node's CPU, and usually pause it briefly. The smallest quota grows with the cluster."""
+        """Limit a node's CPU, and usually pause it briefly."""
         nodes = (self._node(),)
-        share = max(self._rng.choice((0.025, 0.025, 0.05, 0.1)), len(self._all) / 4000)
+        share = self._cpu_share()
         yield CpuQuota(nodes, at_s, self._rng.choice((30.0, inf)), share=share)
         if self._rng.random() < 0.8:
             yield Pause(nodes, at_s + 3, self._between(2.5, 4.5))
@@ -172,7 +188,7 @@ class _Draw:
 
     def clock(self, at_s: float) -> Iterator[Fault]:
         """Step a node's clock, or let the node start with a wrong one."""
-        offset_s = self._rng.choice((-1, 1)) * self._rng.choice((5, 20, 45, 90, 300, 300, 3600, 86_400))
+        offset_s = self._clock_offset_s()
         for_s = self._duration_s()
         if self._rng.random() < 0.2:
             yield WrongClock((self._node(),), 0.0, at_s + for_s, offset_s=offset_s)
@@ -219,6 +235,59 @@ class _Draw:
         round_trip_s = self._rng.choice(_ROUND_TRIPS_S[2:])
         yield Distance(group, at_s, self._duration_s(), others=self._others(group), round_trip_s=round_trip_s)
 
+    def stutter(self, at_s: float) -> Iterator[Fault]:
+        """Let a node run for only 0.2 s between pauses, for long enough that its peers must avoid it."""
+        nodes = (self._node(),)
+        ends_at = at_s + 80
+        longest_s = self._between(4, 9)
+        while at_s < ends_at:
+            pause = Pause(nodes, at_s, self._between(4, longest_s))
+            yield pause
+            at_s = round(pause.until_s + 0.2, 1)
+
+    def vanish(self, at_s: float) -> Iterator[Fault]:
+        """Lose, kill or freeze a node just after a start, a short pause, or a pause that it must refute."""
+        rng = self._rng
+        nodes = (self._node(),)
+        before = rng.choice(
+            (
+                self._restart(nodes, at_s, self._between(0.5, 8)),
+                Pause(nodes, at_s, self._between(0.5, 2.5)),
+                Pause(nodes, at_s, self._between(2.5, 4.5)),
+            )
+        )
+        yield before
+        at_s = round(before.until_s + self._between(0.1, 4), 1)
+        power = Restart(nodes, at_s, how="power")
+        yield rng.choice((power, power, Restart(nodes, at_s, how="crash"), Pause(nodes, at_s)))
+
+    def half(self, at_s: float) -> Iterator[Fault]:
+        """Stop half the cluster for good. One of the other nodes may have a CPU quota."""
+        rng = self._rng
+        nodes = tuple(sorted(rng.sample(self._all, len(self._all) // 2)))
+        yield Restart(nodes, at_s, how=rng.choice(("crash", "power")))
+        if rng.random() < 0.4:
+            yield CpuQuota((rng.choice(self._others(nodes)),), at_s - 2, share=self._cpu_share())
+
+    def health(self, at_s: float) -> Iterator[Fault]:
+        """Fail a node's health check, often while its clock is wrong."""
+        nodes = (self._node(),)
+        if self._rng.random() < 0.5:
+            yield WrongClock(nodes, at_s, offset_s=self._clock_offset_s())
+        yield FailingCheck(nodes, at_s + self._between(0, 20), self._duration_s())
+
+    def relayed(self, at_s: float) -> Iterator[Fault]:
+        """Break a link for good, and then restart the node at one end with its data."""
+        node = self._node()
+        yield Cut((node,), at_s, others=(self._peer_of(node),), how=self._link_failure())
+        restart = self._restart((node,), at_s + self._between(1, 25), self._between(1, 45))
+        yield replace(restart, keeps_data=True)
+
+    def loss(self, at_s: float) -> Iterator[Fault]:
+        """Let a node's own link drop some of its packets."""
+        share = self._rng.choice((0.02, 0.05, 0.1, 0.2))
+        yield PacketLoss((self._node(),), at_s, self._duration_s(), share=share)
+
 
 INCIDENTS: dict[str, Callable[[_Draw, float], Iterator[Fault]]] = {
     incident.__name__: incident
@@ -234,6 +303,12 @@ INCIDENTS: dict[str, Callable[[_Draw, float], Iterator[Fault]]] = {
         _Draw.newcomer,
         _Draw.join,
         _Draw.reroute,
+        _Draw.stutter,
+        _Draw.vanish,
+        _Draw.half,
+        _Draw.health,
+        _Draw.relayed,
+        _Draw.loss,
     )
 }
 
@@ -262,9 +337,10 @@ def generate_plan(seed: int, sizes: Sequence[int] = (), incidents: Collection[st
         nodes=nodes,
         faults=tuple(faults),
         seeds=seeds,
+        subnets=draw.draw_subnets(),
         has_secret=rng.random() < 0.75,
         cluster_name=rng.choice(("", "shop")),
         clock_error_s=rng.choice((0.0, 0.05, 2.0)),
-        tail_s=rng.choice((30.0, 90.0)),
+        tail_s=rng.choice(_TAILS_S),
         random_seed=seed,
     )

@@ -58,6 +58,16 @@ class Cut(Fault, frozen=True, kw_only=True):
     is_one_way: bool = False
 
 
+class PacketLoss(Fault, frozen=True, kw_only=True):
+    """Each node's own link drops this share of the packets in each direction."""
+
+    share: float
+
+
+class FailingCheck(Fault, frozen=True):
+    """A health check of each running node fails, which changes its record. A restart forgets the failure."""
+
+
 class Distance(Fault, frozen=True, kw_only=True):
     """The links between `nodes` and `others` have this round-trip time. Distance excuses nothing."""
 
@@ -89,12 +99,14 @@ class Plan(Struct, frozen=True, kw_only=True):
     """A cluster with default settings, whose nodes start one at a time within `START_S`.
 
     A node joins through its entry in `seeds`, or else through node 1, which has no seeds by default. The run
-    ends `tail_s` after the last fault has begun or was repaired.
+    ends `tail_s` after the last fault has begun or was repaired. The nodes of each group in `subnets` share
+    an IPv6 /64, and all other nodes have IPv4 addresses.
     """
 
     nodes: int
     faults: tuple[Fault, ...] = ()
     seeds: Mapping[int, Nodes] = {}
+    subnets: tuple[Nodes, ...] = ()
     has_secret: bool = True
     cluster_name: str = ""
     clock_error_s: float = 0.0  # the largest offset of a clock that is not wrong

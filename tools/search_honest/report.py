@@ -13,9 +13,10 @@ from gossip.core.effects import SendRequest
 from gossip.core.events import Event
 from gossip.core.wire.address import Address
 from gossip.sim.node import SimNode
+from tools.search_honest.checks.base import Violation
 from tools.search_honest.cluster import HonestCluster
 from tools.search_honest.plan import Fault, Nodes, Plan
-from tools.search_honest.properties import PropertyChecker, Violation
+from tools.search_honest.properties import PropertyChecker
 
 
 def format_nodes(nodes: Nodes) -> str:
@@ -35,14 +36,15 @@ def format_fault(fault: Fault) -> str:
 
 
 def format_cluster(plan: Plan) -> str:
-    """Return a plan's size, security and seeds."""
+    """Return a plan's size, security, seeds and IPv6 subnets."""
     by_seeds: dict[Nodes, Nodes] = {}
     for node in range(1, plan.nodes + 1):
         by_seeds[plan.seeds_of(node)] = (*by_seeds.get(plan.seeds_of(node), ()), node)
     seeds = [f"of {format_nodes(nodes)}: {format_nodes(each) or 'none'}" for each, nodes in by_seeds.items()]
     secret = "a secret" if plan.has_secret else "no secret"
     name = "a cluster name" if plan.cluster_name else "no cluster name"
-    return f"{plan.nodes} nodes, {secret}, {name}; seeds {'; '.join(seeds)}"
+    subnets = "".join(f"; one /64 for {format_nodes(nodes)}" for nodes in plan.subnets)
+    return f"{plan.nodes} nodes, {secret}, {name}; seeds {'; '.join(seeds)}{subnets}"
 
 
 def summarise(violations: Sequence[Violation]) -> Iterator[str]:

@@ -7,9 +7,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from tools.search_honest.checks.base import RECOVERY_S, Violation
 from tools.search_honest.generate import generate_plan
 from tools.search_honest.plan import Plan
-from tools.search_honest.properties import RECOVERY_S, Violation, check_plan
+from tools.search_honest.properties import check_plan
 from tools.search_honest.report import format_cluster, format_fault, summarise, trace
 from tools.search_shrink import remove_steps
 

@@ -8,9 +8,11 @@ from gossip.core.settings import Settings
 from tools.search_honest.plan import (
     CpuQuota,
     Cut,
+    Distance,
     Fault,
     LateStart,
     Outage,
+    PacketLoss,
     Pause,
     Plan,
     Restart,
@@ -19,6 +21,7 @@ from tools.search_honest.plan import (
 
 # Two clocks that are each off by less than this still accept each other's records.
 _TOLERATED_OFFSET_S = Settings().gossip.max_clock_skew_s / 2
+_NEAR_S = 0.01  # the longest round trip within one site
 
 
 class Period:
@@ -30,6 +33,8 @@ class Period:
 
         self.stopped = affected_by(Restart)
         self.offline = affected_by(Outage)
+        self.throttled = affected_by(CpuQuota)
+        self.lossy = affected_by(PacketLoss)
         self.paused_s = Counter[int]()  # the full length of the pauses
         self.absences = Counter[int]()  # the number of stops, outages and pauses
         offsets_s = Counter[int]()
@@ -42,7 +47,10 @@ class Period:
                 offsets_s.update(dict.fromkeys(fault.nodes, abs(fault.offset_s)))
         tolerated_s = _TOLERATED_OFFSET_S - plan.clock_error_s
         self.wrong_clocks = {node for node, offset_s in offsets_s.items() if offset_s >= tolerated_s}
-        self.faulty = {*self.absences, *self.wrong_clocks, *affected_by(CpuQuota), *affected_by(LateStart)}
+        self.absent = {*self.absences, *affected_by(LateStart)}
+        self.faulty = self.absent | self.wrong_clocks | self.throttled | self.lossy
+        self.has_distance = any(each.round_trip_s > _NEAR_S for each in plan.find(Distance, since, until))
+        self._nodes = plan.nodes
         self._cuts = [({*cut.nodes}, {*cut.others}, cut) for cut in plan.find(Cut, since, until)]
 
     def list_cuts(self, one: int, other: int) -> list[Cut]:
@@ -53,6 +61,16 @@ class Period:
             if (one in nodes and other in others) or (one in others and other in nodes)
         ]
 
+    def is_partitioned(self, node: int) -> bool:
+        """Return whether a node was cut off from at least half of its peers."""
+        peers: set[int] = set()
+        for nodes, others, _ in self._cuts:
+            if node in nodes:
+                peers |= others
+            if node in others:
+                peers |= nodes
+        return 2 * len(peers) >= self._nodes - 1
+
     def is_linked(self, one: int, other: int) -> bool:
-        """Return whether the network between two nodes worked all the time, in both directions."""
+        """Return whether the network between two nodes always worked both ways, if with some loss."""
         return one not in self.offline and other not in self.offline and not self.list_cuts(one, other)

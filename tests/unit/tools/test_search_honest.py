@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from ipaddress import ip_network
+
 import pytest
 
+from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.detection.self_check import SelfCheck
 from gossip.core.effects import Output
 from gossip.core.events import MemberAdded, MemberBlacklisted, MemberFlapping
 from gossip.core.node import Node
+from gossip.core.views.models import MemberView
+from gossip.core.views.node_views import NodeViews
 from tools import search
 from tools.search_honest.cluster import HonestCluster
 from tools.search_honest.generate import generate_plan
@@ -15,9 +20,11 @@ from tools.search_honest.plan import (
     CpuQuota,
     Cut,
     Distance,
+    FailingCheck,
     Fault,
     Join,
     Outage,
+    PacketLoss,
     Pause,
     Plan,
     Restart,
@@ -48,6 +55,7 @@ def judge(make_event, faults, prepare=lambda cluster: None):
         ((WrongClock((2,), 19, offset_s=3600),), True),
         ((Cut((1,), 19, others=(2,)),), True),
         ((Restart((2,), 6, 1),), True),
+        ((PacketLoss((2,), 19, share=0.2),), True),
         ((Pause((2,), 19, 5),), False),
         ((Restart((2,), 15, 1),), False),
         ((Outage((1,), 19),), False),
@@ -162,12 +170,124 @@ def test_recovery_is_required_after_a_join_command(monkeypatch):
     assert [(each.property, each.observer) for each in check_plan(plan)] == [("recovery", 1), ("recovery", 2)]
 
 
+def test_a_known_member_must_be_listed_again_through_relays():
+    def run(is_readmitted):
+        restart = Restart((4,), 20, 15, keeps_data=True)
+        cluster = HonestCluster(Plan(nodes=6, faults=(Cut((3,), 10, others=(4,)), restart)))
+        checker = PropertyChecker(cluster)
+        checker.run(until_s=34)
+        if not is_readmitted:
+            cluster.find_running(3).node.handle_stream_lines = lambda *_: Output()
+        return [(each.observer, each.subject) for each in checker.run() if each.property == "recovery"]
+
+    assert run(is_readmitted=True) == []
+    assert run(is_readmitted=False) == [(3, 4)]
+
+
+LOST = Restart((2,), 45, how="power")
+FROZEN = Pause((2,), 45)
+THROTTLED = CpuQuota((1,), 40, share=0.1)
+
+
+@pytest.mark.parametrize(
+    ("faults", "reported_at_s"),
+    [
+        ((LOST,), 45 + 15),
+        ((Restart((2,), 45, how="crash"),), 45 + 15),
+        ((Pause((2,), 40, 4), LOST), 45 + 15),
+        ((Restart((2,), 40, 4), LOST), 45 + 15),
+        ((FROZEN,), 45 + 15 + 5),
+        ((LOST, Distance((3,), 0, others=(4,), round_trip_s=0.3)), 45 + 15 + 15),
+        ((LOST, THROTTLED), 45 + 15 + 25),
+        ((FROZEN, THROTTLED), 45 + 15 + 25 + 25),
+        ((LOST, Pause((1,), 46, 2)), 45 + 15 + 2),
+        ((LOST, Pause((1,), 46, 4)), 45 + 60 + 4),
+        ((LOST, Restart((3, 4), 45)), 45 + 60),
+        ((LOST, WrongClock((1,), 40, offset_s=300)), 45 + 60),
+        ((LOST, Outage((1,), 40, 1)), 45 + 60),
+        ((LOST, Cut((1,), 40, 1, others=(3, 4, 5))), 45 + 60),
+        ((LOST, Restart((1,), 44, 3, keeps_data=True)), 47 + 60),
+        ((LOST, Cut((1,), 10, 1, others=(2,))), 45 + 90),
+        ((LOST, PacketLoss((2,), 10, 1, share=0.1)), 45 + 90),
+    ],
+)
+def test_a_silent_member_must_be_dropped_in_time(monkeypatch, faults, reported_at_s):
+    plan = Plan(nodes=6, faults=faults, tail_s=1)
+    assert check_plan(plan) == []
+    monkeypatch.setattr(FailureDetector, "_has_timed_out", lambda *_: False)
+    late = [each for each in check_plan(plan) if (each.observer, each.subject) == (1, 2)]
+    assert [(each.property, each.at_s) for each in late] == [("completeness", reported_at_s + 1)]
+
+
+@pytest.mark.parametrize(("run_s", "observers"), [(0.2, [1, 3]), (5.0, [])])
+def test_a_member_that_hardly_runs_must_leave_discovery_at_healthy_nodes(monkeypatch, run_s, observers):
+    pauses = [Pause((2,), 10 + number * (4 + run_s), 4) for number in range(16)]
+    plan = Plan(nodes=4, faults=(*pauses, CpuQuota((4,), 10, share=0.5)), tail_s=1)
+    assert check_plan(plan) == []
+    monkeypatch.setattr(NodeViews, "member", lambda _views, address, _now: MemberView(str(address)))
+    assert [(each.property, each.observer, each.at_s) for each in check_plan(plan)] == [
+        ("discovery", node, 70) for node in observers
+    ]
+
+
+@pytest.mark.parametrize("change", [FailingCheck((2,), 10), Restart((2,), 10, 0.5, keeps_data=True)])
+def test_nodes_must_have_the_current_record_of_a_member(monkeypatch, change):
+    cluster = HonestCluster(Plan(nodes=3, faults=(change,)))
+    checker = PropertyChecker(cluster)
+    checker.run(until_s=9)
+    table = cluster.find_running(1).node.table
+    old_record = table.record_of(cluster.addresses[2])
+    assert check_plan(cluster.plan) == []
+    record_of = table.record_of
+    monkeypatch.setattr(
+        table, "record_of", lambda at: old_record if at == old_record.address else record_of(at)
+    )
+    assert [(each.property, each.observer, each.subject) for each in checker.run()] == [("agreement", 1, 2)]
+
+
+@pytest.mark.parametrize(
+    ("fault", "is_idle"),
+    [(Pause((2,), 10, 4), True), (Restart((2,), 10), True), (Cut((1,), 10, others=(2,)), False)],
+)
+def test_traffic_must_return_to_the_idle_level_after_the_faults(fault, is_idle):
+    plan = Plan(nodes=5, faults=(fault,), tail_s=120)
+    assert check_plan(plan) == []
+    cluster = HonestCluster(plan)
+
+    def pull():
+        sim_node = cluster.find_running(1)
+        for peer in (3, 4, 5):
+            out = sim_node.node.connect(cluster.addresses[peer], cluster.world.read_clock(sim_node))
+            cluster.world.apply_output(sim_node, out)
+
+    for at_s in range(100, 135):
+        cluster.world.call_at(at_s, pull)
+    reported = [(each.property, each.text.split()[1]) for each in PropertyChecker(cluster).run()]
+    assert reported == [("idle cost", "requests"), ("idle cost", "bytes")] * is_idle
+
+
+def test_the_nodes_of_a_subnet_share_an_ipv6_prefix_and_form_a_cluster():
+    cluster = HonestCluster(Plan(nodes=4, subnets=((1, 2), (3, 4))))
+    assert PropertyChecker(cluster).run() == []
+    prefixes = [ip_network(f"{each.host}/64", strict=False) for each in cluster.addresses.values()]
+    assert prefixes[0] == prefixes[1] != prefixes[2] == prefixes[3]
+
+
+def test_packet_loss_lasts_from_its_fault_to_the_repair():
+    cluster = HonestCluster(Plan(nodes=3, faults=(PacketLoss((2,), 1, 2, share=0.2),)))
+    cluster.world.run_until(2)
+    assert cluster.world.network.packet_loss == {cluster.addresses[2]: 0.2}
+    cluster.world.run_until(3)
+    assert cluster.world.network.packet_loss == {}
+
+
 def test_plans_are_reproducible_and_cover_all_sizes_and_faults():
     plans = [generate_plan(seed) for seed in range(300)]
     assert plans[7] == generate_plan(7)
     assert min(plan.nodes for plan in plans) == 3
     assert sum(plan.nodes > 100 for plan in plans) >= 3
     assert {type(fault) for plan in plans for fault in plan.faults} == {*Fault.__subclasses__()}
+    assert {len(plan.subnets) for plan in plans} == {0, 1, 2, 3, 4}
     assert any(3600 < fault.for_s < 10_000 for plan in plans for fault in plan.find(Restart, 0, 1000))
 
 
