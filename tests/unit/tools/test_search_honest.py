@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from ipaddress import ip_network
+from math import inf
 
 import pytest
 
-from gossip.core.detection.failure_detector import FailureDetector
+from gossip.core.detection import failure_detector
 from gossip.core.detection.self_check import SelfCheck
 from gossip.core.effects import Output
 from gossip.core.events import MemberAdded, MemberBlacklisted, MemberFlapping
@@ -214,14 +215,14 @@ THROTTLED = CpuQuota((1,), 40, share=0.1)
 def test_a_silent_member_must_be_dropped_in_time(monkeypatch, faults, reported_at_s):
     plan = Plan(nodes=6, faults=faults, tail_s=1)
     assert check_plan(plan) == []
-    monkeypatch.setattr(FailureDetector, "_has_timed_out", lambda *_: False)
+    monkeypatch.setattr(failure_detector, "compute_verdict_time", lambda _terms: inf)
     late = [each for each in check_plan(plan) if (each.observer, each.subject) == (1, 2)]
     assert [(each.property, each.at_s) for each in late] == [("completeness", reported_at_s + 1)]
 
 
 @pytest.mark.parametrize(("run_s", "observers"), [(0.2, [1, 3]), (5.0, [])])
 def test_a_member_that_hardly_runs_must_leave_discovery_at_healthy_nodes(monkeypatch, run_s, observers):
-    pauses = [Pause((2,), 10 + number * (4 + run_s), 4) for number in range(16)]
+    pauses = [Pause((2,), 10 + number * (9 + run_s), 9) for number in range(8)]
     plan = Plan(nodes=4, faults=(*pauses, CpuQuota((4,), 10, share=0.5)), tail_s=1)
     assert check_plan(plan) == []
     monkeypatch.setattr(NodeViews, "member", lambda _views, address, _now: MemberView(str(address)))

@@ -35,8 +35,8 @@ class Discovery(Check):
             for node in pause.nodes:
                 earlier = series[node]
                 is_continued = earlier and pause.at_s <= earlier[-1].until_s + _MAX_RUN_S
-                began_at = earlier.pop().at_s if is_continued else pause.at_s
-                earlier.append(Fault((node,), began_at, pause.until_s - began_at))
+                first = earlier.pop() if is_continued else pause
+                earlier.append(Fault((node,), first.at_s, max(first.until_s, pause.until_s) - first.at_s))
         return [stutter for each in series.values() for stutter in each]
 
     def _check_views(self) -> None:

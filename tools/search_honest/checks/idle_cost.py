@@ -22,8 +22,9 @@ class _Traffic(NamedTuple):
     bytes: int
 
 
-# The budget of the whole cluster for one round.
-_PER_RUNNING_NODE = _Traffic(requests=1, bytes=500)
+# The budget of the whole cluster for one round. Without any fault, a node reads about 500 bytes, and up
+# to 560 in a window in which most streams are renewed.
+_PER_RUNNING_NODE = _Traffic(requests=1, bytes=650)
 _PER_STOPPED_NODE = _Traffic(requests=5, bytes=2000)  # it is retried for ever, also through relays
 
 
