@@ -66,7 +66,7 @@ FOUNDATION = {
     "states": "events",
     "uptime": "wire",
     "peers": "wire events states uptime",
-    "legacy": "wire settings effects peers",
+    "legacy": "wire settings effects states peers",
 }
 CORE_LAYERS = FOUNDATION | {
     "detection": "",

@@ -312,7 +312,8 @@ class FailureDetector:
         suspicion = member.suspicion
         # An accusation can be a lie, so the relays always get a share of the period.
         earliest = suspicion.relays_asked_at - (1 - _RELAY_SHARE) * settings.silent_s
-        has_stopped = not suspicion.has_connected and self.is_reachable(member.address)
+        is_firewalled = suspicion.recheck is not None and suspicion.recheck.is_link_broken
+        has_stopped = not suspicion.has_connected and not is_firewalled
         is_weak_link = now < member.weak_link_at + _WEAK_LINK_MEMORY_S
         silent_since = max(earliest, min(suspicion.relays_asked_at, suspicion.accused_at))
         grace_s = self._grace_s(member)

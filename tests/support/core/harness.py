@@ -58,7 +58,8 @@ OUTSIDER = Address("203.0.113.9", 7000)
 RULES = EntryRules(max_line_bytes=128, max_timestamp=WALL + SKEW_S, loopback_ok=False)
 PERMISSIVE_RULES = RULES._replace(max_timestamp=float("inf"), loopback_ok=True)
 REFUSED = RequestFailure("refused")
-TIMED_OUT = RequestFailure("timeout")
+TIMED_OUT = RequestFailure("timeout")  # as from a frozen process
+NO_CONNECTION = RequestFailure("timeout", is_connect_timeout=True)  # as from a lost host
 Payload = Record | Entry | bytes  # anything that a peer can send as one line
 
 ips = st.one_of(
@@ -437,7 +438,7 @@ class NodeHarness:
                     self.timers[timer] = at
                 case SendRequest(peer=peer, timeout_s=timeout_s):
                     self.requests.append((self.mono, effect))
-                    takes_s = timeout_s if self.failing.get(peer) == TIMED_OUT else 0.001
+                    takes_s = timeout_s if self.failing.get(peer) in (TIMED_OUT, NO_CONNECTION) else 0.001
                     self.open_requests.append((self.mono + takes_s, len(self.requests), effect))
                 case CancelRequest(peer):
                     self.open_requests = [each for each in self.open_requests if each[2].peer != peer]

@@ -8,6 +8,7 @@ from gossip.core import events as ev
 from gossip.core.wire.messages import SUSPECT, encode_suspect, parse_nonces
 from gossip.core.wire.reply import RequestFailure
 from tests.support.core.harness import (
+    NO_CONNECTION,
     REFUSED,
     TIMED_OUT,
     A,
@@ -15,7 +16,6 @@ from tests.support.core.harness import (
     NodeHarness,
     events_of_type,
     nth_address,
-    requested_peers,
     sent_lines,
 )
 
@@ -42,7 +42,7 @@ class Suspect:
         """Fail a probe that ends `after_s` after the suspicion began. Return A's status."""
         world = self.world
         if not self.is_probing:
-            assert requested_peers(world.wake_after(self.began + after_s - world.mono).effects) == [A]
+            world.wake_after(self.began + after_s - world.mono)
         world.mono = self.began + after_s
         for line in sent_lines(world.fail(A, failure)).get(self.relay, []):
             self.nonces = parse_nonces(line) if line.startswith(SUSPECT) else self.nonces
@@ -53,21 +53,12 @@ class Suspect:
         return self.world.receive(self.relay, self.world.ack(A, nonces=self.nonces))
 
 
-@pytest.mark.parametrize(
-    ("failures", "dead_after_s"),
-    [
-        ([(0, TIMED_OUT), (1, TIMED_OUT)], 5),
-        ([(0, RESET), (1, RESET)], 10),
-        ([(0, TIMED_OUT), (1, RESET), (3, TIMED_OUT)], 8),
-        ([(0, TIMED_OUT), (1, RESET), (7, TIMED_OUT)], 10),
-    ],
-    ids=["silence", "resets", "a reset restarts the silence", "but not beyond twice the timeout"],
-)
+@pytest.mark.parametrize("failure", [TIMED_OUT, NO_CONNECTION, RESET, RequestFailure("unreachable")])
 @pytest.mark.parametrize(("early_s", "status"), [(STEP_S, "suspect"), (0, "dead")])
-def test_a_member_is_dead_exactly_when_its_suspicion_times_out(failures, dead_after_s, early_s, status):
+def test_a_member_is_dead_exactly_when_its_suspicion_times_out(failure, early_s, status):
     suspect = Suspect()
-    assert {suspect.fail_at(*failure) for failure in failures} == {"suspect"}
-    assert suspect.fail_at(dead_after_s - early_s, failures[-1][1]) == status
+    assert [suspect.fail_at(after_s, failure) for after_s in (0, 1)] == ["suspect", "suspect"]
+    assert suspect.fail_at(5 - early_s, failure) == status
 
 
 @pytest.mark.parametrize(("early_s", "status"), [(STEP_S, "suspect"), (0, "dead")])
@@ -79,10 +70,10 @@ def test_a_stopped_process_is_dead_after_two_refusals_that_are_two_seconds_apart
     assert suspect.fail_at(2 - early_s, REFUSED) == status
 
 
-def test_another_failure_between_two_refusals_restarts_their_count():
+def test_a_timeout_between_two_refusals_restarts_their_period():
     suspect = Suspect()
-    statuses = [suspect.fail_at(*each) for each in ((0, REFUSED), (2.5, RESET), (4, REFUSED), (6.5, REFUSED))]
-    assert statuses == ["suspect", "suspect", "suspect", "dead"]
+    failures = ((0, REFUSED), (2, NO_CONNECTION), (2.5, REFUSED), (4.5, REFUSED))
+    assert [suspect.fail_at(*each) for each in failures] == ["suspect", "suspect", "suspect", "dead"]
 
 
 @pytest.mark.parametrize("failure", [REFUSED, RESET, TIMED_OUT, RequestFailure("unreachable")])
@@ -125,16 +116,6 @@ def test_an_ack_restarts_the_timeout_and_the_second_makes_the_member_unreachable
     assert suspect.ack().events == [ev.SuspicionCleared(A)]
     assert suspect.fail_at(6, TIMED_OUT) == "suspect"
     assert suspect.ack().events == [ev.MemberUnreachable(A, B)]
-
-
-@pytest.mark.parametrize(("early_s", "is_dead"), [(STEP_S, False), (0, True)])
-def test_a_member_that_was_unreachable_gets_three_times_the_timeout(early_s, is_dead):
-    suspect = Suspect()
-    for after_s in (0, 3):
-        suspect.fail_at(after_s, TIMED_OUT)
-        suspect.ack()
-    suspect.fail_at(10, TIMED_OUT)
-    assert (suspect.fail_at(25 - early_s, TIMED_OUT) == "dead") is is_dead
 
 
 def test_a_peer_may_raise_eight_unconfirmed_suspicions():

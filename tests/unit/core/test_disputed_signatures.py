@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hashlib import sha512
+from unittest.mock import patch
 
 import pytest
 from nacl.bindings import crypto_core_ed25519_add, crypto_scalarmult_ed25519_base_noclamp
@@ -15,6 +16,7 @@ from tests.support.core.harness import (
     A,
     B,
     C,
+    CachedEd25519,
     NodeHarness,
     closed_streams,
     events_of_type,
@@ -74,6 +76,25 @@ def test_a_disputed_line_is_dropped_without_blame(how: str, what: str, path: str
     known = world.node.membership.last_record_of(B)
     assert known is None or known.state == 0
     assert world.accepted_records()[C] == later
+
+
+@pytest.mark.parametrize("what", ["record", "dated refutation", "undated refutation"])
+def test_only_the_first_disputed_signature_of_a_key_gets_the_slow_check(what):
+    world = NodeHarness()
+    world.admit(A)
+    world.connect_and_reply(B, world.record(B), world.uptime())
+    stream = world.open_outbound(A)
+    with (
+        patch.object(CachedEd25519, "is_disputed", wraps=Ed25519().is_disputed) as slow_check,
+        patch.object(CachedEd25519, "verify", wraps=Ed25519().verify) as verify,
+    ):
+        for _ in range(10):
+            world.mono += 1
+            run = 1 if what == "dated refutation" else 2
+            line = world.record(B, age_s=0).line if what == "record" else world.refutation(B, run=run)
+            out = world.receive(stream, sign_oddly(line.rpartition(b" ")[0], secret_of(B), "identity"))
+            assert out.effects == out.events == []
+    assert (slow_check.call_count, verify.call_count) == (1, 10 if what == "record" else 1)
 
 
 def test_a_key_of_small_order_is_disputed() -> None:

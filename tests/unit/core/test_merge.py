@@ -216,18 +216,14 @@ def test_a_nodes_own_entry_is_taken_even_with_a_lower_timestamp(trust: str) -> N
 
 
 @BOTH
-def test_a_record_from_the_future_is_rejected_even_first_hand(trust: str) -> None:
-    """Otherwise this node would forward a record that all others reject."""
+def test_a_record_from_the_future_updates_a_member_but_admits_no_node(trust: str) -> None:
     world = world_of(trust)
-    a, b = world.admit(A, B)
+    _, b = world.admit(A, B)
     ahead = {peer: world.record(peer, 9, age_s=-SKEW_S - 1) for peer in (A, B, C)}
     world.connect_and_reply(A, ahead[A], ahead[B])
     world.connect_and_reply(C, ahead[C], ahead[C].entry)
-    world.receive(world.open_outbound(A), *ahead.values())
-    assert world.accepted_records() == {A: a, B: b}
-    within = world.record(A, 9, age_s=-SKEW_S)
-    world.connect_and_reply(A, within)
-    assert world.accepted_records()[A] == within
+    assert requested_peers(world.receive(world.open_outbound(A), *ahead.values()).effects) == []
+    assert world.accepted_records() == {A: ahead[A], B: ahead[B] if trust == "verify" else b}
 
 
 def test_a_member_that_turns_legacy_gets_no_payload() -> None:
@@ -329,9 +325,8 @@ def test_a_newer_record_of_a_dead_member_triggers_one_retry_and_is_forwarded() -
 def test_a_lost_member_rejoins_by_hello_with_its_key() -> None:
     world = NodeHarness()
     world.admit(A, B)
-    for peer in A, B:
+    for peer in B, A:
         world.lose(peer)
-    world.mono += 1.0
     stream, out = world.open_inbound(A)
     assert [type(event) for event in events_of_type(out, ev.MemberRejoined)] == [ev.MemberRejoined]
     assert requests_by_peer(out)[A].purpose == RequestPurpose.PROBE

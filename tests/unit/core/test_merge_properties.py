@@ -180,7 +180,7 @@ def test_equal_tables_reply_same_and_others_reply_with_the_difference(
     assert parse_pull(request) is not None
     answer = asked.node.reply_to(one.host, request, asked.now)
     assert isinstance(answer, bytes)
-    assert (answer == SAME + b"\n") is (ours == theirs)
+    assert (answer.splitlines()[:-1] == [SAME]) is (ours == theirs)
     if ours != theirs:
         differing = {peer for peer in ours.keys() | theirs.keys() if ours.get(peer) != theirs.get(peer)}
         lines = set(answer.split(b"\n"))

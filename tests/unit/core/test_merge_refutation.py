@@ -72,13 +72,12 @@ def test_a_tie_with_a_greater_state_is_refuted_too() -> None:
 def test_a_state_that_was_set_while_the_clock_was_ahead_is_believed_once_it_is_right(changes: int) -> None:
     world, neighbour = NodeHarness(), NodeHarness(own=A)
     neighbour.connect_and_reply(OWN, world.node.local_record)
-    before = world.node.local_record
     world.wall_ahead = 3600.0
     for state in range(changes):
         world.node.set_state(9 - state % 2, world.now)
     ahead = world.node.local_record
     neighbour.connect_and_reply(OWN, ahead.entry, ahead)
-    assert neighbour.accepted_records() == {OWN: before}
+    assert neighbour.accepted_records() == {OWN: ahead}
     world.wall_ahead = 0.0
     out = world.tick()
     own = world.node.local_record

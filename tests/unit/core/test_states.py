@@ -53,11 +53,13 @@ class Subject:
         self.world.open_inbound(A)
 
     def ack(self):
+        if self.state is MemberState.LEFT:  # it has restarted
+            self.report()
         if A in self.node.membership.tombstones:
             self.probe_failure()  # draws a nonce
         self.world.receive(self.stream, self.world.ack(A))
 
-    def repeated_ack(self):
+    def repeated_proof(self):
         if self.state is MemberState.ALIVE:  # the second ack overtakes the failure of its probe
             self.probe_failure()
             self.ack()
@@ -68,6 +70,7 @@ class Subject:
             self.world.fail(A, TIMED_OUT)
         else:
             self.ack()
+            self.world.wake_after(3.0)
             self.probe_failure()
             self.ack()
 
@@ -131,7 +134,7 @@ PATHS = {
     MemberState.REJECTED: "report probe_failure",
     MemberState.ALIVE: "reply",
     MemberState.SUSPECT: "reply probe_failure",
-    MemberState.UNREACHABLE: "reply probe_failure repeated_ack",
+    MemberState.UNREACHABLE: "reply probe_failure repeated_proof",
     MemberState.DEAD: "reply probe_failure suspicion_timeout",
     MemberState.REPLACED: "reply probe_failure suspicion_timeout name_taken",
     MemberState.FAILED: "connect_failure",

@@ -29,7 +29,6 @@ from tests.support.core.harness import (
     NodeHarness,
     events_of_type,
     nth_address,
-    requested_peers,
     secret_of,
     sent_lines,
 )
@@ -99,8 +98,7 @@ def test_no_nonce_is_drawn_twice_and_each_has_64_bits():
 def test_a_suspicion_that_begins_at_the_moment_of_drawing_keeps_its_nonce():
     world, relay = with_relay()
     first = fail_a_probe(world, relay)
-    assert requested_peers(world.wake_after(0.2).effects) == [A]
-    assert nonces_sent(world.fail(A, TIMED_OUT), relay) == first
+    assert nonces_sent(world.wake_after(2.5), relay) == first
 
 
 # Suspects.

@@ -90,14 +90,25 @@ def test_a_record_with_another_key_does_not_replace_the_key_of_a_lost_member():
 
 @pytest.mark.parametrize(("ahead_s", "is_accepted"), [(SKEW_S, True), (SKEW_S + 0.001, False)])
 @pytest.mark.parametrize("path", ["relayed", "first-hand"])
-def test_a_record_may_be_ahead_by_the_clock_skew(ahead_s, is_accepted, path):
-    world, relay, _ = with_relay()
+def test_a_candidates_record_may_be_ahead_by_the_clock_skew(ahead_s, is_accepted, path):
+    world = NodeHarness()
+    world.admit(B)
     record = world.record(A, 5, age_s=-ahead_s)
     if path == "relayed":
-        world.receive(relay, record)
+        world.receive(world.open_outbound(B), record)
+        assert (A in world.node._requests) is is_accepted
     else:
         world.connect_and_reply(A, record)
-    assert (world.accepted_records()[A] == record) is is_accepted
+        assert (A in world.accepted_records()) is is_accepted
+
+
+def test_a_member_that_restarts_with_a_fast_clock_and_a_new_key_is_probed_and_updated():
+    world, relay, _ = with_relay()
+    record = world.record(A, 5, age_s=-3600, life=1)
+    world.receive(relay, record)
+    assert world.accepted_records()[A] != record
+    world.reply(A, record)
+    assert world.accepted_records()[A] == record
 
 
 def test_a_record_with_another_key_does_not_hide_the_real_one_in_the_same_batch():

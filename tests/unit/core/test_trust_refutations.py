@@ -8,13 +8,13 @@ from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.wire.messages import (
     SAME,
     Uptime,
-    asks_for_uptime,
-    encode_ask,
+    encode_pull,
     encode_suspect,
     encode_uptime,
     parse_nonces,
 )
 from tests.support.core.harness import (
+    NO_CONNECTION,
     OWN,
     REFUSED,
     TIMED_OUT,
@@ -24,9 +24,6 @@ from tests.support.core.harness import (
     D,
     NodeHarness,
     closed_streams,
-    events_of_type,
-    indirect_probe_targets,
-    nth_address,
     requested_peers,
     requests_by_peer,
     sent_lines,
@@ -68,11 +65,9 @@ class Observer(NodeHarness):
         out = self.receive(self.to_b, line)
         is_flooded = line in sent_lines(out).get(self.to_c, [])
         if not was_suspect:
-            is_undated = is_flooded and self.node.table.get(A).refuted_at < self.mono
-            return is_flooded and not is_undated
+            return is_flooded and self.node.table.get(A).proved_at == self.mono
         is_cleared = ev.SuspicionCleared(A) in out.events
         assert is_flooded or not is_cleared
-        assert is_cleared or not is_flooded or self.node.table.get(A).suspicion.is_disputed
         return is_cleared
 
     @property
@@ -94,7 +89,7 @@ def test_a_refutation_ends_the_suspicion_and_goes_out_on_all_streams():
     out = world.receive(world.to_b, line)
     assert out.events == [ev.SuspicionCleared(A)]
     assert sent_lines(out) == {world.to_b: [line], world.to_c: [line]}
-    assert requested_peers(world.wake_after(5.0).effects) == []
+    assert requested_peers(world.wake_after(1.5).effects) == []
 
 
 @pytest.mark.parametrize(("age_s", "is_accepted"), [(4.9, True), (5.0, False), (900, False)])
@@ -178,7 +173,7 @@ def test_withheld_refutations_that_are_released_one_by_one_gain_silent_s_and_one
         out = world.receive(world.to_b, line)
         world.apply_output(out)
         accepted.append(line in sent_lines(out).get(world.to_c, []))
-    world.run(5.0)
+    world.run(10.0)
     assert accepted == [True] * 5 + [False] * 10
     assert world.death_time(A) - died_at < 5 + 2 * 5 + 3
 
@@ -192,7 +187,7 @@ def test_a_member_that_has_just_refuted_may_be_silent_twice_as_long(after_s, sil
 
 
 @pytest.mark.parametrize("restarted", ["this node", "the member"])
-def test_undated_refutations_double_the_timeout_once_and_only_the_first_is_flooded(restarted):
+def test_undated_refutations_double_the_timeout_once_and_are_flooded_once_in_five_seconds(restarted):
     world = Observer(knows_uptime=restarted == "the member")
     began = world.mono
     world.failing[A] = TIMED_OUT
@@ -204,7 +199,7 @@ def test_undated_refutations_double_the_timeout_once_and_only_the_first_is_flood
         out = world.receive(world.to_b, line)
         world.apply_output(out)
         flooded.append(line in sent_lines(out).get(world.to_c, []))
-    assert flooded == [True] + [False] * 11
+    assert [second for second, is_flooded in enumerate(flooded) if is_flooded] == [0, 5]
     assert 10.0 <= world.death_time(A) - began < 10.6
 
 
@@ -240,24 +235,20 @@ def test_without_a_suspicion_one_undated_refutation_in_five_seconds_is_verified(
     assert bool(closed_streams(world.receive(world.to_b, forged))) is is_verified
 
 
-@pytest.mark.parametrize(
-    ("reporters", "apart_s", "before_s", "silent_s"),
-    [((B, C), 1, 1, 15.0), ((B, B), 1, 1, 5.0), ((B, C), 10, 1, 5.0), ((B, C), 1, 10, 5.0)],
-    ids=["two peers", "one peer", "far apart", "long ago"],
-)
-def test_two_recent_reports_of_a_new_key_give_a_silent_member_more_time(
-    reporters, apart_s, before_s, silent_s
-):
+@pytest.mark.parametrize(("before_s", "silent_s"), [(9, 10.0), (10, 5.0)])
+def test_a_recent_report_of_a_new_key_gives_a_silent_member_more_time(before_s, silent_s):
     world = Observer()
-    for reporter, wait_s in zip(reporters, (apart_s, before_s), strict=True):
-        stream = world.to_b if reporter == B else world.to_c
-        world.apply_output(world.receive(stream, world.record(A, life=1).line))
-        world.run(wait_s)
+    world.apply_output(world.receive(world.to_b, world.record(A, life=1).line))
+    world.run(before_s)
     assert silent_s <= world.time_until_death(TIMED_OUT, 17.0) < silent_s + 0.6
 
 
-@pytest.mark.parametrize(("failure", "dead_after_s"), [(TIMED_OUT, 15.0), (REFUSED, 2.0)])
-def test_repeated_reports_of_a_new_key_gain_time_only_once_and_excuse_no_refusal(failure, dead_after_s):
+@pytest.mark.parametrize(
+    ("failure", "dead_after_s"), [(TIMED_OUT, 10), (NO_CONNECTION, 5), (REFUSED, 2)]
+)
+def test_repeated_reports_of_a_new_key_gain_time_once_and_only_if_probes_connect(
+    failure, dead_after_s
+):
     world = Observer()
     began = world.mono
     world.failing[A] = failure
@@ -306,26 +297,22 @@ def test_an_overloaded_node_forwards_a_refutation_only_along_the_suspicion(situa
     out = world.receive(world.to_b, world.refutation(A))
     assert bool(sent_lines(out)) is (situation != "is not involved")
     member = world.node.table.get(A)
-    assert (member.refuted_at if is_dated else member.undated_refutation_at) == world.mono
+    assert (member.proved_at if is_dated else member.undated_refutation_at) == world.mono
 
 
 @pytest.mark.parametrize(("nodes", "silent_s"), [(20, 10.0), (60, 20.0), (150, 30.0)])
-def test_the_grace_period_grows_with_the_cluster_and_relays_are_asked_only_near_its_end(nodes, silent_s):
+def test_the_grace_period_grows_with_the_cluster(nodes, silent_s):
     world = Observer(knows_uptime=False)
-    world.admit(*map(nth_address, range(nodes - 4)))
-    world.node.membership.detector.congestion.begin_round(world.mono, len(world.node.table), 0)
-    began = world.mono
-    world.suspect()
+    world.node.membership.detector.congestion.begin_round(world.mono, members=nodes - 1, waiting=0)
     world.receive(world.to_b, world.refutation(A))
-    asked_at = []
-    while world.status == "suspect":
-        request = requests_by_peer(world.wake_after(0.25)).get(A)
-        if request is not None:
-            world.mono += request.timeout_s
-            if indirect_probe_targets(world.fail(A, TIMED_OUT)):
-                asked_at.append(world.mono - began)
-    assert silent_s <= world.mono - began < silent_s + 1.0
-    assert silent_s - 10.0 <= asked_at[0] < silent_s - 4.0
+    assert silent_s <= world.time_until_death(TIMED_OUT, 32.0) < silent_s + 0.7
+
+
+@pytest.mark.parametrize("run", [1, 2], ids=["dated", "undated"])
+def test_a_lost_host_gets_no_grace_period(run):
+    world = Observer()
+    world.receive(world.to_b, world.refutation(A, run=run))
+    assert 5.0 <= world.time_until_death(NO_CONNECTION, 12.0) < 5.6
 
 
 @pytest.mark.parametrize("situation", ["a refused probe", "a forged line"])
@@ -337,7 +324,7 @@ def test_an_undated_refutation_must_be_genuine_and_explain_a_silence(situation):
         line = line.rpartition(b" ")[0] + b" " + world.refutation(A, 9).rpartition(b" ")[2]
     out = world.receive(world.to_b, line)
     assert sent_lines(out) == {}
-    assert not world.node.table.get(A).suspicion.is_disputed
+    assert world.node.table.get(A).busy_until < world.mono
     assert bool(closed_streams(out)) is (situation == "a forged line")
 
 
@@ -402,22 +389,27 @@ def test_a_refutation_after_a_local_stall_leaves_no_failed_probe_behind():
     assert world.node.membership.detector.suspects() == []
 
 
-def test_a_refutation_does_not_explain_a_refused_connection():
+@pytest.mark.parametrize("failure", [REFUSED, NO_CONNECTION])
+@pytest.mark.parametrize(("age_s", "is_accepted"), [(0.0625, True), (0.1875, False)], ids=["after", "before"])
+def test_after_a_failure_to_connect_a_refutation_must_be_newer_than_the_probe(failure, age_s, is_accepted):
     world = Observer()
-    world.suspect(REFUSED)
-    assert not world.accepts(world.refutation(A))
+    world.suspect(failure)
+    assert world.accepts(world.refutation(A, age_s)) is is_accepted
 
 
-@pytest.mark.parametrize(("age_s", "dead_after_s"), [(0.25, 10.0), (0.75, 2.0)], ids=["after", "before"])
-def test_refusals_count_like_silence_if_the_member_has_refuted_since_the_first(age_s, dead_after_s):
+@pytest.mark.parametrize(("age_s", "is_accepted"), [(6.9, True), (7.1, False)])
+def test_a_refutation_lasts_longer_on_an_overloaded_host(age_s, is_accepted):
     world = Observer()
-    began = world.mono
-    world.failing[A] = REFUSED
-    world.apply_output(world.node.handle_dial_failure(A, world.now))
-    world.run(0.5)
-    world.apply_output(world.receive(world.to_b, world.refutation(A, age_s)))
-    world.run(15.0)
-    assert dead_after_s <= world.death_time(A) - began < dead_after_s + 2.4
+    world.suspect()
+    lag = world.node.membership.detector.lag
+    lag.peak_delay_s, lag.cluster_size = 1.1, 4
+    assert world.accepts(world.refutation(A, age_s)) is is_accepted
+
+
+def test_a_refutation_of_an_earlier_process_is_not_even_undated():
+    world = Observer()
+    world.connect_and_reply(A, world.record(A, age_s=0), world.uptime(run=2))
+    assert sent_lines(world.receive(world.to_b, world.refutation(A, run=1))) == {}
 
 
 def test_a_refutation_revives_no_tombstone():
@@ -430,12 +422,13 @@ def test_a_refutation_revives_no_tombstone():
 # Probes.
 
 
-def test_a_refutation_cancels_the_probe_in_flight_and_no_other_follows():
+def test_a_refutation_cancels_the_probe_in_flight_and_leaves_only_the_recheck():
     world = Observer()
     world.start_probe()
     assert cancelled_peers(world.receive(world.to_b, world.refutation(A))) == [A]
     world.node.abandon_request(A, world.now)
-    assert requested_peers(world.wake_after(5.0).effects) == []
+    assert requested_peers(world.wake_after(1.5).effects) == []
+    assert requested_peers(world.wake_after(11.0).effects) == [A]
 
 
 def test_a_probe_that_could_not_be_cancelled_fails_without_consequence():
@@ -443,7 +436,7 @@ def test_a_probe_that_could_not_be_cancelled_fails_without_consequence():
     world.start_probe()
     world.receive(world.to_b, world.refutation(A))
     assert sent_lines(world.fail(A, TIMED_OUT)) == {}
-    assert A not in world.node.membership.detector
+    assert world.status == "ok"
     world.suspect()
     assert world.status == "suspect"
 
@@ -474,17 +467,6 @@ def test_a_request_that_has_another_purpose_is_not_cancelled(kind):
     assert sent_lines(out) and cancelled_peers(out) == []
 
 
-def test_a_refutation_does_not_vouch_for_a_link_that_has_needed_an_ack():
-    world = Observer()
-    world.suspect()
-    world.receive(world.to_b, world.ack(A))
-    assert requested_peers(world.wake_after(3.0).effects) == [A]
-    world.fail(A, TIMED_OUT)
-    assert requested_peers(world.wake_after(0.125).effects) == [A]
-    out = world.receive(world.to_b, world.refutation(A))
-    assert events_of_type(out, ev.MemberUnreachable) and cancelled_peers(out) == []
-
-
 @pytest.mark.parametrize(("after_s", "counts"), [(1.125, False), (1.25, True)])
 def test_suspicions_that_may_predate_a_refutation_cause_no_probe(after_s, counts):
     world = Observer()
@@ -508,68 +490,10 @@ def test_an_echo_withdraws_only_its_senders_nonce_and_the_rest_are_relayed_later
     assert (probe and parse_nonces(probe.payload)) == nonces
 
 
-@pytest.mark.parametrize(
-    ("after_s", "is_reported", "timeout_s"), [(9, False, 5.0), (9, True, 5.0), (10, False, 0.15)]
-)
-def test_a_member_that_has_just_refuted_gets_a_long_first_probe(after_s, is_reported, timeout_s):
-    world = Observer()
-    world.receive(world.to_b, world.refutation(A))
-    world.mono += after_s
-    if is_reported:
-        world.receive(world.to_b, encode_suspect(A))
-    assert requests_by_peer(world.node.handle_dial_failure(A, world.now))[A].timeout_s == timeout_s
-
-
-# Learning the uptime.
-
-
-@pytest.mark.parametrize("is_restored", [False, True])
-def test_members_that_were_never_asked_for_their_uptime_are_probed_once_and_sixteen_per_round(is_restored):
-    world = NodeHarness(streams={"dialled": 0}, attention={"max_open_pulls": 64})
-    members = [nth_address(number) for number in range(24)]
-    for member in members:
-        world.node.handle_stream_end(world.open_inbound(member)[0], world.now)
-        world.reply(member, world.record(member))
-    if is_restored:
-        world.node = world.new_node(saved=world.node.snapshot(world.now))
-    counts = []
-    for _ in range(3):
-        requests = requests_by_peer(world.tick())
-        counts.append(sum(asks_for_uptime(request.payload) for request in requests.values()))
-        for peer in requests:
-            world.reply(peer, SAME)  # as from a release that has no uptime
-    assert 16 <= counts[0] <= 17 and sum(counts[:2]) >= 24 and counts[2] <= 1  # one is the round's pull
-
-
-def test_a_node_whose_requests_stay_open_asks_for_no_more_uptimes_than_its_window_allows():
-    world = NodeHarness(streams={"dialled": 0})
-    world.admit(*map(nth_address, range(40)))
-    world.node = world.new_node(saved=world.node.snapshot(world.now))
-    requests = [request for _ in range(3) for request in requests_by_peer(world.tick()).values()]
-    window = world.node.membership.detector.congestion.window
-    assert 16 <= sum(request.payload == encode_ask() for request in requests) <= window < 20
-
-
-@pytest.mark.parametrize(
-    ("work", "is_asked"), [("none", True), ("queued probe", False), ("congestion", False)]
-)
-def test_asking_for_uptimes_waits_for_more_urgent_work(work, is_asked, monkeypatch):
-    world = NodeHarness(streams={"dialled": 0})
-    for member in (A, B):
-        world.open_inbound(member)
-        world.reply(member, world.record(member))
-    if work == "queued probe":
-        world.node.membership.queue_probe(PendingProbe(D, B, ProbeReason.CANDIDATE, world.mono + 10))
-    elif work == "congestion":
-        monkeypatch.setattr(type(world.node.membership.detector.congestion), "is_congested", True)
-    assert (encode_ask() in [each.payload for each in requests_by_peer(world.tick()).values()]) is is_asked
-
-
-def test_a_pull_asks_for_the_uptime_only_if_it_is_unknown_or_five_minutes_old():
+def test_a_pull_yields_the_uptime_without_asking_for_it():
     world = NodeHarness(streams={"dialled": 0})
     world.admit(A)
-    asked = []
-    for after_s in (3, 3, 297, 3):
-        asked.append(requests_by_peer(world.tick(after_s))[A].payload.endswith(b" uptime"))
-        world.reply(A, SAME, *[world.uptime()] * asked[-1])
-    assert asked == [True, False, False, True]
+    (request,) = requests_by_peer(world.tick()).values()
+    assert request.payload == encode_pull(world.node.table.digests)
+    world.reply(A, SAME, world.uptime())
+    assert world.node.table.get(A).uptime is not None

@@ -1,4 +1,4 @@
-"""The congestion window, the allowance, and what a node does when its requests are shed."""
+"""The congestion window, and what a node does when its requests are shed."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from gossip.core.detection.congestion import CongestionControl
+from gossip.core.detection.local_lag import LocalLag
 from gossip.core.events import CandidateRefused, MemberBlacklisted, MemberSuspected
 from gossip.core.settings import LiveSettings, Settings
 from gossip.core.wire.address import Address
@@ -30,7 +31,7 @@ PEERS = [nth_address(number) for number in range(10)]
 
 
 def control_with_best_rtt(rtt_s: float) -> CongestionControl:
-    control = CongestionControl(LiveSettings(Settings()), Random(1))
+    control = CongestionControl(LiveSettings(Settings()), Random(1), LocalLag())
     control.begin_round(0.0, members=100, waiting=99)
     for peer in PEERS:
         control.observe_reply(peer, 0.0, rtt_s)
@@ -55,7 +56,6 @@ def test_the_window_follows_queueing_delay_and_ignores_distance() -> None:
     for peer, queued_s in zip(PEERS, cycle((0.7, 0.85, 1.0))):
         now = reply_in_turn(control, [peer], queued_s, now)
     assert control.window < 0.1
-    assert control.allowance_s == 0
     control.mark_probe_started(now)
     assert now + 1 < control.next_probe_at([]) <= now + 15
     assert [control.try_pull() for _ in range(20)].count(True) == 2
@@ -88,37 +88,25 @@ def test_one_slow_host_does_not_shrink_the_window() -> None:
 
 
 def test_requests_that_hang_occupy_the_window_only_briefly() -> None:
-    control = CongestionControl(LiveSettings(Settings()), Random(1))
+    control = CongestionControl(LiveSettings(Settings()), Random(1), LocalLag())
     assert control.next_probe_at([10.0] * 15) == -inf
     assert control.next_probe_at([10.0] * 16) == 11.0
 
 
-def test_the_allowance_needs_repeated_lag_and_is_bounded_and_fades() -> None:
-    control = control_with_best_rtt(0.001)
-    control.observe_timer_lag(5.0, 10.0)  # one pause holds up both timers
-    control.observe_timer_lag(4.0, 10.001)
-    assert control.allowance_s == 0
-    control.observe_timer_lag(0.9, 13.0)
-    assert control.allowance_s == 25
-    for second in range(14, 140):
-        control.observe_timer_lag(0.001, second)
-    assert control.allowance_s == 0
-
-
 def test_shed_requests_do_not_erase_the_measured_local_delay() -> None:
     world = NodeHarness(tls=TLS)
-    congestion = world.node.membership.detector.congestion
+    lag = world.node.membership.detector.lag
     for _ in range(6):
         world.mono += 1
-        congestion.observe_timer_lag(0.3, world.mono)
-    before_s = congestion.allowance_s
+        lag.observe(0.3, world.mono)
+    before_s = lag.allowance_s
     for _ in range(10):
         for peer in PEERS[:5]:
             world.node.connect(peer, world.now)
             world.fail(peer, SHED)
         world.mono += 1
-        congestion.observe_timer_lag(0.3, world.mono)
-    assert congestion.allowance_s == pytest.approx(before_s)
+        lag.observe(0.3, world.mono)
+    assert lag.allowance_s == pytest.approx(before_s)
 
 
 def test_the_round_trip_times_of_hosts_that_have_left_are_forgotten() -> None:
@@ -189,25 +177,22 @@ def test_a_member_that_sheds_does_not_delay_the_death_of_another() -> None:
     assert world.blacklisted() == {B: "timeout"}
 
 
-def test_an_overloaded_node_begins_few_probes_at_a_time_but_finds_every_death():
+def test_an_overloaded_node_spreads_its_first_probes_and_finds_all_deaths_within_one_allowance():
     world = NodeHarness(tls=TLS, streams={"dialled": 0})
     world.admit(*PEERS)
     world.tick()
     world.reply_to_all()
-    congestion = world.node.membership.detector.congestion
+    lag = world.node.membership.detector.lag
     for _ in range(6):
         world.mono += 0.1
-        congestion.observe_timer_lag(0.5, world.mono)
-    outs = [world.node.handle_dial_failure(peer, world.now) for peer in PEERS]
-    began = world.mono
+        lag.observe(0.5, world.mono)
+    began, allowance_s = world.mono, lag.allowance_s
     world.failing = dict.fromkeys(PEERS, TIMED_OUT)
-    world.requests.clear()
-    spread_s = congestion.allowance_s / 2
-    for out in outs:
-        world.apply_output(out)
-    world.run(90)
-    probed = {each.peer for at, each in world.requests if each.purpose == "check" and at < began + spread_s}
-    assert 2 <= len(probed) <= 4
+    for peer in PEERS:
+        world.apply_output(world.node.handle_dial_failure(peer, world.now))
+    world.run(allowance_s / 10)
+    assert len(world.requests) < len(PEERS) / 2
+    world.run(began + 5 + 2 * allowance_s - world.mono)
     assert set(world.blacklisted()) == set(PEERS)
 
 
@@ -246,10 +231,10 @@ def test_invented_candidates_do_not_multiply_the_allowance(failure: RequestFailu
     world = world_with_candidates([nth_address(number) for number in range(600)], failure)
     world.run(10)
     world.tick(0)
-    congestion = world.node.membership.detector.congestion
+    lag = world.node.membership.detector.lag
     for second in range(2):
-        congestion.observe_timer_lag(0.05, world.mono + 1 + second)
-    assert 0 < congestion.allowance_s < 0.5
+        lag.observe(0.05, world.mono + 1 + second)
+    assert 0 < lag.allowance_s < 0.5
 
 
 def test_nodes_probe_the_same_candidates_in_different_orders() -> None:

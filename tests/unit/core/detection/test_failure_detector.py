@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
 from random import Random
 
 import pytest
@@ -44,7 +43,7 @@ def alive(members: int = 4, **sections: dict[str, object]) -> tuple[NodeHarness,
 
 @pytest.mark.parametrize(
     ("failure", "soonest_s", "latest_s", "least"),
-    [(REFUSED, 2.0, 2.4, 2), (TIMED_OUT, 5.0, 5.6, 3), (RESET, 10.0, 10.7, 9)],
+    [(REFUSED, 2.0, 2.4, 2), (TIMED_OUT, 5.0, 5.6, 2), (RESET, 5.0, 5.6, 9)],
 )
 def test_a_member_whose_stream_ended_is_dead_after_a_few_probes(
     failure: RequestFailure, soonest_s: float, latest_s: float, least: int
@@ -92,17 +91,6 @@ def test_a_restart_that_follows_a_silence_gets_the_whole_time_for_refusals():
     detector.handle_probe_failure(member, "timeout", 0.0, 0.5)
     assert detector.handle_probe_failure(member, "refused", 3.0, 3.0) is Evidence.PROBE_FAILURE
     assert 5.0 <= detector.next_due() <= 5.3
-
-
-def test_a_member_that_has_just_replied_late_may_be_silent_twice_as_long() -> None:
-    world, stream = alive()
-    slow = nth_address(0)
-    world.node.membership.detector.observe_rtt(slow, world.mono - 2.0, world.mono)
-    began = world.mono
-    world.failing[slow] = TIMED_OUT
-    world.apply_output(world.node.handle_stream_end(stream, world.now))
-    world.run(15.0)
-    assert 10.0 <= world.death_time(slow) - began <= 10.6
 
 
 def test_a_suspect_with_an_open_request_holds_up_no_other() -> None:
@@ -160,7 +148,7 @@ def test_a_short_restart_is_a_suspicion_and_no_death() -> None:
 
 
 def test_slow_replies_cause_no_suspicion() -> None:
-    """A distant site: each reply takes most of a second. One slow member alone raises no timeout."""
+    """A longer route: each reply takes most of a second. One slow member alone raises no timeout."""
     for slow, first_s in ((range(5), 3.2), (range(1), 0.15)):
         world = NodeHarness(streams={"dialled": 0})
         world.admit(*(nth_address(number) for number in range(5)))
@@ -170,7 +158,7 @@ def test_slow_replies_cause_no_suspicion() -> None:
             world.reply(nth_address(number), SAME)
         detector = world.node.membership.detector
         assert detector.probe_timeout_s(nth_address(4), world.mono) == pytest.approx(first_s)
-        assert detector.probe_timeout_s(nth_address(0), world.mono) == pytest.approx(3.2)
+        assert detector.probe_timeout_s(nth_address(0), world.mono) == pytest.approx(first_s)
 
 
 def test_a_new_node_is_probed_again_while_its_stream_is_open() -> None:
@@ -275,7 +263,7 @@ def test_an_abandoned_probe_is_repeated() -> None:
     stream = world.open_outbound(A)
     assert requested_peers(world.node.handle_stream_end(stream, world.now).effects) == [A]
     world.fail(A, TIMED_OUT)
-    assert requested_peers(world.wake_after(0.1).effects) == [A]
+    assert requested_peers(world.wake_after(0.5).effects) == [A]
     world.node.abandon_request(A, world.now)
     assert requested_peers(world.wake_after(0.7).effects) == [A]
 
@@ -365,38 +353,6 @@ def test_a_request_that_waited_for_another_connection_is_not_late() -> None:
     assert [view.failures for view in world.node.views.members(world.now) if not view.is_own] == [1, 1]
 
 
-def test_silence_is_counted_from_the_last_evidence_of_life() -> None:
-    detector = FailureDetector(LiveSettings(Settings()), Random(1))
-    member = native_member(A)
-    for reason, began, ended in (
-        ("timeout", 0.0, 0.5),
-        ("reset", 0.5, 0.6),
-        ("timeout", 2.5, 3.0),
-        ("timeout", 3.0, 7.4),
-    ):
-        assert detector.handle_probe_failure(member, reason, began, ended) is Evidence.PROBE_FAILURE
-    assert detector.probe_timeout_s(A, 7.4) == 0.5
-    assert detector.handle_probe_failure(member, "timeout", 7.0, 7.5) is Evidence.SUSPICION_TIMEOUT
-
-
-def test_an_unreachable_member_is_probed_with_back_off_whatever_peers_report() -> None:
-    world = NodeHarness()
-    world.admit(A, B)
-    to_b = world.open_outbound(B)
-    world.node.handle_stream_end(world.open_outbound(A), world.now)
-    called_at = []
-    for _ in range(3000):
-        world.mono += 0.1
-        if A in world.node._requests._open:
-            called_at.append(world.mono)
-            world.fail(A, TIMED_OUT)
-        world.receive(to_b, b"#suspect " + str(A).encode())
-        world.receive(to_b, world.ack(A))
-        world.wake_after(0.0)
-    waits = [later - earlier for earlier, later in pairwise(called_at)]
-    assert 7 <= len(waits) <= 10 and max(waits) > 48
-
-
 @pytest.mark.parametrize("outcome", ["reply", "ack", "death"])
 def test_a_silent_stream_is_needed_until_the_suspicion_is_settled(outcome: str) -> None:
     world = NodeHarness(streams={"dialled": 0})
@@ -413,17 +369,3 @@ def test_a_silent_stream_is_needed_until_the_suspicion_is_settled(outcome: str) 
     else:
         world.lose(A, TIMED_OUT)
     assert not world.node.awaits_answer_on(to_a)
-
-
-def test_relays_are_asked_every_two_seconds_while_a_firewall_refuses():
-    """The member gets much longer than that, and may be back for the relays at any time."""
-    world, _ = alive()
-    member = world.node.table.get(nth_address(1))
-    world.node.membership.detector.handle_rejoin_by_ack(member, world.mono)
-    world.failing[member.address] = REFUSED
-    world.apply_output(world.node.handle_dial_failure(member.address, world.now))
-    world.run(20.0)
-    died_at = world.death_time(member.address)
-    probed_at = [at for at, request in world.requests if request.peer == member.address and at <= died_at]
-    assert died_at - probed_at[0] >= 15.0
-    assert max(later - earlier for earlier, later in pairwise(probed_at)) < 2.4

@@ -43,3 +43,10 @@ def test_old_histories_are_dropped():
     assert [len(detector.expire(now)) for now in (61, 62, 400, 1000)] == [0, 1, 0, 0]
     assert changes(detector, 1001, 1002, 1003) == [0, 0, 3]
     assert [len(detector.expire(now)) for now in (1062, 1063)] == [0, 1]
+
+
+def test_a_silence_is_a_transition_once_a_third_of_the_last_minute_was_silent():
+    detector = FlapDetector()
+    assert [detector.observe_silence(A, 7.0, now) for now in (10, 20, 30, 40)] == [False, False, True, True]
+    assert not detector.observe_silence(B, 7.0, 40)
+    assert not detector.observe_silence(A, 7.0, 90)

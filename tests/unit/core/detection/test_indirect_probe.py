@@ -44,16 +44,14 @@ def relayed_nonces(world: NodeHarness, stream: int, *lines: bytes) -> dict[int, 
     return {to: [parse_nonces(line) for line in said[to] if line.startswith(SUSPECT)] for to in said}
 
 
-def test_each_failed_probe_sends_the_same_nonce_on_all_streams_until_an_ack() -> None:
+def test_a_prober_repeats_one_nonce_until_an_ack_and_draws_another_for_the_recheck() -> None:
     world = NodeHarness()
     world.admit(A, B)
     to_a, to_b = world.open_outbound(A), world.open_outbound(B)
     assert requests_by_peer(world.node.handle_stream_end(to_a, world.now))[A].timeout_s == 0.15
-    questions = []
-    for _ in range(2):
-        world.mono += 0.15
-        questions += sent_lines(world.fail(A, TIMED_OUT))[to_b]
-        assert requested_peers(world.wake_after(0.1).effects) == [A]  # the next probe
+    questions = sent_lines(world.fail(A, TIMED_OUT))[to_b]
+    assert requested_peers(world.wake_after(0.5).effects) == [A]  # the next probe
+    questions += sent_lines(world.wake_after(2.0))[to_b]
     world.mono += 0.01
     world.receive(to_b, world.ack(A))
     late_failure = world.fail(A, TIMED_OUT)  # that probe began earlier
@@ -86,15 +84,15 @@ def test_a_relay_probes_once_for_all_and_returns_each_ack_to_its_prober() -> Non
     assert sent_lines(world.receive(to_a, late)) == {}  # nobody wants it twice
 
 
-def test_an_ack_of_the_relays_own_nonce_ends_its_suspicion_without_a_request() -> None:
+def test_an_ack_of_the_relays_own_nonce_settles_its_suspicion_without_a_request() -> None:
     world = NodeHarness()
     world.admit(A, B)
     to_a, to_b = world.open_outbound(A), world.open_outbound(B)
     world.receive(to_b, encode_suspect(A, [b"1"]))
     world.receive(to_a, world.ack(A, nonces=[b"1"]))  # which B may have had for long
-    assert A in world.node.membership.detector
+    assert world.node.membership.detector.is_in_doubt(A)
     world.receive(to_a, world.ack(A))
-    assert A not in world.node.membership.detector
+    assert not world.node.membership.detector.is_in_doubt(A)
 
 
 def test_a_target_acks_nonces_at_a_bounded_rate() -> None:

@@ -45,7 +45,7 @@ def test_two_accusers_get_one_refutation_that_another_node_accepts():
     world.mono += 20.0
     observer.mono += 20.0
     observer.node.handle_dial_failure(OWN, observer.now)
-    assert OWN in observer.node.membership.detector
+    assert observer.node.membership.detector.is_in_doubt(OWN)
 
     assert not world.refutes(world.to_a)
     sent = sent_lines(world.receive(world.to_b, ACCUSATION))
@@ -53,7 +53,7 @@ def test_two_accusers_get_one_refutation_that_another_node_accepts():
     assert sent[world.to_b][0] == line  # before the ack
     assert parse_refutation(line).uptime.ms == 20_000
     observer.receive(observer.open_outbound(A), line)
-    assert OWN not in observer.node.membership.detector
+    assert not observer.node.membership.detector.is_in_doubt(OWN)
 
 
 @pytest.mark.parametrize(("late_s", "refutes"), [(2.5, False), (2.75, True)])
@@ -144,17 +144,18 @@ def test_a_late_timer_earns_one_refutation_beyond_the_budget(late_s, free):
     assert sum(world.refutes_both_after(1) for _ in range(3)) == free
 
 
-@pytest.mark.parametrize("kind", ["ask", "pull in sync", "pull that differs"])
-@pytest.mark.parametrize("wants_uptime", [False, True])
-def test_a_reply_ends_with_the_uptime_only_on_request(kind, wants_uptime):
+@pytest.mark.parametrize("kind", ["ask", "ask without the field", "pull in sync", "pull that differs"])
+def test_the_reply_to_a_pull_ends_with_the_uptime_and_that_to_a_probe_on_request(kind):
     world = Accused()
     world.mono += 1.5
-    digests = world.node.table.digests if kind == "pull in sync" else [1] * BUCKETS
-    request = encode_pull(digests, wants_uptime=wants_uptime)
-    if kind == "ask":
-        request = encode_ask() if wants_uptime else b"#ask"
+    request = {
+        "ask": encode_ask(),
+        "ask without the field": b"#ask",
+        "pull in sync": encode_pull(world.node.table.digests),
+        "pull that differs": encode_pull([1] * BUCKETS),
+    }[kind]
     uptime = find_uptime(world.node.reply_to(A.host, request, world.now))
-    assert (uptime and uptime.ms) == (1500 if wants_uptime else None)
+    assert (uptime and uptime.ms) == (None if request == b"#ask" else 1500)
 
 
 def test_the_run_changes_with_a_restart_and_not_with_a_new_record():

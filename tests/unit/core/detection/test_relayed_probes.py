@@ -98,6 +98,7 @@ def test_a_relay_whose_own_probes_fail_leaves_the_nonce_to_their_schedule(has_ac
     world.fail(A)
     if has_acked:
         world.receive(stream, world.ack(A))
+        world.mono += 1.25
     assert not is_relayed(world, stream)
     assert world.node._indirect_probes.next_due() == float("inf")
 
@@ -125,3 +126,19 @@ def test_a_relay_with_a_stream_marks_its_line_so_that_it_accuses_nobody():
     to_a = world.open_outbound(A)
     (line,) = sent_lines(world.receive(stream, encode_suspect(A, [b"17"])))[to_a]
     assert is_relayed_probe(line)
+
+
+def test_a_relay_sends_no_probe_to_a_member_that_is_shedding():
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(A, B)
+    world.node.membership.detector.congestion.excuse_shed(A, world.mono, world.mono, members_on_host=1)
+    assert not is_relayed(world, world.open_inbound(B)[0])
+
+
+def test_members_in_one_ipv6_subnet_have_their_own_budgets():
+    liar, honest = Address("fd00::1", 5001), Address("fd00::2", 5001)
+    world, _ = relay_with(liar, honest)
+    from_liar = world.open_inbound(liar)[0]
+    assert [is_relayed(world, from_liar) for _ in range(7)] == [True] * 6 + [False]
+    world.node.handle_stream_end(from_liar, world.now)
+    assert is_relayed(world, world.open_inbound(honest)[0])

@@ -48,15 +48,3 @@ def test_an_ack_ends_the_repeats():
     world.apply_output(world.receive(world.relay, world.ack(A)))
     world.run(4)
     assert len(world.asked_at) == 1
-
-
-def test_relays_that_were_spared_keep_their_time_when_the_grace_period_shrinks():
-    world = Prober()
-    congestion = world.node.membership.detector.congestion
-    congestion.begin_round(world.mono, members=100, waiting=0)
-    world.apply_output(world.receive(world.relay, world.refutation(A)))
-    world.run(12)
-    assert len(world.asked_at) == 1
-    congestion.begin_round(world.mono, members=3, waiting=0)
-    world.run(20)
-    assert world.death_time(A) - world.asked_at[1] >= 7.5

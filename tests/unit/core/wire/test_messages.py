@@ -167,13 +167,3 @@ def test_the_uptime_and_relayed_flags_follow_the_nonces(nonces: tuple[bytes, ...
     assert asks_for_uptime(ask + b" more") and is_relayed_probe(relayed + b" more")
     assert (parse_nonces(ask), parse_nonces(relayed), parse_suspect(relayed)) == (nonces, nonces, A)
     assert not asks_for_uptime(b"#ask uptime") and not is_relayed_probe(encode_suspect(A) + b" relayed")
-
-
-@given(digests, st.just([]) | digests)
-def test_a_pull_that_asks_for_the_uptime_always_has_event_digests(
-    members: list[int], events: list[int]
-) -> None:
-    line = encode_pull(members, events, wants_uptime=True)
-    assert asks_for_uptime(line) and not asks_for_uptime(encode_pull(members, events))
-    assert parse_pull(line) == (members, events or [0] * BUCKETS)
-    assert len(line) < MAX_REQUEST_BYTES

@@ -1,0 +1,126 @@
+"""Each term of the verdict, with and without its reason."""
+
+from math import inf
+from random import Random
+
+import pytest
+
+from gossip.core.detection.failure_detector import FailureDetector
+from gossip.core.settings import LiveSettings, Settings
+from gossip.core.states import Evidence
+from tests.support.core.harness import A, B, native_member
+
+FROZEN = ("timeout", True)
+LOST = ("timeout", False)
+STOPPED = ("refused", False)
+
+
+class Detector(FailureDetector):
+    """A detector with the one member A."""
+
+    def __init__(self):
+        super().__init__(LiveSettings(Settings()), Random(1))
+        self.member = native_member(A)
+
+    def fail(self, failure, began, now):
+        reason, has_connected = failure
+        return self.handle_probe_failure(self.member, reason, began, now, has_connected=has_connected)
+
+    def find_verdict(self, failure, began):
+        """Let a probe fail every 1/8 s from `began` on, and return the time of the verdict."""
+        times = (began + step / 8 for step in range(800))
+        return next((at for at in times if self.fail(failure, at, at) is Evidence.SUSPICION_TIMEOUT), inf)
+
+    def become_unreachable(self, failure):
+        """Let a probe and its recheck fail, each followed by an ack. The second ack arrives at 3 s."""
+        for at in (0.0, 3.0):
+            self.fail(failure, at, at)
+            self.handle_proof_of_life(self.member, Evidence.ACK, at)
+
+
+@pytest.mark.parametrize(
+    ("first_probe_s", "accused_at", "dead_at"),
+    [(0.125, None, 5.125), (2.0, None, 7.0), (2.0, 0.5, 5.5), (5.0, 0.5, 7.0)],
+)
+def test_silence_counts_from_the_indirect_probe_or_an_accusation_but_relays_get_two_seconds(
+    first_probe_s, accused_at, dead_at
+):
+    detector = Detector()
+    if accused_at is not None:
+        detector.handle_accusation(detector.member, B, accused_at)
+    detector.fail(FROZEN, 0.0, first_probe_s)
+    assert detector.probe_timeout_s(A, dead_at - 1.0) == 1.0
+    assert detector.find_verdict(FROZEN, first_probe_s) == dead_at
+
+
+@pytest.mark.parametrize(("failure", "dead_at"), [(FROZEN, 7.0), (LOST, 7.0), (STOPPED, 2.0)])
+def test_local_lag_extends_a_silence_but_not_refusals(failure, dead_at):
+    detector = Detector()
+    detector.lag.peak_delay_s, detector.lag.cluster_size = 1.1, 4
+    assert detector.find_verdict(failure, 0.0) == dead_at
+
+
+@pytest.mark.parametrize(("failure", "dead_at"), [(FROZEN, 10.0), (LOST, 5.0), (STOPPED, 2.0)])
+def test_a_busy_member_gets_grace_only_while_its_host_accepts_connections(failure, dead_at):
+    detector = Detector()
+    detector.mark_busy(detector.member, 0.0)
+    assert detector.find_verdict(failure, 0.0) == dead_at
+
+
+def test_the_grace_period_ends_when_the_host_stops_accepting_connections():
+    detector = Detector()
+    detector.mark_busy(detector.member, 0.0)
+    detector.fail(FROZEN, 0.0, 0.0)
+    assert detector.find_verdict(LOST, 6.0) == 6.0
+
+
+def test_the_grace_period_counts_from_the_first_probe_that_connects_and_only_once():
+    detector = Detector()
+    detector.mark_busy(detector.member, 0.0)
+    for at, failure in enumerate((LOST, LOST, FROZEN, LOST)):
+        detector.fail(failure, at, at)
+    assert detector.find_verdict(FROZEN, 4.0) == 12.0
+
+
+def test_local_lag_lengthens_the_grace_period_and_together_they_add_at_most_fifty_seconds():
+    detector = Detector()
+    detector.lag.peak_delay_s, detector.lag.cluster_size = 100.0, 4
+    detector.mark_busy(detector.member, 0.0)
+    assert detector.find_verdict(FROZEN, 0.0) == 5 + 25 + 25
+
+
+@pytest.mark.parametrize(
+    ("failure", "after_s", "silent_s"), [(LOST, 80, 15.0), (LOST, 100, 5.0), (FROZEN, 80, 5.0)]
+)
+def test_a_link_stays_weak_for_a_hundred_seconds_even_after_a_reply(failure, after_s, silent_s):
+    detector = Detector()
+    detector.become_unreachable(failure)
+    detector.clear_suspicion(detector.member)
+    assert detector.find_verdict(LOST, 3.0 + after_s) == 3.0 + after_s + silent_s
+
+
+def test_refusals_count_like_silence_once_a_proof_of_life_has_followed_one():
+    detector = Detector()
+    detector.fail(STOPPED, 0.0, 0.0)
+    detector.handle_proof_of_life(detector.member, Evidence.ACK, 0.5)
+    assert detector.find_verdict(STOPPED, 3.0) == 8.0
+
+
+def test_a_member_that_was_only_slow_is_dead_after_two_seconds_of_refusals():
+    detector = Detector()
+    detector.fail(FROZEN, 0.0, 0.0)
+    detector.handle_proof_of_life(detector.member, Evidence.REFUTATION, 0.5)
+    assert detector.find_verdict(STOPPED, 1.0) == 3.0
+
+
+def test_the_probes_of_a_busy_member_are_spread_out():
+    pauses_s = {}
+    for is_busy in (False, True):
+        detector = Detector()
+        detector.mark_busy(detector.member, 0.0 if is_busy else -inf)
+        pauses_s[is_busy] = []
+        for _ in range(20):
+            detector.fail(FROZEN, 0.0, 1.0)
+            pauses_s[is_busy].append(detector.next_due() - 1.0)
+    assert max(pauses_s[False]) == 0
+    assert 2.0 < max(pauses_s[True]) <= 2.5

@@ -1,0 +1,204 @@
+"""An ack and a refutation have the same effect: the suspicion is settled, and one recheck remains."""
+
+from itertools import pairwise
+
+import pytest
+
+from gossip.core import events as ev
+from gossip.core.effects import CancelRequest
+from gossip.core.states import MemberState
+from gossip.core.wire.messages import SAME, encode_suspect
+from tests.support.core.harness import (
+    NO_CONNECTION,
+    TIMED_OUT,
+    A,
+    B,
+    NodeHarness,
+    events_of_type,
+    requests_by_peer,
+)
+
+BOTH_PROOFS = pytest.mark.parametrize("proof", ["ack", "refutation"])
+STEP_S = 0.125
+
+
+class Prober(NodeHarness):
+    """A node with a stream to B. Its first probe of A has just failed."""
+
+    def __init__(self, failure=NO_CONNECTION, seed=1):
+        super().__init__(seed, streams={"dialled": 0})
+        self.admit(B)
+        self.connect_and_reply(A, self.record(A), self.uptime())
+        self.relay = self.open_outbound(B)
+        self.node.handle_dial_failure(A, self.now)
+        self.fail(A, failure)
+
+    def prove(self, proof):
+        self.mono += STEP_S
+        return self.receive(self.relay, getattr(self, proof)(A))
+
+    def await_probe(self):
+        """Let time pass until the node probes A, and return the request."""
+        self.mono = max(self.mono, self.node.membership.detector.next_due())
+        return requests_by_peer(self.wake_after(0))[A]
+
+    def is_accusation_accepted(self):
+        return bool(events_of_type(self.receive(self.relay, encode_suspect(A)), ev.SuspicionReceived))
+
+    @property
+    def state(self):
+        return self.node.membership.state_of(A)
+
+
+@BOTH_PROOFS
+def test_a_proof_leaves_one_long_recheck_and_a_reply_ends_the_probing(proof):
+    world = Prober()
+    assert world.prove(proof).events == [ev.SuspicionCleared(A)]
+    proved_at = world.mono
+    assert world.await_probe().timeout_s == 5.0
+    assert 1.6 <= world.mono - proved_at <= 2.4
+    world.reply(A, SAME)
+    assert A not in world.node.membership.detector
+
+
+@BOTH_PROOFS
+@pytest.mark.parametrize("failure", [NO_CONNECTION, TIMED_OUT])
+def test_a_failed_recheck_and_another_proof_make_the_member_unreachable_until_it_replies(proof, failure):
+    world = Prober(failure)
+    world.prove(proof)
+    world.await_probe()
+    world.fail(A, failure)
+    assert world.prove(proof).events == [ev.MemberUnreachable(A, B)]
+    assert not world.node.views.member(A, world.now).usable
+    assert not world.node.membership.detector.is_available(A)
+    world.await_probe()
+    world.reply(A, SAME)
+    assert world.node.views.member(A, world.now).usable
+
+
+def test_a_refutation_does_not_cancel_the_recheck_and_its_failure_still_counts():
+    world = Prober(TIMED_OUT)
+    world.prove("refutation")
+    world.await_probe()
+    assert CancelRequest(A) not in world.prove("refutation").effects
+    world.fail(A, TIMED_OUT)
+    assert world.state is MemberState.UNREACHABLE
+
+
+def test_further_suspicions_neither_postpone_the_recheck_nor_count_as_one():
+    world = Prober()
+    world.prove("ack")
+    due_at = world.node.membership.detector.next_due()
+    world.mono += STEP_S
+    assert requests_by_peer(world.node.handle_dial_failure(A, world.now))[A].timeout_s == 0.15
+    world.fail(A, NO_CONNECTION)
+    world.prove("ack")
+    assert (world.state, world.node.membership.detector.next_due()) == (MemberState.ALIVE, due_at)
+
+
+def test_the_rechecks_of_a_busy_member_are_spread_over_two_grace_periods():
+    waits_s = []
+    for seed in range(20):
+        world = Prober(TIMED_OUT, seed)
+        world.prove("refutation")
+        waits_s.append(world.node.membership.detector.next_due() - world.mono)
+    assert min(waits_s) < 4 and 10 < max(waits_s) <= 12.4
+
+
+def test_an_unreachable_member_is_rechecked_with_back_off_up_to_a_minute():
+    world = Prober()
+    times = []
+    for _ in range(9):
+        world.prove("ack")
+        times.append(world.mono)
+        world.await_probe()
+        world.fail(A, NO_CONNECTION)
+    waits_s = [later - earlier - STEP_S for earlier, later in pairwise(times)]
+    assert waits_s == pytest.approx([2, 4, 8, 16, 32, 60, 60, 60], rel=0.2)
+
+
+@pytest.mark.parametrize(("failure", "quiet_s"), [(NO_CONNECTION, 20.0), (TIMED_OUT, 1.25)])
+def test_accusations_of_an_unreachable_member_are_ignored_for_longer_if_the_link_is_broken(failure, quiet_s):
+    world = Prober(failure)
+    for _ in range(6):
+        world.prove("ack")
+        world.await_probe()
+        world.fail(A, failure)
+    world.prove("ack")
+    world.mono += quiet_s - STEP_S
+    assert not world.is_accusation_accepted()
+    world.mono += 2 * STEP_S
+    assert world.is_accusation_accepted()
+
+
+def test_accusations_of_a_suspect_are_ignored_and_use_no_quota():
+    assert not Prober().is_accusation_accepted()
+
+
+def test_a_failed_probe_confirms_an_accusation_so_that_the_next_is_not_held_back():
+    world = Prober()
+    for _ in range(2):
+        world.connect_and_reply(A, world.record(A))
+        assert world.is_accusation_accepted()
+        world.await_probe()
+        world.fail(A, NO_CONNECTION)
+
+
+def test_a_local_stall_keeps_the_recheck_and_its_time():
+    world = Prober()
+    detector = world.node.membership.detector
+    world.prove("ack")
+    due_at = detector.next_due()
+    detector.observe_timer_lag(1.5, world.mono)
+    assert detector.next_due() == due_at
+    world.await_probe()
+    world.fail(A, NO_CONNECTION)
+    detector.observe_timer_lag(1.5, world.mono)
+    assert not detector.is_reachable(A)
+
+
+def test_an_ack_of_a_nonce_from_before_the_suspicion_is_no_proof():
+    world = Prober()
+    withheld = world.ack(A)
+    world.connect_and_reply(A, world.record(A))
+    world.mono += 1
+    world.node.handle_dial_failure(A, world.now)
+    world.receive(world.relay, withheld)
+    assert world.node.membership.detector.is_in_doubt(A)
+
+
+@pytest.mark.parametrize(
+    ("cause", "is_flapping"), [("the member", True), ("the link", False), ("this node's lag", False)]
+)
+@pytest.mark.parametrize("ending", ["reply", "refutation"])
+def test_a_member_that_is_silent_most_of_the_time_is_flapping(cause, is_flapping, ending):
+    world = Prober()
+    world.connect_and_reply(A, world.record(A))
+    if cause == "this node's lag":
+        lag = world.node.membership.detector.lag
+        lag.peak_delay_s, lag.cluster_size = 1.1, 8
+    failure = NO_CONNECTION if cause == "the link" else TIMED_OUT
+    for _ in range(8):
+        world.node.connect(A, world.now)
+        world.fail(A, failure)
+        world.mono += 4.0
+        if ending == "reply":
+            world.connect_and_reply(A, world.record(A))
+        else:
+            world.prove("refutation")
+            world.reply_to_all()
+    assert (world.node.views.member(A, world.now).unsteady_s is not None) is is_flapping
+
+
+@pytest.mark.parametrize("has_restarted", [True, False])
+def test_an_ack_revives_a_member_that_left_only_after_a_newer_record(has_restarted):
+    world = Prober()
+    world.receive(world.relay, world.record(A, age_s=1, leaving=True))
+    if has_restarted:
+        world.receive(world.relay, world.record(A, age_s=0))
+    world.node.connect(A, world.now)
+    world.mono += STEP_S
+    world.fail(A, NO_CONNECTION)
+    world.node._indirect_probes.build_indirect_probe(A, world.now)
+    world.prove("ack")
+    assert world.state is (MemberState.ALIVE if has_restarted else MemberState.LEFT)
