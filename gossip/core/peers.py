@@ -41,16 +41,19 @@ class Suspicion(Struct):
     """The probing of a member that may be dead. The member stays ALIVE until the first probe has failed."""
 
     next_probe_at: float  # infinity while a probe is in flight
-    since: float  # when the first failed probe began; before that, when the suspicion arose
+    since: float  # when the suspicion arose, or when its first probe began if that has failed
     is_settled: bool = False  # a proof of life has arrived, and only the recheck remains
-    accused_at: float = inf  # when a peer's accusation was first accepted
-    relays_asked_at: float = inf  # when the first failed probe ended, and an indirect probe was sent
+    relays_asked_at: float = inf  # when the first indirect probe was sent
     next_indirect_probe_at: float = inf
     failed_probes: int = 0  # since the last reply or proof of life
     has_connected: bool = True  # the member's host accepted the connection of the last failed probe
     connected_since: float = inf  # when the first failed probe that had connected ended
     closed_since: float = inf  # since when every probe has been refused or reset
     recheck: Recheck | None = None
+
+    @property
+    def has_asked_relays(self) -> bool:
+        return self.relays_asked_at < inf
 
 
 NO_SUSPICION = Suspicion(next_probe_at=inf, since=-inf, is_settled=True)  # shared, so never change it

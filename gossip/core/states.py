@@ -157,9 +157,8 @@ class VerdictTerms(NamedTuple):
     term           default              reason
     -------------  -------------------  ----------------------------------------------------------------------
     silent_since                        The first probe may have failed on a broken link, so silence counts
-                                        from when the relays were asked, or from a peer's earlier accusation.
-                                        With a grace period, it counts from the first probe that connected:
-                                        until then, the member may have been restarting.
+                                        from when the relays were asked. With a grace period, it counts from
+                                        the first probe that connected: the member may have been restarting.
     silent_s       5 s                  A process may pause.
     local_lag_s    0, or up to 25 s     This node's own host is overloaded, so every reply is read late.
     grace_s        0, or 5 to 25 s      The member seems busy, and may have to answer every node. It applies

@@ -238,7 +238,7 @@ class _Draw:
     def stutter(self, at_s: float) -> Iterator[Fault]:
         """Let a node run for only 0.2 s between pauses, for long enough that its peers must avoid it."""
         nodes = (self._node(),)
-        ends_at = at_s + 80
+        ends_at = at_s + 110
         longest_s = self._between(4, 9)
         while at_s < ends_at:
             pause = Pause(nodes, at_s, self._between(4, longest_s))

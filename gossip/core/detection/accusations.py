@@ -41,7 +41,7 @@ class AccusationQuota:
         return True
 
     def confirm(self, member: Address) -> None:
-        """Stop counting the accusations of a member whose probe has failed, because they were right."""
+        """Stop counting the accusations of a member that this node accuses too, because they were right."""
         for accusations in self._by_accuser.values():
             accusations.pop(member, None)
 

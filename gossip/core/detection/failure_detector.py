@@ -4,7 +4,7 @@ As in SWIM, a member is suspected before it is declared dead. Unlike in SWIM, on
 the member's signed proofs of life count.
 
 1. A missed heartbeat, a broken stream or a peer's accusation raises a `Suspicion`, and a short probe follows.
-2. If that fails, the node asks its relays (`indirect_probe.py`), and keeps probing and asking.
+2. If that goes unanswered, the node asks its relays (`indirect_probe.py`), and keeps probing and asking.
 3. A reply ends the suspicion.
 4. A *proof of life*, which is an ack or a refutation (`refutation.py`), settles it. The proof says nothing
    about this node's own link, so one later probe remains: the *recheck*. If that fails too and another proof
@@ -36,7 +36,6 @@ _CLOSED = ("refused", "reset")  # a process that is being killed resets connecti
 _RECHECK_S, _RECHECK_MAX_S = 2.0, 60.0
 _PROOF_SPREAD_S = 1.25  # a trip to the farthest neighbour and back
 _BROKEN_LINK_QUIET_S = 20.0  # or the nodes that cannot reach a member would keep accusing it to each other
-_RELAY_SHARE = 0.4  # of `suspicion.silent_s`: the least time that relays get
 _WEAK_LINK_PERIODS, _WEAK_LINK_MEMORY_S = 2, 100.0  # a period is `suspicion.silent_s`
 _NODES_PER_GRACE_PERIOD, _MAX_GRACE_PERIODS = 20, 5
 _BUSY_S = 10.0  # how long a sign of load counts
@@ -125,12 +124,11 @@ class FailureDetector:
         is_explained = member.state is MemberState.UNREACHABLE and (
             now < member.weak_link_at + _BROKEN_LINK_QUIET_S
         )
-        if member.suspicion.failed_probes or is_explained or now < self.proof_spread_at(member):
+        if member.suspicion.has_asked_relays or is_explained or now < self.proof_spread_at(member):
             return False
         if not self._accusations.try_accept(source, member.address, now):
             return False
         self.suspect(member, now, within_s=max(self.timeouts.probe_jitter_s(now), self.lag.allowance_s / 2))
-        member.suspicion.accused_at = min(member.suspicion.accused_at, now)
         return True
 
     def proof_spread_at(self, member: Member) -> float:
@@ -166,6 +164,14 @@ class FailureDetector:
         """Schedule no further probe of a suspected member until the one in flight has a result."""
         self._suspected[member].suspicion.next_probe_at = inf
 
+    def adopt_request(self, member: Address, now: float) -> None:
+        """Let an open request serve as a due probe. It may take long, so the relays do not wait for its end."""
+        self.mark_probe_started(member)
+        suspect = self._suspected[member]
+        is_new = not suspect.suspicion.is_settled and not suspect.suspicion.has_asked_relays
+        if is_new and suspect.protocol is not PeerProtocol.LEGACY:
+            self._schedule_indirect_probe(suspect, now + self.timeouts.probe_timeout_s(member, now))
+
     def repeat_probe(self, member: Address, now: float) -> None:
         """Schedule another probe soon, if a suspicion was waiting for a request that decided nothing."""
         suspicion = self._suspicion_of(member)
@@ -183,8 +189,8 @@ class FailureDetector:
         settings = self._settings.current
         suspicion = self._suspicion_of(member)
         usual_s = self.timeouts.probe_timeout_s(member, now)
-        longest_s = max(settings.pull.pull_timeout_s, 4 * usual_s)
-        if suspicion.relays_asked_at < inf:
+        longest_s = max(settings.pull.pull_timeout_s, usual_s)
+        if suspicion.has_asked_relays:
             left_s = self._verdict_time(self._suspected[member], now) - now
             return min(longest_s, max(usual_s, settings.suspicion.first_answer_s, left_s))
         return longest_s if self.is_recheck(member, now) or self.congestion.is_shedding(member) else usual_s
@@ -200,7 +206,7 @@ class FailureDetector:
         return targets
 
     def repeat_indirect_probes(self, now: float) -> None:
-        """Request the unanswered indirect probes that are due again: a relay may reach the suspect by now."""
+        """Request the indirect probes that are due. A repeat finds relays that reach the suspect by now."""
         if now < self.next_repeat_at:
             return
         suspects = self._suspected.values()
@@ -211,10 +217,17 @@ class FailureDetector:
 
     def _ask_relays(self, member: Member, now: float) -> None:
         """Request an indirect probe of a suspect, and schedule the next."""
+        suspicion = member.suspicion
         self.request_indirect_probe(member.address)
-        repeat_at = now + self._settings.current.suspicion.silent_s / 2 + self.lag.allowance_s
-        member.suspicion.next_indirect_probe_at = repeat_at
-        self.next_repeat_at = min(self.next_repeat_at, repeat_at)
+        self._accusations.confirm(member.address)
+        suspicion.relays_asked_at = min(suspicion.relays_asked_at, now)
+        suspicion.next_indirect_probe_at = inf
+        interval_s = self._settings.current.suspicion.silent_s / 2 + self.lag.allowance_s
+        self._schedule_indirect_probe(member, now + interval_s)
+
+    def _schedule_indirect_probe(self, member: Member, at: float) -> None:
+        member.suspicion.next_indirect_probe_at = min(member.suspicion.next_indirect_probe_at, at)
+        self.next_repeat_at = min(self.next_repeat_at, at)
 
     # Replies and proofs of life.
 
@@ -267,7 +280,6 @@ class FailureDetector:
         if began < member.proved_at and not is_recheck:
             self.repeat_probe(member.address, now)
             return None
-        self._accusations.confirm(member.address)
         if suspicion is NO_SUSPICION:
             suspicion = self._set_suspicion(member, Suspicion(inf, since=began))
         suspicion.is_settled = False
@@ -285,7 +297,7 @@ class FailureDetector:
             suspicion.next_probe_at = now + legacy.draw_reprobe_delay_s(self._settings.current, self._rng)
             is_dead = legacy.is_dead(self._settings.current, member)
             return Evidence.SUSPICION_TIMEOUT if is_dead else Evidence.PROBE_FAILURE
-        if suspicion.relays_asked_at == inf:
+        if not suspicion.has_asked_relays:
             suspicion.since = began
             suspicion.relays_asked_at = now
             self._ask_relays(member, now)
@@ -310,15 +322,12 @@ class FailureDetector:
         """Return the present terms of the verdict on a member whose probe has failed."""
         settings = self._settings.current.suspicion
         suspicion = member.suspicion
-        # An accusation can be a lie, so the relays always get a share of the period.
-        earliest = suspicion.relays_asked_at - (1 - _RELAY_SHARE) * settings.silent_s
         is_firewalled = suspicion.recheck is not None and suspicion.recheck.is_link_broken
         has_stopped = not suspicion.has_connected and not is_firewalled
         is_weak_link = now < member.weak_link_at + _WEAK_LINK_MEMORY_S
-        silent_since = max(earliest, min(suspicion.relays_asked_at, suspicion.accused_at))
         grace_s = self._grace_s(member)
         return VerdictTerms(
-            silent_since=suspicion.connected_since if grace_s else silent_since,
+            silent_since=min(suspicion.connected_since, now) if grace_s else suspicion.relays_asked_at,
             silent_s=settings.silent_s,
             local_lag_s=self.lag.allowance_s,
             grace_s=grace_s,

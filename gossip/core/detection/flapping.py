@@ -6,9 +6,9 @@ relapse doubles that period, up to ten minutes. The mark does not affect members
 their reactions. A death does not count if this node had an outage of its own at any time during the
 suspicion (`Membership._is_isolated`).
 
-A member that is silent most of the time may answer each suspicion just before its verdict. So once a member
-has been suspect for a third of the last minute, the end of each further suspicion is a transition too. A
-third suffices, because a suspicion begins only about two seconds into a silence.
+A member that is silent most of the time may refute each suspicion before its verdict. So a member is also
+flapping if it has kept refuting for 45 seconds. Accusers cannot cause that, because a member that is not slow
+refutes at most five times in a row (`refutation.py`).
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ FLAP_THRESHOLD = 3  # transitions within the window
 _FLAP_WINDOW_S = 300.0
 STABLE_S = 60.0  # flapping ends after this long without a transition
 _STABLE_MAX_S = 600.0
-_SILENCE_WINDOW_S, _MAX_SILENCE_S = 60.0, 20.0
+_STREAK_S, _STREAK_GAP_S = 45.0, 11.0  # of refutations; five span at most 44 s
 
 
 def find_flapping_start(transitions: Iterable[float], now: float) -> float | None:
@@ -42,9 +42,11 @@ def _within_window(transitions: Iterable[float], now: float) -> list[float]:
     return [at for at in transitions if at > now - _FLAP_WINDOW_S]
 
 
-class _Silence(NamedTuple):
-    ended_at: float
-    lasted_s: float
+class _Streak(NamedTuple):
+    """The times of a member's first and last refutation, with no long gap in between."""
+
+    first_at: float
+    last_at: float
 
 
 class _FlapHistory(Struct):
@@ -60,7 +62,7 @@ class FlapDetector:
 
     def __init__(self) -> None:
         self._histories: dict[Address, _FlapHistory] = {}
-        self._silences: dict[Address, list[_Silence]] = {}  # those of about the last minute
+        self._streaks: dict[Address, _Streak] = {}
         self.version = 0  # changes when a member starts or stops flapping
 
     @property
@@ -82,19 +84,21 @@ class FlapDetector:
         self.version += 1
         return len(history.changes)
 
-    def observe_silence(self, member: Address, lasted_s: float, now: float) -> bool:
-        """Record a suspicion that the member has survived. Return whether it counts as a transition."""
-        silences = [
-            each for each in self._silences.get(member, ()) if each.ended_at > now - _SILENCE_WINDOW_S
-        ]
-        self._silences[member] = [*silences, _Silence(now, lasted_s)]
-        return sum(each.lasted_s for each in self._silences[member]) >= _MAX_SILENCE_S
+    def observe_refutation(self, member: Address, silent_since: float, now: float) -> int:
+        """Record a refutation that ends a silence. The result is as for `observe_transition`."""
+        streak = self._streaks.get(member)
+        is_unbroken = streak is not None and silent_since - streak.last_at <= _STREAK_GAP_S
+        first_at = streak.first_at if streak is not None and is_unbroken else now
+        self._streaks[member] = _Streak(first_at, now)
+        if now - first_at < _STREAK_S:
+            return 0
+        missing = 1 if self.flapping_since(member) is not None else FLAP_THRESHOLD
+        return max(self.observe_transition(member, now) for _ in range(missing))
 
     def expire(self, now: float) -> list[tuple[Address, float]]:
         """Return each member that stops flapping now, with how long it flapped. Drop old histories."""
-        since = now - _SILENCE_WINDOW_S
-        self._silences = {
-            member: each for member, each in self._silences.items() if each[-1].ended_at > since
+        self._streaks = {
+            member: each for member, each in self._streaks.items() if each.last_at > now - STABLE_S
         }
         settled = []
         for member, history in list(self._histories.items()):

@@ -213,7 +213,7 @@ class RequestScheduler:
         due = []
         for member in detector.due_probes(now.mono):
             if member in self._open:
-                detector.mark_probe_started(member)  # the open request serves as the probe
+                detector.adopt_request(member, now.mono)
             else:
                 due.append(member)
         if not due:

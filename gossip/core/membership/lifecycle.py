@@ -217,10 +217,9 @@ class Membership:
 
     def handle_probe_success(self, member: Member, now: Instant) -> list[ev.Event]:
         """Clear any suspicion of a member that has replied, and record the time of contact."""
-        flapping = self._count_silence(member, now)
         self.detector.clear_suspicion(member)
         member.contacted_at = now.mono
-        return self.change_state(member.address, Evidence.REPLY, now) + flapping
+        return self.change_state(member.address, Evidence.REPLY, now)
 
     def handle_probe_failure(
         self,
@@ -273,7 +272,7 @@ class Membership:
         self, member: Member, proof: Evidence, source: Address, now: Instant
     ) -> list[ev.Event]:
         """Apply a verified and fresh ack or refutation that `source` delivered."""
-        flapping = self._count_silence(member, now)
+        flapping = self._count_refutation(member, now) if proof is Evidence.REFUTATION else []
         evidence = self.detector.handle_proof_of_life(member, proof, now.mono)
         self.table.set_protocol(member, PeerProtocol.NATIVE)  # no other program has taken its port
         return self.change_state(member.address, evidence, now, Details(relay=source)) + flapping
@@ -538,14 +537,13 @@ class Membership:
                     self.change_state(tombstone.address, Evidence.NAME_TAKEN, now)
                     break
 
-    def _count_silence(self, member: Member, now: Instant) -> list[ev.Event]:
-        """Count a suspicion that is about to end towards flapping, unless the link or this node caused it."""
-        suspicion = member.suspicion
-        if suspicion.is_settled or not suspicion.has_connected or self._isolated_at >= suspicion.since:
+    def _count_refutation(self, member: Member, now: Instant) -> list[ev.Event]:
+        """Return MemberFlapping if a member keeps refuting. On an overloaded host, all members may do that."""
+        if self.detector.lag.allowance_s:
             return []
-        silent_s = max(0.0, now.mono - suspicion.since - self.detector.lag.allowance_s)
-        is_flap = self.flapping.observe_silence(member.address, silent_s, now.mono)
-        return self._count_flap(member.address, now) if is_flap else []
+        silent_since = member.suspicion.since if member.suspicion.failed_probes else now.mono
+        changes = self.flapping.observe_refutation(member.address, silent_since, now.mono)
+        return [ev.MemberFlapping(member.address, changes, self.name_of(member.address))] if changes else []
 
     def _count_flap(self, member: Address, now: Instant) -> list[ev.Event]:
         """Count a transition, and return MemberFlapping if the member starts flapping."""

@@ -168,25 +168,20 @@ def test_an_ack_of_a_nonce_from_before_the_suspicion_is_no_proof():
 
 
 @pytest.mark.parametrize(
-    ("cause", "is_flapping"), [("the member", True), ("the link", False), ("this node's lag", False)]
+    ("proof", "is_overloaded", "is_flapping"),
+    [("refutation", False, True), ("refutation", True, False), ("ack", False, False)],
 )
-@pytest.mark.parametrize("ending", ["reply", "refutation"])
-def test_a_member_that_is_silent_most_of_the_time_is_flapping(cause, is_flapping, ending):
+def test_a_member_that_keeps_refuting_is_flapping_unless_this_host_is_overloaded(
+    proof, is_overloaded, is_flapping
+):
     world = Prober()
-    world.connect_and_reply(A, world.record(A))
-    if cause == "this node's lag":
-        lag = world.node.membership.detector.lag
-        lag.peak_delay_s, lag.cluster_size = 1.1, 8
-    failure = NO_CONNECTION if cause == "the link" else TIMED_OUT
-    for _ in range(8):
+    world.node.membership.detector.lag.peak_delay_s = 1.0 if is_overloaded else 0.0
+    for _ in range(5):
+        world.connect_and_reply(A, world.record(A))
         world.node.connect(A, world.now)
-        world.fail(A, failure)
-        world.mono += 4.0
-        if ending == "reply":
-            world.connect_and_reply(A, world.record(A))
-        else:
-            world.prove("refutation")
-            world.reply_to_all()
+        world.fail(A, TIMED_OUT)
+        world.mono += 15.0
+        world.prove(proof)
     assert (world.node.views.member(A, world.now).unsteady_s is not None) is is_flapping
 
 

@@ -10,7 +10,7 @@ from tools.search_honest.checks.completeness import DISTANCE_S
 from tools.search_honest.cluster import HonestCluster
 from tools.search_honest.plan import Fault, Pause
 
-_AVOIDED_WITHIN_S = 60.0
+_AVOIDED_WITHIN_S = 90.0  # 45 s of refutations, and a few pauses that end in a death instead
 # A member stutters while each of its pauses lasts this long, and it runs only briefly in between.
 _MIN_PAUSE_S = 4.0
 _MAX_PAUSE_S = 10.0
@@ -27,16 +27,16 @@ class Discovery(Check):
         self.poll(self._check_views)
 
     def _list_stutters(self) -> list[Fault]:
-        """Return each series of pauses of one node as a single fault."""
+        """Return each series of pauses of one node as a single fault. Overlapping pauses end a series."""
         series: defaultdict[int, list[Fault]] = defaultdict(list)
         for pause in sorted(self.plan.find(Pause, 0, inf), key=lambda each: each.at_s):
             if not _MIN_PAUSE_S <= pause.for_s <= _MAX_PAUSE_S:
                 continue
             for node in pause.nodes:
                 earlier = series[node]
-                is_continued = earlier and pause.at_s <= earlier[-1].until_s + _MAX_RUN_S
+                is_continued = earlier and 0 <= pause.at_s - earlier[-1].until_s <= _MAX_RUN_S
                 first = earlier.pop() if is_continued else pause
-                earlier.append(Fault((node,), first.at_s, max(first.until_s, pause.until_s) - first.at_s))
+                earlier.append(Fault((node,), first.at_s, pause.until_s - first.at_s))
         return [stutter for each in series.values() for stutter in each]
 
     def _check_views(self) -> None:

@@ -45,8 +45,19 @@ def test_old_histories_are_dropped():
     assert [len(detector.expire(now)) for now in (1062, 1063)] == [0, 1]
 
 
-def test_a_silence_is_a_transition_once_a_third_of_the_last_minute_was_silent():
+def refute(detector, *times, silent_s=0.0):
+    return [detector.observe_refutation(A, at - silent_s, at) for at in times]
+
+
+def test_a_member_is_flapping_for_as_long_as_it_keeps_refuting():
     detector = FlapDetector()
-    assert [detector.observe_silence(A, 7.0, now) for now in (10, 20, 30, 40)] == [False, False, True, True]
-    assert not detector.observe_silence(B, 7.0, 40)
-    assert not detector.observe_silence(A, 7.0, 90)
+    assert refute(detector, 0, 11, 22, 33, 44, 45) == [0, 0, 0, 0, 0, 3]
+    for now in range(50, 200, 10):
+        refute(detector, now)
+        assert detector.expire(now) == []
+    assert detector.expire(250) == [(A, 205)]
+
+
+def test_a_gap_ends_a_streak_of_refutations_unless_the_member_was_silent_in_it():
+    assert not any(refute(FlapDetector(), *range(0, 300, 12)))
+    assert refute(FlapDetector(), 0, 25, 50, silent_s=20) == [0, 0, 3]

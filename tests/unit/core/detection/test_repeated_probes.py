@@ -5,6 +5,7 @@ from itertools import pairwise
 import pytest
 
 from gossip.core import events as ev
+from gossip.core.wire.messages import encode_suspect
 from tests.support.core.harness import TIMED_OUT, A, B, C, NodeHarness, indirect_probe_targets
 
 
@@ -38,7 +39,7 @@ def test_a_peer_that_dials_during_a_suspicion_gets_the_indirect_probe(client):
 def test_the_indirect_probe_is_repeated_during_the_long_probe_of_a_distant_member():
     world = Prober(rtt_s=1.0)
     world.run(20)
-    assert world.requests[1][1].timeout_s > 5
+    assert world.requests[1][1].timeout_s == 5
     gaps_s = [later - earlier for earlier, later in pairwise([*world.asked_at, world.death_time(A)])]
     assert max(gaps_s) == pytest.approx(2.5)
 
@@ -48,3 +49,17 @@ def test_an_ack_ends_the_repeats():
     world.apply_output(world.receive(world.relay, world.ack(A)))
     world.run(4)
     assert len(world.asked_at) == 1
+
+
+def test_a_long_request_that_serves_as_the_first_probe_delays_neither_the_relays_nor_the_verdict():
+    world = Prober()
+    world.open_requests.clear()
+    world.connect_and_reply(A, world.record(A))
+    world.asked_at.clear()
+    began = world.mono
+    world.apply_output(world.node.connect(A, world.now))  # waits for 5 s
+    for _ in range(12):  # further accusations cause no further indirect probes
+        world.apply_output(world.receive(world.relay, encode_suspect(A)))
+        world.run(0.5)
+    assert [at - began for at in world.asked_at[:2]] == pytest.approx([0.175, 2.675], abs=0.03)
+    assert world.death_time(A) - began < 5.6

@@ -8,7 +8,7 @@ import pytest
 from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.settings import LiveSettings, Settings
 from gossip.core.states import Evidence
-from tests.support.core.harness import A, B, native_member
+from tests.support.core.harness import A, native_member
 
 FROZEN = ("timeout", True)
 LOST = ("timeout", False)
@@ -38,19 +38,12 @@ class Detector(FailureDetector):
             self.handle_proof_of_life(self.member, Evidence.ACK, at)
 
 
-@pytest.mark.parametrize(
-    ("first_probe_s", "accused_at", "dead_at"),
-    [(0.125, None, 5.125), (2.0, None, 7.0), (2.0, 0.5, 5.5), (5.0, 0.5, 7.0)],
-)
-def test_silence_counts_from_the_indirect_probe_or_an_accusation_but_relays_get_two_seconds(
-    first_probe_s, accused_at, dead_at
-):
+@pytest.mark.parametrize("first_probe_s", [0.125, 2.0])
+def test_silence_counts_from_the_indirect_probe_and_the_last_probe_ends_at_the_verdict(first_probe_s):
     detector = Detector()
-    if accused_at is not None:
-        detector.handle_accusation(detector.member, B, accused_at)
     detector.fail(FROZEN, 0.0, first_probe_s)
-    assert detector.probe_timeout_s(A, dead_at - 1.0) == 1.0
-    assert detector.find_verdict(FROZEN, first_probe_s) == dead_at
+    assert detector.probe_timeout_s(A, first_probe_s + 4) == 1.0
+    assert detector.find_verdict(FROZEN, first_probe_s) == first_probe_s + 5
 
 
 @pytest.mark.parametrize(("failure", "dead_at"), [(FROZEN, 7.0), (LOST, 7.0), (STOPPED, 2.0)])
