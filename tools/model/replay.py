@@ -14,12 +14,12 @@ from hashlib import blake2b, sha256
 from itertools import count
 from math import inf
 from random import Random
-from typing import Any, Literal
+from typing import Any
 from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from gossip.core.detection import indirect_probe
+from gossip.core.detection import failure_detector, indirect_probe
 from gossip.core.detection import refutation as refutation_rules
 from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.detection.indirect_probe import IndirectProbes
@@ -56,9 +56,8 @@ _LONG_TICK_S = 2.0  # of refutations.pml
 _UNDATED_INTERVAL_S = 3 * _LONG_TICK_S
 _REFUTATION_CHECKS = (
     "NO_REPEAT_CHECK",
-    "NO_DISPUTE_LIMIT",
     "NO_UNDATED_INTERVAL",
-    "NO_REFUSAL_RULE",
+    "NO_CONNECT_RULE",
     "NO_READING",
     "NO_RUN_CHECK",
     "NO_AGE_CHECK",
@@ -368,16 +367,18 @@ class RefutationsWorld:
         self._answered_run = 0
         self._forwarded: set[Uptime] = set()  # since the last answer
         self._has_forwarded = False
-        self._was_refused = False
-        self._is_disputed = False
+        self._failing_since = inf  # when the first probe of the present suspicion failed
+        self._has_connected = True  # the last probe
         self._undated_at = -inf  # when the observer last forwarded an undated refutation
         self.is_violated = False
 
     def perform(self, step: Step) -> None:
         self._has_forwarded = False
-        with _weaken(self._weakening):
+        with _weaken(self._weakening), patch.multiple(failure_detector, _RECHECK_S=1e6, _RECHECK_MAX_S=1e6):
             getattr(self, step.action)(*map(int, step.arguments))
-        self._is_disputed &= _status_of_subject(self._observer.node) == "suspect"
+        if _status_of_subject(self._observer.node) != "suspect":
+            self._failing_since = inf
+            self._has_connected = True
 
     @property
     def view(self) -> str:
@@ -402,10 +403,13 @@ class RefutationsWorld:
         self._started_at.append(self._now_s)
 
     def time_out(self) -> None:
-        self._fail("timeout")
+        self._fail(RequestFailure("timeout"))
+
+    def lose(self) -> None:
+        self._fail(RequestFailure("timeout", is_connect_timeout=True))
 
     def refuse(self) -> None:
-        self._fail("refused")
+        self._fail(RequestFailure("refused"))
 
     def answer(self, there: int, back: int) -> None:
         """Get a first-hand uptime. The request takes `there` ticks, and the reply `back`."""
@@ -420,44 +424,36 @@ class RefutationsWorld:
         self._observer.reply(_SUBJECT, record.line)
         self._answered_run = run
         self._forwarded.clear()
-        self._was_refused = False
 
     def replay(self, run: int, ticks: int) -> None:
         uptime = Uptime(run, int(1000 * ticks * _LONG_TICK_S))
-        age_s = self._now_s - self._started_at[run - 1] - ticks * _LONG_TICK_S
+        signed_at = self._started_at[run - 1] + ticks * _LONG_TICK_S
         may_count = (
-            age_s < _STEADY_SUSPICION.silent_s
+            self._now_s - signed_at < _STEADY_SUSPICION.silent_s
             and self._answered_run in (0, run)
             and uptime not in self._forwarded
-            and not self._was_refused
+            and (self._has_connected or signed_at > self._failing_since)
             and _SUBJECT in self._observer.node.table
         )
-        detector = self._observer.node.membership.detector
-        was_suspect = _status_of_subject(self._observer.node) == "suspect"
-        handle_undated = detector.handle_undated_refutation
-        with patch.object(detector, "handle_undated_refutation", wraps=handle_undated) as spy:
+        membership = self._observer.node.membership
+        was_dead = _SUBJECT not in membership.table
+        with patch.object(membership, "handle_proof_of_life", wraps=membership.handle_proof_of_life) as proof:
             if not self._deliver(uptime, 1):
                 return
-        is_suspect = _status_of_subject(self._observer.node) == "suspect"
-        if is_suspect:  # forwarded, but no proof of life
-            self.is_violated |= self._is_disputed or self._was_refused
-            self._is_disputed = True
-            self._undated_at = self._now_s
-        elif spy.called and not was_suspect:
-            self.is_violated |= self._now_s - self._undated_at < _UNDATED_INTERVAL_S
-            self._undated_at = self._now_s
-        else:
+        if proof.called or was_dead:
             self._forwarded.add(uptime)
             self.is_violated |= not may_count
+        else:  # it was forwarded as undated
+            self.is_violated |= self._now_s - self._undated_at < _UNDATED_INTERVAL_S
+            self._undated_at = self._now_s
 
     def forge(self, run: int, ticks: int) -> None:
         self.is_violated |= self._deliver(Uptime(run, int(1000 * ticks * _LONG_TICK_S)), _ATTACKER_KEY)
         self._from_attacker = self._dial_attacker()  # an invalid signature closes the stream
 
     def report_key(self) -> None:
-        for _ in range(2):
-            self._observer.receive(self._from_attacker, _record(_SUBJECT, 1, 0, _ATTACKER_KEY).line)
-            self._from_attacker = self._dial_attacker()
+        self._observer.receive(self._from_attacker, _record(_SUBJECT, 1, 0, _ATTACKER_KEY).line)
+        self._from_attacker = self._dial_attacker()  # a peer whose report proves false is ignored
 
     def _dial_attacker(self) -> int:
         return self._observer.dial(_record(next(self._attackers), 1, 0, _ATTACKER_KEY))
@@ -469,11 +465,12 @@ class RefutationsWorld:
             observer.node.abandon_request(_SUBJECT, observer.now)
         observer.run(observer.node.connect, _SUBJECT)
 
-    def _fail(self, reason: Literal["timeout", "refused"]) -> None:
+    def _fail(self, failure: RequestFailure) -> None:
         self._start_probe()
         self._observer.requests.remove(_SUBJECT)
-        self._observer.run(self._observer.node.handle_request_failure, _SUBJECT, RequestFailure(reason))
-        self._was_refused = reason == "refused"
+        self._observer.run(self._observer.node.handle_request_failure, _SUBJECT, failure)
+        self._failing_since = min(self._failing_since, self._now_s)
+        self._has_connected = failure.has_connected
 
     def _deliver(self, uptime: Uptime, key: int) -> bool:
         """Deliver a refutation, and return whether the observer forwarded it or changed its view."""
@@ -514,18 +511,14 @@ def _skip_refutation_check(safeguard: str) -> AbstractContextManager[Any]:
     """Return a context in which every refutation passes one of the observer's checks."""
     judge = Refutations.judge
 
-    def accept(
-        refutations: Refutations, member: Member, refutation: Refutation, allowance_s: float, now: Instant
-    ) -> Verdict:
+    def accept(refutations: Refutations, member: Member, refutation: Refutation, now: Instant) -> Verdict:
         bound = member.uptime
         if safeguard == "NO_REPEAT_CHECK":
             member.refutation_signed_at = -inf
-        elif safeguard == "NO_DISPUTE_LIMIT" and member.suspicion.is_disputed:
-            member.suspicion.is_disputed = False
         elif safeguard == "NO_UNDATED_INTERVAL":
             member.undated_refutation_at = -inf
-        elif safeguard == "NO_REFUSAL_RULE" and member.suspicion.refusals:
-            member.suspicion.refusals = 0
+        elif safeguard == "NO_CONNECT_RULE" and not member.suspicion.has_connected:
+            member.suspicion.since = -inf
         elif safeguard == "NO_READING" and bound is None:
             member.uptime = UptimeBound(refutation.uptime, now.mono)
         elif safeguard == "NO_RUN_CHECK" and bound is not None:
@@ -533,7 +526,7 @@ def _skip_refutation_check(safeguard: str) -> AbstractContextManager[Any]:
         elif safeguard == "NO_AGE_CHECK" and bound is not None:
             age_s = now.mono - (bound.earliest_time(refutation.uptime) or 0.0)
             now = Instant(now.wall - age_s, now.mono - age_s)
-        return judge(refutations, member, refutation, allowance_s, now)
+        return judge(refutations, member, refutation, now)
 
     return patch.object(Refutations, "judge", accept)
 

@@ -36,7 +36,7 @@ R can neither forge nor replay it. With an ack, T stays a member although A cann
 declares T dead when the suspicion times out (`detection/failure_detector.py`).
 
 If several of T's own neighbours suspect it, the fault is T's, and the suspicion reaches every node. T then
-floods one refutation, which ends all those suspicions without a connection (`detection/refutation.py`).
+floods one refutation, which settles all those suspicions at once (`detection/refutation.py`).
 
 The parsers accept untrusted input and **do not verify signatures**. They skip fields that later versions may
 add: before the key or signature in signed lines, and at the end of other lines. Lines are passed and returned

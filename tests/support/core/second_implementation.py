@@ -191,8 +191,9 @@ def ack_counts(line: str, nonce: str, key: bytes, cluster: str) -> bool:
 
 
 def write_uptime(request: str, run: int, ms: int) -> str | None:
-    """Return the line that ends the reply to an `#ask` or `#pull`, or None if it asks for no uptime."""
-    return f"#uptime {run} {ms}" if "uptime" in request.split()[2:] else None
+    """Return the line that ends the reply to an `#ask` or `#pull`, or None if an `#ask` wants none."""
+    is_wanted = request.startswith("#pull ") or "uptime" in request.split()[2:]
+    return f"#uptime {run} {ms}" if is_wanted else None
 
 
 def read_uptime(line: str) -> dict[str, int] | None:

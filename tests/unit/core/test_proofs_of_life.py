@@ -1,6 +1,7 @@
 """An ack and a refutation have the same effect: the suspicion is settled, and one recheck remains."""
 
 from itertools import pairwise
+from math import inf
 
 import pytest
 
@@ -129,6 +130,26 @@ def test_accusations_of_an_unreachable_member_are_ignored_for_longer_if_the_link
     assert not world.is_accusation_accepted()
     world.mono += 2 * STEP_S
     assert world.is_accusation_accepted()
+
+
+@pytest.mark.parametrize(("rechecks", "delay_s"), [(0, 13), (7, 95)], ids=["reachable", "unreachable"])
+@pytest.mark.parametrize("seed", range(5))
+def test_a_withheld_ack_delays_the_verdict_on_a_lost_host_once(rechecks, delay_s, seed):
+    """The bounds of GUARANTEES.md. B delivers the ack at the last moment, and then keeps repeating it."""
+    world = Prober(seed=seed)
+    for _ in range(rechecks):
+        world.prove("ack")
+        world.await_probe()
+        world.fail(A, NO_CONNECTION)
+    withheld = world.ack(A)
+    usual_at = world.mono + (15 if rechecks else 5)
+    world.mono = usual_at - STEP_S
+    world.failing[A] = NO_CONNECTION
+    world.node._wake_at = inf
+    while A in world.node.table and world.mono < usual_at + 2 * delay_s:
+        world.apply_output(world.receive(world.relay, withheld))
+        world.run(1.0)
+    assert usual_at + 5 < world.death_time(A) <= usual_at + delay_s
 
 
 def test_accusations_of_a_suspect_are_ignored_and_use_no_quota():

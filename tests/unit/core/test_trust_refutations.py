@@ -160,7 +160,7 @@ def test_after_a_restart_only_the_new_process_can_refute():
     assert world.accepts(world.refutation(A, run=2))
 
 
-def test_withheld_refutations_that_are_released_one_by_one_gain_silent_s_and_one_grace_period():
+def test_withheld_refutations_that_are_released_one_by_one_gain_silent_s_a_recheck_and_a_grace_period():
     """A signs one per second and dies. B releases each as late as it can, and then repeats them all."""
     world = Observer()
     withheld = [world.refutation(A, age_s) for age_s in (4, 3, 2, 1, 0)]
@@ -175,7 +175,7 @@ def test_withheld_refutations_that_are_released_one_by_one_gain_silent_s_and_one
         accepted.append(line in sent_lines(out).get(world.to_c, []))
     world.run(10.0)
     assert accepted == [True] * 5 + [False] * 10
-    assert world.death_time(A) - died_at < 5 + 2 * 5 + 3
+    assert world.death_time(A) - died_at < 5 + 5 + 2 * 5 + 0.5
 
 
 @pytest.mark.parametrize(("after_s", "silent_s"), [(9, 10.0), (11, 5.0)])
