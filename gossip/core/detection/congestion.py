@@ -146,18 +146,18 @@ class CongestionControl:
             self._delay_s = max(self._delay_s, self._lag.delay_s)
             self._decrease(_TARGET_DELAY_S / self._delay_s, began, now)
 
-    def excuse_shed(self, peer: Address, began: float, now: float, members_on_host: int) -> float | None:
+    def excuse_shed(self, peer: Address, began: float, now: float, max_per_host: float) -> float | None:
         """Shrink the window because `peer` shed a request. Return when to repeat the request.
 
-        Return None if the request must count as failed. A host is excused for one address more than it has
-        members, because a malicious peer can name any port of a victim.
+        Return None if the request must count as failed: after a few in a row, or if `max_per_host` other
+        addresses of the peer's host are shedding.
         """
         self._peer_delay.add(peer, _SHED_DELAY_S, now)
         # One busy peer does not make this node congested.
         if self.window >= 2 * _CONGESTED_WINDOW or self._peer_delay.get(now) > _TARGET_DELAY_S:
             self._decrease(0.5, began, now)
         sheds = self._sheds.get(peer)
-        if sheds is None and sum(each.network == peer.network for each in self._sheds) > members_on_host:
+        if sheds is None and sum(each.network == peer.network for each in self._sheds) >= max_per_host:
             return None
         times = sheds.times if sheds is not None else 0
         put_bounded(self._sheds, peer, _Sheds(times + 1, now), self._settings.current.attention.queue_max)

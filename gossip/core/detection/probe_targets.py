@@ -13,11 +13,11 @@ def select_probe_targets(
 ) -> Iterator[Address]:
     """Yield the members in `due` to probe now. `probing` lists those with a probe in flight.
 
-    One network gets at most half of the `slots`, and all probes together at most three quarters. When slots
+    One IP gets at most half of the `slots`, and all probes together at most three quarters. When slots
     are scarce, networks take turns. So one host with many silent members can neither hide another member's
     death nor keep a new node out.
     """
-    per_network = Counter(peer.network for peer in probing)
+    per_ip = Counter(peer.host for peer in probing)
     if len(due) + open_requests > slots // 2:  # one member of each network first, then the second ones
         seen = Counter[str]()
         rank = {}
@@ -26,8 +26,8 @@ def select_probe_targets(
             rank[peer] = seen[peer.network]
         due = sorted(due, key=rank.__getitem__)
     for peer in due:
-        if per_network.total() >= slots - slots // 4:
+        if per_ip.total() >= slots - slots // 4:
             break
-        if per_network[peer.network] < max(1, slots // 2):
-            per_network[peer.network] += 1
+        if per_ip[peer.host] < max(1, slots // 2):
+            per_ip[peer.host] += 1
             yield peer

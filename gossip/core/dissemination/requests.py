@@ -176,10 +176,12 @@ class RequestScheduler:
             and not request.purpose.is_operator_requested
             and peer not in self._membership.tombstones
         ):
-            if member := self._membership.table.get(peer):
+            member = self._membership.table.get(peer)
+            if member is not None:
                 detector.mark_busy(member, now.mono)
-            members = self._membership.table.count_on_network(peer)
-            request.repeat_at = self._congestion.excuse_shed(peer, request.began, now.mono, members)
+            # A malicious peer can name any port of a victim, so candidates share a limit with their host.
+            limit = inf if member is not None else self._membership.table.count_on_network(peer) + 1
+            request.repeat_at = self._congestion.excuse_shed(peer, request.began, now.mono, limit)
 
     def begin_round(self, now: Instant) -> None:
         """Update congestion control, and renew the budget for legacy probes."""

@@ -1,14 +1,16 @@
-"""Accuracy, recovery and blame in situations that once went wrong. `make search` looks for more."""
+"""The properties of the honest search in situations that once went wrong. `make search` looks for more."""
 
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from tools.search_honest.cluster import HonestCluster
 from tools.search_honest.plan import (
     CpuQuota,
     Cut,
     Distance,
+    FailingCheck,
     Join,
     LateStart,
     Outage,
@@ -144,12 +146,43 @@ PLANS = {
         cluster_name="shop",
         random_seed=50066,
     ),
+    "hosts are lost just after a pause, a restart and a restart without data": Plan(
+        nodes=20,
+        faults=(
+            Pause((3,), 10, 4),
+            Restart((3,), 14.5, how="power"),
+            Restart((4,), 30, 1, keeps_data=True),
+            Restart((5,), 30, 1),
+            Restart((4, 5), 35, how="power"),
+        ),
+        tail_s=10,
+    ),
+    "a throttled node loses half of its members": Plan(
+        nodes=24, faults=(CpuQuota((1,), 10, share=0.025), Restart(tuple(range(13, 25)), 15)), tail_s=10
+    ),
+    "a member runs for 0.2 s in every 9.2 s": Plan(
+        nodes=8, faults=(Pause((7,), 10, 4), *(Pause((7,), 14.25 + 9.25 * n, 9) for n in range(11))), tail_s=1
+    ),
+    "a check fails on a host whose clock is an hour fast": Plan(
+        nodes=6, faults=(WrongClock((4,), 10, offset_s=3600), FailingCheck((4,), 20))
+    ),
+    "a member restarts gracefully behind a broken link": Plan(
+        nodes=6, faults=(Cut((3,), 10, others=(4,)), Restart((4,), 30, 40, how="leave", keeps_data=True))
+    ),
 }
 
 
 @pytest.mark.parametrize("situation", PLANS)
 def test_no_property_is_violated(situation):
     assert [violation.text for violation in check_plan(PLANS[situation])] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [2, 3, 4])
+@pytest.mark.parametrize("situation", PLANS)
+def test_no_property_is_violated_with_other_seeds(situation, seed):
+    """With one seed, a plan may pass by luck, even without the rule that it needs."""
+    assert [violation.text for violation in check_plan(replace(PLANS[situation], random_seed=seed))] == []
 
 
 def test_two_sites_merge_within_a_round_of_a_join_command():

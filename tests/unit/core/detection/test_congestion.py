@@ -160,6 +160,17 @@ def test_a_member_that_sheds_gets_twice_the_time_of_a_silent_one() -> None:
     assert seconds_as_suspect(SHED) >= 2 * seconds_as_suspect(TIMED_OUT) > 0
 
 
+def test_invented_addresses_in_its_subnet_do_not_use_up_a_members_excuses():
+    member = Address("fd00::1", 5001)
+    world = NodeHarness(tls=TLS)
+    world.admit(member)
+    congestion = world.node.membership.detector.congestion
+    for port in (1, 2):
+        congestion.excuse_shed(Address("fd00::2", port), world.mono, world.mono, max_per_host=2)
+    world.node.handle_dial_failure(member, world.now)
+    assert not any(isinstance(event, MemberSuspected) for event in world.fail(member, SHED).events)
+
+
 def test_a_member_that_sheds_a_join_command_is_not_declared_dead() -> None:
     world = NodeHarness(tls=TLS)
     world.admit(A)

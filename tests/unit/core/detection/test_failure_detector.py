@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from gossip.core import events as ev
 from gossip.core.detection.failure_detector import FailureDetector
+from gossip.core.detection.probe_targets import select_probe_targets
 from gossip.core.events import RequestPurpose
 from gossip.core.settings import LiveSettings, Settings
 from gossip.core.states import Evidence
@@ -312,6 +313,12 @@ def test_many_silent_members_neither_overload_the_node_nor_hide_a_death() -> Non
         world.run(0.1)
     assert world.mono - began <= 3.0
     assert B in world.accepted_records()
+
+
+def test_a_host_with_many_silent_members_leaves_probe_slots_for_the_rest_of_its_ipv6_subnet():
+    probing = [Address("fd00::6", port) for port in range(1, 33)]
+    due = [Address("fd00::6", 33), Address("fd00::7", 1)]
+    assert list(select_probe_targets(due, probing, open_requests=32, slots=64)) == due[1:]
 
 
 def test_many_silent_members_lock_no_new_node_out() -> None:

@@ -131,7 +131,7 @@ def test_a_relay_with_a_stream_marks_its_line_so_that_it_accuses_nobody():
 def test_a_relay_sends_no_probe_to_a_member_that_is_shedding():
     world = NodeHarness(streams={"dialled": 0})
     world.admit(A, B)
-    world.node.membership.detector.congestion.excuse_shed(A, world.mono, world.mono, members_on_host=1)
+    world.node.membership.detector.congestion.excuse_shed(A, world.mono, world.mono, max_per_host=1)
     assert not is_relayed(world, world.open_inbound(B)[0])
 
 
