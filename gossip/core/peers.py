@@ -41,13 +41,13 @@ class Suspicion(Struct):
     """The probing of a member that may be dead. The member stays ALIVE until the first probe has failed."""
 
     next_probe_at: float  # infinity while a probe is in flight
-    since: float  # when the suspicion arose, or when its first probe began if that has failed
+    since: float  # when the suspicion arose
     is_settled: bool = False  # a proof of life has arrived, and only the recheck remains
     relays_asked_at: float = inf  # when the first indirect probe was sent
     next_indirect_probe_at: float = inf
     failed_probes: int = 0  # since the last reply or proof of life
     has_connected: bool = True  # the member's host accepted the connection of the last failed probe
-    connected_since: float = inf  # when the first failed probe that had connected ended
+    connected_since: float = inf  # when a failed probe first showed that the host accepts connections
     closed_since: float = inf  # since when every probe has been refused or reset
     recheck: Recheck | None = None
 

@@ -165,7 +165,7 @@ class FailureDetector:
         self._suspected[member].suspicion.next_probe_at = inf
 
     def adopt_request(self, member: Address, now: float) -> None:
-        """Let an open request serve as a due probe. It may take long, so the relays do not wait for its end."""
+        """Let an open request serve as a due probe. It may take long, so the relays do not wait for it."""
         self.mark_probe_started(member)
         suspect = self._suspected[member]
         is_new = not suspect.suspicion.is_settled and not suspect.suspicion.has_asked_relays
@@ -280,13 +280,10 @@ class FailureDetector:
         if began < member.proved_at and not is_recheck:
             self.repeat_probe(member.address, now)
             return None
-        if suspicion is NO_SUSPICION:
-            suspicion = self._set_suspicion(member, Suspicion(inf, since=began))
-        suspicion.is_settled = False
+        if suspicion.is_settled:
+            suspicion = self._set_suspicion(member, Suspicion(inf, since=began, recheck=suspicion.recheck))
         suspicion.failed_probes += 1
         suspicion.has_connected = has_connected
-        if has_connected:
-            suspicion.connected_since = min(suspicion.connected_since, now)
         suspicion.closed_since = min(suspicion.closed_since, now) if reason in _CLOSED else inf
         if suspicion.recheck is not None and is_recheck:
             suspicion.recheck.failures += 1
@@ -298,9 +295,9 @@ class FailureDetector:
             is_dead = legacy.is_dead(self._settings.current, member)
             return Evidence.SUSPICION_TIMEOUT if is_dead else Evidence.PROBE_FAILURE
         if not suspicion.has_asked_relays:
-            suspicion.since = began
-            suspicion.relays_asked_at = now
             self._ask_relays(member, now)
+        if has_connected and suspicion.connected_since == inf:
+            suspicion.connected_since = now if suspicion.failed_probes > 1 else suspicion.relays_asked_at
         verdict_at = self._verdict_time(member, now)
         if suspicion.failed_probes >= 2 and now >= verdict_at:
             return Evidence.SUSPICION_TIMEOUT

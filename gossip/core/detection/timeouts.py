@@ -64,8 +64,9 @@ class AdaptiveTimeouts:
 
     def pull_timeout_s(self, peer: Address, now: float) -> float:
         """Return the timeout for an anti-entropy pull, whose reply can be much longer than a probe's."""
-        first_s = self._settings.current.suspicion.first_answer_s
-        return max(self.probe_timeout_s(peer, now), 4 * max(first_s, self._clamp(self._slow_rtt_s(now))))
+        settings = self._settings.current
+        usual_s = 4 * max(settings.suspicion.first_answer_s, self._slow_rtt_s(now))
+        return max(self.probe_timeout_s(peer, now), min(usual_s, settings.pull.pull_timeout_s))
 
     def extension_s(self, peer: Address, now: float) -> float:
         """Return how much longer than configured an ack of `peer` may take: 0 on a quiet LAN.

@@ -538,7 +538,7 @@ class Membership:
                     break
 
     def _count_refutation(self, member: Member, now: Instant) -> list[ev.Event]:
-        """Return MemberFlapping if a member keeps refuting. On an overloaded host, all members may do that."""
+        """Return MemberFlapping if a member keeps refuting. On an overloaded host, all members may do so."""
         if self.detector.lag.allowance_s:
             return []
         silent_since = member.suspicion.since if member.suspicion.failed_probes else now.mono

@@ -4,19 +4,23 @@ from itertools import pairwise
 from math import inf
 
 import pytest
+from msgspec.structs import replace
 
 from gossip.core import events as ev
 from gossip.core.effects import CancelRequest
 from gossip.core.states import MemberState
-from gossip.core.wire.messages import SAME, encode_suspect
+from gossip.core.wire.messages import SAME, encode_ask, encode_suspect, parse_nonces
 from tests.support.core.harness import (
     NO_CONNECTION,
+    REFUSED,
     TIMED_OUT,
     A,
     B,
     NodeHarness,
+    dialled_peers,
     events_of_type,
     requests_by_peer,
+    sent_lines,
 )
 
 BOTH_PROOFS = pytest.mark.parametrize("proof", ["ack", "refutation"])
@@ -69,12 +73,15 @@ def test_a_failed_recheck_and_another_proof_make_the_member_unreachable_until_it
     world.prove(proof)
     world.await_probe()
     world.fail(A, failure)
+    versions = [world.node.views.status().version]
     assert world.prove(proof).events == [ev.MemberUnreachable(A, B)]
+    versions.append(world.node.views.status().version)
     assert not world.node.views.member(A, world.now).usable
     assert not world.node.membership.detector.is_available(A)
     world.await_probe()
     world.reply(A, SAME)
     assert world.node.views.member(A, world.now).usable
+    assert len({*versions, world.node.views.status().version}) == 3  # discovery follows each change
 
 
 def test_a_refutation_does_not_cancel_the_recheck_and_its_failure_still_counts():
@@ -150,6 +157,35 @@ def test_a_withheld_ack_delays_the_verdict_on_a_lost_host_once(rechecks, delay_s
         world.apply_output(world.receive(world.relay, withheld))
         world.run(1.0)
     assert usual_at + 5 < world.death_time(A) <= usual_at + delay_s
+
+
+def test_accusations_count_again_as_soon_as_a_broken_link_works():
+    world = Prober()
+    world.prove("ack")
+    world.await_probe()
+    world.fail(A, NO_CONNECTION)
+    world.prove("ack")
+    world.await_probe()
+    world.reply(A, SAME)
+    assert world.is_accusation_accepted()
+
+
+@BOTH_PROOFS
+def test_a_proof_shows_that_no_legacy_peer_has_taken_the_port(proof):
+    world = Prober(REFUSED)
+    world.prove(proof)
+    assert world.await_probe().payload == encode_ask()
+
+
+def test_a_member_that_only_awaits_its_recheck_is_dialled_and_needs_no_nonce_of_this_node():
+    world = Prober(TIMED_OUT)
+    world.prove("refutation")
+    wanted = replace(world.settings, streams=replace(world.settings.streams, dialled=2))
+    world.node._streams._dial_at = 0.0
+    assert dialled_peers(world.node.apply_settings(wanted, world.now)) == [A]
+    to_a = world.open_inbound(A)[0]
+    (relayed,) = sent_lines(world.receive(world.open_inbound(B)[0], encode_suspect(A, [b"17"])))[to_a]
+    assert parse_nonces(relayed) == (b"17",)
 
 
 def test_accusations_of_a_suspect_are_ignored_and_use_no_quota():

@@ -243,12 +243,8 @@ def test_a_recent_report_of_a_new_key_gives_a_silent_member_more_time(before_s, 
     assert silent_s <= world.time_until_death(TIMED_OUT, 17.0) < silent_s + 0.6
 
 
-@pytest.mark.parametrize(
-    ("failure", "dead_after_s"), [(TIMED_OUT, 10), (NO_CONNECTION, 5), (REFUSED, 2)]
-)
-def test_repeated_reports_of_a_new_key_gain_time_once_and_only_if_probes_connect(
-    failure, dead_after_s
-):
+@pytest.mark.parametrize(("failure", "dead_after_s"), [(TIMED_OUT, 10), (NO_CONNECTION, 5), (REFUSED, 2)])
+def test_repeated_reports_of_a_new_key_gain_time_once_and_only_if_probes_connect(failure, dead_after_s):
     world = Observer()
     began = world.mono
     world.failing[A] = failure

@@ -22,6 +22,7 @@ def test_a_slow_start_is_forgotten_within_seconds() -> None:
     observe_replies(timeouts, 0.8, 10.0, range(20))
     assert timeouts.extension_s(A, 10.0) == pytest.approx(2 * (3.2 - 0.5))
     assert timeouts.probe_timeout_s(nth_address(0), 10.0) == pytest.approx(3.2)
+    assert timeouts.pull_timeout_s(nth_address(0), 10.0) == 5.0  # a longer one would delay a verdict
     observe_replies(timeouts, 0.001, 12.0, range(1))  # two rounds
     observe_replies(timeouts, 0.001, 15.0, range(2, 3))
     assert timeouts.extension_s(A, 15.1) == 0

@@ -7,8 +7,9 @@ import pytest
 
 from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.settings import LiveSettings, Settings
-from gossip.core.states import Evidence
-from tests.support.core.harness import A, native_member
+from gossip.core.states import Evidence, PeerProtocol
+from gossip.core.wire.reply import RequestFailure
+from tests.support.core.harness import A, B, native_member
 
 FROZEN = ("timeout", True)
 LOST = ("timeout", False)
@@ -117,3 +118,103 @@ def test_the_probes_of_a_busy_member_are_spread_out():
             pauses_s[is_busy].append(detector.next_due() - 1.0)
     assert max(pauses_s[False]) == 0
     assert 2.0 < max(pauses_s[True]) <= 2.5
+
+
+@pytest.mark.parametrize(("is_busy", "dead_at"), [(False, 6.125), (True, 10.25)])
+def test_a_long_request_that_serves_as_the_first_probe_delays_the_verdict_only_until_a_second_failure(
+    is_busy, dead_at
+):
+    detector = Detector()
+    detector.mark_busy(detector.member, 0.0 if is_busy else -inf)
+    detector.suspect(detector.member, 0.0)
+    detector.adopt_request(A, 0.0)
+    detector.repeat_indirect_probes(0.25)
+    assert detector.take_indirect_probe_targets() == [A]
+    assert detector.find_verdict(FROZEN, 6.0) == dead_at
+
+
+@pytest.mark.parametrize("situation", ["a legacy peer", "a settled suspicion", "the relays were just asked"])
+def test_an_open_request_causes_no_indirect_probe_for(situation):
+    detector = Detector()
+    detector.suspect(detector.member, 0.0)
+    if situation == "a legacy peer":
+        detector.member.protocol = PeerProtocol.LEGACY
+    elif situation == "a settled suspicion":
+        detector.handle_proof_of_life(detector.member, Evidence.ACK, 0.0)
+    else:
+        detector.fail(FROZEN, 0.0, 0.0)
+    detector.take_indirect_probe_targets()
+    detector.adopt_request(A, 0.0)
+    detector.repeat_indirect_probes(1.0)
+    assert detector.take_indirect_probe_targets() == []
+
+
+def test_a_new_trigger_does_not_bring_the_next_probe_of_a_suspect_forward():
+    detector = Detector()
+    detector.fail(STOPPED, 0.0, 0.0)
+    detector.suspect(detector.member, 0.5)
+    assert detector.next_due() == 2.0
+
+
+def test_the_probe_after_a_shed_one_is_long_and_leaves_a_settled_suspicion_settled():
+    detector = Detector()
+    detector.suspect(detector.member, 0.0)
+    detector.handle_proof_of_life(detector.member, Evidence.ACK, 0.0)
+    detector.restart_suspicion(A, 0.0, probe_at=detector.congestion.excuse_shed(A, 0.0, 0.0, inf))
+    assert (detector.probe_timeout_s(A, 0.25), detector.is_in_doubt(A)) == (5.0, False)
+
+
+def time_next_step(detector, step):
+    """Return when the detector schedules a step that follows something at the time 0."""
+    detector.clear_suspicion(detector.member)
+    detector.member.proved_at = -inf
+    if step == "probe after an accusation":
+        detector.expire(inf)  # or the repeat would be ignored
+        assert detector.handle_accusation(detector.member, B, 0.0)
+        return detector.next_due()
+    detector.fail(LOST, -1.0, 0.0)
+    if step == "indirect probe":
+        return detector.member.suspicion.next_indirect_probe_at
+    if step == "probe after a stall":
+        detector.observe_timer_lag(1.0, 0.0)
+    elif step in ("recheck", "accusation after a proof"):
+        detector.handle_proof_of_life(detector.member, Evidence.ACK, 0.0)
+    return detector.proof_spread_at(detector.member) if step.startswith("accusation") else detector.next_due()
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        "probe after an accusation",
+        "probe after a failure",
+        "probe after a stall",
+        "indirect probe",
+        "recheck",
+        "accusation after a proof",
+    ],
+)
+def test_an_overloaded_node_spreads_out_or_postpones_each(step):
+    latest = []
+    for peak_delay_s in (0.0, 10.1):
+        times = []
+        detector = Detector()
+        for _ in range(20):
+            detector.lag.peak_delay_s, detector.lag.cluster_size = peak_delay_s, 4
+            detector.lag.observe = lambda *_: True
+            times.append(time_next_step(detector, step))
+        latest.append(max(times))
+    assert latest[0] <= 2.5 and 8 < latest[1] <= 22.5
+
+
+def test_a_member_that_an_ack_has_revived_is_not_taken_for_reachable():
+    detector = Detector()
+    detector.handle_rejoin_by_ack(detector.member, 0.0)
+    assert (detector.is_reachable(A), detector.next_due()) == (False, 0.0)
+
+
+@pytest.mark.parametrize(
+    ("reason", "has_connected"),
+    [("refused", False), ("unreachable", False), ("eperm", False), ("reset", True), ("tls_no_answer", True)],
+)
+def test_only_a_failure_after_the_tcp_handshake_shows_that_the_host_is_up(reason, has_connected):
+    assert RequestFailure(reason).has_connected is has_connected
