@@ -37,8 +37,8 @@ class Cluster(cluster.Members):
     """A gossipd node owned by this program, and its view of the cluster; `async with` starts and stops it.
 
     The arguments are those of `gossip.Cluster`, but the node starts only in `async with` or `start`. Until
-    then, reading members or sending requests raises NodeGone. `me`, `members`, `discover`, `owner`, `owners`
-    and `oldest` read a local snapshot and need no `await`.
+    then, reading members or sending requests raises NodeGone. `me`, `members`, `discover`, `instances`,
+    `owner`, `owners` and `oldest` read a local snapshot and need no `await`.
 
     >>> async def main():
     ...     async with Cluster(tags={"role": "cache"}) as cluster:

@@ -232,7 +232,7 @@ _MemberProblemKind = Literal[
     "member_drained",
     "member_blocked",
 ]
-ProblemKind = Literal[_NodeProblemKind, _HostProblemKind, _MemberProblemKind]
+ProblemKind = Literal[_NodeProblemKind, _HostProblemKind, _MemberProblemKind, "service_unhealthy"]
 
 
 class Problem(Struct, frozen=True):

@@ -96,6 +96,22 @@ tests:
               description: "The host at 10.0.0.7:5001 is out of service discovery until the check passes, unless `affects` limits the check."
               do: "Run `gossipd doctor` on that host for the reason. For planned work, run `gossipd drain` there first."
 
+  - name: a service has no healthy instance in any node's view
+    interval: 1m
+    input_series:
+      - {series: 'gossipd_service_healthy_instances{job="gossipd",instance="a",service="shop"}', values: "2 0x60"}
+      - {series: 'gossipd_service_healthy_instances{job="gossipd",instance="b",service="shop"}', values: "2x5 0x60"}
+    alert_rule_test:
+      - {alertname: GossipdServiceUnhealthy, eval_time: 4m, exp_alerts: []}
+      - alertname: GossipdServiceUnhealthy
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: gossipd, service: shop}
+            exp_annotations:
+              summary: "Service shop has no healthy instance"
+              description: "Service discovery returns unhealthy instances of this service, or none."
+              do: "Run `gossipd services shop` on a node that defines the service."
+
   - name: the node and its process
     interval: 1m
     input_series:

@@ -88,6 +88,15 @@ groups:
           summary: "Health check {{ $labels.check }} is failing on {{ $labels.member }}"
           description: "The host at {{ $labels.address }} is out of service discovery until the check passes, unless `affects` limits the check."
           do: "Run `gossipd doctor` on that host for the reason. For planned work, run `gossipd drain` there first."
+      - alert: GossipdServiceUnhealthy
+        # One node that sees a healthy instance is enough: a partitioned node has an alert of its own.
+        expr: max by (job, service) (gossipd_service_healthy_instances) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Service {{ $labels.service }} has no healthy instance"
+          description: "Service discovery returns unhealthy instances of this service, or none."
+          do: "Run `gossipd services {{ $labels.service }}` on a node that defines the service."
       - alert: GossipdManyBlacklisted
         expr: >-
           sum without(status) (gossipd_members{status=~"unreachable|dead"}) > 2

@@ -32,6 +32,7 @@ from gossip.config.loader import (
     validate_setting,
 )
 from gossip.config.receivers import parse_receiver
+from gossip.config.setting_types import CHECKS_PREFIX
 from gossip.config.sinks import needs_spool, parse_sink
 from gossip.config.variables import has_reference
 from gossip.core.events import Event
@@ -96,6 +97,8 @@ def _settings_files_with_secrets(paths: ConfigPaths) -> Iterator[tuple[str, str]
 
 def _holds_secret(key: str, value: object) -> bool:
     """Return whether a file's value for `key` would be redacted. Items that use variables do not count."""
+    if isinstance(value, dict) and key.startswith(CHECKS_PREFIX):
+        value = value.get("run")
     for item in value if isinstance(value, list) else [value]:
         with suppress(ConfigError):
             if isinstance(item, str) and not has_reference(item):

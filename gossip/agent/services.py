@@ -37,6 +37,7 @@ from gossip.util.program import default_program_command
 if TYPE_CHECKING:
     from gossip.discovery.dns import DnsServer
     from gossip.health.checks import HealthChecker
+    from gossip.monitoring.consul.api import ConsulApi
     from gossip.monitoring.http_pages import HttpResponse
     from gossip.monitoring.http_server import HttpServer
     from gossip.web.site import WebSite
@@ -58,7 +59,7 @@ def open_http(
         return None
     # These imports cost 90 ms and 6 MiB, which a node without HTTP avoids.
     from gossip.monitoring.cross_site import reject_cross_site
-    from gossip.monitoring.http_pages import HttpEndpoints
+    from gossip.monitoring.http_pages import CATALOG_PREFIX, HttpEndpoints
     from gossip.monitoring.http_server import HttpServer
     from gossip.monitoring.metrics import EventMetrics, StateMetrics, build_registry
     from gossip.web.site import WebSite
@@ -67,13 +68,15 @@ def open_http(
     event_metrics = EventMetrics()
     # Under systemd, the notifier ticks the health state. The copy leaves the environment for it to consume.
     has_service_manager = pop_service_manager(dict(os.environ), os.getpid()) is not None
+    problems = CachedProblems(daemon)
     state_metrics = StateMetrics(
         daemon,
         settings=lambda: daemon.config.current,
         is_ready=lambda: health.why_not_ready() is None,
         lines_dropped=lambda: 0 if router is None else router.dropped,
         shipping=lambda: () if router is None else router.shipper_views(),
-        problems=CachedProblems(daemon).list_all,
+        problems=problems.list_all,
+        services=problems.count_instances,
         certificate_expiry=lambda: None if daemon.tls is None else daemon.tls.certificate_expiry(),
     )
     site = cache(
@@ -86,18 +89,24 @@ def open_http(
         daemon, health, build_registry(event_metrics, state_metrics), event_metrics.http_responses.add
     )
 
-    def serve_browser(environ: Mapping[str, Any]) -> HttpResponse | None:
-        """Reject cross-site requests and serve the web UI. Return None to fall through to the HTTP API."""
+    catalog = _LazyCatalog(daemon)
+
+    def serve_site(environ: Mapping[str, Any]) -> HttpResponse | None:
+        """Reject cross-site requests, and serve the web UI and the catalog. None leaves it to `endpoints`."""
         path, accept = environ["PATH_INFO"], environ.get("HTTP_ACCEPT", "")
         response = reject_cross_site(environ, daemon.config.current.http.names)
         if response is None and (path.startswith("/page/") or (path == "/" and "text/html" in accept)):
             response = site().answer(environ)
+        if response is None and path.startswith(CATALOG_PREFIX):
+            response = catalog.answer(environ)
         if response is not None:
             event_metrics.http_responses.add(response.status[:3])
         return response
 
     try:
-        server = HttpServer(endpoints.respond, settings.http, daemon.report_crash, serve_browser)
+        server = HttpServer(
+            endpoints.respond, settings.http, daemon.report_crash, serve_site, catalog.is_enabled
+        )
     except OSError as error:
         raise listen_error("http.listen", settings.http.listen, error) from None
 
@@ -112,13 +121,39 @@ def open_http(
     return server
 
 
+class _LazyCatalog:
+    """Consul's catalog API, loaded by the first request while the node defines a service.
+
+    It stays loaded, so that its clients learn that a reload has removed the last service.
+    """
+
+    def __init__(self, daemon: Daemon) -> None:
+        self._daemon = daemon
+        self._api: ConsulApi | None = None
+
+    def is_enabled(self) -> bool:
+        """Return whether `answer` serves requests."""
+        return self._api is not None or bool(self._daemon.config.current.services)
+
+    def answer(self, environ: Mapping[str, Any]) -> HttpResponse | None:
+        """Answer a request as `ConsulApi.answer` does, or return None if the catalog is not enabled."""
+        if self._api is None and self.is_enabled():
+            from gossip.monitoring.consul.api import ConsulApi
+
+            daemon = self._daemon
+            self._api = ConsulApi(daemon, daemon.health.why_not_discoverable, daemon.report_crash)
+        return None if self._api is None else self._api.answer(environ)
+
+
 def open_dns(daemon: Daemon, settings: Settings, log: NodeLog) -> DnsServer | None:
     """Serve the members over DNS at `dns.listen`. Return None if that is empty. Raise StartError."""
     if not settings.dns.listen:
         return None
     from gossip.discovery.dns import DnsServer, DnsZone
 
-    zone = DnsZone(settings.dns.domain, daemon, daemon.health.why_not_discoverable)
+    zone = DnsZone(
+        settings.dns.domain, daemon, daemon.health.why_not_discoverable, lambda: daemon.config.current.dns
+    )
     try:
         server = DnsServer(zone, settings.dns, daemon.report_crash)
     except OSError as error:

@@ -12,7 +12,7 @@ from typing import Any, NoReturn, Self, TypeVar, overload
 from gossip.client.arguments import merge_settings, normalize_tags
 from gossip.client.connection import connect_to_node
 from gossip.client.events import Events
-from gossip.client.members import Answer, GossipError, Member, NoMember, Tags, TooFew
+from gossip.client.members import Answer, GossipError, Instance, Member, NoMember, NoService, Tags, TooFew
 from gossip.client.moves import Moves
 from gossip.client.process import NodeProcess
 from gossip.client.queries import QueryHandler, QueryHandlers
@@ -74,6 +74,27 @@ class Members:
         """
         query = build_query(normalize_tags(tags), port_tag)
         return select(self.session.snapshot.members.values(), query, self.me.policy)
+
+    def instances(self, service: str) -> list[Instance]:
+        """Return the instances of a named service that should get traffic, by the same rule as `discover`.
+
+        The node defines its services under `[services]`. Raise NoService if it has none of this name, which
+        is always the case for a node older than 0.9.0.
+
+        >>> settings = {"services": {"shop": {"port_tag": "http"}}}
+        >>> with Cluster(tags={"http": "8080"}, settings=settings) as shop:
+        ...     [each.port for each in shop.instances("shop")]
+        [8080]
+        """
+        policy = self.me.policy
+        definition = policy.find_service(service)
+        if definition is None:
+            raise NoService(policy.describe_unknown_service(service))
+        from gossip.core.views.services import list_instances, select_instances
+
+        found = list_instances(definition, self.session.snapshot.members.values())
+        chosen = select_instances(definition, found, policy)
+        return [Instance(each.member, each.port_tag, each.port) for each in chosen]
 
     def owner(self, key: object, /, **tags: str) -> Member:
         """Return the owner of `key` among the live members with these tags; raise NoMember if there are none.

@@ -105,6 +105,32 @@ class Member:
         return all(self.tags.get(name, "") == value for name, value in tags.items())
 
 
+@dataclass(frozen=True, slots=True)
+class Instance:
+    """One instance of a named service, as `Cluster.instances` returns it.
+
+    member: the member that runs it.
+    port_tag, port: the tag that holds its port, and that port; "" and 0 if the service has no `port_tag`.
+
+    >>> Instance(Member("10.0.0.7:5001"), "http", 8080).address
+    '10.0.0.7:8080'
+    """
+
+    member: Member
+    port_tag: str
+    port: int
+
+    @property
+    def host(self) -> str:
+        """The IP address without the port. An IPv6 address has no brackets."""
+        return self.member.host
+
+    @property
+    def address(self) -> str:
+        """The `ip:port` of the instance. An IPv6 address has brackets."""
+        return f"{self.member.address.rpartition(':')[0]}:{self.port}"
+
+
 if TYPE_CHECKING:  # a union lets type checkers verify that a `match` is exhaustive
     _Base = object
     Event: TypeAlias = "MemberJoined | MemberUpdated | MemberLeft | MemberDead | UserEvent | EventsLost"
@@ -280,6 +306,10 @@ class Refused(GossipError):
 
 class NoMember(GossipError, LookupError):
     """No live member has the tags given to `owner` or `oldest`."""
+
+
+class NoService(GossipError, LookupError):
+    """The node defines no service of the name given to `instances`."""
 
 
 class TooFew(GossipError, TimeoutError):

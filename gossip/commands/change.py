@@ -189,8 +189,13 @@ def _drain(node: NodeApi, args: list[str]) -> CommandResult:
         raise CommandError("the tags leave no room to announce the drain; remove one with `tags KEY=`")
     text = f"{local_display_name(node)} is drained; undrain returns it to service"
     result = _change_result(False, text, {}, unsaved=node.save())
-    traffic = describe_remaining_traffic(node.members())
-    return replace(result, lines=(*result.lines, f"warning: {traffic}")) if traffic else result
+    members = node.members()
+    warnings = [describe_remaining_traffic(members)]
+    if node.status().policy.services:
+        from gossip.commands.service_report import describe_unserved
+
+        warnings += describe_unserved(members)
+    return replace(result, lines=(*result.lines, *(f"warning: {each}" for each in warnings if each)))
 
 
 @_drain_command(name="undrain")

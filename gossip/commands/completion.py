@@ -60,6 +60,11 @@ def complete_blacklisted_node(node: NodeApi, before: Sequence[str]) -> list[Sugg
     return _suggest_nodes(node, node.blacklist(), prefer_tombstone=True)
 
 
+def complete_service(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest the named services that the node defines."""
+    return [Suggestion(each.name, as_text.escape_text(str(each))) for each in node.status().policy.services]
+
+
 def addresses_by_name(*groups: Sequence[MemberView]) -> dict[str, list[Address]]:
     """Map each node name to the addresses that have it. For a name in several groups, the last group wins."""
     by_name: dict[str, list[Address]] = {}

@@ -90,6 +90,10 @@ def find_host_problems(state: ClusterState) -> list[Problem]:
         remedy = "give each node a unique node.name"
         since = max(view.started or 0 for view in state.members if view.name == name) or None
         found.append(Problem("name_conflict", "error", name, summary, detail, remedy, since))
+    if own.services:
+        from gossip.commands.services import find_service_problems
+
+        found += find_service_problems(state.members, state.tombstones)
     return [*found, *_find_conditions(state)]
 
 

@@ -283,6 +283,20 @@ def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandRes
 
 
 @command(
+    "services [NAME ...]",
+    "list the named services and their instances",
+    arity=ANY,
+    completer=completion.complete_service,
+    rare=True,
+)
+def _services(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
+    """Run `services`: show each service's instances, and why service discovery leaves any out."""
+    from gossip.commands.services import show_services
+
+    return show_services(node, args, json=json)
+
+
+@command(
     "watch [NAME|KEY=VALUE]",
     "show a live, full-screen view of the cluster",
     arity=MAYBE_ONE,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
-from gossip.config.checks import find_scope_warnings, parse_check
+from gossip.config.checks import find_overflow_warning, find_scope_warnings, parse_check
 from gossip.config.hooks import split_event_filter
 from gossip.config.loader import SETTINGS, ConfigError, get_setting_value, validate_setting
 from gossip.config.shell_operators import find_shell_operator_warning
@@ -25,6 +25,8 @@ def find_setting_warnings(settings: Settings) -> Iterator[str]:
         if typo := find_tag_typo(f"{name}={value}"):
             yield f"tags.{abbreviate(name)} = {format_value(value)}: {typo}"
     yield from find_scope_warnings(settings)
+    if overflow := find_overflow_warning(settings):
+        yield overflow
     for key, texts in {"node.name": [settings.node.name], "hooks.run": settings.hooks.run}.items():
         for text in texts:
             if typo := find_quote_typo(text):

@@ -35,6 +35,9 @@ from gossip.config.setting_types import (
     CHECK_KEYS,
     CHECKS_PREFIX,
     RUN_EXPECTED,
+    SERVICE_EXPECTED,
+    SERVICE_KEYS,
+    SERVICES_PREFIX,
     TAGS_PREFIX,
     WILDCARD,
     SettingType,
@@ -65,7 +68,8 @@ SETTINGS = {
     if name not in OPEN_TABLES
     for key, setting in setting_types_of(kind, f"{name}.").items()
 }
-_OPEN_TABLE_EXAMPLES = {"tags": "tags.role", "checks": "checks.web"}
+_OPEN_TABLE_EXAMPLES = {"tags": "tags.role", "checks": "checks.web", "services": "services.shop"}
+_KEYS_BY_PREFIX: Final = {CHECKS_PREFIX: CHECK_KEYS, SERVICES_PREFIX: SERVICE_KEYS}  # entries that are tables
 _FILE_SETTINGS_MAX: Final = 20_000  # far more than all settings, and all tags that fit a record
 _PRIVATE_PREFIX = "notify."
 _SECRET = "tls.secret"
@@ -234,7 +238,7 @@ class _MergedValues:
         self.values[key] = merge_value(earlier, value)
         self.where.pop(key, None)
         self.where[key] = given.where
-        if isinstance(value, Mapping) and key.startswith(CHECKS_PREFIX):
+        if isinstance(value, Mapping) and key.startswith(tuple(_KEYS_BY_PREFIX)):
             hidden = self.origins[key].template if key in self.origins else None  # it may hide a secret
             template = merge_value(hidden or earlier, given.template or value)
             self._record(key, given.origin, template if hidden or given.template else None)
@@ -335,13 +339,13 @@ def format_assignment(key: str, value: object) -> str:
 
 
 def find_setting_type(key: str) -> SettingType | None:
-    """Return the type of the setting `key`, or None if unknown. Any name in [tags] or [checks] is valid."""
+    """Return the type of the setting `key`, or None if unknown. Any name in `OPEN_TABLES` is valid."""
     table, _, name = key.partition(".")
     return open_table_setting_type(key) if table in OPEN_TABLES and name else SETTINGS.get(key)
 
 
 def get_setting_value(settings: Settings, key: str) -> Any:
-    """Return the value of the setting `key`. A missing tag or health check is the empty string."""
+    """Return the value of the setting `key`. A missing tag, health check or service is the empty string."""
     table, _, name = key.partition(".")
     return getattr(settings, table).get(name, "") if table in OPEN_TABLES else attrgetter(key)(settings)
 
@@ -371,7 +375,7 @@ def list_settings(settings: Settings, name: str = "") -> list[SettingRow]:
 def with_values(settings: Settings, values: Iterable[tuple[str, Any]]) -> Settings:
     """Return a copy of `settings` with these `(key, value)` pairs applied, without validating them.
 
-    An empty string removes a tag or health check.
+    An empty string removes a tag, health check or service.
     """
     sections: dict[str, dict[str, Any]] = {}
     for key, value in values:
@@ -420,6 +424,9 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
     for name, check in settings.checks.items():
         if "run" not in as_check_table(check):
             yield {CHECKS_PREFIX + name: RUN_EXPECTED}
+    for name, service in settings.services.items():
+        if not (service.get("tags") or service.get("port_tag")):
+            yield {SERVICES_PREFIX + name: SERVICE_EXPECTED}
     if WILDCARD.match(node.listen) and not node.advertise:
         yield {"node.listen": "expected node.advertise too, the ip:port at which others reach this node"}
     networks = Networks(allow)
@@ -588,10 +595,11 @@ def _parse_assignment(text: str, command: str) -> _RawValue:
     table = SETTINGS.get(f"{section}.{table_name}")
     if entry and table is not None and get_origin(table.base) is Mapping:  # log.fields.env=prod
         return _RawValue(table, {entry: _parse_assigned_value(SettingType(key, str), raw)}, where, command)
-    check, _, check_key = key.rpartition(".")
-    if check.startswith(CHECKS_PREFIX) and check_key in CHECK_KEYS:  # checks.cache.every_s=2
-        value = {check_key: _parse_assigned_value(CHECK_KEYS[check_key], raw)}
-        return _RawValue(_require_setting_type(check, where), value, where, command)
+    parent, _, last = key.rpartition(".")
+    for prefix, keys in _KEYS_BY_PREFIX.items():
+        if parent.startswith(prefix) and last in keys:  # checks.cache.every_s=2
+            value = {last: _parse_assigned_value(keys[last], raw)}
+            return _RawValue(_require_setting_type(parent, where), value, where, command)
     setting = _require_setting_type(key, where)
     return _RawValue(setting, _parse_assigned_value(setting, raw), where, command)
 
@@ -602,8 +610,8 @@ def _parse_assigned_value(setting: SettingType, raw: str) -> object:
         parsed = tomllib.loads(f"value = {raw}")
     except (ValueError, RecursionError):
         parsed = {}
-    is_check_table = setting.key.startswith(CHECKS_PREFIX) and isinstance(parsed.get("value"), dict)
-    is_text = setting.base is str and not is_check_table  # needs no quotes, even if it looks like a number
+    is_table = setting.key.startswith(tuple(_KEYS_BY_PREFIX)) and isinstance(parsed.get("value"), dict)
+    is_text = setting.base is str and not is_table  # needs no quotes, even if it looks like a number
     if parsed.keys() == {"value"} and (not is_text or isinstance(parsed["value"], str)):
         return parsed["value"]  # more keys would come from a line break in the text
     return _split_list(setting.key, raw) if get_origin(setting.base) in (tuple, Mapping) else raw

@@ -46,6 +46,10 @@ from gossip.util.paths import replace_home_variable
 from gossip.util.program import install_extra_command
 
 TAGS_PREFIX, CHECKS_PREFIX = "tags.", "checks."  # sections whose keys the user chooses
+SERVICES_PREFIX: Final = "services."
+SERVICE_EXPECTED: Final = (
+    'expected a table with tags or port_tag, such as { tags = { role = "web" }, port_tag = "http" }'
+)
 WILDCARD: Final = re.compile(r"^(?:0\.0\.0\.0|\[::\]):")
 RUN_EXPECTED: Final = 'expected the key run, such as run = "tcp://127.0.0.1:6379"'
 _OFF: Final = ("off", "none", "no", "false", "disabled", "null")
@@ -76,6 +80,7 @@ class TextRule(Struct, frozen=True):
     allowed: describes the valid values, for help.
     check: raises ValueError, stating the expected form, if a string is invalid.
     normalize: returns the canonical form of a string; runs before `check`.
+    normalize_name: the same for the names in a table; runs after `check`.
     coerced_types: other TOML types that are converted to a string, such as `true` to "true".
     is_required: whether the empty string is checked, too, instead of meaning "not set".
     split: splits a string that holds several list items.
@@ -93,6 +98,7 @@ class TextRule(Struct, frozen=True):
     items_max: int = 100
     off_is_empty: bool = True
     unique_by: tuple[str, Callable[[str], object]] | None = None
+    normalize_name: Callable[[str], str] = str
 
 
 class SettingType(Struct, frozen=True):
@@ -139,7 +145,9 @@ class SettingType(Struct, frozen=True):
         Raises TypeError or ValueError, whose message states the expected form.
         """
         if self.key.startswith(CHECKS_PREFIX) and isinstance(value, Mapping):
-            return _parse_check_table(value)
+            return _parse_keys(value, CHECK_KEYS, RUN_EXPECTED)
+        if self.key.startswith(SERVICES_PREFIX):
+            return _parse_service(self.key.removeprefix(SERVICES_PREFIX), value)
         if self.base is str:
             return self._parse_text(value)
         if get_origin(self.base) is Mapping:
@@ -200,7 +208,7 @@ class SettingType(Struct, frozen=True):
         for name, item in value.items():
             try:
                 self.rule.check(name)
-                table[name] = str(item_type.parse(item))
+                table[self.rule.normalize_name(name)] = str(item_type.parse(item))
             except (TypeError, ValueError) as error:
                 raise ValueError(f"{format_value(name)}: {error}") from None
         return table
@@ -237,21 +245,38 @@ class SettingType(Struct, frozen=True):
         return items
 
 
-def _parse_check_table(table: Mapping[str, object]) -> dict[str, object]:
-    """Validate the keys that a [checks.NAME] table gives. Raises ValueError.
+def _parse_service(name: str, value: object) -> object:
+    """Validate the name and table of [services.NAME], or "", which removes the service. Raises ValueError."""
+    if name.partition(".")[2].startswith("tags."):
+        raise ValueError("expected all tags at once, such as services.shop.tags=role=web,zone=eu")
+    if "." in name:
+        raise ValueError(f"expected a name without dots, and then one of the keys {', '.join(SERVICE_KEYS)}")
+    if not _SERVICE_NAME.fullmatch(name):
+        raise ValueError('expected a name for DNS: at most 62 lower-case letters, digits, "-" and "_"')
+    if value == "":
+        return value
+    if not isinstance(value, Mapping):
+        raise ValueError(SERVICE_EXPECTED)
+    return _parse_keys(value, SERVICE_KEYS, SERVICE_EXPECTED)
 
-    `run` may be missing, because another source may give it.
+
+def _parse_keys(
+    table: Mapping[str, object], keys: Mapping[str, SettingType], if_empty: str
+) -> dict[str, object]:
+    """Validate the keys that the table of a check or service gives. Raises ValueError.
+
+    A required key may be missing, because another source may give it.
     """
     parsed = {}
     for name, value in table.items():
-        if name not in CHECK_KEYS:
-            raise ValueError(f"unknown key {format_value(name)}; expected one of {', '.join(CHECK_KEYS)}")
+        if name not in keys:
+            raise ValueError(f"unknown key {format_value(name)}; expected one of {', '.join(keys)}")
         try:
-            parsed[name] = CHECK_KEYS[name].parse(value)
+            parsed[name] = keys[name].parse(value)
         except (TypeError, ValueError) as error:
             raise ValueError(f"{name}: {error}") from None
     if not parsed:
-        raise ValueError(RUN_EXPECTED)
+        raise ValueError(if_empty)
     return parsed
 
 
@@ -269,7 +294,9 @@ def setting_types_of(section: Any, prefix: str = "", exclude: Container[str] = (
 
 
 def open_table_setting_type(key: str) -> SettingType:
-    """Return the type of a key in [tags] or [checks], whose names the user chooses."""
+    """Return the type of a key in [tags], [checks] or [services], whose names the user chooses."""
+    if key.startswith(SERVICES_PREFIX):
+        return SettingType(key, str)
     return SettingType(key, str, rule=_TAG if key.startswith(TAGS_PREFIX) else _CHECK)
 
 
@@ -458,6 +485,7 @@ _BEFORE_RECEIVER: Final = re.compile(r"[,;\s]+(?=(?:ntfy\+)?https?://|exec:)", r
 _DOMAIN: Final = re.compile(
     r"(?=.{1,100}\Z)[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})*", re.ASCII | re.IGNORECASE
 )
+_SERVICE_NAME: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,61}")  # with `_` in front, it is still one DNS label
 
 
 def _check_name(text: str) -> None:
@@ -598,4 +626,45 @@ _SCOPE: Final = TextRule(
 CHECK_KEYS: Final[Mapping[str, SettingType]] = setting_types_of(CheckSettings) | {  # of a [checks.NAME] table
     "run": SettingType("run", str, rule=TextRule(check=parse_check, is_required=True)),
     "affects": SettingType("affects", tuple[str, ...], rule=_SCOPE),
+}
+_check_tag_name = _require(
+    lambda text: text.strip() and "=" not in text, "expected the name of a tag, such as role or http"
+)
+
+
+def _check_port_tag(text: str) -> None:
+    """Raise ValueError unless `text` can be the name of a tag that holds a port."""
+    if text.isdigit():
+        raise ValueError(
+            f"expected the name of a tag, not a port; give each member a tag such as http={text}"
+        )
+    _check_tag_name(text)
+
+
+SERVICE_KEYS: Final[Mapping[str, SettingType]] = {  # of a [services.NAME] table, as in `ServiceSettings`
+    "tags": SettingType(
+        "tags",
+        Mapping[str, str],
+        rule=TextRule('a table such as { role = "web" }', _check_tag_name, normalize_name=normalize_text),
+    ),
+    "port_tag": SettingType(
+        "port_tag",
+        tuple[str, ...],
+        rule=TextRule(
+            check=_check_port_tag,
+            split=lambda text: text.split(","),
+            off_is_empty=False,
+            unique_by=("tag", str),
+        ),
+    ),
+    "fail_open": SettingType("fail_open", bool),
+    "consul_tags": SettingType(
+        "consul_tags",
+        tuple[str, ...],
+        rule=TextRule(
+            check=_require(bool, "expected a text, such as traefik.enable=true"),
+            normalize=str.strip,
+            off_is_empty=False,
+        ),
+    ),
 }

@@ -81,18 +81,21 @@ class Expansion:
     def _expand(self, value: object) -> object:
         is_url = self._key.startswith(_URL_SETTINGS)
         if isinstance(value, Mapping):
-            return {
-                name: [self._expand_item(each, is_url=False) for each in item]
-                if isinstance(item, list)
-                else self._expand_item(item, is_url=is_url)
-                for name, item in value.items()
-            }
+            return {name: self._expand_entry(item, is_url=is_url) for name, item in value.items()}
         if not isinstance(value, list):
             return self._expand_item(value, is_url=is_url)
         items = [self._expand_item(item, is_url=is_url) for item in value]
         if self.problems and self._key in ACCESS_LISTS:
             return items
         return [item for item, original in zip(items, value, strict=True) if item != "" or original == ""]
+
+    def _expand_entry(self, item: object, *, is_url: bool) -> object:
+        """Expand one value of a table, which may itself be a list or a table of strings."""
+        if isinstance(item, list):
+            return [self._expand_item(each, is_url=False) for each in item]
+        if isinstance(item, Mapping):
+            return {name: self._expand_item(each, is_url=False) for name, each in item.items()}
+        return self._expand_item(item, is_url=is_url)
 
     def _expand_item(self, item: object, *, is_url: bool) -> object:
         if not isinstance(item, str) or "${" not in item:

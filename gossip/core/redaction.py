@@ -23,6 +23,12 @@ _BARE = re.compile(r"""(?<![\w/.:@-])((?:[\w-]+\.)+[a-zA-Z]+)/[^\s",]+(?<!')""")
 _QUERY_VALUE = re.compile(r"(?<==)[^&]+|(?<![^&])[^=&]+(?![^&])")
 _HEADER = re.compile(r"""(?i)((?<![\w.-])[\w-]{0,40}(?:authorization|cookie|key|token):\s*)[^\s"'][^"']*""")
 _SINK_HEADER = re.compile(r"""(?i)(?<=[?#&])(header=[\w-]+(?::|%3a))[^&\s"']+""")
+_URL_FRAGMENT = re.compile(r"(?<=://)([^\s#]*#)(.*)")
+# A check's header ends only at the next option or a closing quote, so that a malformed one is hidden too.
+_CHECK_HEADER = re.compile(
+    r"""(?i)(?<![^&])(headers?=(?:[\w-]+(?::|%3a))?+)(?!…).+?"""
+    r"""(?=&(?:name|ca|verify|method|header)=|["'][,:;}\]]|["']?$)"""
+)
 _OPTION = re.compile(
     r"""(?i)((?<!\S)--?[\w-]{0,40}(?:api-?key|password|secret|token)(?:=|\s+))"""
     r"""(?:\\?"[^"]*"|'[^']*'|[^\s"']+)"""
@@ -46,15 +52,21 @@ def redact_setting(value: object) -> object:
     A table becomes a tuple of `NAME=VALUE` strings, because programs expect no objects among the values.
     """
     if isinstance(value, dict):
-        value = tuple(
-            f"{name}=[{','.join(item)}]" if isinstance(item, tuple) else f"{name}={item}"
-            for name, item in value.items()
-        )
+        value = tuple(f"{name}={_format_entry(item)}" for name, item in value.items())
     if isinstance(value, tuple):
         return tuple(map(redact_setting, value))
     if isinstance(value, SecretUrls):
         return redact_to_hosts(value)
     return redact_secrets(value) if isinstance(value, str) else value
+
+
+def _format_entry(item: object) -> str:
+    """Format one value of a table, which may itself be a list or a table of strings."""
+    if isinstance(item, dict):
+        return "{" + ",".join(f"{name}={value}" for name, value in item.items()) + "}"
+    if isinstance(item, bool):
+        return str(item).lower()
+    return f"[{','.join(map(str, item))}]" if isinstance(item, tuple | list) else str(item)
 
 
 def redact_to_hosts(text: str) -> str:
@@ -87,6 +99,7 @@ def redact_secrets(text: str) -> str:
 
 def _redact_patterns(text: str) -> str:
     text = _CLUSTER_SECRET.sub(r"\1…", text)
+    text = _URL_FRAGMENT.sub(lambda url: url[1] + _CHECK_HEADER.sub(r"\1…", url[2]), text)
     text = _SINK_HEADER.sub(r"\1…", _URL.sub(_redact_url, text))
     return _VARIABLE.sub(r"\1…", _OPTION.sub(r"\1…", _HEADER.sub(r"\1…", text)))
 

@@ -183,6 +183,20 @@ class DnsSettings(Struct, frozen=True):
 
     listen: Annotated[str, Restart()] = ""
     domain: Annotated[str, Restart()] = "gossip"
+    max_addresses: Annotated[int, Range(0, 10_000)] = 0
+    ttl_s: Annotated[int, Range(0, 86_400)] = 0
+
+
+class ServiceSettings(Struct, frozen=True):
+    """[services.NAME]: one named service. The attributes are the table's keys.
+
+    `fail_open` is None to follow `health.fail_open`.
+    """
+
+    tags: Mapping[str, str] = field(default_factory=dict)
+    port_tag: tuple[str, ...] = ()
+    fail_open: bool | None = None
+    consul_tags: tuple[str, ...] = ()
 
 
 class HealthSettings(Struct, frozen=True):
@@ -275,6 +289,7 @@ class Settings(Struct, frozen=True):
     control: ControlSettings = field(default_factory=ControlSettings)
     http: HttpSettings = field(default_factory=HttpSettings)
     dns: DnsSettings = field(default_factory=DnsSettings)
+    services: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # keys of `ServiceSettings`
     checks: CheckDefinitions = field(default_factory=dict)
     health: HealthSettings = field(default_factory=HealthSettings)
     hooks: HookSettings = field(default_factory=HookSettings)
@@ -289,7 +304,7 @@ class LiveSettings(Struct):
     current: Settings
 
 
-OPEN_TABLES = ("tags", "checks")  # the user chooses their keys; an empty string removes an entry
+OPEN_TABLES = ("tags", "checks", "services")  # the user chooses their keys; "" removes an entry
 
 
 def resolve_checks(checks: CheckDefinitions, health: HealthSettings) -> dict[str, CheckSettings]:
@@ -312,7 +327,7 @@ class SettingDifference(NamedTuple):
 
 
 def diff_settings(previous: Settings, settings: Settings) -> Iterator[SettingDifference]:
-    """Yield each setting that differs: tags and health checks first, then the rest in declaration order."""
+    """Yield each setting that differs: those of `OPEN_TABLES` first, then the rest in declaration order."""
     for table in OPEN_TABLES:
         old_table = getattr(previous, table)
         new_table = getattr(settings, table)

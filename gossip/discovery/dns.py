@@ -1,13 +1,15 @@
 """An authoritative DNS server that resolves tags, names and addresses to live members.
 
+    shop.service.gossip.         A, AAAA and SRV of the instances of the named service `shop`
+    _shop._tcp.service.gossip.   SRV: the same instances
     web.role.gossip.             A and AAAA of the members with the tag role=web
     _http._tcp.web.role.gossip.  SRV: the same members, with the port in their tag `http`
     web-03.node.gossip.          A or AAAA of the member with this name
     10-0-0-5-5001.addr.gossip.   A or AAAA of the member at this address; the form of SRV targets
 
 Queries are untrusted and are parsed by dnspython. Responses are assembled from pre-encoded resource records,
-which is many times faster than encoding them with dnspython. All records have a TTL of 0. UDP responses are
-rate-limited per network, to prevent amplification attacks.
+which is many times faster than encoding them with dnspython. UDP responses are rate-limited per network,
+to prevent amplification attacks.
 """
 
 from __future__ import annotations
@@ -16,11 +18,11 @@ import struct
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from itertools import chain
+from itertools import accumulate, chain
 from math import inf
-from random import shuffle
+from random import sample, shuffle
 from time import monotonic
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import dns.exception
 import dns.message
@@ -39,10 +41,13 @@ from gossip.api import RunningNode
 from gossip.core.settings import DnsSettings
 from gossip.core.text import normalize_text
 from gossip.core.views.models import MemberView, find_policy
-from gossip.core.views.selection import DEPARTED_S, Availability, Policy, Query, Tier, select
+from gossip.core.views.selection import DEPARTED_S, Availability, Policy, Query, Service, Tier, select
 from gossip.core.wire.address import Address, is_loopback
 from gossip.net.server import BackoffServer, open_datagram_socket, open_listening_socket, parse_listen_address
 from gossip.util.slices import enable_time_slicing, in_slices
+
+if TYPE_CHECKING:
+    from gossip.core.views.services import Instance
 
 _HEADER_BYTES = 12
 QUERY_MAX = 512  # a name has at most 255 bytes; the rest is for EDNS
@@ -60,6 +65,10 @@ _PROTOCOLS = ("_tcp", "_udp")
 _QNAME_POINTER = b"\xc0\x0c"  # compression pointer to the question's name
 _NAME_TAG = "node"
 _ADDRESS_TAG = "addr"
+_SERVICE_TAG = "service"
+_ADDRESS_TYPES = (RdataType.A, RdataType.AAAA)
+
+_Records = tuple[dict[int, list[bytes]], list[bytes]]  # a name's records by type, and its additional records
 
 
 class IndexedMember(NamedTuple):
@@ -80,20 +89,74 @@ class IndexedMember(NamedTuple):
 class NameIndex:
     """An immutable index of members by tag and value. `domain` is the zone's name in wire format.
 
-    Lookups take lower-case labels without the domain.
+    Lookups take lower-case labels without the domain. A named service hides the same value of a tag called
+    `service`, so that no member can take over the service's name.
     """
 
-    def __init__(self, members: Sequence[MemberView], domain: bytes) -> None:
+    def __init__(self, members: Sequence[MemberView], domain: bytes, ttl_s: int = 0) -> None:
         self._policy = find_policy(members)
+        self._ttl_s = ttl_s
+        self._by_address: dict[str, IndexedMember] = {}  # only if there are services
+        self._instances: dict[str, list[Instance[MemberView]]] = {}  # by service
         suffix = _encode_label(_ADDRESS_TAG) + domain
         self._by_tag: dict[str, dict[str, list[IndexedMember]]] = defaultdict(dict)  # by tag and value
         for view in in_slices(members):
-            member = _index_member(view, suffix)
+            member = _index_member(view, suffix, ttl_s)
             for tag, value in member.tags.items():
                 self._by_tag[tag].setdefault(value, []).append(member)
+            if self._policy.services:
+                self._by_address[view.address] = member
+        for service in self._policy.services:
+            from gossip.core.views.services import list_instances
 
-    def find(self, labels: Sequence[str]) -> tuple[dict[int, list[bytes]], list[bytes]] | None:
+            self._instances[service.name] = list_instances(service, in_slices(members))
+
+    def find(self, labels: Sequence[str]) -> _Records | None:
         """Return a name's encoded records by type and its additional records, or None for NXDOMAIN."""
+        if self._instances and labels and labels[-1] == _SERVICE_TAG:
+            return self._find_by_service(labels[:-1]) or self._find_by_tag(labels)
+        return self._find_by_tag(labels)
+
+    def _find_by_service(self, labels: Sequence[str]) -> _Records | None:
+        """Look up the labels before `service`. Return None if they do not name a defined service."""
+        match labels:
+            case [] | ["_tcp" | "_udp"]:
+                return {}, []
+            case ["_tcp" | "_udp", name]:
+                return ({}, []) if name in self._instances else None
+            case [name]:
+                port_tag = ""
+            case [prefix, "_tcp" | "_udp"] if prefix.startswith("_"):
+                name = prefix[1:]
+                port_tag = ""
+            case [prefix, "_tcp" | "_udp", name] if prefix.startswith("_"):
+                port_tag = prefix[1:]
+            case _:
+                return None
+        service = self._policy.find_service(name)
+        if service is None:
+            return None
+        records, targets = self._find_instances(service, port_tag)
+        return (records if len(labels) == 1 else {RdataType.SRV: records[RdataType.SRV]}), targets
+
+    def _find_instances(self, service: Service, port_tag: str) -> _Records:
+        """Return the address and SRV records of a service's instances, at their ports or at `port_tag`."""
+        from gossip.core.views.services import select_instances
+
+        instances = self._instances[service.name]
+        # Like every label, `port_tag` is in lower case, but a member's own tags may not be.
+        spellings = (tag for each in instances for tag in each.tags if tag.lower() == port_tag)
+        port_tag = port_tag and next(spellings, port_tag)
+        query = Query((), (port_tag,) if port_tag else ())
+        chosen = [
+            (self._by_address[each.member.address], int(each.tags[port_tag]) if port_tag else each.port)
+            for each in select_instances(service, instances, self._policy, query)
+        ]
+        records, targets = _srv_records([(member, port) for member, port in chosen if port], self._ttl_s)
+        return _address_records(member for member, _ in chosen) | records, targets
+
+    def _find_by_tag(self, labels: Sequence[str]) -> _Records | None:
+        """Look up a name that selects members by a tag, their name or their address."""
         service = None
         if len(labels) > 1 and labels[0].startswith("_") and labels[1] in _PROTOCOLS:
             service = labels[0][1:]
@@ -108,13 +171,11 @@ class NameIndex:
         if service is not None:
             # The name exists while any member offers the service, even if none is selected now.
             is_offered = members or any(query.matches(member.tags) for member in found)
-            return _srv_records(members, service) if is_offered else None
+            ports = [(member, int(member.tags[service])) for member in members]
+            return _srv_records(ports, self._ttl_s) if is_offered else None
         if labels[-1] in (_NAME_TAG, _ADDRESS_TAG):  # a host's own name always resolves, for logins
             members = members or found
-        records: dict[int, list[bytes]] = defaultdict(list)
-        for member in members:
-            records[member.record_type].append(_QNAME_POINTER + member.record)
-        return records, []
+        return _address_records(members), []
 
     def _match(self, labels: Sequence[str]) -> list[IndexedMember]:
         """Return all members for labels such as `web.role`.
@@ -131,7 +192,7 @@ class NameIndex:
         return not labels or any(value.endswith(end) for value in self._by_tag.get(tag, ()))
 
 
-def _index_member(view: MemberView, suffix: bytes) -> IndexedMember:
+def _index_member(view: MemberView, suffix: bytes, ttl_s: int) -> IndexedMember:
     """Pre-encode a member's address record and its target name, which ends in the wire-format `suffix`."""
     address = view.entry.address
     label = address_label(address)
@@ -142,19 +203,25 @@ def _index_member(view: MemberView, suffix: bytes) -> IndexedMember:
     if address.is_ipv6:
         kind = RdataType.AAAA
         family = socket.AF_INET6
-    record = _encode_record(kind, socket.inet_pton(family, address.host))
+    record = _encode_record(kind, socket.inet_pton(family, address.host), ttl_s)
     return IndexedMember(tags, kind, record, _encode_label(label) + suffix, view.availability)
 
 
-def _srv_records(
-    members: Sequence[IndexedMember], service: str
-) -> tuple[dict[int, list[bytes]], list[bytes]]:
-    """Return the SRV records and their address records, for members that have a port in the tag `service`."""
+def _address_records(members: Iterable[IndexedMember]) -> dict[int, list[bytes]]:
+    """Return the members' A and AAAA records, by type."""
+    records: dict[int, list[bytes]] = defaultdict(list)
+    for member in members:
+        records[member.record_type].append(_QNAME_POINTER + member.record)
+    return records
+
+
+def _srv_records(ports: Iterable[tuple[IndexedMember, int]], ttl_s: int) -> _Records:
+    """Return an SRV record for each member and port, and the address records of their targets."""
     found = []
     targets = []
-    for member in members:
-        data = struct.pack("!HHH", 0, 1, int(member.tags[service])) + member.target_name
-        found.append(_QNAME_POINTER + _encode_record(RdataType.SRV, data))
+    for member, port in ports:
+        data = struct.pack("!HHH", 0, 1, port) + member.target_name
+        found.append(_QNAME_POINTER + _encode_record(RdataType.SRV, data, ttl_s))
         targets.append(member.target_name + member.record)
     return {RdataType.SRV: found}, targets
 
@@ -164,19 +231,24 @@ class DnsZone:
 
     Queries get SERVFAIL while `why_not_discoverable` returns a reason. The index of a large cluster is
     rebuilt through `run_in_background`, and queries use the old index meanwhile. By default that call is
-    synchronous.
+    synchronous. `settings` returns the current TTL and limit on addresses.
     """
 
     def __init__(
-        self, domain: str, node: RunningNode, why_not_discoverable: Callable[[], str | None]
+        self,
+        domain: str,
+        node: RunningNode,
+        why_not_discoverable: Callable[[], str | None],
+        settings: Callable[[], DnsSettings] = DnsSettings,
     ) -> None:
+        self._settings = settings
         self._domain = dns.name.from_text(domain)
         self._owner = self._domain.to_wire() or b""
         self._node = node
         self._why_not_discoverable = why_not_discoverable
         self.run_in_background: Callable[[Callable[[], None]], object] = lambda rebuild: rebuild()
         self._is_rebuilding = False
-        self._version: tuple[int, Policy] | None = None
+        self._version: tuple[int, Policy, int] | None = None
         self._expires_at = inf  # when the first departed member must leave the index
         self._next_rebuild_at = 0.0
         own = f"{address_label(node.status().own.address)}.{_ADDRESS_TAG}.{self._domain}"
@@ -224,16 +296,22 @@ class DnsZone:
         if not labels:
             records = {RdataType.SOA: [self._soa], RdataType.NS: [self._ns]}
         if kind == RdataType.ANY:  # one type is enough (RFC 8482)
-            records = {RdataType.ANY: next(iter(records.values()), [])}
-        if not records.get(kind):
+            kind = RdataType(next(iter(records), kind))
+        if not (answer := records.get(kind)):
             return _encode_response(request, max_bytes, Rcode.NOERROR, authority=[self._soa])
-        return _encode_response(request, max_bytes, Rcode.NOERROR, answer=records[kind], additional=targets)
+        if kind in _ADDRESS_TYPES:
+            targets = []
+            if limit := self._settings().max_addresses:
+                distinct = [*dict.fromkeys(answer)]
+                answer = sample(distinct, min(limit, len(distinct)))
+        return _encode_response(request, max_bytes, Rcode.NOERROR, answer=answer, additional=targets)
 
     def _refresh_index(self) -> None:
         """Rebuild the index if it is out of date, unless a rebuild is running or was too recent."""
         status = self._node.status()
         now = monotonic()
-        is_current = self._version == (status.version, status.policy) and now < self._expires_at
+        version = (status.version, status.policy, self._settings().ttl_s)
+        is_current = self._version == version and now < self._expires_at
         if is_current or self._is_rebuilding or now < self._next_rebuild_at:
             return
         self._is_rebuilding = True
@@ -246,16 +324,17 @@ class DnsZone:
         """Index the current members, and delay the next rebuild in proportion to the time this took."""
         try:
             status = self._node.status()
+            ttl_s = self._settings().ttl_s
             began = monotonic()
             members = self._node.members()
             departed = [
                 view for view in in_slices(self._node.blacklist()) if view.availability.base is Tier.DEPARTED
             ]
-            self._index = NameIndex([*members, *departed], self._owner)
+            self._index = NameIndex([*members, *departed], self._owner, ttl_s)
             self._expires_at = min(
                 (began + DEPARTED_S - (view.gone_s or 0) for view in departed), default=inf
             )
-            self._version = (status.version, status.policy)
+            self._version = (status.version, status.policy, ttl_s)
             now = monotonic()
             self._next_rebuild_at = now + (now - began) / _REBUILD_TIME_SHARE
         finally:
@@ -273,8 +352,8 @@ def _encode_response(
 ) -> bytes:
     """Encode the response to `request`, with its answer and additional records shuffled.
 
-    Additional records are dropped if they exceed `max_bytes`. If the others do, all are dropped and the TC
-    flag makes the client retry over TCP.
+    Additional records are dropped if they exceed `max_bytes`. If the others do, the response has the answers
+    that fit, and the TC flag tells the client to retry over TCP.
     """
     (question,) = request.question
     question_bytes = (question.name.to_wire() or b"") + struct.pack("!HH", question.rdtype, question.rdclass)
@@ -288,7 +367,9 @@ def _encode_response(
     spare_bytes = max_bytes - _HEADER_BYTES - len(question_bytes) - sum(map(len, chain(*needed, edns)))
     if spare_bytes < 0:
         flags = flags | TC
-        needed = [[], []]
+        room = spare_bytes + sum(map(len, chain(*needed)))
+        fitting = sum(size <= room for size in accumulate(map(len, needed[0])))
+        needed = [needed[0][:fitting], []]
     if spare_bytes < sum(map(len, optional)):  # optional: the client can query them separately
         optional = []
     sections = [*needed, [*optional, *edns]]
@@ -319,9 +400,9 @@ def _encode_label(text: str) -> bytes:
     return bytes((len(text),)) + text.encode("ascii")
 
 
-def _encode_record(kind: RdataType, data: bytes) -> bytes:
-    """Encode a resource record of class IN with a TTL of 0, without its owner name."""
-    return struct.pack("!HHIH", kind, dns.rdataclass.IN, 0, len(data)) + data
+def _encode_record(kind: RdataType, data: bytes, ttl_s: int = 0) -> bytes:
+    """Encode a resource record of class IN, without its owner name."""
+    return struct.pack("!HHIH", kind, dns.rdataclass.IN, ttl_s, len(data)) + data
 
 
 def address_label(address: Address) -> str:

@@ -60,7 +60,7 @@ Bundled templates: {}.
 
 Custom templates are written in Jinja; see docs/DISCOVERY.md. Template variables:
 
-  members                     the members that service discovery selects for --tag, sorted by address
+  members                     the members that service discovery selects for --tag and --service, sorted by address
   dead                        the members that died or left
   node                        the node being queried
   other_lines                 the output file's text outside "# gossipd: begin" to "# gossipd: end"
@@ -72,11 +72,13 @@ Attributes of a member:
   health                      ok, or suspect while not responding; for a member in `dead`, the reason
   ill                         why the member reports its host as unhealthy; empty if healthy
   hostname                    the name if it is a valid, unique hostname; otherwise derived from the address
+  instance_name               the hostname, and for an instance of a service also its port: web-1_8080
   aliases                     the names for ssh: the name and the hostname, but never one such as localhost
 
 Filters for lists of members:
 
   tagged(role="web")          members with this tag; tagged("canary"): any value; tagged("zone="): tag absent
+  service("shop")             the instances of this named service, each as a member at its port
   at_port("http")             members with a port in the tag `http`, which is used in their address and port
 """
 _SOCKET_HELP = "the node's name, port, ip:port or control socket; optional if only one node is running"
@@ -89,7 +91,7 @@ def main(argv: Sequence[str]) -> int:
 
     try:
         variables = dict(each.split("=", 1) for each in args.var)
-        follower = Follower(args, templates.Template(args.template, variables))
+        follower = Follower(args, templates.Template(args.template, variables, args.service))
         if not args.once:
             signal.signal(signal.SIGTERM, follower.stop)
             if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:  # a script's `&` ignores SIGINT
@@ -128,6 +130,7 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
         default=[],
         help="include only members with this tag; repeatable",
     )
+    add("--service", metavar="NAME", help="include only the instances of this named service, at their ports")
     add(
         "--var", metavar="NAME=VALUE", action="append", default=[], help="set a template variable; repeatable"
     )

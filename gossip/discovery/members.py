@@ -44,7 +44,8 @@ class Member:
     address. health: its status, such as "ok", "suspect" or "dead". is_usable: false for a live member that is
     unreachable, flapping or unhealthy. ill: why it reports itself as unhealthy, or "". drained: the reason
     for its drain, or None. is_starting: whether one of its health checks has not passed since it started.
-    is_overdue: whether a failing check is no longer excused by the member's start.
+    is_overdue: whether a failing check is no longer excused by the member's start. service: the name of the
+    service of which it stands for an instance, or "".
 
     The remaining fields are for the selection rule. A tombstone counts as available, so that filters can be
     applied to `dead`. `selected_by` survives Jinja's own filters, such as `sort`, which return plain lists.
@@ -65,9 +66,15 @@ class Member:
     drained: str | None = None
     is_starting: bool = False
     is_overdue: bool = False
+    service: str = field(default="", kw_only=True)
     availability: Availability = field(default=AVAILABLE, repr=False)
     policy: Policy = field(default=Policy(), repr=False)
     selected_by: Query | None = field(default=None, repr=False, compare=False)
+
+    @property
+    def instance_name(self) -> str:
+        """A name that is unique in a list of members or of instances: `web-1` or `web-1_8080`."""
+        return f"{self.hostname}_{self.port}" if self.service else self.hostname
 
 
 class UsableMembers(list[Member]):
@@ -80,9 +87,16 @@ class UsableMembers(list[Member]):
     def __init__(self, pool: Sequence[Member], query: Query) -> None:
         self.query = query
         self.pool = [member for member in pool if query.matches(member.tags)]
-        self.everyone = [member for member in self.pool if member.availability.base is not Tier.DEPARTED]
+        self.everyone = _dedupe(
+            member for member in self.pool if member.availability.base is not Tier.DEPARTED
+        )
         chosen = select(self.pool, query, pool[0].policy) if pool else []
-        super().__init__(replace(member, selected_by=query) for member in chosen)
+        super().__init__(replace(member, selected_by=query) for member in _dedupe(chosen))
+
+
+def _dedupe(members: Iterable[Member]) -> list[Member]:
+    """Keep one of the instances that a member has at the same port, as after `at_port`."""
+    return [*{(member.id, member.port): member for member in members}.values()]
 
 
 def members_from_view(view: Mapping[str, Any]) -> tuple[list[Member], list[Member]]:
@@ -179,20 +193,47 @@ def tagged(members: Iterable[Member], *tags: str, **values: object) -> UsableMem
     return UsableMembers(pool, query._replace(tags=(*query.tags, *wanted)))
 
 
-def at_port(members: Iterable[Member], tag: str) -> list[Member]:
+def list_service(members: Iterable[Member], name: str, policy: Policy) -> UsableMembers:
+    """Template filter `service`: select the instances of a named service, each as a member at its port.
+
+    `policy` is the node's. Raises ValueError if the node defines no such service.
+    """
+    service = policy.find_service(name)
+    if service is None:
+        raise ValueError(policy.describe_unknown_service(name))
+    from gossip.core.views.services import list_instances
+
+    pool, query = _resume_selection(members)
+    instances = [
+        replace(
+            _move_to_port(each.member, each.port or each.member.port),
+            service=service.name,
+            availability=each.availability,
+            policy=policy.for_service(service),
+        )
+        for each in list_instances(service, pool)
+    ]
+    return UsableMembers(instances, query or Query())
+
+
+def _move_to_port(member: Member, port: int) -> Member:
+    return replace(member, port=port, address=str(Address(member.host, port)))
+
+
+def at_port(members: Iterable[Member], tag: str | None) -> list[Member]:
     """Template filter: return the members with `port` and `address` changed to the port in their tag `tag`.
 
     Members without a valid port in that tag are omitted. A selection is made again, now for that port. A list
-    that is no selection, such as `members.everyone`, keeps its unhealthy members.
+    that is no selection, such as `members.everyone`, keeps its unhealthy members. None keeps each port.
     """
+    if tag is None:
+        return members if isinstance(members, list) else [*members]
     pool, query = _resume_selection(members)
     ports = ((member, parse_port(member.tags.get(tag, ""))) for member in pool)
-    moved = [
-        replace(member, port=port, address=str(Address(member.host, port)))
-        for member, port in ports
-        if port is not None
-    ]
-    return moved if query is None else UsableMembers(moved, query._replace(port_tags=(*query.port_tags, tag)))
+    moved = [_move_to_port(member, port) for member, port in ports if port is not None]
+    if query is None:
+        return _dedupe(moved)
+    return UsableMembers(moved, query._replace(port_tags=(*query.port_tags, tag)))
 
 
 def _resume_selection(members: Iterable[Member]) -> tuple[Sequence[Member], Query | None]:
@@ -215,4 +256,6 @@ def labels(member: Member, with_health: bool = False) -> dict[str, str]:
     is_starting = member.is_starting and not member.is_overdue
     health = classify_health(member.ill or None, member.drained, is_starting=is_starting)
     found = build_prometheus_labels(member.id, name, member.state, member.health, member.tags, health)
+    if member.service:
+        found["__meta_gossipd_service"] = member.service
     return {label: value for label, value in found.items() if with_health or label != "__meta_gossipd_health"}

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from traceback import extract_tb
 from typing import Any
@@ -18,8 +18,18 @@ import jinja2
 from jinja2.loaders import split_template_path
 
 from gossip.core.text import printable
+from gossip.core.views.selection import Policy
 from gossip.discovery import FollowError
-from gossip.discovery.members import at_port, labels, list_departed, members_from_view, tagged
+from gossip.discovery.members import (
+    Member,
+    at_port,
+    find_view_policy,
+    labels,
+    list_departed,
+    list_service,
+    members_from_view,
+    tagged,
+)
 from gossip.util.paths import expand_path
 from gossip.util.program import list_shipped_directory
 from gossip.util.text_file import TEMPLATE_MAX, UnreadableError, read_text
@@ -82,8 +92,13 @@ class _Loader(jinja2.FileSystemLoader):
 class Template:
     """A template file, reloaded whenever it changes."""
 
-    def __init__(self, name: str, variables: Mapping[str, str]) -> None:
-        """Load the bundled template `name`, or else the file at that path. Raises TemplateError."""
+    def __init__(self, name: str, variables: Mapping[str, str], service: str | None = None) -> None:
+        """Load the bundled template `name`, or else the file at that path. Raises TemplateError.
+
+        With `service`, the template's `members` are the instances of that service.
+        """
+        self._service = service
+        self._policy = Policy()  # of the view that is being rendered
         self._path = list_shipped_directory("templates").get(name) or Path(expand_path(name))
         self._variables = variables
         self._environment = jinja2.Environment(
@@ -98,6 +113,7 @@ class Template:
             "at_port": at_port,
             "labels": labels,
             "safe": SafeText,
+            "service": self._list_service,
             "tagged": tagged,
             "tojson": _to_json,
         }
@@ -116,8 +132,18 @@ class Template:
         members = tagged([*live, *list_departed(view)], *tags)
         if not members.everyone and (typo := next(filter(None, map(find_tag_typo, tags)), "")):
             raise TemplateError(f"no member has {printable(' and '.join(tags), 200)}: {typo}")
+        self._policy = find_view_policy(view)
+        defaults: dict[str, object] = {}
+        if self._service is not None:
+            service = self._policy.find_service(self._service)
+            if service is None:
+                raise TemplateError(f"--service: {self._policy.describe_unknown_service(self._service)}")
+            members = list_service(members, service.name, self._policy)
+            if service.port_tags:
+                defaults["port_tag"] = None  # so that `at_port` in a template keeps each instance's port
         others = strip_managed_blocks(previous)
         context = {
+            **defaults,
             **self._variables,
             "members": members,
             "node": next(member for member in live if member.address == view["address"]),
@@ -130,6 +156,10 @@ class Template:
         except _TEMPLATE_ERRORS as error:
             raise self._locate_error(error) from None
         return text
+
+    def _list_service(self, members: Iterable[Member], name: object) -> list[Member]:
+        """Template filter `service`; see `list_service`."""
+        return list_service(members, str(name), self._policy)
 
     def _locate_error(self, error: BaseException) -> TemplateError:
         """Convert an exception to a TemplateError with the template's file and line, taken from the

@@ -73,8 +73,8 @@ def run_check(
 
 
 def _send_request(check: CheckSpec, body_deadline: float) -> Response:
-    """Send a check's GET request, and read a small response to its end. Raises RequestError."""
-    headers = {}
+    """Send a check's request, and read a small response to its end. Raises RequestError."""
+    headers = {"Accept": "*/*", **dict(check.headers)}  # some servers refuse a request without Accept
     if check.server_name:  # the server chooses the virtual host by this header
         port = urlsplit(check.target).port
         headers["Host"] = (
@@ -82,7 +82,7 @@ def _send_request(check: CheckSpec, body_deadline: float) -> Response:
         )
     tls = TlsOptions(server_name=check.server_name, ca_file=check.ca_file, verify=check.verify)
     return HttpClient().request(
-        "GET",
+        check.method,
         check.target,
         Content(headers=headers),
         tls=tls,

@@ -12,10 +12,9 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from gossip.core.views.models import MemberView, OutOfService, OutOfServiceReason
 from gossip.core.views.node_views import MAX_OUT_OF_SERVICE_IN_METRICS
-from gossip.core.wire.health_tags import HealthFailure
+from gossip.core.wire.health_tags import OTHER_CHECKS, HealthFailure
 
 MAX_CHECKS_PER_MEMBER = 5
-_OTHER_CHECKS = "(other)"  # stands for failing checks beyond the cap, and those that the record only counts
 
 
 def collect_local_checks(names: Collection[str], failure: HealthFailure | None) -> Iterator[Metric]:
@@ -47,7 +46,7 @@ def collect_out_of_service(found: OutOfService) -> Iterator[Metric]:
     checks = GaugeMetricFamily(
         "gossipd_member_check_failing",
         f"1 for a failing health check of a member that is not drained; {MAX_CHECKS_PER_MEMBER} per member, "
-        f"and `{_OTHER_CHECKS}` for the rest. `affects` has the check's tags or `nothing`, and is absent if "
+        f"and `{OTHER_CHECKS}` for the rest. `affects` has the check's tags or `nothing`, and is absent if "
         f"the check affects the whole host. {cap}",
         labels=["address", "member", "check"],
     )
@@ -70,4 +69,4 @@ def _check_labels(view: MemberView) -> Collection[str]:
     names = sorted({check.name for check in view.failing} - {*view.excused})
     labels = names[:MAX_CHECKS_PER_MEMBER]
     has_others = view.more_failing > 0 or len(names) > len(labels)
-    return sorted({*labels, _OTHER_CHECKS}) if has_others else labels
+    return sorted({*labels, OTHER_CHECKS}) if has_others else labels

@@ -6,7 +6,7 @@ separately, in `cross_site`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 from urllib.parse import parse_qsl
 
@@ -25,12 +25,13 @@ from gossip.core.views.models import (
     filter_former_members,
     find_policy,
 )
-from gossip.core.views.selection import build_query, select
+from gossip.core.views.selection import Query, Service, build_query, select
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import matches_tags
 from gossip.monitoring.health import NodeHealth
 from gossip.util.slices import in_slices
 
+CATALOG_PREFIX = "/v1/"
 _TEXT = "text/plain; charset=utf-8"
 _ECHO_MAX = 60
 _METHODS = ("GET", "HEAD", "OPTIONS")
@@ -46,6 +47,8 @@ gossipd {node}
 /members  the members as JSON, and those that died or left; /members?state=7 lists only those with state 7
 /sd       the members as Prometheus targets; filter with /sd?port_tag=metrics&role=api
           /sd?keep_ill=true also lists the members that are out of service
+          /sd?service=shop lists the instances of a named service
+/v1/...   Consul's read-only catalog API, if this node defines services
 """
 
 
@@ -102,13 +105,16 @@ class HttpEndpoints:
             is_probe = handler is not None and path in _PROBE_PATHS
             response = self._routes[path](query, accept) if is_probe else HttpResponse("200 OK", b"")
             return response._replace(headers=_ALLOW)
+        if handler is None and path.startswith(CATALOG_PREFIX):  # otherwise the catalog would have answered
+            advice = "Consul's catalog API is off, because this node defines nothing under [services]"
+            return text_response("404 Not Found", f"no such page: {sanitize(path)}; {advice}")
         if handler is None:
-            return _text_response(
-                "404 Not Found", f"no such page: {_sanitize(path)}; available: {', '.join(self._routes)}"
+            return text_response(
+                "404 Not Found", f"no such page: {sanitize(path)}; available: {', '.join(self._routes)}"
             )
         if method not in _METHODS:
-            problem = f"{_sanitize(method)}: expected GET, HEAD or OPTIONS"
-            return _text_response("405 Method Not Allowed", problem)._replace(headers=_ALLOW)
+            problem = f"{sanitize(method)}: expected GET, HEAD or OPTIONS"
+            return text_response("405 Method Not Allowed", problem)._replace(headers=_ALLOW)
         return handler(query, accept)
 
     def _index(self, query: str, accept: str) -> HttpResponse:
@@ -132,8 +138,8 @@ class HttpEndpoints:
             params = {"": ""}
         state = params.pop("state", "")
         if params or (query and state not in tuple("0123456789")):
-            return _text_response(
-                "400 Bad Request", f"?{_sanitize(query)}: expected no query, or ?state= and one digit"
+            return text_response(
+                "400 Bad Request", f"?{sanitize(query)}: expected no query, or ?state= and one digit"
             )
         everyone = [*self._node.members(), *filter_former_members(self._node.blacklist())]
         members = [view for view in everyone if not state or view.entry.state == int(state)]
@@ -145,8 +151,8 @@ class HttpEndpoints:
         """Serve /sd: the members with the queried tags, as targets for Prometheus's `http_sd_configs`.
 
         `port_tag` names the tag that holds each target's port. `keep_ill=true` also lists the members that
-        are out of service. Returns 503 while the member list may be incomplete, so that Prometheus keeps its
-        previous targets.
+        are out of service. `service` names a service if this node defines it, and is otherwise a tag. Returns
+        503 while the member list may be incomplete, so that Prometheus keeps its previous targets.
         """
         problem = self._health.why_not_discoverable()
         if problem is not None:
@@ -154,40 +160,68 @@ class HttpEndpoints:
         try:
             params = parse_qsl(query, keep_blank_values=True, strict_parsing=True, max_num_fields=_FIELDS_MAX)
         except ValueError:
-            return _text_response(
-                "400 Bad Request", f"?{_sanitize(query)}: expected TAG=VALUE pairs separated by &"
+            return text_response(
+                "400 Bad Request", f"?{sanitize(query)}: expected TAG=VALUE pairs separated by &"
             )
         tags = dict(params)
         if len(tags) < len(params):
-            return _text_response("400 Bad Request", f"?{_sanitize(query)}: expected each name once")
+            return text_response("400 Bad Request", f"?{sanitize(query)}: expected each name once")
         port_tag = tags.pop("port_tag", None)
         if port_tag == "":
-            return _text_response(
+            return text_response(
                 "400 Bad Request", "?port_tag=: expected the name of the tag that has the port"
             )
         keep_ill = tags.pop("keep_ill", "false")
         if keep_ill not in ("true", "false"):
-            return _text_response(
-                "400 Bad Request", f"?keep_ill={_sanitize(keep_ill)}: expected true or false"
-            )
+            return text_response("400 Bad Request", f"?keep_ill={sanitize(keep_ill)}: expected true or false")
         members = self._node.members()
+        policy = find_policy(members)
+        if policy.services and (name := tags.get("service")):
+            if service := policy.find_service(name):
+                del tags["service"]
+                filters = build_query(tags, port_tag)
+                return self._service_targets(service, members, filters, keep_ill=keep_ill == "true")
+            if not any("service" in view.tags for view in in_slices([*members, *self._node.blacklist()])):
+                return text_response("400 Bad Request", policy.describe_unknown_service(sanitize(name)))
         wanted = build_query(tags, port_tag)
         if keep_ill == "true":
             chosen = [view for view in in_slices(members) if wanted.matches(view.tags)]
         else:
-            chosen = select(in_slices([*members, *self._node.blacklist()]), wanted, find_policy(members))
+            chosen = select(in_slices([*members, *self._node.blacklist()]), wanted, policy)
         if not chosen and not any(matches_tags(view.tags, tags) for view in in_slices(members)):
             for name, value in tags.items():
                 if two := split_at_second_tag(value):  # two filters joined by something other than &
-                    both = f"?{_sanitize(name)}={_sanitize(two[0])}&{_sanitize(two[1])}"
-                    problem = f"?{_sanitize(query)}: no member has this tag; for two tags, write {both}"
-                    return _text_response("400 Bad Request", problem)
+                    both = f"?{sanitize(name)}={sanitize(two[0])}&{sanitize(two[1])}"
+                    problem = f"?{sanitize(query)}: no member has this tag; for two tags, write {both}"
+                    return text_response("400 Bad Request", problem)
         groups = []
         for view in in_slices(chosen):
             host, port = view.entry.address
             served_at = port if port_tag is None else int(view.tags[wanted.port_tags[0]])
             groups.append({"targets": [str(Address(host, served_at))], "labels": _labels(view)})
         return HttpResponse("200 OK", msgspec.json.encode(groups), "application/json")
+
+    def _service_targets(
+        self, service: Service, members: Sequence[MemberView], filters: Query, *, keep_ill: bool
+    ) -> HttpResponse:
+        """Serve the instances of a service as targets. A port tag in `filters` replaces their ports."""
+        from gossip.core.views.services import list_instances, select_instances
+
+        if keep_ill:
+            chosen = [
+                each for each in list_instances(service, in_slices(members)) if filters.matches(each.tags)
+            ]
+        else:
+            instances = list_instances(service, in_slices([*members, *self._node.blacklist()]))
+            chosen = select_instances(service, instances, find_policy(members), filters)
+        groups = {}
+        for instance in in_slices(chosen):
+            view = instance.member
+            host, gossip_port = view.entry.address
+            port = int(view.tags[filters.port_tags[0]]) if filters.port_tags else instance.port or gossip_port
+            labels = _labels(view) | {"__meta_gossipd_service": service.name}
+            groups[view.address, port] = {"targets": [str(Address(host, port))], "labels": labels}
+        return HttpResponse("200 OK", msgspec.json.encode([*groups.values()]), "application/json")
 
 
 def _labels(view: MemberView) -> dict[str, str]:
@@ -202,14 +236,15 @@ def _labels(view: MemberView) -> dict[str, str]:
 def _status_response(problem: str | None, ok_text: str) -> HttpResponse:
     """Return 200 with `ok_text` if `problem` is None, otherwise 503 with the problem."""
     if problem is None:
-        return _text_response("200 OK", ok_text)
-    return _text_response("503 Service Unavailable", problem)
+        return text_response("200 OK", ok_text)
+    return text_response("503 Service Unavailable", problem)
 
 
-def _text_response(status: str, line: str) -> HttpResponse:
+def text_response(status: str, line: str) -> HttpResponse:
+    """Return a plain-text response of one line."""
     return HttpResponse(status, f"{line}\n".encode())
 
 
-def _sanitize(text: str) -> str:
+def sanitize(text: str) -> str:
     """Return client-supplied text as truncated, printable ASCII that is safe to echo."""
     return printable(ascii(text[:_ECHO_MAX])[1:-1], _ECHO_MAX)

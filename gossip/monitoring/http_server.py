@@ -3,6 +3,9 @@
 Each connection serves one request within a deadline. Headers are limited in size, and a full server evicts an
 old client instead of refusing a new one. Except for streams, a response is complete before its first byte is
 sent, so any later error is the client's fault.
+
+A long poll, such as a blocking query, is the exception. It gives up its slot and counts against a limit of
+its own, so that waiting clients neither evict other clients nor are evicted.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from typing import Any, BinaryIO
 
 import gevent
 from gevent import Greenlet, GreenletExit, Timeout
+from gevent.event import Event as Flag
 from gevent.pool import Pool
 from gevent.pywsgi import WSGIHandler, WSGIServer
 
@@ -27,7 +31,9 @@ from gossip.monitoring.http_pages import HttpResponse
 from gossip.net.server import BackoffServer, open_listening_socket, parse_listen_address
 from gossip.util.slices import enable_time_slicing
 
-_BACKLOG = 64
+LONG_POLLS_MAX = 1000
+CLIENT_KEY = "gossipd.client"  # in the WSGI environment: an object with `begin_long_poll` and `wait`
+_BACKLOG = 1024  # long polls that one change has woken all reconnect at once
 _STOP_S = 0.2  # grace period for unfinished responses at shutdown
 HEAD_MAX = 16_384  # bytes; a browser also sends the cookies of other ports on `localhost`
 _BAD_REQUEST = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 14\r\n\r\nnot a request\n"
@@ -54,7 +60,7 @@ class HttpServer:
 
     `site` sees each request's WSGI environment first. If it returns None, `respond` is called with the
     method, path, query string and Accept header. `on_crash` receives every greenlet that ends with an
-    unexpected exception.
+    unexpected exception. `expects_long_polls` returns whether hundreds of clients may connect at once.
     """
 
     def __init__(
@@ -63,6 +69,7 @@ class HttpServer:
         settings: HttpSettings,
         on_crash: Callable[[Greenlet], None],
         site: SiteHandler | None = None,
+        expects_long_polls: Callable[[], bool] = lambda: False,
     ) -> None:
         host, port = parse_listen_address(settings.listen)
         sock = open_listening_socket(host, port, _BACKLOG)
@@ -70,7 +77,7 @@ class HttpServer:
         self._server = _Server(
             sock,
             _make_application(respond, site),
-            spawn=_ClientPool(settings.max_callers, on_crash),
+            spawn=_ClientPool(settings.max_callers, on_crash, expects_long_polls),
             log=None,
             error_log=None,
             handler_class=_Handler,
@@ -136,10 +143,20 @@ class _ClientPool(Pool):  # type: ignore[misc]
 
     Clients are either still sending their request or reading their response. The larger group loses its
     oldest client, so slow clients block nobody and a crowd of idle connections cannot end a long response.
+
+    While the server `expects_long_polls`, up to `LONG_POLLS_MAX` clients may be sending, besides those that
+    read. Otherwise a burst of reconnecting long polls would evict clients before their requests arrive.
     """
 
-    def __init__(self, max_clients: int, on_crash: Callable[[Greenlet], None]) -> None:
+    def __init__(
+        self,
+        max_clients: int,
+        on_crash: Callable[[Greenlet], None],
+        expects_long_polls: Callable[[], bool],
+    ) -> None:
         super().__init__()
+        self._expects_long_polls = expects_long_polls
+        self._polling: set[Greenlet] = set()
         self._max_clients = max_clients
         self._on_crash = on_crash
         self._sending: dict[Greenlet, None] = {}  # the oldest first, as in `_reading`
@@ -147,11 +164,12 @@ class _ClientPool(Pool):  # type: ignore[misc]
 
     def add(self, greenlet: Greenlet, *args: Any, **kwargs: Any) -> None:
         """Track a new client's greenlet, first evicting a client if the pool is full."""
-        if len(self._sending) + len(self._reading) >= self._max_clients:
+        if self._expects_long_polls():
+            _evict_oldest(self._sending, keep=LONG_POLLS_MAX - 1)
+            _evict_oldest(self._reading, keep=self._max_clients)
+        elif len(self._sending) + len(self._reading) >= self._max_clients:
             larger = max(self._sending, self._reading, key=len)
-            oldest = next(iter(larger))
-            del larger[oldest]
-            oldest.kill(block=False)
+            _evict_oldest(larger, keep=len(larger) - 1)
         super().add(greenlet, *args, **kwargs)
         self._sending[greenlet] = None
         greenlet.rawlink(self._forget)
@@ -163,9 +181,26 @@ class _ClientPool(Pool):  # type: ignore[misc]
             del self._sending[greenlet]
             self._reading[greenlet] = None
 
+    def begin_long_poll(self, greenlet: Greenlet) -> bool:
+        """Free a client's slot, and count it as a long poll until it ends. False if there is no room."""
+        if len(self._polling) >= LONG_POLLS_MAX:
+            return False
+        self._forget(greenlet)
+        self._polling.add(greenlet)
+        return True
+
     def _forget(self, greenlet: Greenlet) -> None:
         self._sending.pop(greenlet, None)
         self._reading.pop(greenlet, None)
+        self._polling.discard(greenlet)
+
+
+def _evict_oldest(clients: dict[Greenlet, None], keep: int) -> None:
+    """Disconnect the oldest clients of a group, until at most `keep` remain."""
+    while len(clients) > keep:
+        oldest = next(iter(clients))
+        del clients[oldest]
+        oldest.kill(block=False)
 
 
 class _Server(BackoffServer, WSGIServer):  # type: ignore[misc]
@@ -187,6 +222,29 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
         enable_time_slicing()
         with Timeout(self.server.timeout_s, False) as self._deadline, suppress(OSError):
             super().handle()
+
+    def get_environ(self) -> dict[str, Any]:
+        """Return the WSGI environment, with this handler under `CLIENT_KEY`."""
+        return {**super().get_environ(), CLIENT_KEY: self}
+
+    def begin_long_poll(self) -> bool:
+        """Protect this client from eviction, so that it may `wait`. Return False if too many clients do."""
+        return bool(self.server.pool.begin_long_poll(gevent.getcurrent()))
+
+    def wait(self, flag: Flag, timeout_s: float) -> None:
+        """Wait until `flag` is set, the time is up, or the client hangs up. Then the deadline starts anew."""
+        self._deadline.cancel()
+        hang_up = gevent.spawn(self._wait_for_hang_up)
+        try:
+            gevent.wait([flag, hang_up], timeout_s, count=1)
+        finally:
+            hang_up.kill()
+        self._deadline.start()
+
+    def _wait_for_hang_up(self) -> None:
+        """Return when the client closes its end, or sends more than its one request."""
+        with suppress(OSError):
+            self.socket.recv(HEAD_MAX)
 
     def process_result(self) -> None:
         """Send the response. A stream has no overall deadline; each of its chunks has one instead."""

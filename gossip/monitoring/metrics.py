@@ -34,6 +34,7 @@ from gossip.core.views.models import MemberView
 from gossip.core.views.node_views import MAX_DEAD_IN_METRICS
 from gossip.core.wire.legacy_table import RejectReason
 from gossip.monitoring.check_metrics import collect_local_checks, collect_out_of_service
+from gossip.monitoring.problem_tracker import ServiceCount
 
 if TYPE_CHECKING:
     from gossip.log.ship.shipper import ShipperView
@@ -216,7 +217,7 @@ class EventMetrics:
         self.http_responses = self._counter(
             "http_answers",
             "Responses sent by this HTTP server.",
-            code=("200", "303", "400", "403", "404", "405", "409", "421", "503", OTHER),
+            code=("200", "303", "400", "403", "404", "405", "409", "421", "429", "503", OTHER),
         )
         self._handlers: dict[type[ev.Event], Callable[[Any], None]] = {
             **self._pull_handlers(),
@@ -362,12 +363,14 @@ class StateMetrics(Struct, frozen=True, eq=False):
     shipping: Callable[[], Sequence[ShipperView]] = tuple
     certificate_expiry: Callable[[], float | None] = lambda: None
     problems: Callable[[], Sequence[Problem]] = tuple
+    services: Callable[[], Sequence[ServiceCount]] = tuple
 
     def collect(self) -> Iterator[Metric]:
         """Yield all metric families; called by the registry at each scrape."""
         yield from self._node_metrics()
         yield from collect_local_checks(self.settings().checks, self.node.health_failure)
         yield from collect_out_of_service(self.node.out_of_service())
+        yield from _service_gauges(self.services())
         yield _problem_gauge(self.problems())
         yield from self._process_metrics()
         yield from self._shipper_metrics()
@@ -470,6 +473,22 @@ def _tombstone_gauge(status: str, meaning: str, rows: Iterable[MemberView]) -> G
     for row in islice(rows, MAX_DEAD_IN_METRICS):
         since.add_metric([row.address, row.name or ""], round(time.time() - (row.gone_s or 0.0)))
     return since
+
+
+def _service_gauges(services: Sequence[ServiceCount]) -> Iterator[Metric]:
+    """Yield the gauges that have a series for each named service."""
+    known = GaugeMetricFamily(
+        "gossipd_service_instances",
+        "Instances of a named service, including unhealthy and dead ones.",
+        labels=["service"],
+    )
+    healthy = GaugeMetricFamily(
+        "gossipd_service_healthy_instances", "Healthy instances of a named service.", labels=["service"]
+    )
+    for service in services:
+        known.add_metric([service.name], service.instances)
+        healthy.add_metric([service.name], service.healthy)
+    yield from (known, healthy)
 
 
 def _problem_gauge(problems: Sequence[Problem]) -> GaugeMetricFamily:

@@ -79,19 +79,46 @@ class ProblemTracker:
         yield from (each.problem for each in self._refusals.values() if each.at > expired_at)
 
 
+class ServiceCount(NamedTuple):
+    """How many instances a named service has, and how many of them are healthy."""
+
+    name: str
+    instances: int
+    healthy: int
+
+
 class CachedProblems:
     """Lists all of a node's problems, but looks at every member only after one of them has changed."""
 
     def __init__(self, node: RunningNode) -> None:
         self._node = node
-        self._version: tuple[int, ...] = ()
+        self._version: tuple[object, ...] = ()
         self._host_problems: list[Problem] = []
+        self._service_counts: list[ServiceCount] = []
 
     def list_all(self) -> list[Problem]:
         """Return what `list_problems` does. May yield to other greenlets."""
+        self._refresh()
+        return list_problems(self._node, self._host_problems)
+
+    def count_instances(self) -> list[ServiceCount]:
+        """Return the numbers of instances of each named service. May yield to other greenlets."""
+        self._refresh()
+        return self._service_counts
+
+    def _refresh(self) -> None:
         node = self._node
-        version = (node.history.version, node.status().version, int(time.monotonic() / _CACHE_S))
-        if version != self._version:
-            self._host_problems = find_host_problems(read_alerting_state(node, time.time()))
-            self._version = version
-        return list_problems(node, self._host_problems)
+        status = node.status()
+        version = (node.history.version, status.version, status.policy, int(time.monotonic() / _CACHE_S))
+        if version == self._version:
+            return
+        state = read_alerting_state(node, time.time())
+        counts = []
+        if status.policy.services:
+            from gossip.commands.service_report import report_services
+
+            reports = report_services(state.members, state.tombstones)
+            counts = [ServiceCount(each.name, len(each.instances), each.healthy) for each in reports]
+        self._host_problems = find_host_problems(state)
+        self._service_counts = counts
+        self._version = version

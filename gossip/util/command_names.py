@@ -17,6 +17,7 @@ READ_ONLY_COMMANDS = (
     "disagree",
     "pull",
     "checks",
+    "services",
     "?",
     "!",
 )

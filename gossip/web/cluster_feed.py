@@ -1,4 +1,4 @@
-"""Stream the cluster page's data as server-sent events: each host's health, a summary, and the history.
+"""Stream the cluster page's data as server-sent events: hosts, services, a summary and the history.
 
 A browser gets the full state first, and then only the differences, at most once per second. When nothing
 changes, it gets a heartbeat that scripts can observe, so that a stale page never claims that all is healthy.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 import gevent
 import msgspec
@@ -23,10 +24,14 @@ from gossip.presentation import member_text, outage, outage_text
 from gossip.presentation.timeline import TimelineLine, build_timeline
 from gossip.util.slices import in_slices
 
+if TYPE_CHECKING:
+    from gossip.commands.service_report import ServiceReport
+
 _POLL_S = 1.0
 _REFRESH_TIME_SHARE = 0.2  # the largest share of time spent on refreshes, which are slow at 10,000 members
 _HEARTBEAT_S = 5.0
 _LISTED_MAX = 8  # problems below the headline
+_INSTANCES_MAX = 50  # of one service
 _UNREMARKABLE = ("well", "in doubt")  # a suspicion is settled within seconds
 
 
@@ -53,6 +58,13 @@ class HostRow(msgspec.Struct, frozen=True):
     is_unhealthy: bool = msgspec.field(name="is_ill")
     since: int | None = None
     note: str = ""
+
+
+class ServiceRow(msgspec.Struct, frozen=True):
+    """One service, with its first instances, the unhealthy ones first. `more` counts the others."""
+
+    report: ServiceReport
+    more: int
 
 
 class ProblemItem(msgspec.Struct, frozen=True):
@@ -87,7 +99,8 @@ class ClusterFeed:
         self._invitation = invitation
         self._refresh_lock = Semaphore()
         self._version = -1  # grows with each refresh
-        self._inputs: tuple[int, Sequence[Problem]] | None = None  # the history's version, and own problems
+        self._inputs: tuple[object, ...] = ()  # what the last refresh depended on
+        self._services: Sequence[ServiceRow] = ()
         self._next_refresh_at = 0.0
         self._summary: ClusterSummary | None = None
         self._hosts: Mapping[str, HostRow] = {}
@@ -98,6 +111,7 @@ class ClusterFeed:
         yield b"retry: 1000\n\n"
         hosts: Mapping[str, HostRow] = {}
         lines: Mapping[int, TimelineLine] = {}
+        services: Sequence[ServiceRow] = ()
         version = -1
         sent_at = 0.0
         while True:
@@ -111,14 +125,16 @@ class ClusterFeed:
                 sent_at = now
                 hosts = self._hosts
                 lines = self._lines
-                changes = {
+                changes: dict[str, object] = {
                     "verdict": self._summary,
                     "machines": [each for key, each in hosts.items() if before.get(key) != each],
                     "gone": [key for key in before if key not in hosts],
                     "lines": [each for key, each in lines.items() if past.get(key) != each],
                     "past": [key for key in past if key not in lines],
                 }
-                yield self._encode_event(first | changes)
+                if services != self._services:
+                    changes["services"] = services = self._services
+                yield self._encode_event({**first, **changes})
             elif now - sent_at >= _HEARTBEAT_S:
                 sent_at = now
                 yield self._encode_event({})
@@ -127,7 +143,7 @@ class ClusterFeed:
     def _refresh(self) -> None:
         """Rebuild the state that all browsers share, if its inputs have changed. Rate-limited."""
         with self._refresh_lock:
-            inputs = self._node.history.version, self._node.own_problems()
+            inputs = self._node.history.version, self._node.own_problems(), self._read_service_inputs()
             began = time.monotonic()
             if inputs == self._inputs or began < self._next_refresh_at:
                 return
@@ -137,11 +153,20 @@ class ClusterFeed:
             self._lines = {
                 line.number: line for line in build_timeline(entries, [*now.members, *now.tombstones])
             }
+            self._services = build_service_rows(now)
             problems = list_problems(self._node, find_host_problems(now))
             self._summary = summarize_cluster(now, self._hosts, [*self._lines.values()], problems)
             self._inputs = inputs
             self._version += 1
             self._next_refresh_at = time.monotonic() + (time.monotonic() - began) / _REFRESH_TIME_SHARE
+
+    def _read_service_inputs(self) -> object:
+        """Return a value that changes whenever the services' rows may. A departure ends without an event."""
+        status = self._node.status()
+        if not status.policy.services:
+            return None
+        is_departing = any(each.health == "left" for row in self._services for each in row.report.instances)
+        return status.version, status.policy, time.monotonic() if is_departing else None
 
     def _encode_event(self, fields: Mapping[str, object]) -> bytes:
         """Return `fields` as a server-sent event, adding this node's time and address."""
@@ -174,6 +199,19 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
             note=condition.note,
         )
     return hosts
+
+
+def build_service_rows(now: ClusterState) -> list[ServiceRow]:
+    """Return a row for each of the node's named services."""
+    if not any(view.services for view in now.members if view.is_own):
+        return []
+    from gossip.commands.service_report import report_services
+
+    rows = []
+    for report in report_services(now.members, now.tombstones):
+        shown = sorted(report.instances, key=lambda each: each.health == "healthy")[:_INSTANCES_MAX]
+        rows.append(ServiceRow(replace(report, instances=shown), len(report.instances) - len(shown)))
+    return rows
 
 
 def summarize_cluster(

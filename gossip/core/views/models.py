@@ -10,9 +10,9 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
 from math import isfinite
-from typing import Literal, cast
+from typing import Any, Literal, cast
 
-from msgspec import Struct, to_builtins
+from msgspec import UNSET, Struct, UnsetType, to_builtins
 
 from gossip.core.membership.tombstones import TombstoneStatus
 from gossip.core.views.history import HistoryEntry
@@ -63,6 +63,7 @@ class MemberView(Struct, frozen=True, dict=True):
     starting: tuple[FailingCheck, ...] = ()  # its health checks that have not passed since it started
     excused: tuple[str, ...] = ()  # the names in `failing` that cause no alert yet, because they are starting
     discovery: Mapping[str, bool] | None = None  # the node's `Policy`; only in its own row
+    services: Mapping[str, Mapping[str, Any]] | UnsetType = UNSET  # its [services], if any; only there too
 
     @cached_property
     def entry(self) -> Entry:

@@ -23,7 +23,7 @@ from gossip.core.views.models import (
     OutOfServiceReason,
     round_seconds,
 )
-from gossip.core.views.selection import Policy
+from gossip.core.views.selection import Policy, read_services
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import FINGERPRINT_SEPARATOR, Record
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from gossip.core.dissemination.streams import StreamOverlay
     from gossip.core.membership.lifecycle import Membership
     from gossip.core.membership.reputation import Reputation
-    from gossip.core.settings import LiveSettings
+    from gossip.core.settings import LiveSettings, Settings
     from gossip.core.views.convergence import ConvergenceTracker
     from gossip.core.views.provenance import Provenance
 
@@ -69,11 +69,17 @@ class NodeViews:
         self._convergence = convergence
         self._provenance = provenance
         self.get_strategy: Callable[[], str | None] = lambda: None  # `AdversarialNode` replaces this
+        self._policy_cache: tuple[Settings, Policy] | None = None
 
     @property
     def _policy(self) -> Policy:
-        health = self._settings.current.health
-        return Policy(health.keep_ill, health.fail_open)
+        """The policy of the current settings. It is cached, because every DNS query reads it."""
+        settings = self._settings.current
+        if self._policy_cache is None or self._policy_cache[0] is not settings:
+            health = settings.health
+            policy = Policy(health.keep_ill, health.fail_open, read_services(settings.services))
+            self._policy_cache = (settings, policy)
+        return self._policy_cache[1]
 
     def status(self) -> NodeStatus:
         """Return a summary of this node and its view of the cluster."""
@@ -134,7 +140,16 @@ class NodeViews:
         if address == own.address:
             usable = _is_in_service(own) or keep_unhealthy
             fields = {"learned_from": "self", "is_own": True, "usable": usable, **_record_fields(own)}
-            fields["discovery"] = self._policy._asdict()
+            fields["discovery"] = {"keep_ill": keep_unhealthy, "fail_open": self._policy.fail_open}
+            if services := self._policy.services:
+                fields["services"] = {
+                    each.name: {
+                        "tags": dict(each.tags),
+                        "port_tag": each.port_tags,
+                        "fail_open": each.fail_open,
+                    }
+                    for each in services
+                }
             return _build_view(own.entry, now, own.incarnation_ms / 1000, **fields)
         if member is None:
             return None

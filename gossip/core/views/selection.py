@@ -3,6 +3,7 @@
 DNS, `/sd`, templates, the library and `roll` all call `select`. It applies the query's filters, puts each
 remaining member into a `Tier`, and returns the best tier that is not empty, much like Envoy's priority
 levels. Returning any tier but the first is *failing open*: a host that may not answer is better than no host.
+`services.py` applies the same function to the instances of a named service.
 
 The input is derived from a node's member rows (`MemberView` as JSON), which may come from an older node. The
 library imports this module, so it must stay light.
@@ -32,11 +33,44 @@ class Tier(IntEnum):
     EXCLUDED = 6  # never returned: starting, dead, banned or long gone
 
 
+class Service(NamedTuple):
+    """A named query, from `[services.NAME]`. `tags` is as in `Query`.
+
+    A member has one instance for each of the `port_tags` that it has. `fail_open`, unless None, overrides the
+    node's policy.
+    """
+
+    name: str
+    tags: tuple[tuple[str, str], ...] = ()
+    port_tags: tuple[str, ...] = ()
+    fail_open: bool | None = None
+
+    def __str__(self) -> str:
+        return str(Query(self.tags, (" or ".join(self.port_tags),) if self.port_tags else ()))
+
+
 class Policy(NamedTuple):
-    """The `[health]` settings of the node that answers the query."""
+    """The `[health]` settings of the node that answers the query, and its services, sorted by name."""
 
     keep_ill: bool = False
     fail_open: bool = True
+    services: tuple[Service, ...] = ()
+
+    def find_service(self, name: str) -> Service | None:
+        """Return the service with this name, or None. Case is ignored, as in DNS."""
+        return next((each for each in self.services if each.name == name.lower()), None)
+
+    def describe_unknown_service(self, name: str) -> str:
+        """Return the error for a service that is not defined. `name` must be safe to print."""
+        known = ", ".join(each.name for each in self.services)
+        advice = (
+            f"the node defines {known}" if known else "define it in the node's settings, under [services]"
+        )
+        return f"no such service: {name}; {advice}"
+
+    def for_service(self, service: Service) -> Policy:
+        """Return the policy that applies to the instances of a service."""
+        return self if service.fail_open is None else self._replace(fail_open=service.fail_open)
 
 
 class Problem(NamedTuple):
@@ -164,7 +198,22 @@ def find_served(member: Selectable, members: Sequence[Selectable], policy: Polic
 def read_policy(row: Mapping[str, Any]) -> Policy:
     """Return the policy that a node's own row states, or the default for any other row."""
     stated = row.get("discovery")
-    return Policy(stated["keep_ill"], stated["fail_open"]) if stated else Policy()
+    if not stated:
+        return Policy()
+    return Policy(stated["keep_ill"], stated["fail_open"], read_services(row.get("services", {})))
+
+
+def read_services(tables: Mapping[str, Mapping[str, Any]]) -> tuple[Service, ...]:
+    """Return the services in the validated tables of `[services]`, sorted by name."""
+    return tuple(
+        Service(
+            name=name,
+            tags=tuple(table.get("tags", {}).items()),
+            port_tags=tuple(table.get("port_tag", ())),
+            fail_open=table.get("fail_open"),
+        )
+        for name, table in sorted(tables.items())
+    )
 
 
 def find_departure_left_s(row: Mapping[str, Any]) -> float:

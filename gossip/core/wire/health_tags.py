@@ -11,6 +11,9 @@ they read the summary, which then begins with `drained`, so they omit the host a
 The row `,affects,redis,role=cache` limits the check in the preceding row to those services. Older versions
 skip it, and omit the whole host. They also skip the row of a check that affects nothing, whose fourth field
 is `advisory`. If only such checks fail, `gossipd.ill` is absent, so older versions keep the host in service.
+
+If the names of limited checks do not fit, one ordinary row called `(other)` stands for them, with the union
+of their scopes. The same goes for the nameless row of starting checks.
 """
 
 from __future__ import annotations
@@ -29,6 +32,7 @@ from gossip.core.text import normalize_text, printable
 UNHEALTHY_TAG: Final = "gossipd.ill"
 FAILING_TAG: Final = "gossipd.failing"
 MAX_REASON_CHARS: Final = 80  # characters
+OTHER_CHECKS: Final = "(other)"
 _NAME_MAX: Final = 64
 _DRAINED: Final = "drained"
 _STARTING: Final = "starting"
@@ -154,17 +158,17 @@ def minimal_health_tags(failure: HealthFailure) -> dict[str, str]:
 
 
 def encode_health_tags(failure: HealthFailure, fits: Callable[[Mapping[str, str]], bool]) -> dict[str, str]:
-    """Encode as much of `failure` as `fits` accepts, omitting reasons, then scopes, then check names.
+    """Encode as much of `failure` as `fits` accepts, omitting reasons, then check names, then scopes.
 
     Without its scope, a check affects the whole host. Return no tags if even the minimal tag does not fit.
     """
-    bare = _encode_failing_tag(failure, len(failure.failing) + len(failure.starting), set())
-    if not fits(minimal_health_tags(failure) | {FAILING_TAG: bare}):
+    checks = (*failure.failing, *failure.starting)
+    bare = ({FAILING_TAG: _encode_failing_tag(failure, named, set())} for named in range(len(checks) + 1))
+    if not any(fits(minimal_health_tags(failure) | table) for table in bare):
         failure = failure.with_scopes({})
     tags = minimal_health_tags(failure)
     if not fits(tags):
         return {}
-    checks = (*failure.failing, *failure.starting)
     for explained, named in product(({_DRAIN_ROW_NAME}, set[str]()), range(len(checks), -1, -1)):
         table = {FAILING_TAG: _encode_failing_tag(failure, named, explained)}
         if fits(tags | table):
@@ -207,12 +211,24 @@ def _encode_failing_tag(failure: HealthFailure, named: int, explained: set[str])
     failing = failure.failing[:named]
     starting = failure.starting[: named - len(failing)]
     overdue = {check.name for check in failure.failing}  # these must not count as starting without a name
-    if any(check.name not in overdue for check in failure.starting[len(starting) :]):
-        starting += (FailingCheck("", failure.since),)
+    if waiting := [check for check in failure.starting[len(starting) :] if check.name not in overdue]:
+        starting += (FailingCheck("", failure.since, affects=_merge_scopes(waiting)),)
+    unnamed = failure.failing[named:]
+    more = failure.more_failing
+    if unnamed and (scope := _merge_scopes(unnamed)) is not None:
+        failing += (FailingCheck(OTHER_CHECKS, min(check.since for check in unnamed), affects=scope),)
+    else:
+        more += len(unnamed)
     rows = [encode_row(check) for check in (*drained, *failing)]
     rows += [encode_row(check, _STARTING) for check in starting]
-    more = failure.more_failing + len(failure.failing) - len(failing)
     return ";".join([*rows, *([str(more)] if more else [])])
+
+
+def _merge_scopes(checks: Sequence[FailingCheck]) -> tuple[str, ...] | None:
+    """Return the union of the checks' scopes, or None if one of them affects the whole host."""
+    if any(check.affects is None for check in checks):
+        return None
+    return tuple(dict.fromkeys(item for check in checks for item in check.affects or ()))
 
 
 def _escape(text: str) -> str:

@@ -127,24 +127,15 @@ def sign_record(
 ) -> Record:
     """Build and sign a record. The caller must have checked `tags` with `check_tags_size`.
 
-    Metadata that does not fit beside `tags` is omitted: first the details of `health_failure`, then
-    `receivers` and `started_at`, and last the fact that the host is unhealthy.
+    Metadata that does not fit beside `tags` is omitted, as `add_metadata` describes.
     """
     key = signatures.public_key(secret)
-    short_name, overflow = _split_name(name)
-    wire_tags = {**tags, _NAME_OVERFLOW_TAG: overflow} if overflow else tags
-    metadata = {} if health_failure is None else minimal_health_tags(health_failure)
-    metadata[_STARTED_TAG] = str(started_at or "")
-    metadata[RECEIVERS_TAG] = receivers
-    for tag, value in metadata.items():
-        if value and not check_tags_size({**wire_tags, tag: value}):
-            wire_tags = {**wire_tags, tag: value}
+    short_name, _ = _split_name(name)
+    wire_tags = add_metadata(
+        tags, name, started_at=started_at, health_failure=health_failure, receivers=receivers
+    )
     if health_failure is not None:
-        health_tags = encode_health_tags(
-            health_failure, lambda extra: not check_tags_size({**wire_tags, **extra})
-        )
-        wire_tags = {**wire_tags, **health_tags}
-        health_failure = parse_health_tags(health_tags)  # as peers will see it
+        health_failure = parse_health_tags(wire_tags)  # as peers will see it
     presence = "leaving" if is_leaving else "here"
     name_field = _quote_text(short_name) or _EMPTY_FIELD
     fields = f"{address} {incarnation_ms} {state} {presence} {name_field} {encode_tags(wire_tags)}"
@@ -162,6 +153,35 @@ def sign_record(
         health_failure=health_failure,
         receivers=receivers,
     )
+
+
+def add_metadata(
+    tags: Mapping[str, str],
+    name: str,
+    *,
+    started_at: int | None,
+    health_failure: HealthFailure | None,
+    receivers: str,
+) -> Mapping[str, str]:
+    """Return the user's tags together with the reserved tags that fit in a record.
+
+    The details of `health_failure` are omitted first, then `receivers` and `started_at`, and last the fact
+    that the host is unhealthy.
+    """
+    _, overflow = _split_name(name)
+    wire_tags = {**tags, _NAME_OVERFLOW_TAG: overflow} if overflow else tags
+    metadata = {} if health_failure is None else minimal_health_tags(health_failure)
+    metadata[_STARTED_TAG] = str(started_at or "")
+    metadata[RECEIVERS_TAG] = receivers
+    for tag, value in metadata.items():
+        if value and not check_tags_size({**wire_tags, tag: value}):
+            wire_tags = {**wire_tags, tag: value}
+    if health_failure is not None:
+        health_tags = encode_health_tags(
+            health_failure, lambda extra: not check_tags_size({**wire_tags, **extra})
+        )
+        wire_tags = {**wire_tags, **health_tags}
+    return wire_tags
 
 
 def parse_record(line: bytes) -> Record | None:

@@ -1,6 +1,7 @@
 // The cluster page. It shows whether all hosts are healthy and, if not, which host has failed, since when and why.
 import { renderChecks, renderStrip } from "./details.js";
 import { renderHistoryLine, renderHistory } from "./history.js";
+import { renderServices } from "./services.js";
 import { renderRows, refresh, updateRow, updateColumns, view } from "./table.js";
 import { count, duration, byId, formatClock, joinWithAnd, makeElement, renderRemedy, typeset, setText, setUnbrokenText } from "./format.js";
 
@@ -36,6 +37,7 @@ function applyUpdate(update) {
   if (update.invitation) invitation = update.invitation;
   if (!update.machines) return;
   summary = update.verdict;
+  if (update.services || update.is_all) renderServices(update.services ?? []);
   if (update.is_all) {
     hosts.clear();
     lines = [];

@@ -1,0 +1,76 @@
+"""Named services: expand a `Service` into its instances, and apply the selection rule to them.
+
+An instance is a member at one of the service's port tags. It keeps only the member's problems that affect the
+service at that port, so `select` can choose among instances exactly as it does among members.
+
+Only code that has found a service in a `Policy` imports this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Generic, NamedTuple, TypeVar
+
+from gossip.core.views.selection import (
+    Availability,
+    Policy,
+    Query,
+    Selectable,
+    Service,
+    Tier,
+    find_tier,
+    select,
+)
+
+_Member = TypeVar("_Member", bound=Selectable)
+_NO_FILTER = Query()
+
+
+class Instance(NamedTuple, Generic[_Member]):
+    """A member at one port of a service. `port_tag` is "" and `port` 0 if the service has no port tag."""
+
+    member: _Member
+    port_tag: str
+    port: int
+    availability: Availability
+
+    @property
+    def tags(self) -> Mapping[str, str]:
+        """The member's tags."""
+        return self.member.tags
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether the instance is in the best tier, whatever `health.keep_ill` says."""
+        return find_tier(self, _NO_FILTER, Policy()) is Tier.HEALTHY
+
+
+def list_instances(service: Service, members: Iterable[_Member]) -> list[Instance[_Member]]:
+    """Return all instances of a service, whatever their health, in the order of `members`."""
+    queries = {tag: Query(service.tags, (tag,)) for tag in service.port_tags} or {"": Query(service.tags)}
+    return [
+        Instance(member, tag, int(member.tags[tag]) if tag else 0, _apply_scopes(member, query))
+        for member in members
+        for tag, query in queries.items()
+        if query.matches(member.tags)
+    ]
+
+
+def _apply_scopes(member: Selectable, query: Query) -> Availability:
+    """Return a member's availability, with each problem that affects `query` widened to every query.
+
+    The other problems keep their scopes, because a further filter may name them.
+    """
+    base, problems = member.availability
+    widened = (
+        each._replace(affects=None) if query.is_affected(each.affects, member.tags) else each
+        for each in problems
+    )
+    return Availability(base, tuple(widened))
+
+
+def select_instances(
+    service: Service, instances: Sequence[Instance[_Member]], policy: Policy, query: Query = _NO_FILTER
+) -> list[Instance[_Member]]:
+    """Return those of a service's `instances` that discovery lists. `query` adds filters to the service's."""
+    return select(instances, query, policy.for_service(service))
