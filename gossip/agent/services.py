@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from gossip.monitoring.consul.api import ConsulApi
     from gossip.monitoring.http_pages import HttpResponse
     from gossip.monitoring.http_server import HttpServer
+    from gossip.monitoring.metrics import StateMetrics
     from gossip.web.site import WebSite
 
 
@@ -61,33 +62,21 @@ def open_http(
     from gossip.monitoring.cross_site import reject_cross_site
     from gossip.monitoring.http_pages import CATALOG_PREFIX, HttpEndpoints
     from gossip.monitoring.http_server import HttpServer
-    from gossip.monitoring.metrics import EventMetrics, StateMetrics, build_registry
+    from gossip.monitoring.metrics import EventMetrics, build_registry
     from gossip.web.site import WebSite
 
     health = daemon.health
     event_metrics = EventMetrics()
     # Under systemd, the notifier ticks the health state. The copy leaves the environment for it to consume.
     has_service_manager = pop_service_manager(dict(os.environ), os.getpid()) is not None
-    problems = CachedProblems(daemon)
-    state_metrics = StateMetrics(
-        daemon,
-        settings=lambda: daemon.config.current,
-        is_ready=lambda: health.why_not_ready() is None,
-        lines_dropped=lambda: 0 if router is None else router.dropped,
-        shipping=lambda: () if router is None else router.shipper_views(),
-        problems=problems.list_all,
-        services=problems.count_instances,
-        certificate_expiry=lambda: None if daemon.tls is None else daemon.tls.certificate_expiry(),
-    )
     site = cache(
         open_site
         or partial(
             WebSite, [daemon], invitation=join_command(default_program_command(), daemon.address, settings)
         )
     )
-    endpoints = HttpEndpoints(
-        daemon, health, build_registry(event_metrics, state_metrics), event_metrics.http_responses.add
-    )
+    registry = build_registry(event_metrics, _build_state_metrics(daemon, router))
+    endpoints = HttpEndpoints(daemon, health, registry, event_metrics.http_responses.add)
 
     catalog = _LazyCatalog(daemon)
 
@@ -119,6 +108,23 @@ def open_http(
     daemon.register(Feature(on_event=event_metrics.handle_event, close=server.close))
     log.emit(daemon_events.HttpOpened(server.address))
     return server
+
+
+def _build_state_metrics(daemon: Daemon, router: LogRouter | None) -> StateMetrics:
+    """Return the collector of the metrics that are read from the node at each scrape."""
+    from gossip.monitoring.metrics import StateMetrics
+
+    problems = CachedProblems(daemon)
+    return StateMetrics(
+        daemon,
+        settings=lambda: daemon.config.current,
+        is_ready=lambda: daemon.health.why_not_ready() is None,
+        lines_dropped=lambda: 0 if router is None else router.dropped,
+        shipping=lambda: () if router is None else router.shipper_views(),
+        problems=problems.list_all,
+        services=problems.count_instances,
+        certificate_expiry=lambda: None if daemon.tls is None else daemon.tls.certificate_expiry(),
+    )
 
 
 class _LazyCatalog:

@@ -55,8 +55,9 @@ def _format_command_list(*, is_more: bool) -> list[str]:
     """
     # Keyed by usage, so that the ten digits share one line.
     grouped: dict[str, dict[str, str]] = {group: {} for group in (*GROUPS, _SHORT)}
+    long_usages = {spec.usage for spec in sorted_commands() if len(spec.name) > 1}
     for spec in sorted_commands():
-        is_short = len(spec.name) == 1
+        is_short = spec.usage not in long_usages
         if (spec.rare or is_short) is is_more:
             grouped[_SHORT if is_short else spec.group][spec.usage] = spec.summary
     rows = []
@@ -90,7 +91,7 @@ def _command_fields(spec: Command) -> dict[str, Any]:
     return {**named, "options": options, "example": spec.example or None}
 
 
-_quit_command = partial(_shell_command, "quit, exit", "leave the shell; stops the node unless attached")
+_quit_command = partial(_shell_command, "quit, exit, q", "leave the shell; stops the node unless attached")
 _stop_command = partial(
     _shell_command,
     "stop, leave",
@@ -103,7 +104,7 @@ _stop_command = partial(
 
 @_stop_command(name="leave")
 @_stop_command(name="stop")
-@_shell_command("q", "same as quit")
+@_quit_command(name="q")
 @_quit_command(name="exit")
 @_quit_command(name="quit")
 def _quit(node: NodeApi, args: list[str]) -> CommandResult:

@@ -288,6 +288,7 @@ def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandRes
     arity=ANY,
     completer=completion.complete_service,
     rare=True,
+    example="services --json",
 )
 def _services(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `services`: show each service's instances, and why service discovery leaves any out."""

@@ -257,6 +257,8 @@ def _parse_service(name: str, value: object) -> object:
         return value
     if not isinstance(value, Mapping):
         raise ValueError(SERVICE_EXPECTED)
+    if isinstance(port := value.get("port_tag"), int) and not isinstance(port, bool):
+        value = {**value, "port_tag": str(port)}  # so that the error explains the mistake
     return _parse_keys(value, SERVICE_KEYS, SERVICE_EXPECTED)
 
 

@@ -60,7 +60,7 @@ Bundled templates: {}.
 
 Custom templates are written in Jinja; see docs/DISCOVERY.md. Template variables:
 
-  members                     the members that service discovery selects for --tag and --service, sorted by address
+  members                     what service discovery selects for --tag and --service, sorted by address
   dead                        the members that died or left
   node                        the node being queried
   other_lines                 the output file's text outside "# gossipd: begin" to "# gossipd: end"

@@ -32,6 +32,7 @@ from tests.support.peers import free_addresses, until
 
 SEED = "127.0.0.1:5002"
 STRANGER = Address("127.0.0.9", 5001)
+DISCOVERY = {"keep_ill": False, "fail_open": True}
 HTTP_503 = (FailingCheck("web", 1000, "HTTP 503"),)
 
 
@@ -150,6 +151,11 @@ CASES = [
     ),
     ("member_drained", lambda node: node.change_peer(drained="disk"), "warning", "note", "disk", "undrain"),
     ("member_blocked", lambda node: node.lose_peer("blocked"), "warning", "note", "blocked", "unblock"),
+    (
+        "service_unhealthy",
+        set_to(own_fields={"discovery": DISCOVERY, "services": {"shop": {"port_tag": ["http"]}}}),
+        *("error", "note", "no member matches port http", "services.shop"),
+    ),
 ]
 
 

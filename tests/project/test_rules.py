@@ -320,6 +320,10 @@ def test_a_plain_node_imports_no_disabled_feature() -> None:
         "net.tls.policy",
         "alerts",
         "health",
+        "monitoring.consul",
+        "core.views.services",
+        "commands.services",
+        "commands.service_report",
     )
     others = ("cryptography", "dns", "http.client", "jinja2", "prometheus_client", "prompt_toolkit")
     off = [*(f"gossip.{name}" for name in ours), *others]

@@ -52,6 +52,7 @@ def _collect_families() -> Iterator[Metric]:
         shipping=lambda: [thing],
         certificate_expiry=float,
         problems=lambda: [thing],
+        services=lambda: [thing],
     ).collect()
 
 

@@ -1,11 +1,11 @@
-"""A real HAProxy finds its servers by DNS, and drops the dead."""
+"""A real HAProxy finds its servers by DNS, drops the dead and the drained, and outlasts a restart."""
 
 from __future__ import annotations
 
 import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -16,10 +16,12 @@ from msgspec.structs import replace
 
 from gossip.agent.services import open_dns
 from gossip.core.settings import DnsSettings, Settings
+from gossip.discovery.dns import DnsServer, DnsZone
 from tests.support.daemons import StartDaemon
 from tests.support.doc_samples import shipped
 from tests.support.peers import ON_LOOPBACK, free_addresses, until
 from tests.support.processes import DEADLINE_S, HOST, free_ports
+from tests.support.services import configure
 
 HAPROXY = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin:/sbin")
 pytestmark = [
@@ -45,8 +47,9 @@ def web_server(port: int) -> Iterator[None]:
 def haproxy(folder: Path, dns_port: int, port: int) -> Iterator[None]:
     """Run HAProxy with the bundled configuration, but with frequent DNS queries."""
     config = shipped("haproxy-dns.cfg")
-    for theirs, ours in ((":5301", f":{dns_port}"), (":8080", f":{port}"), ("resolve 1s", "resolve 100ms")):
-        assert config.count(theirs) == 1
+    faster = {"resolve 1s": "resolve 100ms", "retry 1s": "retry 200ms", "other 2s": "other 500ms"}
+    for theirs, ours in {":5301": f":{dns_port}", ":8080": f":{port}", **faster}.items():
+        assert theirs in config
         config = config.replace(theirs, ours)
     (folder / "haproxy.cfg").write_text(config)
     assert HAPROXY is not None
@@ -88,3 +91,24 @@ def test_a_killed_member_gets_no_more_requests(tmp_path: Path, start: StartDaemo
         until(lambda: {served_by(port) for _ in range(4)} == both, "requests to both")
         peer.vanish()
         until(lambda: {served_by(port) for _ in range(4)} == {str(one)}, "requests to the living one only")
+
+
+@pytest.mark.slow
+def test_servers_outlast_a_starting_node_but_not_an_empty_answer(tmp_path: Path, start: StartDaemon) -> None:
+    dns_port, port, web = free_ports(3)
+    node = start(*free_addresses(1), tags={"role": "web", "http": str(web)})
+    configure(node, "health.fail_open=false")
+    why_not = None
+    zone = DnsZone("gossip", node.daemon, lambda: why_not)
+    server = DnsServer(zone, DnsSettings(listen=f":{dns_port}"), node.daemon.report_crash)
+    server.start()
+    log = tmp_path / "haproxy.log"
+    with closing(server), web_server(web), haproxy(tmp_path, dns_port, port):
+        until(lambda: served_by(port) == str(web) and "web_last_known/web1" in log.read_text(), "a server")
+        why_not = "it is starting"
+        wanted = ("'web' has no server available", "'gossipd' has no server available")
+        until(lambda: all(each in log.read_text() for each in wanted), "the reaction to SERVFAIL")
+        assert served_by(port) == str(web)
+        node.daemon.drain("")
+        why_not = None
+        until(lambda: "No server is available" in served_by(port), "the end of requests to the drained host")

@@ -38,6 +38,17 @@ _DETAILS = {
         {"start": 1000 - 21_600, "end": 1000, "health": "dead"},
     ],
 }
+_INSTANCE = {"name": "<web-1>", "member": "10.0.0.2:5001", "address": "10.0.0.2:80", "is_listed": False}
+_SERVICE = {
+    "more": 1,
+    "report": {
+        "name": "shop",
+        "query": "role=web",
+        "healthy": 1,
+        "summary": "1 of 2 healthy",
+        "instances": [_INSTANCE | {"health": "drained", "reason": "new disk"}],
+    },
+}
 _SYMBOLS = """(marks) => marks.map((mark) => {
     const cell = document.querySelector("td.health");
     cell.dataset.mark = mark;
@@ -75,6 +86,7 @@ def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
     verdict["problems"] = [{"severity": "error", "message": text, "remedy": "run `it`"} for text in "AB"]
     machines[-1]["tags"] = {"role": "db"}
     seen = {"verdict": verdict, "machines": machines, "gone": [], "lines": [], "past": []}
+    seen["services"] = [] if len(machines) == _MEMBERS else [_SERVICE]
     told = json.dumps(news | seen)
 
     def answer(route: Route) -> None:
@@ -165,3 +177,13 @@ def test_no_name_in_the_headline_breaks_at_its_hyphens(page: Page) -> None:
         assert page.evaluate(_BROKEN) == [], width
         assert page.evaluate(_OVER) == 0, width
     assert page.locator("h1").last.text_content() == _HEADLINE
+
+
+@pytest.mark.parametrize("page", [range(3)], indirect=True)
+def test_a_service_shows_why_an_instance_is_left_out(page: Page) -> None:
+    expect(page.locator("#services summary")).to_have_text("shop 1 of 2 healthy role=web")
+    expect(page.locator("#services li > *")).to_have_text(
+        ["<web-1>", "10.0.0.2:80", "drained", "left out: new disk"]
+    )
+    page.get_by_role("link", name="<web-1>").click()
+    expect(page.locator("tr.story")).to_contain_text("10.0.0.2:5001")

@@ -152,17 +152,17 @@ def test_the_best_group_is_returned(templates, hosts, health, expected):
 
 @given(
     hosts=st.lists(st.sets(st.sampled_from(CONDITIONS), max_size=3).map(sorted).map(" ".join), max_size=3),
-    policy=st.builds(Policy, st.booleans(), st.booleans()),
+    policy=st.fixed_dictionaries({"keep_ill": st.booleans(), "fail_open": st.booleans()}),
 )
 def test_all_consumers_agree(templates, hosts, policy):
-    site = Site(*hosts, **policy._asdict())
-    live = Site(*(words.replace("left", "left drained") for words in hosts), **policy._asdict())
+    site = Site(*hosts, **policy)
+    live = Site(*(words.replace("left", "left drained") for words in hosts), **policy)
     for port_tag, template in templates.items():
         assert len(set(ask_everyone(site, port_tag, template).values())) == 1
         assert ask_library(site.view, port_tag) == ask_everyone(live, port_tag, template)["sd"]
     if hosts and "left" not in hosts[0]:
         others = [words.replace("left", "left drained") for words in hosts[1:]]
-        drained = Site(f"{hosts[0]} drained", *others, **policy._asdict())
+        drained = Site(f"{hosts[0]} drained", *others, **policy)
         is_returned = any("1" in ask_everyone(drained, *each)["sd"] for each in templates.items())
         members = read_members(site.view)
         refusal = find_exposure(members.values(), [members["10.1.0.1:5001"]], find_view_policy(site.view))

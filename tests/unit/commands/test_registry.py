@@ -323,7 +323,7 @@ def test_help_lists_every_command_once_on_two_pages_that_fit_a_small_terminal(fa
     ]
     usages = [line.strip().split("  ")[0] for line in lines if line.startswith("  ")]
     assert sorted(usages) == sorted({found.usage for found in REGISTRY.values()})
-    assert usages[-6:] == ["!", "?", "+IP:PORT", "0 .. 9", "Y, N", "q"]
+    assert usages[-5:] == ["!", "?", "+IP:PORT", "0 .. 9", "Y, N"]
 
 
 def test_a_new_command_is_one_function(fake_node: FakeNodeApi, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -236,12 +236,25 @@ def test_records_are_shuffled() -> None:
     assert len(firsts) > 5
 
 
+def test_the_number_of_addresses_and_the_ttl_follow_the_settings() -> None:
+    settings = DnsSettings()
+    zone = DnsZone("gossip", FakeNode(*SMALL), lambda: None, lambda: settings)
+    assert [each.ttl for each in ask(zone, "web.role.gossip").answer] == [0, 0]
+    settings = DnsSettings(max_addresses=1, ttl_s=7)
+    zone.rebuild_index()
+    answers = {" ".join(map(str, ask(zone, "web.role.gossip").answer)) for _ in range(60)}
+    assert answers == {f"web.role.gossip. 7 IN A 10.0.0.{host}" for host in (1, 2)}
+    services = ask(zone, "_http._tcp.web.role.gossip", "SRV")
+    assert [each.ttl for each in (*services.answer, *services.additional)] == [7] * 6
+    assert [*map(str, ask(zone, "none.role.gossip").authority)] == [SOA]
+
+
 def test_oversized_response_is_truncated_and_available_over_tcp() -> None:
     zone = zone_of(*CROWD)
     for kind, name in (("A", "web.role.gossip"), ("SRV", "_http._tcp.web.role.gossip")):
         for short in (ask(zone, name, kind), ask(zone, name, kind, use_edns=-1)):
             assert short.flags & dns.flags.TC
-            assert not short.answer and not short.authority
+            assert len(short.answer) >= 5 and not short.authority
         whole = ask(zone, name, kind, room=None)
         assert len(whole.answer) == 1000 and not whole.flags & dns.flags.TC
 

@@ -16,6 +16,8 @@ from gossip.config.lint import find_setting_warnings
 from gossip.config.loader import load_config, load_settings
 from gossip.core import events as ev
 from gossip.core.settings import CheckSettings, HealthSettings, resolve_checks
+from gossip.core.views.selection import Policy, Query, select
+from gossip.core.wire.health_tags import OTHER_CHECKS
 from gossip.core.wire.record import MAX_TAGS_BYTES, parse_record
 from gossip.health.boot import BootMarker
 from gossip.health.checks import HealthChecker
@@ -152,9 +154,30 @@ def test_a_full_record_may_widen_a_scope_but_never_narrows_it(room, scopes):
     seen = parse_record(line).health_failure
     if any(affects != () for affects in scopes.values()):
         assert b"gossipd.ill=" in line  # all that older versions need
-        assert seen.more_failing or {check.name for check in seen.failing} == scopes.keys()
+        named = {check.name for check in seen.failing}
+        assert seen.more_failing or OTHER_CHECKS in named or named == scopes.keys()
     for check in seen.failing if seen else ():
-        assert check.affects in (None, scopes[check.name])
+        if check.name == OTHER_CHECKS:
+            unnamed = scopes.keys() - {each.name for each in seen.failing}
+            assert {*check.affects} == {item for name in unnamed for item in scopes[name]}
+        else:
+            assert check.affects in (None, scopes[check.name])
+
+
+@pytest.mark.parametrize("count", [5, 12, 16, 24])
+@pytest.mark.parametrize("starting", [0, 2, 100])
+def test_failing_services_spare_the_others_unless_a_warning_said_so(count, starting):
+    names = [f"service{number}" for number in range(count)]
+    tags = {"postgres": "5432"} | dict.fromkeys(names, "8000")
+    world = failing_world(tags, **{name: (name,) for name in names})
+    for name in names[:starting]:
+        world.node.set_health_check_result(name, None, world.now)
+    world.node.set_starting_checks(dict.fromkeys(names[:starting], "refused"), world.now)
+    own = world.node.views.members(world.now)[0]
+    is_warned = any("512 bytes" in each for each in find_setting_warnings(world.node._settings.current))
+    assert is_warned == (count > 12)
+    assert is_warned or select([own], Query((), ("postgres",)), Policy(fail_open=False))
+    assert not any(select([own], Query((), (name,)), Policy(fail_open=False)) for name in names)
 
 
 @pytest.mark.parametrize(

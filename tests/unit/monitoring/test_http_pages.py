@@ -211,7 +211,7 @@ def test_health_and_readiness_say_why_not() -> None:
 
 def test_every_code_that_is_answered_is_counted() -> None:
     counters = EventMetrics()
-    sources = [*(ROOT / "gossip" / "web").glob("*.py"), *(ROOT / "gossip" / "monitoring").glob("*.py")]
+    sources = [*(ROOT / "gossip" / "web").glob("*.py"), *(ROOT / "gossip" / "monitoring").rglob("*.py")]
     codes = {code for source in sources for code in re.findall(r'"([2-5]\d\d) [A-Z]', source.read_text())}
     for code in codes:
         counters.http_responses.add(code)
