@@ -17,6 +17,7 @@ from gossip.commands import as_json, as_text, completion
 from gossip.commands.arguments import parse_tag_argument, resolve_node
 from gossip.commands.as_text import StyledLine, escape_input, escape_text, format_state
 from gossip.commands.overview import local_display_name
+from gossip.commands.problems import list_drain_warnings
 from gossip.commands.registry import (
     ANY,
     CHANGE,
@@ -33,7 +34,6 @@ from gossip.commands.registry import (
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import Address, normalize_host_port
 from gossip.core.wire.record import check_tags_size, merge_tags
-from gossip.presentation.member_text import describe_remaining_traffic
 from gossip.util.typos import find_tag_typo
 
 _HOST = re.compile(r"[a-z0-9_.-]*[a-z][a-z0-9_.-]*(:[0-9]+)?", re.ASCII | re.IGNORECASE)
@@ -189,13 +189,8 @@ def _drain(node: NodeApi, args: list[str]) -> CommandResult:
         raise CommandError("the tags leave no room to announce the drain; remove one with `tags KEY=`")
     text = f"{local_display_name(node)} is drained; undrain returns it to service"
     result = _change_result(False, text, {}, unsaved=node.save())
-    members = node.members()
-    warnings = [describe_remaining_traffic(members)]
-    if node.status().policy.services:
-        from gossip.commands.service_report import describe_unserved
-
-        warnings += describe_unserved(members)
-    return replace(result, lines=(*result.lines, *(f"warning: {each}" for each in warnings if each)))
+    warnings = (f"warning: {each}" for each in list_drain_warnings(node.members()))
+    return replace(result, lines=(*result.lines, *warnings))
 
 
 @_drain_command(name="undrain")

@@ -138,9 +138,19 @@ def _describe_effect(check: FailingCheck) -> str:
     return f"this host is out of service for {member_text.join_with_and(check.affects)}"
 
 
+def list_drain_warnings(members: Sequence[MemberView]) -> list[str]:
+    """Say what happens to the traffic that only this host can serve, given a drained node's live members."""
+    warnings = [member_text.describe_remaining_traffic(members)]
+    if any(view.services for view in members if view.is_own):
+        from gossip.commands.service_report import describe_unserved
+
+        warnings += describe_unserved(members)
+    return [each for each in warnings if each]
+
+
 def _describe_own_drain(own: MemberView, state: ClusterState) -> Problem:
     """Describe the drain of this host, and whether the host still gets traffic."""
-    traffic = member_text.describe_remaining_traffic(state.members)
+    traffic = "; ".join(list_drain_warnings(state.members))
     effect = f"it causes no alerts, but {traffic}" if traffic else "it gets no traffic and causes no alerts"
     summary = f"This host is drained{own.drained and f' ({escape_text(own.drained)})'}"
     remedy = f"when the work is done, run {quote_command('undrain')}"

@@ -23,10 +23,9 @@ _BARE = re.compile(r"""(?<![\w/.:@-])((?:[\w-]+\.)+[a-zA-Z]+)/[^\s",]+(?<!')""")
 _QUERY_VALUE = re.compile(r"(?<==)[^&]+|(?<![^&])[^=&]+(?![^&])")
 _HEADER = re.compile(r"""(?i)((?<![\w.-])[\w-]{0,40}(?:authorization|cookie|key|token):\s*)[^\s"'][^"']*""")
 _SINK_HEADER = re.compile(r"""(?i)(?<=[?#&])(header=[\w-]+(?::|%3a))[^&\s"']+""")
-_URL_FRAGMENT = re.compile(r"(?<=://)([^\s#]*#)(.*)")
 # A check's header ends only at the next option or a closing quote, so that a malformed one is hidden too.
 _CHECK_HEADER = re.compile(
-    r"""(?i)(?<![^&])(headers?=(?:[\w-]+(?::|%3a))?+)(?!…).+?"""
+    r"""(?i)(?<=[#&])(headers?=(?:[\w-]+(?::|%3a))?+)(?!…).+?"""
     r"""(?=&(?:name|ca|verify|method|header)=|["'][,:;}\]]|["']?$)"""
 )
 _OPTION = re.compile(
@@ -99,7 +98,8 @@ def redact_secrets(text: str) -> str:
 
 def _redact_patterns(text: str) -> str:
     text = _CLUSTER_SECRET.sub(r"\1…", text)
-    text = _URL_FRAGMENT.sub(lambda url: url[1] + _CHECK_HEADER.sub(r"\1…", url[2]), text)
+    url, mark, options = text.partition("#")
+    text = url + _CHECK_HEADER.sub(r"\1…", mark + options)
     text = _SINK_HEADER.sub(r"\1…", _URL.sub(_redact_url, text))
     return _VARIABLE.sub(r"\1…", _OPTION.sub(r"\1…", _HEADER.sub(r"\1…", text)))
 

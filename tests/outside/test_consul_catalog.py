@@ -294,6 +294,4 @@ def test_the_time_from_a_drain_to_the_last_request(site: Site) -> None:
         site, server, drained, lambda on: fetch(agent, f"/v1/agent/maintenance?enable={on}", "PUT")
     )
     for name, times in {"gossipd": ours, "Consul": theirs}.items():
-        print(
-            f"\n{name}: median {statistics.median(times):.3f} s, slowest {max(times):.3f} s"
-        )
+        print(f"\n{name}: median {statistics.median(times):.3f} s, slowest {max(times):.3f} s")

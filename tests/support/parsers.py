@@ -42,6 +42,7 @@ from gossip.core.wire.signing import sign_line
 from gossip.deploy.settings_file import set_toml_values
 from gossip.discovery.templates import strip_managed_blocks
 from gossip.log.ship.http_transport import retry_after_s
+from gossip.monitoring.consul import api as consul_api
 from gossip.net.http_messages import Response
 from gossip.net.signatures import Ed25519
 from gossip.util.text_file import LINE_MAX, UnreadableError, split_lines
@@ -256,7 +257,23 @@ def _hosts(data: bytes) -> None:
 
 _EVENT = b'{"ts":"2026-12-18T16:51:31.978302Z","event":"member_added","node":"10.0.0.1:1","member":"[::1]:2",'
 _EVENT += b'"state":7,"timestamp":1797612691,"source":"first-hand"}'
+
+
+def _consul_query(data: bytes) -> None:
+    """The parameters of a catalog request are refused in one line, or give a wait within Consul's limit."""
+    try:
+        parameters = consul_api._parse_parameters(
+            {"QUERY_STRING": data.decode("latin-1")}, ["tag", "passing"]
+        )
+        consul_api._parse_question("health/service/NAME", "shop", parameters)
+        assert consul_api._parse_index(parameters.get("index", [""])[0]) >= 0
+        assert 0 < consul_api._parse_wait_s(parameters.get("wait", [""])[0]) <= 600
+    except ValueError as error:
+        assert type(error) is ValueError and str(error).isprintable()
+
+
 PARSERS = {
+    "consul": Parser(_consul_query, (b"index=17&wait=1m30.5s&stale=&passing=1&tag=a%3Db&dc=dc1&filter=",)),
     "table": Parser(
         _table,
         (

@@ -78,10 +78,11 @@ class BlockingQueries:
         try:
             self._forget_idle_answers()
             with self._lock:
-                self._update(answer, self._read_catalog())
+                catalog = self._read_catalog()
+                self._update(answer, catalog)
                 if answer.index < seen_index < time.time_ns() // 1000 + _AHEAD_MAX_US:
                     self._index = max(self._index, seen_index)
-                    self._render(answer, self._read_catalog(), self._next_index())
+                    self._render(answer, catalog, self._next_index())
             if self._follower is None:
                 self._follower = gevent.spawn(self._follow_node)
                 self._follower.link_exception(self._on_crash)

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from gossip import NoService
 from gossip.client.cluster import Members
 from gossip.client.replica import Replica
+from gossip.commands.problems import list_drain_warnings
 from gossip.commands.registry import run_command
-from gossip.commands.service_report import describe_unserved
 from gossip.config.loader import load_settings
 from gossip.discovery.dns import DnsZone
 from gossip.discovery.templates import Template, TemplateError
@@ -190,4 +190,4 @@ def test_a_drain_warns_about_the_last_healthy_instance(other, fail_open, effect)
     site = make_site(other, sets=["tags.role=web", "tags.http=80", f"services.shop.fail_open={fail_open}"])
     site.world.node.drain("", site.world.now)
     wanted = [f"service shop has no other healthy instance, so {effect}"] if effect else []
-    assert [*describe_unserved(site.members())] == wanted
+    assert [each for each in list_drain_warnings(site.members()) if "shop" in each] == wanted
