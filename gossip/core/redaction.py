@@ -26,7 +26,7 @@ _SINK_HEADER = re.compile(r"""(?i)(?<=[?#&])(header=[\w-]+(?::|%3a))[^&\s"']+"""
 # A check's header ends only at the next option or a closing quote, so that a malformed one is hidden too.
 _CHECK_HEADER = re.compile(
     r"""(?i)(?<=[#&])(headers?=(?:[\w-]+(?::|%3a))?+)(?!…).+?"""
-    r"""(?=&(?:name|ca|verify|method|header)=|["'][,:;}\]]|["']?$)"""
+    r"""(?=&[a-z_]+=|["'][,:;}\]]|["']?$)"""
 )
 _OPTION = re.compile(
     r"""(?i)((?<!\S)--?[\w-]{0,40}(?:api-?key|password|secret|token)(?:=|\s+))"""

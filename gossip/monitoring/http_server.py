@@ -232,7 +232,7 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
         return bool(self.server.pool.begin_long_poll(gevent.getcurrent()))
 
     def wait(self, flag: Flag, timeout_s: float) -> None:
-        """Wait until `flag` is set, the time is up, or the client hangs up. Then the deadline starts anew."""
+        """Wait until `flag` is set, the time is up, or the client hangs up. Then the deadline restarts."""
         self._deadline.cancel()
         hang_up = gevent.spawn(self._wait_for_hang_up)
         try:

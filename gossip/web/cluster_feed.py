@@ -209,8 +209,8 @@ def build_service_rows(now: ClusterState) -> list[ServiceRow]:
 
     rows = []
     for report in report_services(now.members, now.tombstones):
-        shown = sorted(report.instances, key=lambda each: each.health == "healthy")[:_INSTANCES_MAX]
-        rows.append(ServiceRow(replace(report, instances=shown), len(report.instances) - len(shown)))
+        first = sorted(report.instances, key=lambda each: each.health == "healthy")[:_INSTANCES_MAX]
+        rows.append(ServiceRow(replace(report, instances=first), len(report.instances) - len(first)))
     return rows
 
 
