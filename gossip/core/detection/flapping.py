@@ -5,11 +5,16 @@ within five minutes mark a member as flapping. The mark is cleared after a minut
 relapse doubles that period, up to ten minutes. The mark does not affect membership; it lets consumers damp
 their reactions. A death does not count if this node had an outage of its own at any time during the
 suspicion (`Membership._is_isolated`).
+
+A member that is silent most of the time may refute each suspicion before its verdict. So a member is also
+flapping if it has kept refuting for 45 seconds. Accusers cannot cause that, because a member that is not slow
+refutes at most five times in a row (`refutation.py`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from msgspec import Struct
 
@@ -20,6 +25,7 @@ FLAP_THRESHOLD = 3  # transitions within the window
 _FLAP_WINDOW_S = 300.0
 STABLE_S = 60.0  # flapping ends after this long without a transition
 _STABLE_MAX_S = 600.0
+_STREAK_S, _STREAK_GAP_S = 45.0, 11.0  # of refutations; five span at most 44 s
 
 
 def find_flapping_start(transitions: Iterable[float], now: float) -> float | None:
@@ -36,6 +42,13 @@ def _within_window(transitions: Iterable[float], now: float) -> list[float]:
     return [at for at in transitions if at > now - _FLAP_WINDOW_S]
 
 
+class _Streak(NamedTuple):
+    """The times of a member's first and last refutation, with no long gap in between."""
+
+    first_at: float
+    last_at: float
+
+
 class _FlapHistory(Struct):
     """The times of a member's recent transitions, and its flapping state."""
 
@@ -49,6 +62,7 @@ class FlapDetector:
 
     def __init__(self) -> None:
         self._histories: dict[Address, _FlapHistory] = {}
+        self._streaks: dict[Address, _Streak] = {}
         self.version = 0  # changes when a member starts or stops flapping
 
     @property
@@ -70,8 +84,22 @@ class FlapDetector:
         self.version += 1
         return len(history.changes)
 
+    def observe_refutation(self, member: Address, silent_since: float, now: float) -> int:
+        """Record a refutation that ends a silence. The result is as for `observe_transition`."""
+        streak = self._streaks.get(member)
+        is_unbroken = streak is not None and silent_since - streak.last_at <= _STREAK_GAP_S
+        first_at = streak.first_at if streak is not None and is_unbroken else now
+        self._streaks[member] = _Streak(first_at, now)
+        if now - first_at < _STREAK_S:
+            return 0
+        missing = 1 if self.flapping_since(member) is not None else FLAP_THRESHOLD
+        return max(self.observe_transition(member, now) for _ in range(missing))
+
     def expire(self, now: float) -> list[tuple[Address, float]]:
         """Return each member that stops flapping now, with how long it flapped. Drop old histories."""
+        self._streaks = {
+            member: each for member, each in self._streaks.items() if each.last_at > now - STABLE_S
+        }
         settled = []
         for member, history in list(self._histories.items()):
             stable_s = now - history.changes[-1]

@@ -110,18 +110,14 @@ class StreamOverlay:
         """Yield the ids of the inbound streams."""
         return (stream_id for stream_id, stream in self._open.items() if not stream.is_outbound)
 
-    def authenticated_network(self, stream_id: int) -> str | None:
-        """Return the network at the other end of a stream, or None unless it is open and authenticated."""
+    def authenticated_host(self, stream_id: int) -> str | None:
+        """Return the IP at the other end of a stream, or None unless it is open and authenticated."""
         stream = self._open.get(stream_id)
-        return stream.network if stream is not None and stream.is_authenticated else None
+        return stream.host if stream is not None and stream.is_authenticated else None
 
     def peers(self) -> Iterator[Address]:
         """Yield the peer of each open stream."""
         return (stream.peer for stream in self._open.values())
-
-    def dialled_peers(self) -> Iterator[Address]:
-        """Yield the peer of each outbound stream."""
-        return (stream.peer for stream in self._open.values() if stream.is_outbound)
 
     def has_peer(self, peer: Address) -> bool:
         """Return whether a stream with `peer` is open or being dialled."""
@@ -272,12 +268,16 @@ class StreamOverlay:
 def _choose_eviction(streams: Mapping[int, Stream]) -> int:
     """Return the stream to close when there are too many.
 
-    Unauthenticated streams go first. Among equals, choose the newest on the network with the most streams.
+    Unauthenticated streams go first. Among equals, choose the newest on the network with the most streams,
+    and there on the IP with the most: honest members may share an IPv6 /64 with a malicious host.
     """
     per_network = Counter((known.is_authenticated, known.network) for known in streams.values())
+    per_ip = Counter((known.is_authenticated, known.host) for known in streams.values())
 
-    def is_dispensable(stream_id: int) -> tuple[bool, int, int]:
+    def is_dispensable(stream_id: int) -> tuple[bool, int, int, int]:
         known = streams[stream_id]
-        return not known.is_authenticated, per_network[known.is_authenticated, known.network], stream_id
+        on_network = per_network[known.is_authenticated, known.network]
+        on_ip = per_ip[known.is_authenticated, known.host]
+        return not known.is_authenticated, on_network, on_ip, stream_id
 
     return max(streams, key=is_dispensable)

@@ -3,9 +3,8 @@
 A *request* is one line on a short TCP connection. A *stream* stays open and carries lines both ways.
 
     request                           reply
-    #ask [NONCES]                     direct probe: the peer's record and an ack
-    #pull DIGESTS [EVENTS]            anti-entropy: #same, or the buckets that differ
-    either, with a last field uptime  the same reply, and then #uptime RUN MILLISECONDS
+    #ask [NONCES [uptime]]            direct probe: the peer's record, an ack, and on request #uptime RUN MS
+    #pull DIGESTS [EVENTS]            anti-entropy: #same, or the buckets that differ; then #uptime RUN MS
     #stream FROM TO TIME KEY SIG      opens a stream: the peer's record
 
     on a stream
@@ -37,7 +36,7 @@ R can neither forge nor replay it. With an ack, T stays a member although A cann
 declares T dead when the suspicion times out (`detection/failure_detector.py`).
 
 If several of T's own neighbours suspect it, the fault is T's, and the suspicion reaches every node. T then
-floods one refutation, which ends all those suspicions without a connection (`detection/refutation.py`).
+floods one refutation, which settles all those suspicions at once (`detection/refutation.py`).
 
 The parsers accept untrusted input and **do not verify signatures**. They skip fields that later versions may
 add: before the key or signature in signed lines, and at the end of other lines. Lines are passed and returned
@@ -140,10 +139,8 @@ class Digest(NamedTuple):
     events: Sequence[int] = ()
 
 
-def encode_pull(members: Sequence[int], events: Sequence[int] = (), *, wants_uptime: bool = False) -> bytes:
+def encode_pull(members: Sequence[int], events: Sequence[int] = ()) -> bytes:
     """Build the `#pull` line that asks for the buckets that differ from these digests."""
-    if wants_uptime:  # the second field is always EVENTS
-        return b" ".join((encode_pull(members, events or [0] * BUCKETS), _WANTS_UPTIME))
     return PULL + b" ".join(b64encode(_DIGESTS.pack(*digests)) for digests in (members, events) if digests)
 
 
@@ -169,7 +166,7 @@ def encode_ask(nonces: Sequence[bytes] = ()) -> bytes:
 
 
 def asks_for_uptime(request: bytes) -> bool:
-    """Return whether the reply to an `#ask` or `#pull` request must end with `#uptime`."""
+    """Return whether the reply to an `#ask` request must end with `#uptime`."""
     return _WANTS_UPTIME in request.split(b" ")[2:]
 
 

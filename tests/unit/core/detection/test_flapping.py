@@ -43,3 +43,21 @@ def test_old_histories_are_dropped():
     assert [len(detector.expire(now)) for now in (61, 62, 400, 1000)] == [0, 1, 0, 0]
     assert changes(detector, 1001, 1002, 1003) == [0, 0, 3]
     assert [len(detector.expire(now)) for now in (1062, 1063)] == [0, 1]
+
+
+def refute(detector, *times, silent_s=0.0):
+    return [detector.observe_refutation(A, at - silent_s, at) for at in times]
+
+
+def test_a_member_is_flapping_for_as_long_as_it_keeps_refuting():
+    detector = FlapDetector()
+    assert refute(detector, 0, 11, 22, 33, 44, 45) == [0, 0, 0, 0, 0, 3]
+    for now in range(50, 200, 10):
+        refute(detector, now)
+        assert detector.expire(now) == []
+    assert detector.expire(250) == [(A, 205)]
+
+
+def test_a_gap_ends_a_streak_of_refutations_unless_the_member_was_silent_in_it():
+    assert not any(refute(FlapDetector(), *range(0, 300, 12)))
+    assert refute(FlapDetector(), 0, 25, 50, silent_s=20) == [0, 0, 3]
