@@ -8,6 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
 from gossip.monitoring.metrics import EventMetrics, StateMetrics, build_registry
+from gossip.monitoring.problem_tracker import ServiceCount
 from tests.support.fake_node import FakeNodeApi
 
 
@@ -25,10 +26,16 @@ def settings_with_seeds(*names: str, interval_s: float = 3.0) -> LiveSettings:
 def make_state_metrics(
     node: FakeNodeApi, *shipping: FakeShipping, is_ready: bool = True, dropped: int = 0
 ) -> StateMetrics:
-    """Return the state metrics of a fake node, with one health check and a fixed certificate expiry."""
+    """Return the state metrics of a fake node, with one check, one service and a certificate expiry."""
     settings = Settings(checks={"web": "exec:true"})
     return StateMetrics(
-        node, lambda: settings, lambda: is_ready, lambda: dropped, lambda: shipping, lambda: 1.5e9
+        node,
+        lambda: settings,
+        lambda: is_ready,
+        lambda: dropped,
+        lambda: shipping,
+        lambda: 1.5e9,
+        services=lambda: [ServiceCount("shop", 2, 1)],
     )
 
 

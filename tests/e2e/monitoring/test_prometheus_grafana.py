@@ -78,7 +78,8 @@ def test_rules_and_dashboard_use_only_what_a_node_exposes() -> None:
 
 
 def test_all_samples_use_the_job_name_of_the_rules_and_keep_unhealthy_hosts() -> None:
-    text = "".join(path.read_text() for path in (*FOLDER.glob("*.yml"), *(ROOT / "docs").rglob("*.md")))
+    pages = [path for path in (ROOT / "docs").rglob("*.md") if path.name != "CONSUL.md"]  # it scrapes an app
+    text = "".join(path.read_text() for path in (*FOLDER.glob("*.yml"), *pages))
     assert set(re.findall(r"""job(?:_name: |=")(\w+)""", text)) == {"gossipd"}
     assert all("keep_ill=true" in url for url in re.findall(r"- url: \S+/sd\S*", text))
 
