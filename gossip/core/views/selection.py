@@ -56,6 +56,11 @@ class Policy(NamedTuple):
     fail_open: bool = True
     services: tuple[Service, ...] = ()
 
+    def __repr__(self) -> str:
+        """Omit empty `services`: the default's text is part of the released signature of `gossip.Member`."""
+        services = f", services={self.services}" if self.services else ""
+        return f"Policy(keep_ill={self.keep_ill}, fail_open={self.fail_open}{services})"
+
     def find_service(self, name: str) -> Service | None:
         """Return the service with this name, or None. Case is ignored, as in DNS."""
         return next((each for each in self.services if each.name == name.lower()), None)
