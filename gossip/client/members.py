@@ -58,7 +58,7 @@ class Member:
     since: when it set its state, in Unix seconds by its own clock.
     started: when its process started, by the same clock; 0 if it does not report that.
     unreachable_since: when it became unreachable from this node although alive, in Unix seconds; or None.
-    unsteady_since: when it began flapping (dying and rejoining repeatedly), in Unix seconds; or None.
+    unsteady_since: when it began flapping (dying or pausing repeatedly), in Unix seconds; or None.
     ill: why it reports itself as unhealthy, such as a failing health check; "" if it does not.
     failing: its failing health checks, including those that affect nothing and therefore leave `ill` empty.
     availability, policy: the input of `discover`; not a stable interface.

@@ -110,7 +110,7 @@ def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[
         case Tier.HEALTHY:
             return "healthy", ""
         case Tier.DEGRADED if view.unsteady_s is not None:
-            return "flapping", "keeps dying and returning"
+            return "flapping", "keeps dying or pausing"
         case Tier.DEGRADED:
             return "unreachable", "no direct connection from this node"
         case Tier.UNHEALTHY:

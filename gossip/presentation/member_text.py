@@ -98,7 +98,7 @@ _DISTRUSTED = (
     "It sent false information: it is malicious or has a wrong clock. Its reports on others are ignored."
 )
 _SUSPECT = "It is not responding to probes: within seconds it will recover or be declared dead."
-_FLAPPING = "It keeps dying and coming back: check for a crash loop, a faulty link or overload."
+_FLAPPING = "It keeps dying or pausing: check for a crash loop, a faulty link or overload."
 _HISTORY_TEMPLATES: Final = {
     "started": "started",
     "joined": "joined",
@@ -172,7 +172,7 @@ def describe_condition(view: MemberView) -> Condition:
         checks = _name_checks(_explain_checks(view.failing), view.more_failing)
         return Condition("failing", why, f"The host is up, but is failing {checks}.")
     if view.unsteady_s is not None:
-        return Condition("unsteady", "keeps dying and returning", _FLAPPING)
+        return Condition("unsteady", "keeps dying or pausing", _FLAPPING)
     if view.starting:
         checks = _name_checks(_explain_checks(each for each in view.starting if each.name), 0)
         is_partial = all(each.affects is not None for each in view.starting)

@@ -232,7 +232,7 @@ def test_many_user_events_do_not_hide_the_hosts_condition() -> None:
             {"unreachable_s": 60.0},
             "has been unreachable for 1 minute. Other members can reach it,",
         ),
-        ({"unsteady_s": 600.0}, "has been flapping for 10 minutes. It keeps dying and coming back"),
+        ({"unsteady_s": 600.0}, "has been flapping for 10 minutes. It keeps dying or pausing"),
         (
             {"ill": "", "ill_since": NOW - 660, "failing": (FailingCheck("web", 1, "HTTP 503"),)},
             "has been unhealthy for 11 minutes. The host",

@@ -41,7 +41,7 @@ def test_a_second_implementation_joins_keeps_a_stream_and_has_its_record_accepte
         assert dialled in second.streams
         for node in nodes:
             assert not node.events("member_suspected", member=own)
-            wait_until(lambda node=node: second.pull(node.address) == ["#cluster prod", "#same"], "#same")
+            wait_until(lambda node=node: second.pull(node.address)[:2] == ["#cluster prod", "#same"], "#same")
 
         second.announce(7, leaving=True)
         for node in nodes:

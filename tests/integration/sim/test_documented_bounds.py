@@ -174,7 +174,8 @@ def test_a_repeated_slander_costs_each_receiver_one_probe_per_doubling_delay():
     probes = times_by_client(each for each in world.list_probes(ASK) if each.peer == victim)
     assert probes
     for times in probes.values():
-        assert all(gap >= 10 * 2**number - 1 for number, gap in enumerate(gaps(times)))
+        # After an ack on a stream, the probe is the recheck, up to 2.4 s later.
+        assert all(gap >= 10 * 2**number - 2.5 for number, gap in enumerate(gaps(times)))
     assert not world.list_events(ev.MemberBlacklisted)
 
 
