@@ -48,7 +48,7 @@ class Suspicion(Struct):
     failed_probes: int = 0  # since the last reply or proof of life
     has_connected: bool = True  # the member's host accepted the connection of the last failed probe
     connected_since: float = inf  # when a failed probe first showed that the host accepts connections
-    closed_since: float = inf  # since when every probe has been refused or reset
+    closed_since: float = inf  # since when every probe has been refused, or closed unanswered
     recheck: Recheck | None = None
 
     @property

@@ -552,7 +552,7 @@ class ReplyHandler:
         if member.record is None:  # a legacy peer's RTT includes waiting for the end of its table
             return
         detector = self._membership.detector
-        detector.timeouts.observe_rtt(member.address, request.began, now.mono)
+        detector.timeouts.observe_rtt(member.address, request.began, now.mono, reply.raw.connect_s)
         began = Instant(request.began_wall, request.began)
         self._refutations.observe_reply(member, reply.raw.data, began, now)
         if member.uptime is not None:  # a process that has just started has no streams for a refutation yet

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import os
 from contextlib import suppress
+from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING
 
@@ -95,12 +96,12 @@ def send_request_via(
 ) -> RawReply | RequestFailure:
     """Like `send_request`, but over one transport (None for plain text) and until a monotonic `deadline`."""
     try:
-        connection = connect_via(peer, transport, request, deadline, source, limits)
+        connection, connect_s = connect_via(peer, transport, request, deadline, source, limits)
     except OSError as error:
         return failure_from_error(error)
     try:
         reader = ReplyReader(limits.max_bytes, limits.max_lines, stop_prefix)
-        return _read_result(connection, reader, limits.quiet_s, deadline)
+        return _read_result(connection, reader, limits.quiet_s, deadline, connect_s)
     finally:
         connection.close()
 
@@ -115,11 +116,11 @@ def connect(
     transports = tls.transports_for(peer) if tls is not None else (None,)
     for transport in transports[:-1]:
         try:
-            return connect_via(peer, transport, line, deadline, source, PullSettings())
+            return connect_via(peer, transport, line, deadline, source, PullSettings())[0]
         except TlsError as error:
             if error.reason not in FALLBACK_REASONS:
                 raise
-    return connect_via(peer, transports[-1], line, deadline, source, PullSettings())
+    return connect_via(peer, transports[-1], line, deadline, source, PullSettings())[0]
 
 
 def connect_via(
@@ -129,15 +130,16 @@ def connect_via(
     deadline: float,
     source: str | None,
     limits: PullSettings,
-) -> Connection:
-    """Connect over one transport, and send `line`. Raise OSError.
+) -> tuple[Connection, float]:
+    """Connect over one transport, and send `line`. Return the connection and the TCP handshake's duration.
 
-    `transport` performs the TLS handshake, and None means plain text. If the peer answers the handshake in
-    plain text, its table is drained within `limits` before PlaintextPeerError is raised.
+    Raise OSError. `transport` performs the TLS handshake, and None means plain text. If the peer answers the
+    handshake in plain text, its table is drained within `limits` before PlaintextPeerError is raised.
 
     An empty line is sent only over TLS, where it ends the listener's wait for a line (`tls.hello_wait_s`).
     In plain text the peer may be a legacy peer, which must receive nothing. The result is then a
-    `ReadOnlySocket` that may still be connecting, and its first read raises any error.
+    `ReadOnlySocket` that may still be connecting, and its first read raises any error. The duration
+    is then infinite.
     """
     timeout_s = seconds_left(deadline)
     is_silent = not line and transport is None
@@ -148,19 +150,21 @@ def connect_via(
             _bind_source(sock, source)
         if is_silent:
             start_connecting(sock, peer)
-            return sock
+            return sock, inf
         defer_handshake_ack(sock)  # the first bytes travel with the last packet of the TCP handshake
         sock.settimeout(timeout_s)
+        began = monotonic()
         try:
             sock.connect((peer.host, peer.port))
         except TimeoutError:
             if _is_connected(sock):  # a busy process may see its timer before the connection
                 raise
             raise ConnectTimeoutError from None
+        connect_s = monotonic() - began
         connection = sock if transport is None else transport(sock, peer, deadline)
         with suppress(ConnectionError):  # the peer may have replied and closed without reading the line
             connection.sendall(line + b"\n")
-        return connection
+        return connection, connect_s
     except PlaintextPeerError as plain:
         drain_legacy_table(sock, plain.received, limits, deadline)
         sock.close()
@@ -220,7 +224,7 @@ def drain_legacy_table(
 
 
 def _read_result(
-    connection: Connection, reader: ReplyReader, quiet_s: float, deadline: float
+    connection: Connection, reader: ReplyReader, quiet_s: float, deadline: float, connect_s: float
 ) -> RawReply | RequestFailure:
     """Read a reply and classify the outcome.
 
@@ -235,7 +239,7 @@ def _read_result(
         is_connecting = isinstance(connection, ReadOnlySocket) and not _is_connected(connection)
         is_connect_timeout = is_connecting and end is ReplyEnd.TIMEOUT
         return RequestFailure(str(end), reader.size, is_connect_timeout=is_connect_timeout)
-    reply = reader.to_reply(end)
+    reply = reader.to_reply(end, connect_s)
     if reply.data.startswith(TLS_REQUIRED_LINE):
         return RequestFailure(str(TlsReason.REQUIRED), reader.size, detail=_TLS_ONLY)
     if reply.data.startswith(WRONG_SOURCE_PREFIX):

@@ -40,6 +40,7 @@ class _Attempt:
     client: Endpoint
     server: Endpoint
     done: ConnectCallback | None
+    on_connect: Callable[[], None]
     generation: int = 0  # of the server's process when its kernel answered
     admitted_at: float = 0.0
     is_connected: bool = False  # the TCP handshake has completed
@@ -68,14 +69,20 @@ class Handshakes:
         self._admitted: Counter[Address] = Counter()  # by server
 
     def connect(
-        self, client: Endpoint, server: Endpoint, deadline: float, done: ConnectCallback
+        self,
+        client: Endpoint,
+        server: Endpoint,
+        deadline: float,
+        done: ConnectCallback,
+        on_connect: Callable[[], None] = lambda: None,
     ) -> Callable[[], None]:
         """Open a connection, with TLS if the client's settings have it.
 
         Call `done` once, at the virtual time `deadline` at the latest: with a failure, or else with None.
-        Return a function with which the client gives up earlier, as if it had timed out.
+        Call `on_connect` after the TCP handshake. Return a function with which the client gives up earlier,
+        as if it had timed out.
         """
-        attempt = _Attempt(client, server, done)
+        attempt = _Attempt(client, server, done, on_connect)
         self._scheduler.call_at(deadline, attempt.time_out)
         self._send_syn(attempt, _FIRST_SYN_RETRY_S)
         return attempt.time_out
@@ -109,6 +116,7 @@ class Handshakes:
     def _begin(self, attempt: _Attempt) -> None:
         """Continue on an established TCP connection."""
         attempt.is_connected = True
+        attempt.on_connect()
         limit = self._cpus.limit
         if attempt.client.settings.tls.mode == "off":
             self.accepted[attempt.server.address] += 1

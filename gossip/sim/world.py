@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Container
 from functools import lru_cache
+from math import inf
 from random import Random
 
 from msgspec.structs import replace
@@ -320,16 +321,25 @@ class SimulatedWorld(Scheduler):
         if self.handshakes is None or target is None:
             start_pull(self, self.network, client, request, target, done)
             return lambda: None
-        deadline = self.now + request.timeout_s
+        began = self.now
+        deadline = began + request.timeout_s
+        connect_s = inf
+
+        def note_connection() -> None:
+            nonlocal connect_s
+            connect_s = self.now - began
+
+        def finish(result: RawReply | RequestFailure) -> None:
+            done(RawReply(result.data, result.end, connect_s) if isinstance(result, RawReply) else result)
 
         def pull(failure: RequestFailure | None) -> None:
             if failure is not None:
                 done(failure)
             else:
                 rest = replace(request, timeout_s=deadline - self.now)
-                start_pull(self, self.network, client, rest, target, done, is_connected=True)
+                start_pull(self, self.network, client, rest, target, finish, is_connected=True)
 
-        return self.handshakes.connect(client, target, deadline, pull)
+        return self.handshakes.connect(client, target, deadline, pull, note_connection)
 
     def _deliver_result(
         self, sim_node: SimNode, request: SendRequest, result: RawReply | RequestFailure | None

@@ -24,7 +24,7 @@ from random import Random
 from gossip.core import legacy
 from gossip.core.backoff import backoff_s, jitter
 from gossip.core.detection.accusations import AccusationQuota
-from gossip.core.detection.congestion import CongestionControl
+from gossip.core.detection.congestion import CLOSED_REASONS, CongestionControl
 from gossip.core.detection.local_lag import LocalLag
 from gossip.core.detection.timeouts import AdaptiveTimeouts
 from gossip.core.peers import NO_SUSPICION, Member, Recheck, Suspicion
@@ -32,7 +32,7 @@ from gossip.core.settings import LiveSettings
 from gossip.core.states import Evidence, MemberState, PeerProtocol, VerdictTerms, compute_verdict_time
 from gossip.core.wire.address import Address
 
-_CLOSED = ("refused", "reset")  # a process that is being killed resets connections before it refuses them
+_CLOSED = ("refused", *CLOSED_REASONS)  # a process that is being killed first closes connections
 _RECHECK_S, _RECHECK_MAX_S = 2.0, 60.0
 _PROOF_SPREAD_S = 1.25  # a trip to the farthest neighbour and back
 _BROKEN_LINK_QUIET_S = 20.0  # or the nodes that cannot reach a member would keep accusing it to each other

@@ -22,6 +22,7 @@ from gossip.core.wire.address import Address
 
 _TYPICAL_RTT_FACTOR = 4  # a reply may take this many times the typical RTT
 _MIN_RTT_FACTOR = 2  # or this many times the peer's minimum RTT
+_TRIPS_PER_REQUEST = 3  # with TLS
 _MIN_TIMEOUT_FACTOR, _MAX_TIMEOUT_FACTOR = 0.3, 8  # multiples of `suspicion.first_answer_s`
 
 
@@ -34,14 +35,16 @@ class AdaptiveTimeouts:
         self._min_rtt_s: dict[Address, float] = {}
         self._median_rtt = PeerMedian()
 
-    def observe_rtt(self, peer: Address, began: float, now: float) -> None:
+    def observe_rtt(self, peer: Address, began: float, now: float, connect_s: float = inf) -> None:
         """Record how long a native member took to reply, unless this process stalled in the meantime.
 
-        While this host is overloaded, an RTT says nothing about the peer's distance.
+        While either host is overloaded, that says nothing about the peer's distance. The TCP handshake, which
+        took `connect_s`, does not wait for the peer's process, and so limits what distance can explain.
         """
         if began >= self._lag.stalled_at:
             if not self._lag.allowance_s or peer in self._min_rtt_s:
-                self._min_rtt_s[peer] = min(now - began, self._min_rtt_s.get(peer, inf))
+                known_s = self._min_rtt_s.get(peer, inf)
+                self._min_rtt_s[peer] = min(now - began, _TRIPS_PER_REQUEST * connect_s, known_s)
             self._median_rtt.add(peer, now - began, now)
 
     def forget(self, peer: Address) -> None:

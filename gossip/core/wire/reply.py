@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from enum import StrEnum
+from math import inf
 from typing import NamedTuple
 
 
@@ -23,11 +25,13 @@ TRUNCATING_ENDS = frozenset({ReplyEnd.TIMEOUT, ReplyEnd.RESET, ReplyEnd.MAX_BYTE
 _REJECTIONS = ("refused", "unreachable", "eacces", "eperm")  # by the peer's kernel, a router or a firewall
 
 
-class RawReply(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class RawReply:
     """The unparsed bytes of a reply, and why reading stopped."""
 
     data: bytes
     end: ReplyEnd
+    connect_s: float = field(default=inf, compare=False)  # how long the TCP handshake took, if measured
 
 
 class RequestFailure(NamedTuple):
@@ -97,9 +101,9 @@ class ReplyReader:
             return ReplyEnd.MAX_BYTES
         return end
 
-    def to_reply(self, end: ReplyEnd) -> RawReply:
+    def to_reply(self, end: ReplyEnd, connect_s: float = inf) -> RawReply:
         """Return the bytes collected, with `end` as the reason why reading stopped."""
-        return RawReply(bytes(self._buffer), end)
+        return RawReply(bytes(self._buffer), end, connect_s)
 
     def _cut_after_line(self, count: int, start: int) -> None:
         """Truncate the buffer after the `count`th newline from offset `start`."""

@@ -52,7 +52,9 @@ class UnsignedWorld(SimulatedWorld):
     def _deliver_result(self, actor: SimNode, peer: Address, result: RawReply | RequestFailure) -> None:
         if isinstance(result, RawReply):
             lines = result.data.splitlines(keepends=True)
-            result = result._replace(data=b"".join(line for line in lines if not line.startswith(b"#")))
+            result = RawReply(
+                end=result.end, data=b"".join(line for line in lines if not line.startswith(b"#"))
+            )
         super()._deliver_result(actor, peer, result)
 
 

@@ -194,6 +194,18 @@ def test_data_that_arrived_during_a_process_pause_beats_the_timeout() -> None:
 # Failures: before a line was read.
 
 
+def test_a_reply_has_the_duration_of_the_tcp_handshake_alone():
+    def answer_late(conn, _peer):
+        conn.recv(100)
+        time.sleep(0.3)
+        conn.sendall(b"#same\n")
+
+    with FakePeer(answer_late) as peer:
+        began = time.monotonic()
+        reply = client.send_request(peer.address, b"#ask", b"", PullSettings(), 30.0, None)
+        assert 0 < reply.connect_s <= time.monotonic() - began - 0.3
+
+
 def test_a_peer_that_never_sends_times_out() -> None:
     began = time.monotonic()
     with FakePeer(sends(keep_open=True)) as peer:

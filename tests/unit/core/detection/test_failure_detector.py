@@ -71,7 +71,7 @@ def test_a_member_whose_stream_ended_is_dead_after_a_few_probes(
     assert world.blacklisted() == {gone: failure.reason}
 
 
-@pytest.mark.parametrize("first_failure", [REFUSED, RESET])
+@pytest.mark.parametrize("first_failure", [REFUSED, RESET, RequestFailure("tls_no_answer")])
 @pytest.mark.parametrize("pull_after_s", [0.7, 1.5, 1.9])
 def test_other_failed_requests_do_not_delay_the_death_of_a_stopped_process(first_failure, pull_after_s):
     world, stream = alive()

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from gossip.core.detection.local_lag import LocalLag
 from gossip.core.detection.timeouts import AdaptiveTimeouts
 from gossip.core.settings import LiveSettings, Settings
-from tests.support.core.harness import A, nth_address
+from tests.support.core.harness import A, NodeHarness, nth_address, reply_of
 
 SETTINGS = LiveSettings(Settings())
 
@@ -84,3 +86,13 @@ def test_an_overloaded_node_waits_longer_for_a_probe_up_to_the_handshake_timeout
     lag = LocalLag()
     lag.peak_delay_s, lag.cluster_size = 1.1, nodes
     assert AdaptiveTimeouts(SETTINGS, lag).probe_timeout_s(A, 0.0) == pytest.approx(timeout_s)
+
+
+@pytest.mark.parametrize(("connect_s", "extension_s"), [(0.001, 0), (0.25, 2.0), (float("inf"), 3.0)])
+def test_a_slow_first_reply_counts_as_distance_only_if_the_tcp_handshake_was_slow_too(connect_s, extension_s):
+    world = NodeHarness(streams={"dialled": 0})
+    world.node.connect(A, world.now)
+    world.mono += 1.0
+    world.node.handle_reply(A, replace(reply_of(world.record(A)), connect_s=connect_s), world.now)
+    world.admit(*map(nth_address, range(3)))
+    assert world.node.membership.detector.timeouts.extension_s(A, world.mono) == pytest.approx(extension_s)
