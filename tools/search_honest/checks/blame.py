@@ -29,15 +29,17 @@ class Blame(Check):
     def _check_flapping(self, sim_node: SimNode, event: ev.Event, _: float) -> None:
         """Report a node that had a fault of its own, and marks a peer as flapping that is not.
 
-        One absence of the peer is only two transitions, so it takes two absences, or a broken link between
-        the two nodes, to justify the mark. A node can recognise its own outage only by losing several peers
-        at once, so it must list, or have listed, two peers that were never absent.
+        One absence of the peer is only two transitions. So the mark needs two absences, a CPU quota under
+        which the peer may keep refuting, or a broken link between the two nodes. A node can recognise its own
+        outage only by losing several peers at once, so it must list, or have listed, two peers that were
+        never absent.
         """
         assert isinstance(event, ev.MemberFlapping)
         observer = self.cluster.numbers[sim_node.address]
         member = self.cluster.numbers[event.member]
         period = self.look_back(_FLAPPING_S)
-        if observer not in period.faulty or period.absences[member] > 1 or period.list_cuts(observer, member):
+        may_flap = period.absences[member] > 1 or member in period.throttled
+        if observer not in period.faulty or may_flap or period.list_cuts(observer, member):
             return
         present = {*self.list_contacts(observer)} - {observer, *period.absences}
         if sum(not period.list_cuts(observer, peer) for peer in present) >= 2:
