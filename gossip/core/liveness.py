@@ -89,7 +89,7 @@ class LivenessExchange:
         overloaded node forwards a refutation only along the path of the suspicion.
         """
         address = member.address
-        is_awaited = self._detector.is_in_doubt(address) or self._indirect_probes.is_relaying(address)
+        is_awaited = self._detector.has_open_suspicion(address) or self._indirect_probes.is_relaying(address)
         return is_awaited or not self._detector.lag.allowance_s
 
     def ask_new_neighbour(self, stream_id: int, out: Output, now: Instant) -> None:

@@ -192,7 +192,7 @@ class Node:
     def awaits_answer_on(self, stream_id: int) -> bool:
         """Return whether to keep a silent stream open, because its peer may answer a suspicion there."""
         stream = self._streams.get(stream_id)
-        return stream is not None and self.membership.detector.is_in_doubt(stream.peer)
+        return stream is not None and self.membership.detector.has_open_suspicion(stream.peer)
 
     # Rounds.
 
@@ -729,7 +729,7 @@ class Node:
         """
         detector = self.membership.detector
         for peer in peers:
-            if self.table.members[peer].contacted_at is not None and not detector.is_in_doubt(peer):
+            if self.table.members[peer].contacted_at is not None and not detector.has_open_suspicion(peer):
                 self._broadcaster.dial(peer, out, now)
             elif peer in self._requests:
                 self._streams.awaiting_probe.add(peer)

@@ -72,8 +72,8 @@ class FailureDetector:
         return sum(member.state is MemberState.UNREACHABLE for member in self._suspected.values())
 
     @property
-    def in_doubt_count(self) -> int:
-        return sum(map(self.is_in_doubt, self._suspected))
+    def open_suspicion_count(self) -> int:
+        return sum(map(self.has_open_suspicion, self._suspected))
 
     def failed_probes(self, member: Address) -> int:
         """Return the number of consecutive failed probes since the last reply or proof of life."""
@@ -83,7 +83,7 @@ class FailureDetector:
         """Return the members whose last probe failed, and that have given no proof of life since."""
         return [address for address, member in self._suspected.items() if member.suspicion.failed_probes]
 
-    def is_in_doubt(self, member: Address) -> bool:
+    def has_open_suspicion(self, member: Address) -> bool:
         """Return whether a member has a suspicion that is not settled, even if no probe has ended yet."""
         return not self._suspicion_of(member).is_settled
 
@@ -353,7 +353,7 @@ class FailureDetector:
         if not self.lag.observe(late_s, now):
             return False
         spread_s = max(self._settings.current.suspicion.first_answer_s, self.lag.allowance_s / 2)
-        for member in filter(self.is_in_doubt, self._suspected):
+        for member in filter(self.has_open_suspicion, self._suspected):
             self.restart_suspicion(member, now, probe_at=now + self._rng.uniform(0, spread_s))
         return True
 

@@ -214,7 +214,7 @@ class IndirectProbes:
             self._relay(target, out, now)
         elif self._can_reach(target):
             detector = self._membership.detector
-            if detector.is_in_doubt(target) or not may_ask(target):  # a probe may fetch the ack
+            if detector.has_open_suspicion(target) or not may_ask(target):  # a probe may fetch the ack
                 self._defer_probe(target, now.mono)
             elif self._take_probe_budget(target, now.mono):
                 self._defer_probe(target, now.mono)  # for the nonces that do not fit
@@ -237,7 +237,9 @@ class IndirectProbes:
         if not self._try_send(target, now.mono):
             self._defer(target, now.mono)
             return
-        own_nonce = [self._nonce_for(target, now)] if self._membership.detector.is_in_doubt(target) else []
+        own_nonce = (
+            [self._nonce_for(target, now)] if self._membership.detector.has_open_suspicion(target) else []
+        )
         probe = encode_relayed_probe(target, [*self._relayed_nonces(target), *own_nonce]) + b"\n"
         out.effects += [SendLines(each, probe) for each in target_streams]
 

@@ -167,7 +167,7 @@ class RequestScheduler:
         request = self.require(peer)
         is_closed = failure.reason in CLOSED_REASONS and self._settings.current.tls.mode != "off"
         detector = self._membership.detector
-        if detector.is_in_doubt(peer) and not detector.lag.allowance_s:
+        if detector.has_open_suspicion(peer) and not detector.lag.allowance_s:
             is_closed = False
         if failure.reason == "timeout" and not failure.is_shed:
             self._congestion.observe_timeout(request.began, now.mono)

@@ -432,16 +432,17 @@ class Membership:
         return self.table.count_on_network(Address(host, 1)) > 0
 
     def hears_a_neighbour(self) -> bool:
-        """Return whether a stream is open with a peer that is neither in doubt nor dead."""
+        """Return whether a stream is open with a peer that is neither suspected nor dead."""
         return any(
-            not self.detector.is_in_doubt(peer) and peer not in self.tombstones for peer in self._neighbours()
+            not self.detector.has_open_suspicion(peer) and peer not in self.tombstones
+            for peer in self._neighbours()
         )
 
     def _is_isolated(self) -> bool:
         """Return whether several members and all neighbours fail at once: the fault is probably here."""
         if self.hears_a_neighbour():
             return False
-        return len(self.tombstones.latest_lost()) + self.detector.in_doubt_count > 1
+        return len(self.tombstones.latest_lost()) + self.detector.open_suspicion_count > 1
 
     def count_recent_losses(self) -> int:
         """Return the number of members lost in the latest outage, plus the current suspects."""

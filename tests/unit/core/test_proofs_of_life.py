@@ -221,7 +221,7 @@ def test_an_ack_of_a_nonce_from_before_the_suspicion_is_no_proof():
     world.mono += 1
     world.node.handle_dial_failure(A, world.now)
     world.receive(world.relay, withheld)
-    assert world.node.membership.detector.is_in_doubt(A)
+    assert world.node.membership.detector.has_open_suspicion(A)
 
 
 @pytest.mark.parametrize(

@@ -42,7 +42,7 @@ class Discovery(Check):
     def _check_views(self) -> None:
         """Report, once, each healthy node that offers a member that has stuttered for `_AVOIDED_WITHIN_S`.
 
-        Distant sites add `DISTANCE_S`. A restart of the member begins the time anew.
+        Distant sites add `DISTANCE_S`. The time begins again if the member restarts.
         """
         now = self.world.now
         for stutter in self._stutters:

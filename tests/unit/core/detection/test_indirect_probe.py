@@ -90,9 +90,9 @@ def test_an_ack_of_the_relays_own_nonce_settles_its_suspicion_without_a_request(
     to_a, to_b = world.open_outbound(A), world.open_outbound(B)
     world.receive(to_b, encode_suspect(A, [b"1"]))
     world.receive(to_a, world.ack(A, nonces=[b"1"]))  # which B may have had for long
-    assert world.node.membership.detector.is_in_doubt(A)
+    assert world.node.membership.detector.has_open_suspicion(A)
     world.receive(to_a, world.ack(A))
-    assert not world.node.membership.detector.is_in_doubt(A)
+    assert not world.node.membership.detector.has_open_suspicion(A)
 
 
 def test_a_target_acks_nonces_at_a_bounded_rate() -> None:

@@ -45,7 +45,7 @@ def test_two_accusers_get_one_refutation_that_another_node_accepts():
     world.mono += 20.0
     observer.mono += 20.0
     observer.node.handle_dial_failure(OWN, observer.now)
-    assert observer.node.membership.detector.is_in_doubt(OWN)
+    assert observer.node.membership.detector.has_open_suspicion(OWN)
 
     assert not world.refutes(world.to_a)
     sent = sent_lines(world.receive(world.to_b, ACCUSATION))
@@ -53,7 +53,7 @@ def test_two_accusers_get_one_refutation_that_another_node_accepts():
     assert sent[world.to_b][0] == line  # before the ack
     assert parse_refutation(line).uptime.ms == 20_000
     observer.receive(observer.open_outbound(A), line)
-    assert not observer.node.membership.detector.is_in_doubt(OWN)
+    assert not observer.node.membership.detector.has_open_suspicion(OWN)
 
 
 @pytest.mark.parametrize(("late_s", "refutes"), [(2.5, False), (2.75, True)])

@@ -161,7 +161,7 @@ def test_the_probe_after_a_shed_one_is_long_and_leaves_a_settled_suspicion_settl
     detector.suspect(detector.member, 0.0)
     detector.handle_proof_of_life(detector.member, Evidence.ACK, 0.0)
     detector.restart_suspicion(A, 0.0, probe_at=detector.congestion.excuse_shed(A, 0.0, 0.0, inf))
-    assert (detector.probe_timeout_s(A, 0.25), detector.is_in_doubt(A)) == (5.0, False)
+    assert (detector.probe_timeout_s(A, 0.25), detector.has_open_suspicion(A)) == (5.0, False)
 
 
 def time_next_step(detector, step):
