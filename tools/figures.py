@@ -111,7 +111,7 @@ def measure_join_time(nodes: int, seed: int) -> tuple[float, str]:
     while converged < nodes and world.now < _JOINED_WITHIN_S:
         world.run_until(world.now + 0.5)
     requests = world.connections / nodes
-    read = world.bytes_read / nodes / 1000
+    read = world.total_bytes / nodes / 1000
     return last_s, (
         f"{nodes} nodes start together: convergence after {last_s:.1f} s, with {requests:.0f} requests and "
         f"{read:.0f} kB read per node"

@@ -117,11 +117,11 @@ class _Simulation:
             )
         self._faults.schedule_faults()
         before = world.connections
-        before_bytes = world.bytes_read
+        before_bytes = world.total_bytes
         for at in self._run_rounds(total_rounds):
             on_progress(at / total_rounds)
         self._connections = world.connections - before
-        self._bytes = world.bytes_read - before_bytes
+        self._bytes = world.total_bytes - before_bytes
         self._faults.heal()
         if self._must_agree:
             self._converge()

@@ -33,6 +33,7 @@ class World(Protocol):
     cpus: SharedCpus | None
     handshakes: Handshakes | None
     bytes_read: int
+    request_bytes: int
 
     def call_at(self, when: float, callback: Callable[[], None]) -> int: ...
 
@@ -147,7 +148,7 @@ class SimulatedStreams:
         After `back_s`, call `conclude` with the client's end, or with None if the target sent no greeting.
         """
         world = self._world
-        world.bytes_read += len(hello)
+        world.request_bytes += len(hello)
         server_end = StreamEnd(target, target.generation, next(self._stream_ids), world.now)
         client_end = StreamEnd(client, generation, next(self._stream_ids), world.now)
         server_end.other = client_end

@@ -66,7 +66,8 @@ class SimulatedWorld(Scheduler):
         self.handshakes = Handshakes(self, self.network, self.cpus) if self.cpus is not None else None
         self.alive_count = 0
         self.connections = 0
-        self.bytes_read = 0  # by all nodes: replies, the requests that they answer, and streams
+        self.bytes_read = 0  # by all nodes, in replies and on streams
+        self.request_bytes = 0  # in the requests and hellos that they have answered
         self.pulls_outside: Counter[Address] = Counter()  # where no node of the cluster listens
         self.signatures = SeededSignatures(Random(f"{seed} keys"))
         self.streams = SimulatedStreams(self, Random(f"{seed} heartbeats"))
@@ -82,6 +83,11 @@ class SimulatedWorld(Scheduler):
         self.on_stop: list[NodeCallback] = []  # a node is about to be killed
         self.on_aliases: list[Callable[[tuple[Address, ...]], None]] = []  # a liar or guest gets addresses
         self.on_send: list[Callable[[bytes], None]] = []  # a request line or stream data is sent
+
+    @property
+    def total_bytes(self) -> int:
+        """All traffic so far, except heartbeats and TLS."""
+        return self.request_bytes + self.bytes_read
 
     def observe(self, observer: EventObserver, *kinds: type[Event]) -> None:
         """Call `observer` with every event of these kinds, or of all kinds if none is given."""
@@ -353,7 +359,8 @@ class SimulatedWorld(Scheduler):
             self.bytes_read += result.received
             self.apply_output(sim_node, sim_node.node.handle_request_failure(peer, result, now))
         else:
-            self.bytes_read += len(request.payload) + len(result.data)
+            self.request_bytes += len(request.payload)
+            self.bytes_read += len(result.data)
             self.apply_output(sim_node, sim_node.node.handle_reply(peer, result, now))
 
     def _schedule(self, sim_node: SimNode, timer: Timer, mono: float) -> None:

@@ -51,7 +51,7 @@ def test_a_refused_hello_is_a_failed_dial():
     assert opened == []
 
 
-def test_the_bytes_read_include_requests_and_hellos():
+def test_the_total_bytes_include_requests_and_hellos():
     world = SimulatedWorld(1)
     sent = []
     world.on_send.append(sent.append)
@@ -59,7 +59,7 @@ def test_the_bytes_read_include_requests_and_hellos():
         sim_node.reply_filter = lambda reply: sent.append(reply) or reply
     world.run_until(10)
     assert any(data.startswith(b"#stream") for data in sent)
-    assert world.bytes_read == sum(map(len, sent))
+    assert world.total_bytes == sum(map(len, sent))
 
 
 def test_packet_loss_delays_data_by_timeouts_that_double():

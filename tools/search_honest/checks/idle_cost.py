@@ -40,7 +40,7 @@ class IdleCost(Check):
         world = self.world
         faults = self.plan.find(Fault, world.now, world.now)
         if world.alive_count and all(isinstance(each, Distance | FailingCheck | Restart) for each in faults):
-            before = _Traffic(world.connections, world.bytes_read)
+            before = _Traffic(world.connections, world.total_bytes)
             world.call_at(world.now + _MEASURED_S, partial(self._check_traffic, before))
 
     def _check_traffic(self, before: _Traffic) -> None:
@@ -48,7 +48,7 @@ class IdleCost(Check):
         world = self.world
         running = world.alive_count
         stopped = self.plan.nodes - running
-        after = _Traffic(world.connections, world.bytes_read)
+        after = _Traffic(world.connections, world.total_bytes)
         first = self.cluster.numbers[world.live_nodes()[0].address]
         for index, unit in enumerate(_Traffic._fields):
             used = (after[index] - before[index]) / _ROUNDS / running
