@@ -22,7 +22,7 @@ from tests.support.core.harness import make_settings
 
 pytestmark = pytest.mark.slow
 
-# A slow host, so that 30 nodes overload it as 200 overload a real one.
+# A slow host, so that 45 nodes overload it as 200 overload a real one.
 SLOW_HOST = CpuLimit(
     cores=1,
     handshake_s=0.014,
@@ -57,7 +57,8 @@ class NoCongestionControl(CongestionControl):
 
 def switch_off_congestion_control(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failure_detector, "CongestionControl", NoCongestionControl)
-    monkeypatch.setattr(failure_detector, "_may_lack_streams", lambda member, at: False)  # no grace at start
+    # Without signs that a member is busy, there is no grace period at its start.
+    monkeypatch.setattr(failure_detector.FailureDetector, "mark_busy", lambda self, member, at: None)
 
 
 class Cluster:
@@ -113,17 +114,17 @@ class Cluster:
 
 def test_a_mass_start_collapses_without_congestion_control(monkeypatch: pytest.MonkeyPatch) -> None:
     switch_off_congestion_control(monkeypatch)
-    cluster = Cluster(on_one_host(30), SLOW_HOST).start(gap_s=0.4)
-    assert cluster.time_convergence(within_s=70) == inf
+    cluster = Cluster(on_one_host(45), SLOW_HOST).start(gap_s=0.4)
+    assert cluster.time_convergence(within_s=200) == inf
     assert cluster.known_share < 0.5
     assert cluster.failed_share > 0.5
 
 
-@pytest.mark.parametrize("addresses", [on_one_host(30), on_own_hosts(30)], ids=["one IP", "containers"])
+@pytest.mark.parametrize("addresses", [on_one_host(45), on_own_hosts(45)], ids=["one IP", "containers"])
 def test_a_mass_start_converges_with_congestion_control(addresses: list[Address]) -> None:
     cluster = Cluster(addresses, SLOW_HOST).start(gap_s=0.4)
-    assert cluster.time_convergence(within_s=70) < inf
-    assert cluster.failed_share <= 0.15  # 0.05 to 0.12, depending on the seed; a collapse has over 0.5
+    assert cluster.time_convergence(within_s=200) < inf
+    assert cluster.failed_share <= 0.15  # about 0.05; a collapse has over 0.5
     assert cluster.counts[MemberBlacklisted] == 0
 
 
