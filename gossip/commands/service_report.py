@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct
 
 from gossip.core.views.models import MemberView, find_policy
-from gossip.core.views.selection import Policy, Query, Service, Tier, find_tier
+from gossip.core.views.selection import Policy, Query, Service, Tier
 from gossip.core.views.services import Instance, list_instances, select_instances
 from gossip.core.wire.address import Address
 from gossip.presentation import member_text
@@ -106,7 +106,7 @@ def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[
     if view.tombstone_status == "dead":
         return "dead", member_text.describe_tombstone("dead", view.blacklisted or "").note
     query = Query(service.tags, (instance.port_tag,))
-    match find_tier(instance, Query(), Policy()):
+    match instance.tier:
         case Tier.HEALTHY:
             return "healthy", ""
         case Tier.DEGRADED if view.unsteady_s is not None:
@@ -117,9 +117,8 @@ def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[
             failing = {
                 check.name: check.why for check in view.failing if query.is_affected(check.affects, view.tags)
             }
-            return "unhealthy", member_text.format_failing_checks(
-                failing, view.more_failing
-            ) or view.ill or ""
+            cause = member_text.format_failing_checks(failing, view.more_failing)
+            return "unhealthy", cause or view.ill or ""
         case Tier.DEPARTED:
             return "left", ""
         case Tier.DRAINED:

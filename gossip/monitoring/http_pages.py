@@ -180,7 +180,7 @@ class HttpEndpoints:
             if service := policy.find_service(name):
                 del tags["service"]
                 filters = build_query(tags, port_tag)
-                return self._service_targets(service, members, filters, keep_ill=keep_ill == "true")
+                return self._service_targets(service, members, filters, keep_unhealthy=keep_ill == "true")
             if not any("service" in view.tags for view in in_slices([*members, *self._node.blacklist()])):
                 return text_response("400 Bad Request", policy.describe_unknown_service(sanitize(name)))
         wanted = build_query(tags, port_tag)
@@ -202,12 +202,12 @@ class HttpEndpoints:
         return HttpResponse("200 OK", msgspec.json.encode(groups), "application/json")
 
     def _service_targets(
-        self, service: Service, members: Sequence[MemberView], filters: Query, *, keep_ill: bool
+        self, service: Service, members: Sequence[MemberView], filters: Query, *, keep_unhealthy: bool
     ) -> HttpResponse:
         """Serve the instances of a service as targets. A port tag in `filters` replaces their ports."""
         from gossip.core.views.services import list_instances, select_instances
 
-        if keep_ill:
+        if keep_unhealthy:
             chosen = [
                 each for each in list_instances(service, in_slices(members)) if filters.matches(each.tags)
             ]

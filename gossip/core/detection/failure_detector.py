@@ -121,10 +121,10 @@ class FailureDetector:
 
     def handle_accusation(self, member: Member, source: Address, now: float) -> bool:
         """Schedule a probe of a member that `source` suspects. Return False if the accusation is ignored."""
-        is_explained = member.state is MemberState.UNREACHABLE and (
+        is_link_broken = member.state is MemberState.UNREACHABLE and (
             now < member.weak_link_at + _BROKEN_LINK_QUIET_S
         )
-        if member.suspicion.has_asked_relays or is_explained or now < self.proof_spread_at(member):
+        if member.suspicion.has_asked_relays or is_link_broken or now < self.proof_spread_at(member):
             return False
         if not self._accusations.try_accept(source, member.address, now):
             return False

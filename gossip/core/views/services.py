@@ -40,9 +40,14 @@ class Instance(NamedTuple, Generic[_Member]):
         return self.member.tags
 
     @property
+    def tier(self) -> Tier:
+        """The instance's tier, whatever `health.keep_ill` says."""
+        return find_tier(self, _NO_FILTER, Policy())
+
+    @property
     def is_healthy(self) -> bool:
-        """Whether the instance is in the best tier, whatever `health.keep_ill` says."""
-        return find_tier(self, _NO_FILTER, Policy()) is Tier.HEALTHY
+        """Whether the instance is in the best tier."""
+        return self.tier is Tier.HEALTHY
 
 
 def list_instances(service: Service, members: Iterable[_Member]) -> list[Instance[_Member]]:
