@@ -1,0 +1,25 @@
+"""Every warning and error is declared to open a problem, or to be momentary."""
+
+from __future__ import annotations
+
+from gossip.log.catalogue import CATALOGUE
+from gossip.log.problem_events import MOMENTARY_EVENTS, PROBLEM_EVENTS
+
+WARNINGS = {name for name, spec in CATALOGUE.items() if spec.level in ("warning", "error")}
+HOW_TO_DECLARE = """\
+{name} is a warning or an error. Add one line to gossip/log/problem_events.py:
+- If nothing is left to repair after the event, to MOMENTARY_EVENTS:  "{name}": "why not",
+- If its cause can last, to PROBLEM_EVENTS:  "{name}": ("KIND",),
+  and make `status` list KIND until the cause ends. Detect it in gossip/monitoring/problem_tracker.py, which
+  gets the events of `Daemon.emit`, and word it in gossip/commands/own_problems.py. A new KIND also goes into
+  `ProblemKind` (gossip/api.py), CASES (tests/integration/test_problems.py) and docs/TROUBLESHOOTING.md."""
+
+
+def test_every_warning_opens_a_problem_or_is_momentary() -> None:
+    undeclared = sorted(WARNINGS - PROBLEM_EVENTS.keys() - MOMENTARY_EVENTS.keys())
+    assert not undeclared, "\n".join(HOW_TO_DECLARE.format(name=name) for name in undeclared)
+
+
+def test_only_warnings_are_declared_and_each_once() -> None:
+    assert not PROBLEM_EVENTS.keys() & MOMENTARY_EVENTS.keys()
+    assert not (PROBLEM_EVENTS.keys() | MOMENTARY_EVENTS.keys()) - WARNINGS
