@@ -33,7 +33,7 @@ from gossip.net.http_messages import (
     describe_error,
     url_authorization,
 )
-from gossip.net.https import TlsOptions, start_tls
+from gossip.net.https import TlsOptions, disconnect, start_tls
 
 BODY_BYTES_MAX: Final = 65_536
 _CONNECTION_AGE_MAX_S: Final = 30.0  # then the name is looked up again, because the server may have moved
@@ -138,7 +138,7 @@ class HttpClient:
     def close(self) -> None:
         """Close the connection, if one is open. The next request opens another."""
         if self._sock is not None:
-            self._sock.close()
+            disconnect(self._sock)
             self._sock = None
 
     def _request_once(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import lru_cache
 from typing import Any, NamedTuple
 
@@ -39,6 +39,15 @@ def start_tls(sock: Any, host: str, options: TlsOptions) -> Any:
         sock.close()
         raise
     return sock
+
+
+def disconnect(sock: Any) -> None:
+    """Close any socket without blocking. A TLS socket first sends close_notify, if it still can."""
+    if isinstance(sock, ssl.SSLSocket):
+        with suppress(OSError, ValueError):  # ValueError: TLS has already ended
+            sock.settimeout(0.0)  # do not wait for the server's close_notify
+            sock.unwrap()
+    sock.close()
 
 
 def client_context(options: TlsOptions) -> ssl.SSLContext:

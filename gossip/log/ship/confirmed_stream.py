@@ -31,12 +31,13 @@ from gevent import Greenlet, socket, ssl
 from gossip.config.sinks import Sink
 from gossip.log.ship.delivery import Receipt, delivery_deadline
 from gossip.log.ship.tcp import closed_error, connect, send, shutdown_and_drain, stays_open
+from gossip.net.https import disconnect
 from gossip.util.system import unacknowledged_bytes
 
 # HAProxy retries a refused connection for 3 s. A witness is idle for twice this time, which must stay below
 # the common idle timeout of 10 s.
 _DEFAULT_CONFIRM_S: Final = "4"
-_PROMPT_S: Final = 0.5  # a collector accepts, refuses or closes a connection within this time
+PROMPT_S: Final = 0.5  # a collector accepts, refuses or closes a connection within this time
 _WITHOUT_WITNESS_S: Final = 3600.0  # after the collector has had no room for one
 _CLOSED_EARLY_HINT: Final = (
     "if it is full, raise its connection limit; if it closes early by design, lower the option confirm_s"
@@ -89,10 +90,13 @@ class ConfirmedStream:
             reason = "the connection was closed early: the collector is down, has restarted or is full"
             raise closed_error(self._sock, reason, _CLOSED_EARLY_HINT)
 
-    def rotate(self, timeout_s: float) -> None:
-        """End the current connection with the half-close handshake, and let the witness take over."""
+    def rotate(self, timeout_s: float) -> float:
+        """End the current connection with the half-close handshake, and let the witness take over.
+
+        Return how long the collector took to read the rest and close.
+        """
         if self._is_witness_refused():
-            self.check(min(self._confirm_s, _PROMPT_S))  # a collector that is down closes both
+            self.check(min(self._confirm_s, PROMPT_S))  # a collector that is down closes both
             self._close_witness()
             self._no_witness_until = monotonic() + _WITHOUT_WITNESS_S
         self.check()
@@ -106,6 +110,7 @@ class ConfirmedStream:
         self._witness = None
         # A slow close may be a load balancer that gave up, so the next connection must last longer still.
         self.due_at = monotonic() + (self._confirm_s and self._confirm_s + 2 * close_s)
+        return close_s
 
     def finish(self, timeout_s: float) -> bool:
         """Take the last connection through steps 1 and 2; return whether that confirms all batches.
@@ -113,7 +118,7 @@ class ConfirmedStream:
         A node that stops does not wait for step 3, so only a prompt close counts. Raises OSError.
         """
         self.check(self.due_at - monotonic())
-        return self._half_close(timeout_s) <= _PROMPT_S or not self._confirm_s
+        return self._half_close(timeout_s) <= PROMPT_S or not self._confirm_s
 
     def flush(self, timeout_s: float) -> None:
         """Give the collector time to read everything before the node stops. This confirms nothing."""
@@ -123,7 +128,7 @@ class ConfirmedStream:
     def close(self) -> None:
         """Close both connections. Their unconfirmed batches must be sent again."""
         if self._sock is not None:
-            self._sock.close()
+            disconnect(self._sock)
             self._sock = None
         self._close_witness()
 
@@ -151,18 +156,18 @@ class ConfirmedStream:
         self._open_witness()
         if self._witness is None:
             return False
-        self._witness.join(_PROMPT_S)
+        self._witness.join(PROMPT_S)
         if not self._witness.ready():
             return False
         if isinstance(self._witness.value, OSError):  # a TLS handshake fails if the collector closes
             return isinstance(self._witness.value, ConnectionResetError | BrokenPipeError | ssl.SSLError)
-        return not stays_open(self._witness.value, min(self._confirm_s, _PROMPT_S) / 2)
+        return not stays_open(self._witness.value, min(self._confirm_s, PROMPT_S) / 2)
 
     def _close_witness(self) -> None:
         if self._witness is not None:
             self._witness.kill()
             if isinstance(self._witness.value, socket.socket):
-                self._witness.value.close()
+                disconnect(self._witness.value)
             self._witness = None
 
 

@@ -1,8 +1,12 @@
 """Ship events to a TCP collector, whose confirmation comes seconds later (see `confirmed_stream`).
 
 Sending runs ahead of the sink's saved position. After a failure, sending restarts at that position
-(go-back-N), so the collector may get events twice. If a slow collector cannot read one connection's events
-within `log.ship_timeout_s`, the number of events per connection is halved; it grows again after a success.
+(go-back-N), so the collector may get events twice.
+
+If a collector does not read one connection's events within `log.ship_timeout_s`, the window, which is the
+number of events per connection, is halved. A collector that then reads a full window promptly had only
+paused, so the limit is lifted. That is tried once per backlog: a slow collector would otherwise get the same
+events again and again. In all other cases the window grows gradually.
 """
 
 from __future__ import annotations
@@ -14,7 +18,7 @@ from typing import NamedTuple
 
 from gossip.config.sinks import Sink
 from gossip.core.settings import LogSettings
-from gossip.log.ship.confirmed_stream import ConfirmedStream
+from gossip.log.ship.confirmed_stream import PROMPT_S, ConfirmedStream
 from gossip.log.ship.delivery import DeliveryTimeoutError
 from gossip.log.ship.shipper import Batch, Shipper
 from gossip.log.ship.spool import Spool, SpoolPosition
@@ -45,6 +49,7 @@ class StreamShipper(Shipper):
         self._current: _Unconfirmed | None = None  # on the open connection
         self._previous: _Unconfirmed | None = None  # on the connection before it
         self._window = sys.maxsize  # events per connection
+        self._lifted_for = self.position  # the end of the backlog when the limit was last lifted
         self._was_closed_early = False  # the last failure may come from a load balancer without a collector
 
     @property
@@ -123,12 +128,19 @@ class StreamShipper(Shipper):
         if self._current is None:
             self._stream.close()
             return
-        began = time.monotonic()
-        self._stream.rotate(self._settings.ship_timeout_s)
-        if not self._room() and time.monotonic() - began < self._settings.ship_timeout_s / 2:
-            self._window += 1 + self._window // 2
+        close_s = self._stream.rotate(self._settings.ship_timeout_s)
+        if not self._room():
+            self._widen_window(close_s)
         self._previous = self._current
         self._current = None
+
+    def _widen_window(self, close_s: float) -> None:
+        """Adapt the window to a collector that has read all of it `close_s` after the half-close."""
+        if close_s <= PROMPT_S and self.position >= self._lifted_for:
+            self._window = sys.maxsize
+            self._lifted_for = self._spool.end
+        elif close_s < self._settings.ship_timeout_s / 2:
+            self._window += 1 + self._window // 2
 
     def _confirm_last(self) -> None:
         """Confirm all events before the node stops, unless that would take too long or fails."""

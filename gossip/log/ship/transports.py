@@ -24,6 +24,7 @@ from gossip.log.ship.delivery import (
 from gossip.log.ship.http_transport import HttpTransport
 from gossip.log.ship.tcp import closed_error, connect, send, stays_open
 from gossip.net import dial
+from gossip.net.https import disconnect
 from gossip.util.system import unacknowledged_bytes
 
 _DATAGRAM_MAX_BYTES: Final = 65_507
@@ -58,7 +59,7 @@ class _SocketTransport:
 
     def close(self) -> None:
         if self._sock is not None:
-            self._sock.close()
+            disconnect(self._sock)
             self._sock = None
 
     def _send(self, payload: Sequence[bytes]) -> None:

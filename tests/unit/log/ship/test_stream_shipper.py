@@ -334,3 +334,74 @@ def test_an_unreachable_collector_gets_the_whole_backlog_at_once_when_it_is_back
         log.emit_numbered(20)
         until(lambda: view(log).retries >= 3, "three timeouts")
     until(lambda: len(collector.numbers()) == 20, "all events on the first connection")
+
+
+def test_a_collector_that_has_paused_gets_the_next_backlog_on_one_connection(
+    ship: ShippingLogFactory,
+    collect: Callable[..., Collector],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("gossip.log.ship.stream_shipper.PROMPT_S", 60.0)  # the host may be busy
+    collector = collect()
+    log = ship(tmp_path, collector.url(confirm_s=0.02), ship_timeout_s=0.3)
+    for pauses in (1, 2):
+        collector.handle = lambda _: Flag().wait()
+        log.emit_numbered(1)
+        until(lambda pauses=pauses: len(log.reports_named("shipping_failed")) >= pauses, "the timeout")
+        sizes: list[int] = []
+        collector.handle = lambda sock, sizes=sizes: sizes.append(len(sock.makefile("rb").readlines()))
+        log.emit_numbered(300)
+        until(lambda: view(log).sent == log.emitted, "all confirmed")
+        assert max(sizes) > 200  # gradual growth would reach about 100
+
+
+def test_a_slow_collector_that_closes_promptly_gets_the_whole_backlog_only_once_more(
+    ship: ShippingLogFactory, collect: Callable[..., Collector], tmp_path: Path
+) -> None:
+    collector = collect()
+    sizes = []
+
+    def finish_only_a_few(sock: socket.socket) -> None:
+        with sock.makefile("rb") as file:
+            sizes.append(len(file.readlines()))
+        if sizes[-1] > 20:
+            Flag().wait()
+
+    collector.handle = finish_only_a_few
+    log = ship(tmp_path, collector.url(confirm_s=0), ship_timeout_s=0.1)
+    log.emit_numbered(120)
+    until(lambda: view(log).sent == 120, "all confirmed")
+    assert sum(size > 60 for size in sizes) <= 2
+
+
+@pytest.mark.parametrize("option", [f"confirm_s={CONFIRM_S}", "confirm_s=0", "confirm=sent"])
+def test_every_tls_connection_ends_with_close_notify(
+    option: str,
+    ship: ShippingLogFactory,
+    collect: Callable[..., Collector],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("gossip.log.ship.transports._TLS_REFUSAL_S", 0.05)
+    collector = collect()
+    context = server_context(tmp_path)
+    context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF
+    endings = []
+
+    def record_ending(sock: Any) -> None:
+        with context.wrap_socket(sock, server_side=True, suppress_ragged_eofs=False) as tls:
+            try:
+                discard(tls)
+                endings.append("close_notify")
+            except OSError as error:
+                endings.append(repr(error))
+
+    collector.handle = record_ending
+    address = f"{HOST}:{collector.server.server_port}"
+    log = ship(tmp_path / "spool", f"syslog+tls://{address}?ca={tmp_path}/ca.pem&{option}")
+    log.emit_numbered(3)
+    until(lambda: view(log).sent == 3, "all confirmed")
+    log.router.close(60)
+    until(lambda: len(collector.handlers) == 0, "all connections closed")
+    assert set(endings) == {"close_notify"}
