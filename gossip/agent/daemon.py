@@ -26,10 +26,11 @@ from msgspec.structs import replace
 
 from gossip.agent.exhaustion import exhaustion_reporter
 from gossip.agent.features import Feature, FeatureSet
+from gossip.agent.machine import read_origin
 from gossip.agent.peer_requests import PeerRequests
 from gossip.agent.queries import handle_retire, query_members
 from gossip.agent.reload import ConfigReloader
-from gossip.agent.restore import restore_snapshot
+from gossip.agent.restore import Claim, claim_data_directory
 from gossip.agent.snapshot_store import SnapshotStore, SnapshotWriter
 from gossip.agent.tls_setup import load_tls, reload_tls, watch_expiry
 from gossip.api import JoinReport, Problem, QueryResponse, TableReadResult, build_join_report
@@ -87,7 +88,8 @@ class Daemon:
 
     Call `start`, wait for `stopping`, then call `shut_down` and `features.close`. `reread` loads the settings
     for a reload. The constructor raises ConfigError if a TLS file is unusable. With `node.data_dir` it locks
-    and loads the snapshot, and raises SnapshotStoreError if it cannot.
+    and loads the snapshot, and raises SnapshotStoreError if it cannot. `claim` is the result of
+    `claim_data_directory`, if the caller has already run that.
     """
 
     def __init__(
@@ -96,6 +98,7 @@ class Daemon:
         log: NodeLog,
         rng: Random | None = None,
         reread: SettingsLoader | None = None,
+        claim: Claim | None = None,
     ) -> None:
         self._log = log
         self.config = ConfigReloader(settings, reread, self._apply_settings, self.status, log)
@@ -109,8 +112,11 @@ class Daemon:
         self.tls = load_tls(settings.tls, address, self._log_fault, allow_invalid_dates=True)
         if self.tls is not None:
             self.config.add_reload_hook(partial(reload_tls, self.tls))
+        snapshot, claim_events = claim or claim_data_directory(settings, lambda: self.tls)
+        for event in claim_events:
+            log.emit(event)
+        self._origin = read_origin(settings.node)
         store = SnapshotStore(settings.node.data_dir, address) if settings.node.data_dir else None
-        snapshot = restore_snapshot(store, log, self._source_ip, self.tls) if store is not None else None
         self._rng = rng or SystemRandom()
         self._node = self._create_node(address, snapshot)
         log.set_name_lookup(address, lambda member: self._node.membership.name_of(member) or "")
@@ -173,9 +179,13 @@ class Daemon:
         return tombstone is None or tombstone.state is not None
 
     def _snapshot(self) -> Snapshot:
-        """Return the core's snapshot, together with the member history and the state of alerting."""
-        snapshot = self._node.snapshot(_now())
-        return replace(snapshot, history=tuple(self.history), alert_state=self.features.alert_state())
+        """Return the core's snapshot, together with the history, the state of alerting and the origin."""
+        return replace(
+            self._node.snapshot(_now()),
+            history=tuple(self.history),
+            alert_state=self.features.alert_state(),
+            origin=replace(self._origin, name=self._node.local_record.name),
+        )
 
     # Start and stop.
 

@@ -33,13 +33,15 @@ from gossip.agent.check_config import (
 from gossip.agent.daemon import Daemon
 from gossip.agent.features import Feature
 from gossip.agent.hangup import HangupHandler
+from gossip.agent.restore import claim_data_directory
 from gossip.agent.sink_status import SinkStatus, logs_to_stdio
 from gossip.agent.snapshot_store import SnapshotStoreError
 from gossip.agent.standard_error import queue_standard_error
 from gossip.agent.start_error import StartError, listen_error
+from gossip.agent.tls_setup import load_tls
 from gossip.commands import overview
 from gossip.config.files import ConfigPaths
-from gossip.config.loader import ConfigSource, with_values
+from gossip.config.loader import ConfigSource, advertised_address, with_values
 from gossip.core.events import Event
 from gossip.core.settings import Settings, parse_log_levels
 from gossip.log.daemon_events import ConfigWarning, HubError, OpenToAll, ParentProgramExited
@@ -75,10 +77,18 @@ def run_node(
     again in this process, and the call does not return.
     """
     address_watch = AddressWatch(reread)
+    get_tls = partial(
+        load_tls, settings.tls, advertised_address(settings), lambda _: None, allow_invalid_dates=True
+    )
+    try:
+        claim = claim_data_directory(settings, get_tls)  # before the log opens the spool
+    except SnapshotStoreError as error:
+        print_error(error)
+        return 1
 
     def build(log: EventLog) -> Sequence[Daemon]:
         node_log = log.bind(settings.node.advertise or settings.node.listen)
-        daemon = Daemon(settings, node_log, reread=reread)
+        daemon = Daemon(settings, node_log, reread=reread, claim=claim)
         address_watch.start(daemon)
         return [daemon]
 

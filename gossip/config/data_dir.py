@@ -1,4 +1,4 @@
-"""Helpers for `node.data_dir` and the spool directory: permissions, locks and damaged files.
+"""Helpers for `node.data_dir` and the spool directory: permissions, locks, and files to set aside.
 
 Files in `node.data_dir` are named after a node's address, so several nodes can share the directory. A file
 lock keeps two processes from using the same files.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import fcntl
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -32,6 +32,29 @@ def find_files_of_former_address(directory: Path, own: Address, suffix: str) -> 
     if not matches and len(on_other_ips) == 1 and not (directory / f"{own.file_name}{suffix}").exists():
         matches = [*on_other_ips]
     return sorted(matches, key=lambda path: -path.stat().st_mtime)
+
+
+def find_abandoned_spools(directory: Path, own: Address) -> list[Path]:
+    """Return the spools that this node may have written under another IP, newest first.
+
+    A node that moves renames its snapshot first, so a spool that still has a snapshot is another node's.
+    """
+    spools = find_files_of_former_address(directory, own, ".spool")
+    return [spool for spool in spools if not spool.with_suffix(".json").exists()]
+
+
+def set_files_aside(directory: Path, paths: Iterable[Path]) -> Path:
+    """Move those `paths` that exist, in order, to the first free `copied-N` in `directory`, and return that.
+
+    Raises OSError.
+    """
+    names = (directory / f"copied-{number}" for number in count(1))
+    target = next(name for name in names if not os.path.lexists(name))
+    target.mkdir(mode=0o700)
+    for path in paths:
+        with suppress(FileNotFoundError):
+            path.rename(target / path.name)
+    return target
 
 
 def make_private_directory(directory: Path) -> None:

@@ -18,6 +18,7 @@ from gossip.core.effects import Instant
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import Identity, LocalNode
 from gossip.core.membership.tombstones import STATUS_BY_STATE
+from gossip.core.origin import Origin
 from gossip.core.peers import Tombstone
 from gossip.core.states import MemberState
 from gossip.core.user_messages import UserMessages
@@ -68,12 +69,34 @@ class Snapshot(Struct, frozen=True):
     messages: tuple[bytes, ...] = ()  # user messages already seen, for replay protection
     history: tuple[HistoryEntry, ...] = ()
     alert_state: Mapping[str, Any] = field(default_factory=dict, name="reported")  # the notifier's state
+    origin: Origin | None = None  # None up to version 0.8.0; read it with `origin_of`
+
+
+def origin_of(snapshot: Snapshot) -> Origin:
+    """Return what is known about the node that saved a snapshot.
+
+    Without a recorded origin, the history has the node's name if the node had started within a day.
+    """
+    if snapshot.origin is not None:
+        return snapshot.origin
+    names = (entry.name for entry in reversed(snapshot.history) if entry.member == snapshot.address)
+    return Origin(name=next(names, None))
+
+
+def snapshot_for_copy(original: Snapshot, address: Address, origin: Origin, secret: bytes) -> Snapshot:
+    """Return what a copy at `address` starts from, with its own key `secret`.
+
+    Only facts about the cluster are kept: the members, the blocked addresses, and the user messages that must
+    not be replayed.
+    """
+    blocked = tuple(each for each in original.tombstones if _read_state(each) is MemberState.BLOCKED)
+    return Snapshot(address, Identity(secret, 0), original.members, blocked, original.messages, origin=origin)
 
 
 def take_snapshot(
     membership: Membership, local_node: LocalNode, messages: UserMessages, now: Instant
 ) -> Snapshot:
-    """Return the core's state as a `Snapshot`. The caller adds `history` and `alert_state`."""
+    """Return the core's state as a `Snapshot`. The caller adds history, alerts and the host's traits."""
     to_wall = now.wall - now.mono
     members = membership.table.members.values()
     return Snapshot(
@@ -84,6 +107,7 @@ def take_snapshot(
         ),
         tombstones=tuple(_to_persisted_tombstone(each, to_wall) for each in membership.tombstones),
         messages=tuple(messages.lines),
+        origin=Origin(name=local_node.record.name),
     )
 
 

@@ -29,7 +29,7 @@ import msgspec
 
 from gossip.config.data_dir import (
     FileLock,
-    find_files_of_former_address,
+    find_abandoned_spools,
     quarantine_file,
     translate_directory_errors,
 )
@@ -383,6 +383,15 @@ REFUSED_SUFFIX: Final = ".refused.jsonl"
 REFUSED_MAX_BYTES: Final = 8 * 1024 * 1024  # a full file is renamed to `.1`, replacing the previous one
 
 
+def list_spool_files(directory: Path) -> list[Path]:
+    """Return the segments, offset files and dead-letter files in a directory."""
+    return [
+        path
+        for path in directory.glob("*")
+        if _SEGMENT_NAME.fullmatch(path.name) or path.suffix == OFFSET_SUFFIX or REFUSED_SUFFIX in path.name
+    ]
+
+
 # A spool's directory is named after the node's address, so a change of IP can leave unsent events behind.
 
 
@@ -393,7 +402,7 @@ def adopt_former_spools(directory: Path, own: Address, max_bytes: int, sinks: Se
     crash in between loses nothing, but some events may then be sent twice, with the same id.
     """
     directory = Path(os.path.expanduser(directory))
-    for former in find_files_of_former_address(directory.parent, own, directory.suffix):
+    for former in find_abandoned_spools(directory.parent, own):
         try:
             former_spool = Spool(former, max_bytes)
         except LogOpenError:  # in use by a running node, or unusable

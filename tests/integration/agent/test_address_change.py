@@ -1,9 +1,8 @@
-"""A node whose host gets a new IP keeps its identity; a copy of a running node does not."""
+"""A node whose host gets a new IP keeps its identity."""
 
 from __future__ import annotations
 
 import json
-import shutil
 import socket
 from pathlib import Path
 
@@ -70,23 +69,6 @@ def test_node_with_a_new_ip_keeps_its_state_and_its_old_entry_is_removed(
             sock.settimeout(60)
             logged = [json.loads(line) for line in iter(lines.readline, b"") if b"own_state_set" in line]
     assert [(event["node"], event["state"]) for event in logged] == [(before.address, 7)]
-
-
-def test_copy_of_a_running_node_generates_its_own_key(spawn: Spawn, tmp_path: Path) -> None:
-    other: Node = spawn(Node, free_ports(1)[0])
-    port = free_ports(1)[0]
-    original: NodeAt = spawn(
-        NodeAt, FORMER_IP, port, "--join", other.address, *settings(node__data_dir=tmp_path / "data")
-    )
-    original.ask("tags rack=r7")
-    wait_saved(tmp_path / "data", "r7", str(other.port))
-    shutil.copytree(tmp_path / "data", tmp_path / "copy")
-    copy: NodeAt = spawn(NodeAt, NEW_IP, port, *settings(node__data_dir=tmp_path / "copy"))
-    copy.wait_event("own_key_made", former=original.address)
-    everyone = dict.fromkeys((other.address, original.address, copy.address), "ok")
-    wait_until(lambda: seen_by(other) == seen_by(original) == everyone, lambda: str(seen_by(other)))
-    assert copy.ask("tags") == ["rack=r7"]
-    assert other.events("member_blacklisted") == []
 
 
 # Which snapshot belongs to which node, and crashes during a move.

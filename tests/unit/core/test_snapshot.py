@@ -19,6 +19,7 @@ from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import Identity, LocalNode
 from gossip.core.membership.tombstones import Tombstone
 from gossip.core.merge import RecordMerger
+from gossip.core.origin import Origin
 from gossip.core.settings import LiveSettings, Settings
 from gossip.core.snapshot import (
     PersistedMember,
@@ -123,7 +124,7 @@ def test_a_snapshot_round_trips(kept: Snapshot, later_s: int, mono: float) -> No
     beliefs = RecordMerger(LIVE, membership, membership.table, hearsay, own)
     restore_snapshot(membership, kept, now, own)
     taken = take_snapshot(membership, own, UserMessages(LIVE, own, beliefs, now), now)
-    assert taken == replace(kept, identity=own.identity)
+    assert taken == replace(kept, identity=own.identity, origin=Origin(name=""))
     assert own.identity == Identity(kept.identity.secret, own.record.incarnation_ms)
 
 

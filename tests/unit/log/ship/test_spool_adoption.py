@@ -91,3 +91,9 @@ def test_the_spool_of_a_node_that_runs_is_left_alone(tmp_path: Path) -> None:
     assert taken(tmp_path) == []
     assert read_all(running) == [*range(10)]
     close(running)
+
+
+def test_the_spool_of_a_stopped_node_that_still_has_its_snapshot_is_not_adopted(tmp_path: Path) -> None:
+    close(fill(tmp_path, FORMER, 0, 100))
+    (tmp_path / f"{FORMER.file_name}.json").touch()
+    assert taken(tmp_path) == []
