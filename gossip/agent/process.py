@@ -47,7 +47,7 @@ from gossip.core.settings import Settings, parse_log_levels
 from gossip.log.daemon_events import ConfigWarning, HubError, OpenToAll, ParentProgramExited
 from gossip.log.logger import EventLog, NodeLog, create_event_log
 from gossip.log.queued_stream import QueuedStream
-from gossip.log.router import CLOSE_S, CONFIRM_LAST_S, LogRouter, is_on_terminal, open_log_router
+from gossip.log.router import CLOSE_S, CONFIRM_LAST_S, LogRouter, find_terminal_levels, open_log_router
 from gossip.log.writer import LogOpenError
 from gossip.shell.local import LocalShell, PromptLogSink
 from gossip.shell.piped import run_piped_commands
@@ -132,7 +132,7 @@ def run_daemons(
     at_terminal = shell and has_terminal and sys.stdout.isatty()
     shell = shell and not _is_in_background()
     has_prompt = at_terminal and shell
-    above_prompt = PromptLogSink() if has_prompt and _logs_to_terminal(settings) else None
+    above_prompt = PromptLogSink() if has_prompt and find_terminal_levels(settings.log) else None
     no_shell = not (shell or at_terminal)
     started: list[Daemon] = []
     with ExitStack() as opened:
@@ -192,10 +192,6 @@ def _abort_start(error: Exception, started: Sequence[Daemon], opened: ExitStack)
     opened.close()
     print_error(error)  # no node runs any more, so this may wait for the terminal
     return 1
-
-
-def _logs_to_terminal(settings: Settings) -> bool:
-    return any(map(is_on_terminal, (settings.log.file, *settings.log.sinks)))
 
 
 def _warn(log: EventLog, settings: Settings, warnings: Mapping[str, Event | None]) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from gossip.config.sinks import is_local_sink
+from gossip.config.sinks import is_local_sink, parse_sink
 from gossip.core.events import Event
 from gossip.core.settings import LogSettings
 from gossip.core.text import printable
@@ -42,5 +42,6 @@ class SinkStatus:
 
 
 def logs_to_stdio(log: LogSettings) -> bool:
-    """Return whether the log goes to stdout or stderr, where a separate warning would be a duplicate."""
-    return log.file in ("-", "/dev/stdout", "/dev/stderr") or not {"stdout", "stderr"}.isdisjoint(log.sinks)
+    """Return whether warnings are logged to stdout or stderr, where a separate one would be a duplicate."""
+    streams = [sink for sink in map(parse_sink, log.sinks) if sink.kind in ("stdout", "stderr")]
+    return log.file in ("-", "/dev/stdout", "/dev/stderr") or any(sink.level != "error" for sink in streams)

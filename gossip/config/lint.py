@@ -9,6 +9,7 @@ from gossip.config.checks import find_overflow_warning, find_scope_warnings, par
 from gossip.config.hooks import split_event_filter
 from gossip.config.loader import SETTINGS, ConfigError, get_setting_value, validate_setting
 from gossip.config.shell_operators import find_shell_operator_warning
+from gossip.config.sinks import find_misplaced_options
 from gossip.core.redaction import redact_to_hosts
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import printable
@@ -32,6 +33,7 @@ def find_setting_warnings(settings: Settings) -> Iterator[str]:
             if typo := find_quote_typo(text):
                 yield f"{key} = {format_value(text)}: {typo}"
     yield from _find_command_warnings(settings)
+    yield from find_misplaced_options(settings.log.sinks)
     if settings.notify.left_after_s >= settings.blacklist.forget_after_s:
         yield "notify.left_after_s: no alert is sent unless this is less than blacklist.forget_after_s"
 

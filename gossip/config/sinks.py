@@ -2,7 +2,8 @@
 
 A sink's options are in the query: `syslog+udp://10.0.0.9:514?facility=local3`. With `http` and `https` the
 query belongs to the collector, so the options follow a `#`, which is never sent. Values are
-percent-decoded, but a `+` stays a `+`, because keys in base64 contain it.
+percent-decoded, but a `+` stays a `+`, because keys in base64 contain it. A path may contain a `?`, so
+the options of a file begin only at `?level=`.
 
 The URL without its options identifies a sink, and names the sink's offset file in the spool.
 """
@@ -13,7 +14,7 @@ import hashlib
 import os
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 from urllib.parse import unquote, unquote_to_bytes
 
@@ -21,6 +22,7 @@ from msgspec import Struct
 
 from gossip.config.urls import parse_url
 from gossip.core.redaction import redact_secrets
+from gossip.core.settings import LEVELS
 from gossip.util.formatting import abbreviate, format_choices, format_value
 
 FACILITIES: Final = (
@@ -30,11 +32,12 @@ FACILITIES: Final = (
 )
 LOCAL_KINDS: Final = ("stdout", "stderr", "file")
 OTLP_PATH: Final = "/v1/logs"
-_STREAM = frozenset({"confirm", "confirm_s"})
-_SYSLOG = frozenset({"facility", "app"})
+_EVERY_SINK = frozenset({"level"})
+_STREAM = _EVERY_SINK | {"confirm", "confirm_s"}
+_SYSLOG = _EVERY_SINK | {"facility", "app"}
 _TLS = frozenset({"ca", "cert", "key"})
-_HTTP = frozenset({"type", "gzip", "authorization", "header"})
-_LOKI = frozenset({"label", "authorization", "header"})
+_HTTP = _EVERY_SINK | {"type", "gzip", "authorization", "header"}
+_LOKI = _EVERY_SINK | {"label", "authorization", "header"}
 _OPTIONS: Final[Mapping[str, frozenset[str]]] = {
     "tcp": _STREAM,
     "syslog+unix": _SYSLOG,
@@ -49,6 +52,7 @@ _OPTIONS: Final[Mapping[str, frozenset[str]]] = {
     "otlp+https": _HTTP | {"resource"} | _TLS,
 }
 _CHOICES: Final[Mapping[str, Sequence[str]]] = {
+    "level": LEVELS,
     "facility": FACILITIES,
     "confirm": ("close", "sent"),
     "gzip": ("yes", "no"),
@@ -117,6 +121,11 @@ class Sink(Struct, frozen=True):
         return self.kind.partition("+")[0] if "+" in self.kind else "json"
 
     @property
+    def level(self) -> str:
+        """The lowest level that the sink receives, or "" if it follows `log.level` and `log.levels`."""
+        return self.option("level")
+
+    @property
     def name(self) -> str:
         """The URL without its options. It may contain a secret; see `sink_display_names` for display."""
         if self.is_local:
@@ -148,15 +157,16 @@ class Sink(Struct, frozen=True):
 
 def parse_sink(text: str) -> Sink:
     """Parse one item of `log.sinks`; raise ValueError, stating the expected form, if it is invalid."""
-    if text in ("stdout", "stderr"):
-        return Sink(text)
+    stream, _, option_text = text.partition("?")
+    if stream in ("stdout", "stderr"):
+        return Sink(stream, options=_parse_options(stream, option_text))
     if text.startswith("file:"):
-        path = text.removeprefix("file:")
+        path, *options = re.split(r"\?(?=level=)", text.removeprefix("file:"), maxsplit=1)
         if not path or path.startswith("//") or "\0" in path:
             raise ValueError("expected file:PATH, such as file:/var/log/gossipd/events.jsonl")
         if path == "/dev/log":
             raise ValueError("expected syslog+unix:///dev/log, because /dev/log is a socket")
-        return Sink("file", target=path)
+        return Sink("file", target=path, options=_parse_options("file", "".join(options)))
     if text.lower().startswith("syslog+unix:"):
         url, _, option_text = text.partition("?")
         found = re.fullmatch(r"(?://)?(/[^/\0][^\0]*)", url.partition(":")[2])
@@ -206,9 +216,10 @@ def _parse_options(kind: str, text: str) -> tuple[tuple[str, str], ...]:
 
 def _check_option(kind: str, name: str, value: str) -> None:
     """Raise ValueError unless sinks with the scheme `kind` accept this option with this value."""
-    if name not in _OPTIONS[kind]:
+    known = _OPTIONS.get(kind, _EVERY_SINK)
+    if name not in known:
         raise ValueError(
-            f"{kind} has no option {format_value(name)}; expected {format_choices(sorted(_OPTIONS[kind]))}"
+            f"{kind} has no option {format_value(name)}; expected {format_choices(sorted(known))}"
         )
     choices = (_OTLP_CHOICES if kind.startswith("otlp") else _CHOICES).get(name)
     if choices and value not in choices:
@@ -217,6 +228,21 @@ def _check_option(kind: str, name: str, value: str) -> None:
         raise ValueError(f"option {name}: expected {_OPTION_PATTERNS[name][1]}, found {format_value(value)}")
     if name in (*_TLS, "authorization") and (not value or "\0" in value):
         raise ValueError(f"option {name}: expected the path of a file")
+
+
+def find_misplaced_options(items: Sequence[str]) -> Iterator[str]:
+    """Yield a warning for each of these `log.sinks` in which an option became part of a path or a query."""
+    for sink in map(parse_sink, items):
+        if sink.kind == "file" and (found := re.search(r"[?#&]\w+=[^/]*$", sink.target)):
+            yield (
+                f"log.sinks: {format_value(found[0])} is part of the file's name; "
+                "the only option of a file is ?level=LEVEL"
+            )
+        elif sink.is_http and re.search(f"[?&]level=({'|'.join(LEVELS)})(&|$)", sink.target):
+            yield (
+                f"log.sinks: the query of an {sink.kind} sink is sent to the collector; "
+                "to set the sink's level, write #level=LEVEL"
+            )
 
 
 def sink_display_names(sinks: Iterable[Sink]) -> list[str]:

@@ -12,7 +12,7 @@ Insert the processor before the renderer, which comes last, and add the key to t
 - A line is printable ASCII whatever a peer sent, so it cannot forge other lines or control a terminal.
 - structlog's global configuration is not used, because the demo runs many nodes in one process.
 - Repeated events are rate-limited: the first few in a time window are written, and one line counts the rest.
-- An event below its module's level costs one dictionary lookup and uses no line number.
+- An event that no destination wants costs one dictionary lookup and uses no line number.
 """
 
 from __future__ import annotations
@@ -33,11 +33,13 @@ import msgspec
 import structlog
 from structlog.typing import EventDict, FilteringBoundLogger, Processor
 
+from gossip.config.sinks import parse_sink
 from gossip.core.events import Event, get_log_level, to_json_fields
-from gossip.core.settings import LEVELS, LogSettings, Module, parse_log_levels
+from gossip.core.settings import LEVELS, Level, LogSettings, Module, parse_log_levels
 from gossip.core.text import replace_surrogates
 from gossip.core.wire.address import Address
 from gossip.log.catalogue import CATALOGUE, EventSpec
+from gossip.log.sink_levels import VERBOSE_MARK
 from gossip.log.writer import LineSink
 from gossip.util.terminal import json_escape
 
@@ -68,16 +70,17 @@ class RepeatSampler:
         self._window_s = window_s
         self._burst = burst
         self._max_keys = max_keys
-        self._windows: dict[tuple[str, object], _Window] = {}  # in the order in which they began
+        self._windows: dict[tuple[str, str, object], _Window] = {}  # in the order in which they began
         self._keys: Counter[str] = Counter()
 
     def admit(self, spec: EventSpec, event: Event, now: float) -> bool:
         """Return whether to write an event now; otherwise count it. Call `close_due_windows` first."""
         if not self._window_s or spec.repeat_key is None:
             return True
-        key = spec.name, spec.repeat_key(event)
+        level = get_log_level(event)  # or a sink could miss warnings because of repeats below its level
+        key = spec.name, level, spec.repeat_key(event)
         if key not in self._windows and self._keys[spec.name] >= self._max_keys:
-            key = spec.name, None
+            key = spec.name, level, None
         window = self._windows.get(key)
         if window is None:
             window = self._windows[key] = _Window(spec, now + self._window_s)
@@ -120,7 +123,8 @@ def _call_later(after_s: float, function: Callable[[], None]) -> Any:
 
 def create_event_log(writer: LineSink | None, settings: LogSettings) -> EventLog:
     """Return an EventLog that writes to `writer`, configured from the [log] settings."""
-    log = EventLog(writer, settings.level, fields=settings.fields)
+    sink_levels = [sink.level for sink in map(parse_sink, settings.sinks) if sink.level]
+    log = EventLog(writer, settings.level, fields=settings.fields, sink_levels=sink_levels)
     log.apply_settings(settings)
     return log
 
@@ -130,7 +134,8 @@ class EventLog:
     logged.
 
     `sampling` is `(window_s, burst, max_keys)` for each node's RepeatSampler. The default suppresses nothing.
-    `fields` are added to every line.
+    `fields` are added to every line. Events that are logged only for the sake of `sink_levels`, the levels of
+    individual sinks, are marked for the LogRouter.
     """
 
     def __init__(
@@ -142,6 +147,8 @@ class EventLog:
         call_later: CallLater = _call_later,
         clock: Callable[[], float] = time.monotonic,
         fields: Mapping[str, str] | None = None,
+        *,
+        sink_levels: Sequence[str] = (),
     ) -> None:
         """Set the writer's `render_dropped`; raise ValueError for an unknown level or module."""
         self.writer = writer
@@ -152,6 +159,7 @@ class EventLog:
         self.boot_id = f"{time.time_ns() // 1_000_000:x}{os.urandom(2).hex()}"  # different after every start
         self.enabled: dict[type, EventSpec | None] = {}
         self.min_levels: Mapping[Module, int] = {}  # each module's lowest level, as an index into LEVELS
+        self._min_sink_level = min((LEVELS.index(each) for each in sink_levels), default=len(LEVELS))
         self._left_out: Sequence[str] = ()
         self._nodes: dict[str, NodeLog] = {}
         self._drop_reports = 0
@@ -167,8 +175,16 @@ class EventLog:
             module: LEVELS.index(own) for module, own in parse_log_levels(level, levels).items()
         }
         for spec in CATALOGUE.values():
-            is_on = self.writer is not None and LEVELS.index(spec.level) >= self.min_levels[spec.module]
+            is_on = self.writer is not None and self.is_logged(spec.module, spec.level)
             self.enabled[spec.event] = spec if is_on and spec.name not in self._left_out else None
+
+    def is_logged(self, module: Module, level: Level) -> bool:
+        """Return whether the module's level, or the level of any sink, admits an event."""
+        return LEVELS.index(level) >= min(self.min_levels[module], self._min_sink_level)
+
+    def is_verbose(self, module: Module, level: Level) -> bool:
+        """Return whether an event is logged only because of the level of a sink."""
+        return self._min_sink_level <= LEVELS.index(level) < self.min_levels[module]
 
     def bind(self, node: str) -> NodeLog:
         """Return the log of the node with this address, creating it on first use."""
@@ -221,8 +237,9 @@ class NodeLog:
             add_fields,
             structlog.processors.JSONRenderer(serializer=encode_line),
         ]
+        self._output = _SinkLogger(log.writer)
         logger = structlog.wrap_logger(
-            _SinkLogger(log.writer),
+            self._output,
             self.processors,
             # `emit` filters by level, before it counts an event as a repeat.
             wrapper_class=structlog.make_filtering_bound_logger(logging.NOTSET),
@@ -246,7 +263,7 @@ class NodeLog:
         spec = self._enabled[type(event)]
         if spec is None:
             return
-        if event.lower and LEVELS.index(get_log_level(event)) < self._log.min_levels[spec.module]:
+        if event.lower and not self._log.is_logged(spec.module, get_log_level(event)):
             return
         if spec.repeat_key is not None:
             now = self._log.clock()
@@ -269,7 +286,9 @@ class NodeLog:
         self._write_repeats(inf)
 
     def _write(self, spec: EventSpec, event: Event, repeated: int | None = None) -> None:
-        self._logger.log(_LEVEL_NUMBERS[get_log_level(event)], spec.name, _event=event, repeated=repeated)
+        level = get_log_level(event)
+        self._output.is_verbose = self._log.is_verbose(spec.module, level)
+        self._logger.log(_LEVEL_NUMBERS[level], spec.name, _event=event, repeated=repeated)
 
     def _add_id(self, _: object, __: str, event_dict: EventDict) -> EventDict:
         """Processor: give the line its `id`, with the next line number."""
@@ -309,10 +328,11 @@ class _SinkLogger:
 
     def __init__(self, sink: LineSink | None) -> None:
         self._sink = sink
+        self.is_verbose = False  # the next line is only for sinks with a level of their own
 
     def write(self, line: bytes) -> None:
         if self._sink is not None:
-            self._sink.write(line)
+            self._sink.write(VERBOSE_MARK + line if self.is_verbose else line)
 
     debug = info = warning = error = write
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import gevent
 from gevent import Greenlet
@@ -21,6 +21,7 @@ from gossip.core.text import describe_error
 from gossip.log.catalogue import check_event_names
 from gossip.log.daemon_events import ShippingFailed, ShippingResumed
 from gossip.log.local_format import LineFormat, choose_line_format
+from gossip.log.sink_levels import VERBOSE_MARK, is_wanted
 from gossip.log.writer import (
     LineSink,
     LogOpenError,
@@ -39,17 +40,25 @@ CONFIRM_LAST_S: Final = 4.0  # and then for TCP sinks; enough for the default of
 _LINGER_S: Final = 0.02  # batches writes to the spool; `kill -9` loses at most this much of the log
 
 
+class _Route(NamedTuple):
+    """A destination, and the `Sink.level` of each sink that it serves. The spool serves several."""
+
+    destination: LineSink
+    levels: Collection[str] = ("",)
+    keeps_marks: bool = False
+
+
 class LogRouter:
-    """A LineSink that copies each line to all destinations, and owns their writers, spool and shippers."""
+    """A LineSink that copies each line to the destinations that want it. Owns writers, spool and shippers."""
 
     def __init__(
-        self, sinks: Sequence[LineSink], spool: Spool | None = None, shippers: Sequence[Shipper] = ()
+        self, routes: Sequence[_Route], spool: Spool | None = None, shippers: Sequence[Shipper] = ()
     ) -> None:
         self.render_dropped: Callable[[int], bytes] | None = None
-        self._sinks = sinks
+        self._routes = routes
         self._spool = spool
         self._shippers = shippers
-        self._writers = [sink for sink in sinks if isinstance(sink, LogWriter)]
+        self._writers = [each.destination for each in routes if isinstance(each.destination, LogWriter)]
         for writer in self._writers:
             writer.render_dropped = self._render_drop_report
 
@@ -59,8 +68,11 @@ class LogRouter:
         return sum(writer.dropped for writer in self._writers)
 
     def write(self, line: bytes) -> None:
-        for sink in self._sinks:
-            sink.write(line)
+        for destination, levels, keeps_marks in self._routes:
+            for level in levels:
+                if is_wanted(line, level):
+                    destination.write(line if keeps_marks else line.removeprefix(VERBOSE_MARK))
+                    break
 
     def start_shipping(self, emit: Emit, on_crash: Callable[[Greenlet], None]) -> None:
         """Start the shippers. `emit` logs delivery problems; `on_crash` gets any greenlet that crashes."""
@@ -123,15 +135,16 @@ def open_log_router(
 ) -> LogRouter | None:
     """Open the destinations in `log.file` and `log.sinks`, or return None if there are none.
 
-    `above_prompt`, if given, receives every line and replaces the destinations that would write over the
+    `above_prompt`, if given, replaces the destinations that would write over the
     shell's prompt. Shipping starts only with `LogRouter.start_shipping`. Raises LogOpenError.
     """
     log = settings.log
     check_event_names(log.leave_out, LogOpenError)
     sinks = [parse_sink(text) for text in log.sinks]
-    line_sinks: list[LineSink] = []
+    routes: list[_Route] = []
     if above_prompt is not None:
-        line_sinks.append(_ReformattingSink(above_prompt, choose_line_format(log.format)))
+        shown = _ReformattingSink(above_prompt, choose_line_format(log.format))
+        routes.append(_Route(shown, find_terminal_levels(log) or {""}))
     if (log.file or not sinks) and not (above_prompt is not None and is_on_terminal(log.file)):
         with _translate_open_errors(f"log.file = {log.file!r}"):
             writer = open_log_writer(
@@ -141,13 +154,13 @@ def open_log_router(
                 max_events=log.buffer_max_events,
                 log_format=log.format,
             )
-        line_sinks += [] if writer is None else [writer]
+        routes += [] if writer is None else [_Route(writer)]
     for sink in sinks:
         if sink.is_local and not (above_prompt is not None and is_on_terminal(sink.name)):
-            line_sinks.append(_open_local_sink(sink, log))
+            routes.append(_Route(_open_local_sink(sink, log), {sink.level}))
     remote = [sink for sink in sinks if not sink.is_local]
     if not remote:
-        return LogRouter(line_sinks) if line_sinks else None
+        return LogRouter(routes) if routes else None
     from gossip.log.ship.spool import Spool, adopt_former_spools, remove_stale_offsets
     from gossip.log.ship.stream_shipper import create_shipper
 
@@ -169,16 +182,11 @@ def open_log_router(
         for shipper in shippers:
             shipper.on_spool_grown()
 
-    line_sinks.append(
-        LogWriter(
-            spool,
-            log.buffer_max_events,
-            linger_s=_LINGER_S,
-            on_written=wake_shippers,
-            name=f"file:{directory}",
-        )
+    spool_writer = LogWriter(
+        spool, log.buffer_max_events, linger_s=_LINGER_S, on_written=wake_shippers, name=f"file:{directory}"
     )
-    return LogRouter(line_sinks, spool, shippers)
+    routes.append(_Route(spool_writer, {sink.level for sink in remote}, keeps_marks=True))
+    return LogRouter(routes, spool, shippers)
 
 
 def _open_local_sink(sink: Sink, log: LogSettings) -> LogWriter:
@@ -203,6 +211,12 @@ def spool_directory(settings: Settings) -> Path:
     if settings.log.spool_dir:
         return Path(settings.log.spool_dir)
     return Path(settings.node.data_dir, f"{advertised_address(settings).file_name}.spool")
+
+
+def find_terminal_levels(log: LogSettings) -> set[str]:
+    """Return the `Sink.level` of each destination that writes to the same terminal as standard output."""
+    sinks = [sink for sink in map(parse_sink, log.sinks) if sink.is_local and is_on_terminal(sink.name)]
+    return {sink.level for sink in sinks} | ({""} if is_on_terminal(log.file) else set())
 
 
 def is_on_terminal(file: str) -> bool:

@@ -5,6 +5,7 @@
 - A rejected batch is bisected until the offending event (a poison message) is alone. The shipper then sends
   another event as a control; this is the one exception to the order. If the collector accepts the control,
   the offending event goes to a dead-letter file. If it accepts nothing, all events wait.
+- Lines that the sink's level excludes are passed over, because all sinks share the spool.
 - Every refused or lost event is counted and logged.
 - The batch size is halved after a timeout and grows slowly after a fast success, so that a slow collector
   finishes a batch before it is sent again.
@@ -53,6 +54,7 @@ from gossip.log.ship.spool import (
     offset_path,
     save_offset,
 )
+from gossip.log.sink_levels import is_wanted, select_lines
 from gossip.log.worker_thread import WorkerThread
 
 _LOOKAHEAD_LINES: Final = 10_000
@@ -72,19 +74,20 @@ Emit = Callable[[Event], None]
 
 
 class Batch(NamedTuple):
-    """Consecutive spool lines, the position of the first, and their encoded form.
+    """Consecutive spool lines, the position of the first, the `events` to send, and their encoded form.
 
-    If `payload` is empty, the line has been sent before; it is encoded on demand if needed as a control.
+    Events without a `payload` have been sent before; they are encoded on demand if needed as a control.
     """
 
     start: SpoolPosition
     lines: Sequence[bytes] = ()
+    events: Sequence[bytes] = ()
     payload: Sequence[bytes] = ()
 
     @property
     def oldest_s(self) -> float:
-        """The Unix time of the first line, or 0 if it has none."""
-        return parse_timestamp_ns(parse_event_header(self.lines[0]).ts) / 1e9
+        """The Unix time of the first event, or 0 if it has none."""
+        return parse_timestamp_ns(parse_event_header(self.events[0]).ts) / 1e9
 
 
 class ShipperView(Struct, frozen=True):
@@ -111,6 +114,7 @@ class Shipper:
         self._spool = spool
         self._settings = settings
         self._encode = partial(encode_batch, sink, socket.gethostname())
+        self._level = sink.level
         self._transport = transport
         self._is_http = sink.is_http
         self._is_loki = sink.format == "loki"
@@ -261,7 +265,7 @@ class Shipper:
 
     def _try_send(self, batch: Batch) -> OSError | None:
         """Send a batch once, within `log.ship_timeout_s`; return None if it was accepted, else the error."""
-        payload = batch.payload or self._encode(batch.lines)
+        payload = batch.payload or self._encode(batch.events)
         try:
             self._handle_receipt(batch, self._transport.deliver(payload, self._settings.ship_timeout_s))
         except OSError as failure:
@@ -276,12 +280,12 @@ class Shipper:
         """
         if not batch.payload or receipt == Receipt():  # without a payload, the event has been counted before
             return
-        rejected = min(receipt.rejected, len(batch.lines))
+        rejected = min(receipt.rejected, len(batch.events))
         if rejected:
-            self._thread.call(partial(self._spool.store_refused, self._refused_path, b"".join(batch.lines)))
+            self._thread.call(partial(self._spool.store_refused, self._refused_path, b"".join(batch.events)))
             self._refused += rejected
             self._sent -= rejected  # the caller counts the whole batch
-        if all(parse_event_header(line).event in _SHIPPING_EVENTS for line in batch.lines):
+        if all(parse_event_header(line).event in _SHIPPING_EVENTS for line in batch.events):
             return  # or each report would cause the next
         if rejected:
             reason = receipt.message or "no reason given"
@@ -294,8 +298,8 @@ class Shipper:
 
     def _on_accepted(self, batch: Batch) -> None:
         """Count an accepted batch, remember its last event as a control, and advance past it."""
-        self._sent += len(batch.lines)
-        self._last_accepted = Batch(batch.start.after(batch.lines[:-1]), batch.lines[-1:])
+        self._sent += len(batch.events)
+        self._last_accepted = Batch(batch.start, events=batch.events[-1:])
         if self._tries:  # the earlier failures were not caused by the event after all
             self._refusal_statuses = set(REFUSAL_STATUSES)
         self._on_success()
@@ -315,7 +319,7 @@ class Shipper:
                 return
         elif is_refusal or self._may_be_caused_by_event(failure):
             # Logging the refusal of a shipping report would create another such report, endlessly.
-            is_report = parse_event_header(batch.lines[0]).event in _SHIPPING_EVENTS
+            is_report = parse_event_header(batch.events[0]).event in _SHIPPING_EVENTS
             tries_max = _REFUSALS_MAX if is_refusal or is_report else _FAILURES_MAX
             if self._is_loki:  # Loki refuses events that are too old, and will never accept them
                 tries_max = 1
@@ -368,7 +372,7 @@ class Shipper:
             if not (self._is_refusal(again) or self._may_be_caused_by_event(again)):
                 return False
             failure = again
-        line = batch.lines[0]
+        line = batch.events[0]
         path = self._refused_path
         self._thread.call(partial(self._spool.store_refused, path, line))
         self._refused += 1
@@ -414,40 +418,44 @@ class Shipper:
         self._lookahead_level = 0
         return self._last_accepted is not None and self._try_send(self._last_accepted) is None
 
-    # The next two methods run in the worker thread.
+    # The next three methods run in the worker thread.
 
     def _read_batch(self, at: SpoolPosition, size: int) -> Batch:
-        """Read and encode up to `size` events from `at`, stopping before any event that was sent early.
+        """Read up to `size` lines from `at` as a batch, stopping before any event that was sent early.
 
-        If the very next event was sent early, return it alone with an empty payload.
+        If the very next event was sent early, return its line alone, with nothing to send.
         """
         start, lines = self._spool.read(at, size, self._settings.batch_max_bytes)
         self._sent_early = {number for number in self._sent_early if number >= start.line}
         until = min({*self._sent_early, start.line + len(lines)}) - start.line
         if until == 0:
             return Batch(start, lines[:1])
-        return Batch(start, lines[:until], self._encode(lines[:until]))
+        return self._make_batch(start, lines[:until])
 
     def _read_later_event(self, after: SpoolPosition, skip: int) -> Batch | None:
-        """Return a batch of the one event `skip` events beyond `after`, or of the last event if there are
-        fewer.
+        """Return a batch of the sink's first event from `skip` lines beyond `after`, or else of its last.
 
         Events that were already sent early are passed over. Returns None if that leaves no event.
         """
-        start, lines = self._spool.read(after, _LOOKAHEAD_LINES, self._settings.batch_max_bytes)
-        while skip >= len(lines):
-            ends = start.after(lines)
-            further, more = self._spool.read(ends, _LOOKAHEAD_LINES, self._settings.batch_max_bytes)
-            if not more:
-                skip = max(0, len(lines) - 1)
-                break
-            skip -= len(lines)
-            start = further
-            lines = more
-        while start.line + skip in self._sent_early:
-            skip += 1
-        one = lines[skip : skip + 1]
-        return Batch(start.after(lines[:skip]), one, self._encode(one, is_early=True)) if one else None
+        last = None
+        while True:
+            start, lines = self._spool.read(after, _LOOKAHEAD_LINES, self._settings.batch_max_bytes)
+            if not lines:
+                return None if last is None or last.start.line in self._sent_early else last
+            for index in range(skip, len(lines)):
+                if start.line + index not in self._sent_early and is_wanted(lines[index], self._level):
+                    return self._make_batch(start.after(lines[:index]), [lines[index]], is_early=True)
+            for index in reversed(range(len(lines))):
+                if is_wanted(lines[index], self._level):
+                    last = self._make_batch(start.after(lines[:index]), [lines[index]], is_early=True)
+                    break
+            skip = max(0, skip - len(lines))
+            after = start.after(lines)
+
+    def _make_batch(self, start: SpoolPosition, lines: Sequence[bytes], *, is_early: bool = False) -> Batch:
+        """Select this sink's events from `lines`, and encode them."""
+        events = select_lines(lines, self._level)
+        return Batch(start, lines, events, self._encode(events, is_early=is_early) if events else ())
 
     # The remaining methods run in the shipping greenlet.
 

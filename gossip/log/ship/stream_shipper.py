@@ -101,12 +101,22 @@ class StreamShipper(Shipper):
             # The spool has dropped events. They can be counted once all events before them are settled.
             self._wait_until_due()
             return
-        if not batch.lines:
+        if not batch.events:
+            self._pass_over(batch.start.after(batch.lines))
             return
         if batch.start == self.position:
             self._oldest_s = batch.oldest_s or self._oldest_s
         self._add_unconfirmed(batch)
         self._stream.deliver(batch.payload, self._settings.ship_timeout_s)
+
+    def _pass_over(self, end: SpoolPosition) -> None:
+        """Skip lines that the sink's level excludes. They are settled with the events before them."""
+        if self._current is not None:
+            self._current = self._current._replace(end=end)
+        elif self._previous is not None:
+            self._previous = self._previous._replace(end=end)
+        else:
+            self._advance_to(end)
 
     def _wait_until_due(self) -> None:
         while (due_in_s := self._stream.due_at - time.monotonic()) > 0:
@@ -116,7 +126,7 @@ class StreamShipper(Shipper):
     def _add_unconfirmed(self, batch: Batch) -> None:
         end = batch.start.after(batch.lines)
         earlier = self._current or _Unconfirmed(0, batch.oldest_s or time.time(), end)
-        self._current = _Unconfirmed(earlier.events + len(batch.lines), earlier.oldest_s, end)
+        self._current = _Unconfirmed(earlier.events + len(batch.events), earlier.oldest_s, end)
 
     def _confirm(self) -> None:
         """Confirm the previous connection's events, and end the current connection. Raises OSError."""

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from gossip.config.lint import find_setting_warnings
 from gossip.config.loader import load_settings
 from gossip.config.sinks import Sink, parse_sink, sink_display_names
 from gossip.log.ship.spool import offset_path
@@ -26,6 +27,8 @@ SPOOL = "log.spool_dir=/tmp/x"
         ("stderr", Sink("stderr")),
         ("file:events.jsonl", Sink("file", target="events.jsonl")),
         ("file:/var/log/a b?.jsonl", Sink("file", target="/var/log/a b?.jsonl")),
+        ("file:a?b?level=debug", Sink("file", target="a?b", options=(("level", "debug"),))),
+        ("stderr?level=error", Sink("stderr", options=(("level", "error"),))),
         ("tcp://[::1]:9000", Sink("tcp", "::1", 9000)),
         ("tcp://h:9/?confirm=sent", Sink("tcp", "h", 9, options=(("confirm", "sent"),))),
         ("syslog+udp://10.0.0.9:514", Sink("syslog+udp", "10.0.0.9", 514)),
@@ -54,6 +57,8 @@ def test_a_url_names_a_sink(text: str, sink: Sink) -> None:
     [
         ("", "expected stdout, stderr, file:/"),
         ("kafka://h:1", "expected stdout, stderr, file:/"),
+        ("file:a?level=loud", "option level: expected"),
+        ("stdout?app=x", "stdout has no option"),
         ("file:", "expected file:PATH"),
         ("file:///var/log/x", "expected file:PATH"),
         ("tcp://h", "expected tcp://host:port"),
@@ -196,3 +201,18 @@ def test_display_names_are_redacted_and_distinct(tmp_path: Path) -> None:
     before.touch()
     path = offset_path(tmp_path, sinks[1])
     assert path.exists() and "SECRET" not in path.name
+
+
+@pytest.mark.parametrize(
+    ("sink", "expected"),
+    [
+        ("file:a?levl=debug", "?level=LEVEL"),
+        ("file:a#level=debug", "?level=LEVEL"),
+        ("http://h/in?x=1&level=warning", "#level=LEVEL"),
+        ("file:a?level=debug", None),
+        ("http://h/in?level=3#level=warning", None),
+    ],
+)
+def test_a_level_in_the_wrong_place_gets_a_warning(sink: str, expected: str | None) -> None:
+    warnings = find_setting_warnings(load_settings(sets=[f"log.sinks={sink}", SPOOL]))
+    assert [each.split()[-1] for each in warnings] == ([expected] if expected else [])

@@ -7,7 +7,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.core.events import Event, MemberAdded
+from gossip.core.events import Event, MemberAdded, PullFailed
 from gossip.core.wire.address import Address
 from gossip.log.catalogue import CATALOGUE
 from gossip.log.logger import RepeatSampler
@@ -33,6 +33,15 @@ def test_the_first_few_pass_and_the_last_one_stands_for_the_rest() -> None:
     assert (kind.name, event, times) == ("tls_refused", refused("a", number=5), 3)
     assert offer(sampler, refused("a"), 110.0), "a new window"
     assert sampler.next_window_end() is None, "nothing is held back"
+
+
+def test_repeats_of_a_lower_level_do_not_suppress_a_warning() -> None:
+    sampler = RepeatSampler(10.0, 1, 8)
+    failures = [
+        PullFailed(Address("127.0.0.1", 1), "round", 1.0, 0, "refused", 1, novelty=novelty)
+        for novelty in ("routine", "routine", "new")
+    ]
+    assert [offer(sampler, each, 0.0) for each in failures] == [True, False, True]
 
 
 def test_loss_reports_are_never_suppressed() -> None:
