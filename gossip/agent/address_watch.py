@@ -36,8 +36,7 @@ _CONFIRMATIONS = 3  # consecutive polls, so that a brief change, such as a VPN's
 def find_better_ip(rule: ListenRule, ip: str, seeds: Sequence[str], *, is_alone: bool) -> str | None:
     """Return the IP to which a node at `ip` should move, or None. May block to resolve `seeds`."""
     if rule.selector:
-        matching = rule.matching_ips()
-        return matching[0] if matching and ip not in matching else None
+        return None if ip in rule.matching_ips() else rule.choose_ip(seeds)
     if not own_address.is_own_ip(ip):
         better = own_address.detect_own_ip(seeds)
     elif not is_alone:

@@ -67,7 +67,7 @@ from gossip.net.connection import Connection
 from gossip.net.fast_path import FastPathListener
 from gossip.net.listener import Listener
 from gossip.net.queries import QueryError, send_query, send_response, serve_query
-from gossip.net.resolver import ResolverCache, resolve_all
+from gossip.net.resolver import ResolverCache, narrow_own_name, resolve_all
 from gossip.net.server import open_listening_socket
 from gossip.net.signatures import Ed25519
 from gossip.net.source_ip import choose_source_ip, source_ip_for
@@ -395,7 +395,7 @@ class Daemon:
         return build_join_report(finished, None if entry is None else entry.state, address in tombstones)
 
     def resolve(self, name: str) -> Address | None:
-        found = resolve_all([name])[name]
+        found = narrow_own_name(resolve_all([name]), self.address)[name]
         return None if isinstance(found, str) else found[0]
 
     def set_state(self, state: int) -> Entry:
@@ -734,7 +734,7 @@ class Daemon:
 
     def _join(self) -> None:
         """Resolve the names in `node.join`, log those that fail, and pass the addresses to the core."""
-        resolved = self._resolver.resolve(self._settings.current.node.join)
+        resolved = narrow_own_name(self._resolver.resolve(self._settings.current.node.join), self.address)
         addresses: list[Address] = []
         for name, result in resolved.items():
             if isinstance(result, str):

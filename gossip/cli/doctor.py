@@ -61,7 +61,7 @@ from gossip.core.wire.reply import RequestFailure
 from gossip.deploy import layout
 from gossip.log.router import spool_directory
 from gossip.net.client import send_request
-from gossip.net.resolver import resolve_all
+from gossip.net.resolver import narrow_own_name, resolve_all
 from gossip.net.server import open_listening_socket, parse_listen_address
 from gossip.net.source_ip import choose_source_ip, source_ip_for
 from gossip.net.tls.certificates import parse_secret_name
@@ -342,7 +342,7 @@ def _contact_peers(
     members = [*running.members, *running.dead][:_MEMBERS_CONTACTED] if running else []
     names = {member: str(member) for member in members}
     unresolved = []
-    for name, resolved in resolve_all(settings.node.join).items():
+    for name, resolved in narrow_own_name(resolve_all(settings.node.join), own).items():
         if isinstance(resolved, str):
             unresolved.append(PeerReport(name, resolved))
         else:

@@ -66,7 +66,7 @@ def _apply_rules(rules: Sequence[ListenRule], join: Sequence[str], timeout_s: fl
     """Return `(listen, advertise)` for each of `rules`, which differ only in their ports."""
     first = rules[0]
     if first.selector:
-        ip = _wait_for_ip(first)
+        ip = _wait_for_ip(first, join)
         return [(str(Address(ip, rule.port)), rule.advertise) for rule in rules]
     if first.advertise:
         return [found for rule in rules if (found := rule.find_addresses(()))]
@@ -74,16 +74,16 @@ def _apply_rules(rules: Sequence[ListenRule], join: Sequence[str], timeout_s: fl
     return [wildcard_addresses(str(rule.port), ip=ip) for rule in rules]
 
 
-def _wait_for_ip(rule: ListenRule) -> str:
+def _wait_for_ip(rule: ListenRule, join: Sequence[str]) -> str:
     """Return this host's IP on the rule's interface or network, once it has one. Raise NodeFailed."""
     deadline = time.monotonic() + _ADDRESS_WAIT_S
     if not rule.matching_ips():
         LOG.warning("waiting for an address: %s", rule.describe_wait())
-    while not (ips := rule.matching_ips()):
+    while not (ip := rule.choose_ip(join)):
         if time.monotonic() >= deadline:
             raise NodeFailed(f"listen={rule.selector!r}: {rule.describe_wait()} after {_ADDRESS_WAIT_S:g} s")
         time.sleep(_POLL_S)
-    return ips[0]
+    return ip
 
 
 def expand_port_range(text: str) -> list[str]:

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from gossip.config import own_address
+from gossip.config import ipv6_addresses, own_address
 from gossip.config.files import Warn
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import DEFAULT_PORT, Address, normalize_ip_port, parse_port
@@ -52,13 +52,22 @@ class ListenRule(NamedTuple):
         For all interfaces, an offline host yields loopback.
         """
         if self.selector:
-            ips = self.matching_ips()
-            return Addresses(str(Address(ips[0], self.port)), self.advertise) if ips else None
+            chosen = self.choose_ip(seeds, warn)
+            return Addresses(str(Address(chosen, self.port)), self.advertise) if chosen else None
         if self.advertise:
             wildcard = "[::]" if self.advertise.startswith("[") else "0.0.0.0"
             return Addresses(f"{wildcard}:{self.port}", self.advertise)
         ip = own_address.detect_own_ip(seeds, warn=warn)
         return Addresses(*own_address.wildcard_addresses(str(self.port), ip=ip))
+
+    def choose_ip(self, seeds: Sequence[str], warn: Warn = own_address.ignore_warning) -> str | None:
+        """Return the best of `matching_ips`, or None. For IPv6, this may block to resolve `seeds`."""
+        ips = self.matching_ips()
+        if ips and ipv6_addresses.has_alternatives(ips[0]):
+            source = own_address.find_source_ip_within(seeds, warn=warn)
+            if source in ips:
+                return source
+        return next(iter(ips), None)
 
     def matching_ips(self) -> list[str]:
         """Return this host's usable IPs on the interface or in the network, the best first."""

@@ -10,10 +10,12 @@ import ipaddress
 import re
 import socket
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from itertools import takewhile
+from itertools import takewhile, tee
+from typing import NamedTuple
 
+from gossip.config import ipv6_addresses
 from gossip.config.files import Warn
 from gossip.core.wire.address import (
     AddressError,
@@ -84,40 +86,75 @@ def find_source_ip_within(
 def find_source_ip(peers: Iterable[str]) -> str | None:
     """Return this host's source IP for `peers` (`host:port`), or None. Resolving a name may block.
 
-    The first routable peer decides. A seed list is often shared by all hosts, so a peer on loopback counts
-    only if there is no other.
+    The first routable peer decides. Among the IPv6 addresses of that subnet, one that `peers` lists wins.
+    """
+    lookups, all_lookups = tee(map(_resolve_peer, peers))  # a name is resolved only once it is needed
+    source = _choose_source(lookups)
+    if source is None or not ipv6_addresses.has_alternatives(source):
+        return source
+    return ipv6_addresses.choose_listed_ip(source, {ip for peer in all_lookups for ip in peer.ips})
+
+
+class _ResolvedPeer(NamedTuple):
+    """A peer's IPs. `is_whole_host` means that they are this host's IPs on all of its networks."""
+
+    ips: list[str]
+    is_whole_host: bool = False
+
+
+def _choose_source(peers: Iterable[_ResolvedPeer]) -> str | None:
+    """Return the source IP for the first routable peer, or None.
+
+    A seed list is often shared by all hosts. So a peer on loopback counts only if there is no other, and a
+    name for the whole host, which does not show the cluster's network, only if it is the only name.
     """
     loopback_source = None
-    for ip in _resolve_peers(peers):
-        source = _route_source(ip)
-        if source is not None and is_loopback(source):
-            loopback_source = loopback_source or source
-        elif source is not None:
-            return _replace_floating_ip(source) if source == ip else source
+    seen = []
+    for peer in peers:
+        seen.append(peer)
+        for ip in () if peer.is_whole_host else peer.ips:
+            source = _route_source(ip)
+            if source is not None and is_loopback(source):
+                loopback_source = loopback_source or source
+            elif source is not None:
+                source = _replace_floating_ip(source) if source == ip else source
+                if ":" not in source or source not in ipv6_addresses.list_temporary_ips():
+                    return source
+    if seen and all(peer.is_whole_host for peer in seen):
+        own = [(interface, ip) for interface, ip in list_interface_ips() if ip in seen[0].ips]
+        return find_source_ip(_DOCUMENTATION_ADDRESSES) or next(iter(rank_ips(own)), None)
     return loopback_source
 
 
-def _resolve_peers(peers: Iterable[str]) -> Iterator[str]:
-    """Yield the IPs of `peers`. Skip names that fail, and a loopback IP that stands for this host's name."""
-    own_name = socket.gethostname().partition(".")[0].lower()
-    for peer in peers:
-        if address := try_parse_address(peer):
-            yield address.host
-            continue
-        with suppress(OSError, AddressError, UnicodeError):
-            host, port = split_host_port(peer)
-            name = host.partition(".")[0].lower()
-            is_own_name = name == own_name and name != "localhost"
-            for *_, socket_address in socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_DGRAM):
-                ip = str(socket_address[0])
-                if ip != _DEBIAN_HOSTNAME_IP and not (is_own_name and is_loopback(ip)):
-                    yield ip
+def _resolve_peer(peer: str) -> _ResolvedPeer:
+    """Return the IPs of `peer`, or none if its name fails. Skip a loopback IP that stands for this host."""
+    if address := try_parse_address(peer):
+        return _ResolvedPeer([address.host])
+    try:
+        host, port = split_host_port(peer)
+        found = socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_DGRAM)
+    except (OSError, AddressError, UnicodeError):
+        return _ResolvedPeer([])
+    ips = [ip for ip in dict.fromkeys(str(each[4][0]) for each in found) if ip != _DEBIAN_HOSTNAME_IP]
+    if not is_own_hostname(host):
+        return _ResolvedPeer(ips)
+    ips = [ip for ip in ips if not is_loopback(ip)]
+    # DNS gives a host one IP of each version. nss-myhostname and systemd-resolved give it all of its IPs.
+    return _ResolvedPeer(ips, is_whole_host=len(ips) > len({":" in ip for ip in ips}))
+
+
+def is_own_hostname(host: str) -> bool:
+    """Return whether `host` is this host's name, in any domain. Other hosts may resolve it differently."""
+    name = host.partition(".")[0].lower()
+    return name != "localhost" and name == socket.gethostname().partition(".")[0].lower()
 
 
 def _route_source(destination: str) -> str | None:
     """Return the source IP for the IP `destination`, or None if there is no route or only a link-local IP."""
     family = socket.AF_INET6 if ":" in destination else socket.AF_INET
     with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as sock:
+        if family == socket.AF_INET6:
+            ipv6_addresses.prefer_stable_source(sock)
         sock.connect((destination, 9))
         source = str(sock.getsockname()[0])
         return None if ipaddress.ip_address(source).is_link_local else source
@@ -172,7 +209,7 @@ def is_offline() -> bool:
 
 
 def list_interface_ips() -> list[tuple[str, str]]:
-    """Return `(interface, ip)` for each of this host's IPs that is not link-local."""
+    """Return `(interface, ip)` for each of this host's IPs that is neither link-local nor temporary."""
     import ifaddr  # deferred: it loads ctypes, and most nodes never list their interfaces
 
     try:
@@ -185,7 +222,10 @@ def list_interface_ips() -> list[tuple[str, str]]:
         for adapter in adapters
         for each in adapter.ips
     ]
-    return [(interface, ip) for interface, ip in found if not ipaddress.ip_address(ip).is_link_local]
+    temporary = ipv6_addresses.list_temporary_ips()
+    return [
+        (name, ip) for name, ip in found if not (ipaddress.ip_address(ip).is_link_local or ip in temporary)
+    ]
 
 
 def wildcard_addresses(port: str, peers: Sequence[str] = (), ip: str = "") -> tuple[str, str]:

@@ -16,8 +16,10 @@ from gevent import Greenlet, socket
 from gevent.lock import BoundedSemaphore
 from gevent.monkey import get_original
 
+from gossip.config.own_address import is_own_hostname
 from gossip.core.text import describe_error
 from gossip.core.wire.address import Address, AddressError, split_host_port, try_parse_address
+from gossip.net.name_service import is_hidden_outage
 from gossip.util.exhaustion import run_in_thread
 
 _LOOKUP_SLOTS = BoundedSemaphore(8)  # gevent's pool has ten threads, and other work needs some too
@@ -99,6 +101,19 @@ def lookup_host(host: str, port: int, kind: int = socket.SOCK_STREAM) -> list[An
         return run_in_thread(gevent.get_hub().threadpool, partial(_getaddrinfo, host, port, type=kind))
 
 
+def _lookup_or_diagnose(host: str, port: int) -> list[Any]:
+    """Like `lookup_host`, but an outage that the C library reports as "no such name" raises EAI_AGAIN."""
+    try:
+        return lookup_host(host, port)
+    except socket.gaierror as error:
+        if is_temporary_failure(error):
+            raise
+        with _LOOKUP_SLOTS:
+            if not run_in_thread(gevent.get_hub().threadpool, is_hidden_outage, host):
+                raise
+    raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+
+
 def is_temporary_failure(error: Exception) -> bool:
     """Return whether a lookup got no answer, as opposed to an invalid name or one that does not exist."""
     is_unknown_name = isinstance(error, socket.gaierror) and error.errno in _NO_SUCH_NAME
@@ -116,7 +131,7 @@ def resolve(name: str) -> list[Address]:
         return [address]
     host, port = split_host_port(name)
     host.encode("idna")  # raises UnicodeError for a name that DNS cannot carry
-    found = lookup_host(host.strip("[]"), port)
+    found = _lookup_or_diagnose(host.strip("[]"), port)
     hosts = dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in found)
     known = [try_parse_address(str(Address(host, port))) for host in hosts]
     usable = [address for address in known if address is not None]  # None: link-local, for example
@@ -128,3 +143,18 @@ def resolve(name: str) -> list[Address]:
 def resolve_all(names: Iterable[str]) -> Mapping[str, list[Address] | str]:
     """Look up all `names` concurrently, and map each to its addresses or to an error message."""
     return ResolverCache().resolve(names, None)
+
+
+def narrow_own_name(found: Mapping[str, list[Address] | str], own: Address) -> dict[str, list[Address] | str]:
+    """Return lookup results in which this host's name leads to the IP of `own`, the node's address.
+
+    With nss-myhostname the name resolves to all of the host's IPs, where the node would look for peers in
+    vain. With another port the name means another node, so its other IPs only move to the end.
+    """
+    narrowed = dict(found)
+    for name, addresses in found.items():
+        if not isinstance(addresses, str) and is_own_hostname(split_host_port(name)[0]):
+            narrowed[name] = (
+                [own] if own in addresses else sorted(addresses, key=lambda each: each.host != own.host)
+            )
+    return narrowed

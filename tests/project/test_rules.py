@@ -351,6 +351,8 @@ OPENS_OTHER_FILES = {
     "gossip.deploy.job_runner": "reads /proc, on a host that may not have gossipd's modules",
     "gossip.agent.snapshot_store": "a node's data directory",
     "gossip.agent.machine": "the machine ID",
+    "gossip.config.ipv6_addresses": "/proc",
+    "gossip.net.name_service": "the C library's settings",
     "gossip.health.boot": "/proc, and a node's data directory",
     "gossip.health.sandbox": "/proc",
     "gossip.shell.history_file": "the shell's own history",

@@ -11,7 +11,9 @@ import gevent
 from gevent import Timeout
 from gevent.pool import Pool
 
-from gossip.core.wire.address import AddressError
+from gossip.config.own_address import is_own_hostname, is_own_ip
+from gossip.core.wire.address import Address, AddressError
+from gossip.net.name_service import may_synthesize_own_name
 from gossip.net.resolver import SharedLookups, is_temporary_failure, resolve
 from gossip.net.tls.certificates import Certificate
 
@@ -105,9 +107,8 @@ class CertificateHosts:
             if is_temporary_failure(error):
                 return self._store(name, self._cache.get(name, (0.0, frozenset()))[1], is_answer=False)
             found = []
-        # Debian's /etc/hosts maps the host's own name to 127.0.1.1, which is not what other hosts see.
-        is_local_alias = name != "localhost" and any(address.is_loopback for address in found)
-        return self._store(name, frozenset(address.host for address in found), is_answer=not is_local_alias)
+        hosts = frozenset(address.host for address in found)
+        return self._store(name, hosts, is_answer=not _is_local_alias(name, found))
 
     def _store(self, name: str, hosts: frozenset[str], *, is_answer: bool) -> frozenset[str]:
         """Cache and return `hosts`, evicting the oldest entry if full. `is_answer=False` marks `name`
@@ -125,6 +126,17 @@ class CertificateHosts:
         ttl_s = _CACHE_TTL_S if hosts and is_answer else _NEGATIVE_TTL_S
         self._cache[name] = (monotonic() + ttl_s, hosts)
         return hosts
+
+
+def _is_local_alias(name: str, found: Sequence[Address]) -> bool:
+    """Return whether this host may have answered for its own name, so that other hosts see other IPs.
+
+    Debian's /etc/hosts gives 127.0.1.1, and nss-myhostname the IPs of the interfaces, even behind NAT.
+    """
+    if name != "localhost" and any(address.is_loopback for address in found):
+        return True
+    may_be_synthetic = bool(found) and is_own_hostname(name) and may_synthesize_own_name()
+    return may_be_synthetic and all(is_own_ip(address.host) for address in found)
 
 
 def _resolvable_names(cert: Certificate) -> list[str]:

@@ -75,3 +75,64 @@ def test_a_service_without_a_network_exits_to_be_restarted(monkeypatch: pytest.M
     with pytest.raises(SystemExit) as ended:
         main.main(["--listen", ":5001"])
     assert ended.value.code == 1  # status 2 would prevent the restart
+
+
+CHOOSE = """
+import socket
+from gossip.config.listen import ListenRule
+from gossip.config.own_address import list_interface_ips
+
+def getaddrinfo(name, port, **_):  # as with nss-myhostname
+    if name != socket.gethostname():
+        raise socket.gaierror(socket.EAI_NONAME, "no such name")
+    return [(0, 0, 0, "", (ip, port)) for _, ip in [*list_interface_ips(), ("lan0", "fe80::1")]]
+
+socket.gethostname = lambda: "web-1"
+socket.getaddrinfo = getaddrinfo
+
+def choose(selector, *seeds):
+    found = ListenRule(selector, 1).find_addresses([f"{seed}:1" for seed in seeds])
+    print((found.advertise or found.listen).removesuffix(":1").strip("[]"))
+"""
+SLAAC = "ip addr add fd00::5054:ff:fe12:3456/64 dev lan0 nodad valid_lft 86400 preferred_lft 14400"
+
+
+def test_a_node_never_takes_a_temporary_address() -> None:
+    setup = """
+        ip link add lan0 type veth peer name lan1
+        (cd /proc/sys/net/ipv6/conf/lan0; echo 2 > use_tempaddr; echo 0 > accept_dad; echo 0 > dad_transmits)
+        ip link set lan0 up; ip link set lan1 up; ip addr add fd00::7/64 dev lan0 mngtmpaddr nodad
+        until ip route get fd00::8 | grep -v 'src fd00::7 ' | grep -q 'src fd00'; do sleep 0.05; done"""
+    program = CHOOSE + 'choose("", "[fd00::8]"); choose("", "[fd00::7]"); choose("lan0"); choose("fd00::/64")'
+    assert run_in_network(setup, program).split() == 4 * ["fd00::7"]
+
+
+def test_a_node_takes_the_ipv6_address_that_its_seed_list_names() -> None:
+    program = """
+for selector in ("", "lan0"):
+    choose(selector, "[fd00::7]", "[fd00::8]")
+    choose(selector, "[fd00::8]", "[fd00::7]")
+    choose(selector, "web-1", "[fd00::8]")
+choose("", "[fd00::8]")
+"""
+    setup = f"{LAN_6}; {SLAAC}"
+    assert run_in_network(setup, CHOOSE + program).split() == 6 * ["fd00::7"] + ["fd00::5054:ff:fe12:3456"]
+
+
+def test_a_floating_ipv6_address_is_the_last_choice_of_several_that_are_listed() -> None:
+    setup = f"{LAN_6}; ip addr add fd00::100/128 dev lan0 nodad"
+    assert run_in_network(setup, CHOOSE + 'choose("", "[fd00::100]", "[fd00::7]")') == "fd00::7"
+
+
+def test_a_name_for_all_of_the_hosts_ips_does_not_choose_the_network() -> None:
+    setup = f"""
+        ip link add docker0 type bridge; ip addr add 172.17.0.1/16 dev docker0; ip link set docker0 up
+        ip link add vpn0 type bridge; ip addr add 100.64.0.2/24 dev vpn0; ip link set vpn0 up
+        {LAN}; ip route add default via 10.77.0.1"""
+    program = """
+from gossip.config.own_address import find_source_ip
+choose("", "web-1", "100.64.0.3")
+choose("", "web-1")
+print(find_source_ip(["web-1:1", "web-2:1"]))  # so an outage does not move a running node
+"""
+    assert run_in_network(setup, CHOOSE + program).split() == ["100.64.0.2", "10.77.0.7", "None"]

@@ -73,3 +73,11 @@ def test_thread_that_cannot_start_counts_as_resource_exhaustion(monkeypatch: pyt
     with gevent.Timeout(60):
         assert run_in_thread(pool, abs, -7) == 7
     pool.kill()
+
+
+def test_the_hosts_own_name_leads_to_the_nodes_ip(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(socket, "gethostname", lambda: "web-1.example")
+    bridge = Address("172.17.0.1", ONE.port)
+    neighbours = [bridge._replace(port=2), ONE._replace(port=2)]
+    found = {"web-1:1": [bridge, ONE], "web-1:2": neighbours, "pool:1": [bridge, ONE], "web-1:3": "failed"}
+    assert resolver.narrow_own_name(found, ONE) == found | {"web-1:1": [ONE], "web-1:2": neighbours[::-1]}

@@ -162,6 +162,19 @@ def test_a_name_that_does_not_exist_is_asked_again_after_a_second(dns):
         assert len(dns.asked) == lookups
 
 
+@pytest.mark.parametrize(("sources", "unresolved"), [("files myhostname dns", ["web-1"]), ("files dns", [])])
+def test_the_hosts_answer_for_its_own_name_does_not_disprove_an_ip_behind_nat(
+    dns, monkeypatch, tmp_path, sources, unresolved
+):
+    (tmp_path / "nsswitch.conf").write_text(f"hosts: {sources}\n")
+    monkeypatch.setattr("gossip.net.name_service._NSSWITCH", tmp_path / "nsswitch.conf")
+    monkeypatch.setattr(socket, "gethostname", lambda: "web-1")
+    monkeypatch.setattr(certificate_hosts, "is_own_ip", lambda ip: True)
+    dns.answer = lambda: [Address("192.168.0.9", 1)]
+    assert not dns.covers("web-1", "web-2")
+    assert dns.unresolved("web-1", "web-2") == unresolved
+
+
 def test_no_lookup_begins_at_the_deadline(dns):
     assert not dns.covers("a", within_s=0)
     assert (dns.asked, dns.unresolved("a")) == ([], [])
