@@ -33,6 +33,14 @@ class ConfigApi(Protocol):
     def current(self) -> Settings:
         """The settings in effect."""
 
+    @property
+    def reload_error(self) -> str:
+        """Why the latest reload was refused, or ""."""
+
+    @property
+    def warnings(self) -> Sequence[str]:
+        """The likely mistakes in the settings in effect and in their files."""
+
     def change(self, text: str) -> ConfigChange:
         """Apply one `section.key=value`, validated like the file. Errors are returned, not raised."""
 
@@ -81,6 +89,9 @@ class NodeApi(Protocol):
 
     def blacklist(self) -> Sequence[MemberView]:
         """Return the tombstones (dead, departed, misbehaving and blocked nodes), by address."""
+
+    def absent(self) -> Iterable[MemberView]:
+        """Return the members that left gracefully and are expected back, the most recent departure first."""
 
     def convergence(self) -> ConvergenceView | None:
         """Return how far the latest state change has spread, or None before the first change."""
@@ -192,9 +203,6 @@ class RunningNode(NodeApi, Protocol):
     def dead(self) -> Sequence[MemberView]:
         """Return a bounded number of the members most recently declared dead."""
 
-    def absent(self) -> Iterable[MemberView]:
-        """Return the members that left gracefully and are expected back, the most recent departure first."""
-
     def emit(self, event: Event) -> None:
         """Publish an event: log it, and pass it to all watchers."""
 
@@ -218,11 +226,24 @@ _NodeProblemKind = Literal[
     "exhaustion",
     "peer_refused",
     "source_ip_hidden",
+    "record_rejected",
+    "reload_refused",
+    "setting",
+    "hook",
+    "log_loss",
+    "control_socket",
+    "service_manager",
+    "certificate_expiring",
+    "crl_expired",
+    "key_exposed",
+    "open_to_all",
+    "adversary",
 ]
 _HostProblemKind = Literal["check_failing", "starting", "drained", "name_conflict"]
 _MemberProblemKind = Literal[
     "partitioned",
     "member_dead",
+    "member_absent",
     "member_flapping",
     "member_banned",
     "member_unhealthy",
@@ -243,6 +264,7 @@ class Problem(Struct, frozen=True):
         summary, detail: What is wrong, and the cause or "". Both are safe to print.
         since: When the problem began, in Unix seconds, if that is known.
         readyz: For a critical problem, the reason that /readyz gives.
+        reason: For a failed or refused connection, the cause as a code of `pull_failed` or `caller_refused`.
     """
 
     kind: ProblemKind
@@ -253,6 +275,7 @@ class Problem(Struct, frozen=True):
     remedy: str
     since: int | None = None
     readyz: str = ""
+    reason: str = ""
 
     @property
     def message(self) -> str:

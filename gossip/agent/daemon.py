@@ -39,11 +39,11 @@ from gossip.core import effects
 from gossip.core.adversarial_node import AdversarialNode
 from gossip.core.adversary import controller
 from gossip.core.effects import Instant, Output, ReplyStep, SendRequest, Timer
-from gossip.core.events import Event, PullFailed, PullFinished, QueryReceived
+from gossip.core.events import ClientRefused, Event, PullFailed, PullFinished, QueryReceived
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.text import format_significant
-from gossip.core.user_messages import QUERY_PREFIX, RETIRE_QUERY
+from gossip.core.user_messages import QUERY_PREFIX, RETIRE_QUERY, describe_rejection
 from gossip.core.views.history import History
 from gossip.core.views.models import (
     ConvergenceView,
@@ -71,7 +71,7 @@ from gossip.net.resolver import ResolverCache, narrow_own_name, resolve_all
 from gossip.net.server import open_listening_socket
 from gossip.net.signatures import Ed25519
 from gossip.net.source_ip import choose_source_ip, source_ip_for
-from gossip.net.stream import PeerStream, open_stream
+from gossip.net.stream import REFUSAL_PREFIX, PeerStream, StreamRefusedError, open_stream
 from gossip.util.exhaustion import exhausted_resource
 from gossip.util.slices import enable_time_slicing, in_slices
 
@@ -80,6 +80,7 @@ if TYPE_CHECKING:
 
 _REQUEST_GRACE_S = 1.0  # how long requests in flight may continue at shutdown
 PENDING_QUERIES_MAX = 1024  # from other members, waiting for a hook or a program to answer
+_EXHAUSTION_LOGGED_EVERY_S = 60.0
 _JOIN_RETRY_DELAYS_S = (0.1, 0.2, 0.4, 0.8, 1.6)
 
 
@@ -108,10 +109,11 @@ class Daemon:
         address = advertised_address(settings)
         self._source_ip = choose_source_ip(self._host, address)
         self.health = NodeHealth(self, self._settings)
-        self._problems = ProblemTracker(self, self.health)
+        self._problems = ProblemTracker(self, self.health, lambda: self.features.problems())
         self.tls = load_tls(settings.tls, address, self._log_fault, allow_invalid_dates=True)
         if self.tls is not None:
             self.config.add_reload_hook(partial(reload_tls, self.tls))
+        self.config.add_reload_hook(lambda _: self._problems.clear_hook_failures())
         snapshot, claim_events = claim or claim_data_directory(settings, lambda: self.tls)
         for event in claim_events:
             log.emit(event)
@@ -121,7 +123,9 @@ class Daemon:
         self._node = self._create_node(address, snapshot)
         log.set_name_lookup(address, lambda member: self._node.membership.name_of(member) or "")
         self.history = self._restore_history(address, snapshot)
-        self.features = FeatureSet(saved_alert_state=snapshot.alert_state if snapshot is not None else {})
+        self.features: FeatureSet = FeatureSet(
+            saved_alert_state=snapshot.alert_state if snapshot is not None else {}
+        )
         self._snapshot_writer = (
             None if store is None else SnapshotWriter(store, self._snapshot, log, self.report_crash)
         )
@@ -139,6 +143,7 @@ class Daemon:
             self.health.handle_event,
             self._problems.handle_event,
         ]
+        self._exhaustion_muted_until = 0.0
         self._is_down = False
         self._is_silent = False  # shut down without announcing the leave
         self._is_halted = False  # between `halt` and `restart`
@@ -389,6 +394,8 @@ class Daemon:
         self._execute(self._node.connect(address, _now()))
         request = self._requests.latest(address)
         finished = request.get() if request is not None else None
+        if isinstance(finished, gevent.GreenletExit) and not self.stopping.is_set():
+            return self.join(address)  # the open request was a probe that the core had just cancelled
         if not isinstance(finished, PullFinished | PullFailed):  # the request never started, or was killed
             return JoinReport(str(address), "the node is stopping")
         entry = self._node.table.entry_of(address)
@@ -478,7 +485,9 @@ class Daemon:
     def read_table(self, address: Address) -> TableReadResult:
         """Read a peer's table. Callers share a read that is still queued, so the queue cannot grow."""
         if address not in self._queued_reads:
-            self._queued_reads[address] = self._requests.start(address, partial(self._read_table, address))
+            self._queued_reads[address] = self._requests.start_read(
+                address, partial(self._read_table, address)
+            )
         result = self._queued_reads[address].get()
         if isinstance(result, TableReadResult):
             return result
@@ -608,7 +617,9 @@ class Daemon:
             stream = open_stream(
                 peer, hello, settings.streams, settings.pull.pull_timeout_s, source, self.tls
             )
-        except OSError:
+        except OSError as error:
+            if isinstance(error, StreamRefusedError):
+                self.health.record_refusal(peer, str(error))
             self._on_dial_failed(peer)
             return
         stream_id = next(self._stream_ids)
@@ -637,10 +648,14 @@ class Daemon:
         stream_id = next(self._stream_ids)
         is_verified = partial(self._node.is_stream_authenticated, stream_id)
         stream = PeerStream(connection, self._settings.current.streams, is_verified=is_verified)
-        announce = partial(
-            self._node.handle_inbound_stream, stream_id, client_ip, hello, certificate_ips=certificate_ips
-        )
-        self._spawn(self._run_stream, stream_id, stream, lambda: announce(now=_now()))
+
+        def announce() -> Output:
+            out = self._node.handle_inbound_stream(stream_id, client_ip, hello, _now(), certificate_ips)
+            if refusal := _find_refusal(out):
+                stream.send(REFUSAL_PREFIX + refusal.encode())
+            return out
+
+        self._spawn(self._run_stream, stream_id, stream, announce)
 
     def _query_member(self, name: str, text: str, peer: Address, timeout_s: float) -> str:
         """Return the answer of one member, which may be this node, within `timeout_s`. Raise QueryError."""
@@ -663,14 +678,17 @@ class Daemon:
     def _serve_query(
         self, connection: Connection, client_ip: str, line: bytes, certificate_ips: frozenset[str] | None
     ) -> None:
-        """Have the core verify an inbound query, then answer it. A rejected query's connection is just
-        closed.
-        """
+        """Have the core verify an inbound query, then send the answer or the reason why there is none."""
         out = self._execute(self._node.handle_query(client_ip, line, _now(), certificate_ips))
         settings = self._settings.current
         query = next((event for event in out.events if isinstance(event, QueryReceived)), None)
         if query is None or self.stopping.is_set():
-            connection.close()
+            refusal = _find_refusal(out)
+            why = (
+                f"it refused the query because {describe_rejection(refusal)}" if refusal else "it is stopping"
+            )
+            with suppress(OSError):  # the client has disconnected
+                send_response(connection, QueryError(why), settings.listener.answer_timeout_s)
             return
         has_secret = self.tls is not None and self.tls.has_secret_credential(connection)
         handler = partial(self._answer_query, query.sender, query.name, query.text, has_secret=has_secret)
@@ -781,7 +799,11 @@ class Daemon:
         return self._node.reply_to(client_ip, request, _now())
 
     def _on_listener_exhausted(self, error: OSError) -> None:
-        self._log.emit(daemon_events.ListenerExhausted(str(error)))
+        if time.monotonic() >= self._exhaustion_muted_until:
+            self._exhaustion_muted_until = time.monotonic() + _EXHAUSTION_LOGGED_EVERY_S
+            self._log.emit(daemon_events.ListenerExhausted(str(error)))
+        if resource := exhausted_resource(error):
+            self.report_exhaustion(resource)
 
     # Crashes. Every greenlet is linked to one of these handlers, so none can die unnoticed.
 
@@ -815,6 +837,11 @@ def listener_factory(tls: TlsPolicy | None) -> Callable[..., Listener]:
     from gossip.net.tls.listener import TlsListener
 
     return partial(TlsListener, tls)
+
+
+def _find_refusal(out: Output) -> str:
+    """Return the reason for which a handler has refused its client, or ""."""
+    return next((event.reason for event in out.events if isinstance(event, ClientRefused)), "")
 
 
 def _now() -> Instant:

@@ -12,13 +12,14 @@ features.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack
 from typing import Any
 
 from msgspec import Struct
 
 from gossip.agent.reload import ReloadContext, ReloadHook, SettingsListener
+from gossip.api import Problem
 from gossip.core.events import Event
 from gossip.core.wire.address import Address
 from gossip.net.queries import QueryError
@@ -37,6 +38,7 @@ class Feature(Struct, frozen=True, kw_only=True):
     redirected_checks: maps each health check whose latest response was a redirect to its description.
     failing_sinks: maps each log sink that is failing now to the reason.
     failing_receivers: maps each receiver to which the latest alert could not be delivered to the reason.
+    problems: returns the feature's other current problems. Called every round, and must not block.
     alert_state: returns the state of alerting, which is saved in the snapshot.
     before_shutdown: finishes pending work within the given seconds, while the node is still connected.
     close: releases the feature's resources after the node has shut down, in reverse order of registration.
@@ -54,6 +56,7 @@ class Feature(Struct, frozen=True, kw_only=True):
     redirected_checks: Callable[[], Mapping[str, str]] | None = None
     failing_sinks: Callable[[], Mapping[str, str]] | None = None
     failing_receivers: Callable[[], Mapping[str, str]] | None = None
+    problems: Callable[[], Iterable[Problem]] | None = None
     alert_state: Callable[[], Mapping[str, Any]] | None = None
     before_shutdown: Callable[[float], None] | None = None
     close: Callable[[], object] | None = None
@@ -112,6 +115,12 @@ class FeatureSet:
             if feature.failing_receivers is not None:
                 return feature.failing_receivers()
         return {}
+
+    def problems(self) -> Iterator[Problem]:
+        """Yield the current problems of all features."""
+        for feature in self._features:
+            if feature.problems is not None:
+                yield from feature.problems()
 
     def alert_state(self) -> Mapping[str, Any]:
         """Return the current state of alerting, or the saved one if alerting has not started."""

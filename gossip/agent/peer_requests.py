@@ -17,19 +17,25 @@ class PeerRequests:
 
     def __init__(self, on_crash: Callable[[Greenlet], None]) -> None:
         self._on_crash = on_crash
-        self._latest: dict[Address, Greenlet] = {}
+        self._last_queued: dict[Address, Greenlet] = {}
+        self._latest: dict[Address, Greenlet] = {}  # as above, but without reads
         self._cancellable: dict[Address, Greenlet] = {}
         self._unfinished = Group()
 
     def latest(self, peer: Address) -> Greenlet | None:
-        """Return the greenlet of the most recently queued request to `peer`, or None if all have finished."""
+        """Return the greenlet of the last request that `start` queued for `peer`, or None if it is done."""
         return self._latest.get(peer)
 
     def start(self, peer: Address, request: Callable[[], object]) -> Greenlet:
         """Queue `request` behind earlier ones to `peer`. Never blocks; the greenlet's value is the result."""
-        greenlet = self._unfinished.spawn(self._run, peer, self._latest.get(peer), request)
+        self._latest[peer] = self.start_read(peer, request)
+        return self._latest[peer]
+
+    def start_read(self, peer: Address, request: Callable[[], object]) -> Greenlet:
+        """Like `start`, for a request whose result only the caller wants: `latest` does not return it."""
+        greenlet = self._unfinished.spawn(self._run, peer, self._last_queued.get(peer), request)
         greenlet.link_exception(self._on_crash)
-        self._latest[peer] = greenlet
+        self._last_queued[peer] = greenlet
         return greenlet
 
     @contextmanager
@@ -67,5 +73,6 @@ class PeerRequests:
                 earlier.join()
             return request()
         finally:
-            if self._latest.get(peer) is gevent.getcurrent():  # no later request is queued
-                del self._latest[peer]
+            for requests in (self._last_queued, self._latest):
+                if requests.get(peer) is gevent.getcurrent():  # no later request is queued
+                    del requests[peer]

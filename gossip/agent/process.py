@@ -33,7 +33,9 @@ from gossip.agent.check_config import (
 from gossip.agent.daemon import Daemon
 from gossip.agent.features import Feature
 from gossip.agent.hangup import HangupHandler
+from gossip.agent.log_problems import LogLossWatch
 from gossip.agent.restore import claim_data_directory
+from gossip.agent.security_problems import find_security_problems
 from gossip.agent.sink_status import SinkStatus, logs_to_stdio
 from gossip.agent.snapshot_store import SnapshotStoreError
 from gossip.agent.standard_error import queue_standard_error
@@ -238,6 +240,7 @@ def _start_log_shipping(
     sink_status = SinkStatus(log, (lambda _: None) if logs_to_stdio(settings.log) else _print_warning)
     first.register(Feature(failing_sinks=lambda: sink_status.failing))
     if router is not None:
+        first.register(Feature(problems=LogLossWatch(router, sink_status.failing).list_problems))
         router.start_shipping(sink_status.emit, first.report_crash)
     return sink_status
 
@@ -247,9 +250,8 @@ def _warn_about_security(first: Daemon, settings: Settings, log: EventLog, file:
 
     The check for readable keys is repeated at each reload.
     """
-    warnings: dict[str, Event | None] = {
-        describe_exposed_key(key): key for key in find_exposed_keys(settings, file)
-    }
+    exposed = [*find_exposed_keys(settings, file)]
+    warnings: dict[str, Event | None] = {describe_exposed_key(key): key for key in exposed}
     if is_open_to_all(settings):
         remedy = adapt_references(SECURE_CLUSTER_HINT)
         text = f"anyone who can reach {first.address} can join this cluster; {remedy}"
@@ -257,13 +259,13 @@ def _warn_about_security(first: Daemon, settings: Settings, log: EventLog, file:
     if problem := first.certificate_problem():
         warnings[problem] = None  # the TLS policy has already logged it
     _warn(log, settings, warnings)
-    first.register(Feature(on_reload=partial(_log_exposed_keys, log.bind(str(first.address)), file)))
 
+    def check_keys(changed: Settings) -> None:
+        exposed[:] = find_exposed_keys(changed, file)
+        for key in exposed:
+            log.bind(str(first.address)).emit(key)
 
-def _log_exposed_keys(log: NodeLog, file: ConfigPaths, settings: Settings) -> None:
-    """Log a warning for each key file that all users of this host can read."""
-    for key in find_exposed_keys(settings, file):
-        log.emit(key)
+    first.register(Feature(on_reload=check_keys, problems=partial(find_security_problems, first, exposed)))
 
 
 def _start_daemons(daemons: Sequence[Daemon], started: list[Daemon]) -> None:

@@ -27,6 +27,7 @@ from gossip.core.adversary.controller import find_unmet_requirement
 from gossip.core.redaction import format_setting
 from gossip.core.settings import LiveSettings, Restart, SettingDifference, Settings, diff_settings
 from gossip.core.views.models import NodeStatus
+from gossip.log.catalogue import find_shadowed_fields
 from gossip.log.daemon_events import ConfigWarning, ReloadRefused, SettingsReloaded
 from gossip.log.logger import NodeLog
 
@@ -51,6 +52,8 @@ class ConfigReloader:
         log: NodeLog,
     ) -> None:
         self.live = LiveSettings(settings)  # shared with components that only read the settings
+        self.reload_error = ""
+        self._warnings: tuple[str, ...] | None = None  # None until they are asked for after a change
         self._reread = reread or (lambda: settings)
         self._subscribers = [on_change]
         self._status = status
@@ -63,6 +66,17 @@ class ConfigReloader:
     def current(self) -> Settings:
         """The settings in effect."""
         return self.live.current
+
+    @property
+    def warnings(self) -> Sequence[str]:
+        """The likely mistakes in the settings in effect and in their files."""
+        if self._warnings is None:
+            self._warnings = (
+                *(self._reread.loaded.warnings if isinstance(self._reread, ConfigSource) else ()),
+                *find_setting_warnings(self.current),
+                *find_shadowed_fields(self.current.log.fields),
+            )
+        return self._warnings
 
     def subscribe(self, listener: SettingsListener) -> None:
         """Call `listener` with the new settings after each change. It must not raise."""
@@ -117,6 +131,7 @@ class ConfigReloader:
                 result = self._apply(wanted, is_reload=True)
             except ConfigError as error:
                 result = ConfigChange(problem=str(error))
+        self.reload_error = result.problem
         if result.problem:
             self._log.emit(ReloadRefused(result.problem))
             return result
@@ -148,6 +163,7 @@ class ConfigReloader:
         if file_change is not None:
             changed += (file_change,)
         self.live.current = settings
+        self._warnings = None
         if changed:
             for listener in self._subscribers:
                 listener(settings)

@@ -18,6 +18,7 @@ from gossip.agent.banner import join_command
 from gossip.agent.daemon import Daemon
 from gossip.agent.features import Feature
 from gossip.agent.start_error import StartError, listen_error
+from gossip.commands.own_problems import describe_missing_control_socket
 from gossip.control import sockets
 from gossip.control.protocol import QueryReply
 from gossip.control.server import ControlServer
@@ -32,7 +33,7 @@ from gossip.log.router import LogRouter
 from gossip.monitoring.problem_tracker import CachedProblems
 from gossip.monitoring.systemd import SystemdNotifier, pop_service_manager
 from gossip.net.queries import QueryError
-from gossip.util.program import default_program_command
+from gossip.util.program import operator_command
 
 if TYPE_CHECKING:
     from gossip.discovery.dns import DnsServer
@@ -71,9 +72,7 @@ def open_http(
     has_service_manager = pop_service_manager(dict(os.environ), os.getpid()) is not None
     site = cache(
         open_site
-        or partial(
-            WebSite, [daemon], invitation=join_command(default_program_command(), daemon.address, settings)
-        )
+        or partial(WebSite, [daemon], invitation=join_command(operator_command(), daemon.address, settings))
     )
     registry = build_registry(event_metrics, _build_state_metrics(daemon, router))
     endpoints = HttpEndpoints(daemon, health, registry, event_metrics.http_responses.add)
@@ -189,6 +188,8 @@ def open_control_socket(daemon: Daemon, settings: Settings, log: NodeLog, *, is_
         if is_required or chosen != "auto":
             raise StartError(f"control.socket: {error}") from None
         log.emit(daemon_events.ControlUnavailable(str(error)))
+        problem = describe_missing_control_socket(str(error))
+        daemon.register(Feature(problems=lambda: [problem]))
         return
     control = ControlServer(
         sock,
@@ -324,7 +325,9 @@ def open_systemd_notifier(daemon: Daemon, log: NodeLog) -> None:
     if manager := pop_service_manager(os.environ, os.getpid()):
         service = SystemdNotifier(daemon, daemon.health, manager, log)
         service.start().link_exception(daemon.report_crash)
-        daemon.register(Feature(around_reload=service.reloading, close=service.close))
+        daemon.register(
+            Feature(around_reload=service.reloading, problems=service.list_problems, close=service.close)
+        )
 
 
 def forward_query_to_programs(

@@ -11,7 +11,7 @@ import json
 import os
 import resource
 import shutil
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from math import inf
 from pathlib import Path
@@ -39,8 +39,14 @@ from gossip.cli.findings import Finding, Severity, report_problem
 from gossip.commands import own_problems
 from gossip.commands.as_text import format_duration
 from gossip.commands.explain import ClusterState
-from gossip.commands.own_problems import HIDDEN_SOURCE_REMEDY, SET_CLOCK, find_join_remedy
 from gossip.commands.problems import find_host_problems
+from gossip.commands.remedies import (
+    HIDDEN_SOURCE_REMEDY,
+    LISTEN_REMEDY,
+    SET_CLOCK,
+    find_join_remedy,
+    quote_command,
+)
 from gossip.config.arguments import CommandLineParser
 from gossip.config.lint import find_setting_warnings
 from gossip.config.loader import ConfigError, advertised_address, load_settings, with_values
@@ -80,6 +86,13 @@ _CLOCK_TOLERANCE_S = 5  # a timestamp may be some seconds ahead after several ch
 _MTIME_TOLERANCE_S = 86_400  # another time zone can put file times this far in the future
 _DATA_BYTES = 64 * 1024 * 1024  # several times the space that 10,000 members need
 _REDACTED_URL_SETTINGS = {"log.sinks", "notify.urls"}
+_REJECTED_KINDS = ("clock_skew", "certificate")
+# The problems that a finding with this topic and severity replaces, because the doctor's test says more.
+_RETESTED_KINDS = {
+    ("address", "mend"): "no_inbound",
+    ("allow", "mend"): "open_to_all",
+    ("allow", "note"): "open_to_all",
+}
 _DESCRIPTORS_MIN = 1024
 _DESCRIPTORS_RESERVED = 128
 
@@ -247,12 +260,12 @@ def examine(settings: Settings, running: RunningNodeStatus | None) -> Iterator[F
     the node has a problem of the same topic that needs fixing.
     """
     problems = [] if running is None else _list_problems(advertised_address(settings), running)
-    known = [*map(report_problem, problems)]
+    tested = [*_run_tests(settings, running, problems)]
+    retested = {_RETESTED_KINDS.get((each.topic, each.severity)) for each in tested}
+    known = [report_problem(each) for each in problems if each.kind not in retested]
     yield from known
     failed_topics = {each.topic for each in known if each.severity == "mend"}
-    for finding in _run_tests(settings, running, problems):
-        if finding.severity != "ok" or finding.topic not in failed_topics:
-            yield finding
+    yield from (each for each in tested if each.severity != "ok" or each.topic not in failed_topics)
 
 
 def _list_problems(own: Address, running: RunningNodeStatus) -> Sequence[Problem]:
@@ -282,7 +295,7 @@ def _run_tests(
     except ConfigError as error:
         if running is not None and running.is_other_user:
             yield Finding("note", "settings", str(error), "run doctor as root so that it can read all files")
-        else:
+        elif not any(str(error) in each.detail for each in problems):
             yield Finding("mend", "settings", str(error), "correct the setting and run doctor again")
         if running is None:
             return
@@ -292,25 +305,27 @@ def _run_tests(
             "ok", "settings", f"valid; {format_count(changed, 'differs', 'differ')} from the defaults"
         )
     # A running node does not reveal its health checks, so it reports the warnings itself.
-    for warning in find_setting_warnings(settings) if running is None else running.setting_warnings:
-        yield Finding("note", "settings", warning, "correct the setting, unless this is intended")
+    if "setting" not in kinds:
+        for warning in find_setting_warnings(settings) if running is None else running.setting_warnings:
+            yield Finding("note", "settings", warning, "correct the setting, unless this is intended")
     reports = list[PeerReport]()
     could_contact = False
     with suppress(ConfigError):  # already reported above
         reports = _contact_peers(settings, own, load_tls(settings.tls, own, certificates.append), running)
         could_contact = True
-    yield from (
-        _check_listen_address(settings, own)
-        if running is None
-        else _check_reachability(own, reports, running)
-    )
-    if could_contact:
+    reasons = {each.reason for each in problems}
+    if running is None:
+        yield from _check_listen_address(settings, own)
+    elif not _is_isolation_explained(settings, own, reports, problems):
+        yield from _check_reachability(own, reports, running)
+    if could_contact and "loopback" not in reasons:
         yield from _check_seeds(settings, own, reports, running)
-    yield from _check_cluster_name(settings, own, reports)
+    if "cluster_mismatch" not in reasons:
+        yield from _check_cluster_name(settings, own, reports)
     if "clock_skew" not in kinds:
         yield from _check_clock(reports)
     yield from _check_secrets(certificates, running)
-    yield from _check_security(settings, own, certificates, running)
+    yield from _check_security(settings, own, certificates, running, kinds)
     if running is not None:
         yield from check_service(running.checks, problems)
         yield from check_redirects(running.redirected_checks)
@@ -327,9 +342,26 @@ def _run_tests(
         yield from check_receivers(settings.notify.urls, {})
     yield from _check_disk(settings)
     yield from _check_descriptor_limit(settings, running)
-    if settings.adversary.on:
+    if settings.adversary.on and "adversary" not in kinds:
         lie = f"adversarial gossip is on, with the attack {settings.adversary.strategy}"
         yield Finding("mend", "adversary", lie, "set adversary.on = false unless this is a test")
+
+
+def _is_isolation_explained(
+    settings: Settings, own: Address, reports: Sequence[PeerReport], problems: Sequence[Problem]
+) -> bool:
+    """Return whether a problem or another test gives the cause for which peers may not list this node."""
+    if any(
+        each.severity == "critical" and (each.reason or each.kind in _REJECTED_KINDS) for each in problems
+    ):
+        return True
+    strangers = [each for each in reports if not (each.problem or each.lists_us)]
+    return bool(strangers) and all(
+        each.cluster != settings.node.cluster
+        or abs(each.ahead_s) > settings.gossip.max_clock_skew_s
+        or (own.is_loopback and not each.is_loopback and each.name in settings.node.join)
+        for each in strangers
+    )
 
 
 def _contact_peers(
@@ -487,7 +519,7 @@ def _check_seeds(
     far = [each.name for each in seeds if not (each.problem or each.is_loopback)]
     if far and own.is_loopback:
         message = f"{', '.join(far)} cannot connect back to this node at {own}"
-        yield Finding("mend", "seeds", message, "set --listen to an IP that the seeds can reach")
+        yield Finding("mend", "seeds", message, LISTEN_REMEDY)
     elif silent:
         listed = ", ".join(f"{name} ({printable(each.problem)})" for name, each in silent.items())
         remedy = "; ".join(dict.fromkeys(find_join_remedy(each.reason) for each in silent.values()))
@@ -563,20 +595,32 @@ def _check_secrets(certificates: Sequence[Event], running: RunningNodeStatus | N
         yield Finding("mend", "secret", found, adapt_references(do))
     elif in_files and (max(in_files, key=_secret_number) not in used or not set(used) <= set(in_files)):
         found = f"this node uses {' and '.join(used) or 'none'}, but its file has {' and '.join(in_files)}"
-        yield Finding("mend", "secret", found, "run `reload`; if that has no effect, restart the node")
+        yield Finding(
+            "mend", "secret", found, f"run {quote_command('reload')}; if that has no effect, restart the node"
+        )
 
 
 def _check_security(
-    settings: Settings, own: Address, certificates: Sequence[Event], running: RunningNodeStatus | None
+    settings: Settings,
+    own: Address,
+    certificates: Sequence[Event],
+    running: RunningNodeStatus | None,
+    kinds: Collection[str],
 ) -> Iterator[Finding]:
-    """Report on certificates, exposed key files, and who can join the cluster or read its table."""
+    """Report on certificates, exposed key files, and who can join the cluster or read its table.
+
+    `kinds` are those of the node's problems, which are not repeated.
+    """
+    reload = quote_command("reload")
     for event in certificates:
         match event:
-            case TlsCertificateExpiring(days_left=days):
-                do = f"replace the certificate and run `reload`: {manual_page_reference('SECURITY.md')}"
+            case TlsCertificateExpiring(days_left=days) if {"certificate", "certificate_expiring"}.isdisjoint(
+                kinds
+            ):
+                do = f"replace the certificate and run {reload}: {manual_page_reference('SECURITY.md')}"
                 yield Finding("mend", "tls", f"the certificate expires in {days:g} days", do)
-            case TlsCrlExpired(issuer=issuer, next_update=due):
-                do = f"issue a new CRL and run `reload`: {manual_page_reference('SECURITY.md')}"
+            case TlsCrlExpired(issuer=issuer, next_update=due) if "crl_expired" not in kinds:
+                do = f"issue a new CRL and run {reload}: {manual_page_reference('SECURITY.md')}"
                 yield Finding("mend", "tls", f"the CRL of {issuer} expired on {due}", do)
             case TlsCrlLoaded(issuer=issuer, revoked=revoked):
                 count = format_count(revoked, "certificate", "certificates")
@@ -587,7 +631,7 @@ def _check_security(
             case TlsCertificate(subject=subject, issuer=issuer, not_after=until):
                 found = f"the certificate of {subject}, issued by {issuer}, is valid until {until}"
                 yield Finding("ok", "tls", found)
-    for key in find_exposed_keys(settings):
+    for key in () if "key_exposed" in kinds else find_exposed_keys(settings):
         found = f"{key.setting}: every user on this host can read {key.path}"
         yield Finding("mend", "keys", found, key.remedy)
     if own.is_loopback:
@@ -668,7 +712,12 @@ def _format_report(own: str, running: RunningNodeStatus | None, findings: Sequen
             yield f"{'':19}fix: {remedy}"
     bad = sum(finding.severity == "mend" for finding in findings)
     notes = dict.fromkeys(finding.topic for finding in findings if finding.severity == "note")
-    if bad or not notes:
-        yield f"{format_count(bad, 'problem', 'problems')} to fix" if bad else "all checks passed"
+    listed = 0 if running is None else running.lost if running.problems is None else len(running.problems)
+    if bad:
+        yield f"{format_count(bad, 'problem', 'problems')} to fix"
+    elif listed:
+        see = f"; see the notes on {', '.join(notes)}" if notes else ""
+        count = format_count(listed, "problem", "problems")
+        yield f"no check of this host failed, but the node reports {count}{see}"
     else:
-        yield f"no problems found, but see the notes on {', '.join(notes)}"
+        yield f"no problems found, but see the notes on {', '.join(notes)}" if notes else "all checks passed"

@@ -26,7 +26,20 @@ _TOPICS: Final = {
     "starting": "health",
     "drained": "drain",
     "name_conflict": "names",
+    "reload_refused": "settings",
+    "setting": "settings",
+    "hook": "hooks",
+    "log_loss": "log",
+    "control_socket": "control",
+    "service_manager": "systemd",
+    "certificate_expiring": "tls",
+    "crl_expired": "tls",
+    "key_exposed": "keys",
+    "open_to_all": "allow",
+    "adversary": "adversary",
 }
+_FIX_EVEN_AS_WARNING: Final = ("check_failing", "certificate_expiring", "adversary")
+_TOPICS_BY_REASON: Final = {"cluster_mismatch": "cluster", "not_allowed": "allow"}
 
 
 class Finding(NamedTuple):
@@ -45,8 +58,12 @@ class Finding(NamedTuple):
 def report_problem(problem: Problem) -> Finding:
     """Turn one of a node's problems into a finding. Warnings and problems on other hosts become notes.
 
-    The exception is a failing check of this host: it needs fixing even during a drain or the start-up.
+    There are exceptions: a failing check of this host needs fixing even during a drain or the start-up.
     """
     topic = _TOPICS.get(problem.kind, _ELSEWHERE)
-    needs_fixing = (problem.severity != "warning" and topic != _ELSEWHERE) or problem.kind == "check_failing"
+    if problem.kind in ("peer_refused", "seed_failing"):
+        topic = _TOPICS_BY_REASON.get(problem.reason, topic)
+    is_error_here = problem.severity != "warning" and topic != _ELSEWHERE
+    is_foreign_seed = problem.kind == "seed_failing" and topic == "cluster"
+    needs_fixing = is_error_here or is_foreign_seed or problem.kind in _FIX_EVEN_AS_WARNING
     return Finding("mend" if needs_fixing else "note", topic, problem.message, problem.remedy)

@@ -49,6 +49,7 @@ REJECTION_REASONS = {  # why a peer that responded was not admitted
     "table_full": "this node already has gossip.max_members members",
     "too_many_on_ip": "its IP, or its /64, already has gossip.max_members_per_ip members",
     "not_allowed": "its IP is not in gossip.allow",
+    "not_in_certificate": "its certificate does not list its advertised IP",
 }
 
 

@@ -15,12 +15,12 @@ from msgspec.structs import replace
 from gossip.api import NodeApi, Problem, ProblemKind, ProblemSeverity
 from gossip.commands.as_text import escape_text, find_name_conflicts
 from gossip.commands.explain import ClusterState
-from gossip.commands.own_problems import quote_command
+from gossip.commands.remedies import NETWORK_REASONS, find_peer_remedy, quote_command
 from gossip.core.text import format_count
 from gossip.core.views.models import MemberView, filter_former_members
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.presentation import member_text, outage_text
-from gossip.presentation.outage import Outage, OutageKind, detect_outages
+from gossip.presentation.outage import HostProblem, Outage, OutageKind, detect_outages, group_outages
 from gossip.util.slices import in_slices
 
 _NAME_CONFLICTS_MAX: Final = 10
@@ -33,6 +33,7 @@ _OUTAGES: Final[Mapping[OutageKind, tuple[ProblemKind, str]]] = {
     "unsteady": ("member_flapping", "look for a crash loop, a faulty link or overload"),
     "shut out": ("member_banned", "find out which program runs at that address"),
     "failing": ("member_unhealthy", _CHECK_REMEDY),
+    "left": ("member_absent", "start the host or its gossipd"),
 }
 # The conditions of other hosts that are not outages, by `Condition.label`.
 _CONDITIONS: Final[Mapping[str, tuple[ProblemKind, str]]] = {
@@ -49,8 +50,17 @@ def list_problems(node: NodeApi, host_problems: Iterable[Problem]) -> list[Probl
 
     They are a parameter because they take time in a large cluster, so that a caller may want to cache them.
     """
+    own = node.own_problems()
+    if any(each.kind == "certificate" for each in own):  # members only seem dead if they reject this node
+        host_problems = (each for each in host_problems if not each.reason.startswith("tls_"))
     ranks = get_args(ProblemSeverity)
-    return sorted([*host_problems, *node.own_problems()], key=lambda each: ranks.index(each.severity))
+    return sorted([*host_problems, *own], key=lambda each: ranks.index(each.severity))
+
+
+def find_overdue(node: NodeApi) -> list[MemberView]:
+    """Return the hosts that left gracefully and have not returned within `notify.left_after_s`."""
+    after_s = node.config.current.notify.left_after_s
+    return [view for view in node.absent() if (view.gone_s or 0.0) >= after_s] if after_s else []
 
 
 def read_alerting_state(node: NodeApi, wall: float) -> ClusterState:
@@ -60,6 +70,8 @@ def read_alerting_state(node: NodeApi, wall: float) -> ClusterState:
     outages = detect_outages(
         members, tombstones, wall, node.history.entries_for, is_partitioned=node.status().is_partitioned
     )
+    departures = (HostProblem(view, wall - (view.gone_s or 0.0)) for view in find_overdue(node))
+    outages += group_outages(departures, members, tombstones, wall)
     return ClusterState(members, tombstones, outages, wall)
 
 
@@ -105,10 +117,15 @@ def _describe_outage(outage: Outage, own: MemberView) -> Problem:
         kind = "check_failing"
         if own.address not in outage.scopes:  # otherwise the sentence gives the scope
             summary += " This host is out of service."
-    if kind == "member_dead" and len(outage.hosts) == 1:  # by address: a name is not safe to paste
+    reasons = {view.blacklisted or "" for view in outage.hosts}
+    reason = reasons.pop() if kind == "member_dead" and len(reasons) == 1 else ""
+    if reason not in NETWORK_REASONS:  # the hosts reply, so their power and network are not at fault
+        remedy = find_peer_remedy(reason) or remedy
+    if kind in ("member_dead", "member_absent") and len(outage.hosts) == 1:
+        # By address, because a name is not safe to paste.
         remedy += f"; if it will not return, run {quote_command(f'retire {outage.hosts[0].address}')}"
     subject = outage.service or outage_text.format_affected(outage)
-    return Problem(kind, "error", subject, summary, "", remedy, since=int(outage.since))
+    return Problem(kind, "error", subject, summary, "", remedy, since=int(outage.since), reason=reason)
 
 
 def _find_own_checks(own: MemberView, wall: float) -> Iterator[Problem]:

@@ -9,8 +9,8 @@ import msgspec
 from gossip.api import NodeApi, Problem
 from gossip.commands import as_json, as_text
 from gossip.commands.as_text import StyledLine, escape_input, escape_text
-from gossip.commands.own_problems import quote_command
 from gossip.commands.registry import CommandError, CommandResult
+from gossip.commands.remedies import quote_command
 from gossip.commands.service_report import ServiceReport, report_services
 from gossip.core.views.models import MemberView
 from gossip.util.slices import in_slices

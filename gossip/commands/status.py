@@ -19,6 +19,7 @@ from gossip.core.settings import resolve_checks
 from gossip.core.text import format_count
 from gossip.core.views.models import MemberView, round_seconds
 from gossip.presentation import member_text
+from gossip.presentation.outage import Outage
 from gossip.presentation.outage_text import format_outage
 from gossip.util.slices import in_slices
 from gossip.util.tables import align_columns
@@ -57,9 +58,11 @@ def _format_counts(views: Sequence[MemberView]) -> str:
 
 def _count_by_health(views: Sequence[MemberView]) -> dict[str, int]:
     """Count current or former members by the word for their condition, the healthy ones first."""
-    labels = Counter(member_text.describe_condition(view).label for view in in_slices(views))
-    order = ("well", *member_text.LABELS_BY_SEVERITY)
-    return {member_text.format_label(label): labels[label] for label in order if label in labels}
+    words = Counter(
+        member_text.format_label(member_text.describe_condition(view).label) for view in in_slices(views)
+    )
+    order = map(member_text.format_label, ("well", *member_text.LABELS_BY_SEVERITY))
+    return {word: words[word] for word in order if word in words}
 
 
 def _describe_encryption(node: NodeApi) -> str:
@@ -88,7 +91,9 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
     plaintext = node.plaintext_members()
     checks = resolve_checks(settings.checks, settings.health)
     problems = list_problems(node, [] if state is None else find_host_problems(state))
-    outages = () if state is None else state.outages
+    outages: Sequence[Outage] = (
+        [] if state is None else [each for each in state.outages if each.kind != "left"]
+    )
     if state is not None and any(view.starting for view in state.members):
         outages = read_cluster_state(node, state.wall).outages  # as released: with checks that are starting
     return {

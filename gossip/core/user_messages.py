@@ -64,6 +64,18 @@ _LINE = re.compile(
     + SIGNATURE_PATTERN
     + rb")"
 )
+_REJECTIONS: Final = {
+    "not_allowed": "this node's IP is not in its gossip.allow",
+    "blacklisted": "it has blocked or banned this node",
+    "forged_address": "this node connects from another IP than it advertises",
+    "not_in_certificate": "this node's certificate does not list its advertised IP",
+    "not_for_this_node": "it advertises another address",
+    "unknown_key": "it does not know this node's key yet",
+    "too_old": "the query seems too old or predates its start; check both clocks",
+    "too_new": "the query seems to come from the future; check both clocks",
+    "too_many": f"of its rate limit: at most {_MAX_PER_SENDER} queries from one node in about two minutes",
+    "forged": "the signature is invalid; check that node.cluster matches",
+}
 
 
 class _QuotaKey(NamedTuple):
@@ -100,6 +112,11 @@ class UserMessage(NamedTuple):
 def describe_size_error(what: str, payload: bytes, max_bytes: int) -> str:
     """Return an error message about `what` if `payload` exceeds `max_bytes`, or else ""."""
     return f"{what} is {len(payload)} bytes; the limit is {max_bytes}" if len(payload) > max_bytes else ""
+
+
+def describe_rejection(reason: str) -> str:
+    """Explain a `ClientRejection` to the user of the refused node. "It" is the node that refused."""
+    return _REJECTIONS.get(reason, f"of the error {reason}")
 
 
 def parse_user_message(line: bytes) -> UserMessage | None:

@@ -15,11 +15,13 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from gossip.api import Problem, RunningNode
-from gossip.commands import own_problems
+from gossip.commands import own_problems, remedies
 from gossip.commands.as_text import format_clock_skew
-from gossip.core.events import Event, JoinFailed, JoinRecovered, PullFailed, PullFinished
+from gossip.core.events import Event, JoinFailed, JoinRecovered, PullFailed, PullFinished, StreamOpened
 from gossip.core.settings import LiveSettings
 from gossip.core.text import format_count
+from gossip.core.wire.address import Address, is_loopback
+from gossip.net.server import parse_listen_address
 from gossip.net.tls.errors import TlsReason
 
 TICK_S = 1.0
@@ -44,6 +46,8 @@ class NodeHealth:
         self._is_synced = False
         self._join_error = self._tls_error = ""
         self._failed_seeds: dict[str, Problem] = {}  # by their entry in `node.join`
+        self._has_remote_peer = False  # a member on another host has replied
+        self._refusal: Problem | None = None  # of the latest stream that this node dialled
         self._round = -1
         self._stalled_s = 0.0
 
@@ -71,8 +75,11 @@ class NodeHealth:
                 if self._failed_seeds and (name := str(peer)) in self._failed_seeds:
                     # JoinFailed does not repeat a reason, so it may not give the latest.
                     self._failed_seeds[name] = own_problems.describe_failed_seed(name, reason, detail)
-            case PullFinished(against=None):
+            case StreamOpened(dialled=True):
+                self._refusal = None
+            case PullFinished(peer=peer, against=None):
                 self._tls_error = ""
+                self._has_remote_peer = self._has_remote_peer or not peer.is_loopback
                 if self._joined_round is None:
                     self._joined_round = self._node.status().round
             case JoinFailed(name, reason, detail):
@@ -81,6 +88,11 @@ class NodeHealth:
             case JoinRecovered(name):
                 self._join_error = ""
                 self._failed_seeds.pop(name, None)
+
+    def record_refusal(self, peer: Address, reason: str) -> None:
+        """Record why `peer` refused a stream. The reason is unverified, so it only explains a problem."""
+        if remedies.find_refusal_remedy(reason):
+            self._refusal = own_problems.describe_refusal_by_peer(self._node.address, peer, reason)
 
     def tick(self, elapsed_s: float = TICK_S) -> None:
         """Add `elapsed_s` to the stall time, or reset that time if a new gossip round has begun."""
@@ -119,6 +131,9 @@ class NodeHealth:
         if refused := self._node.certificate_problem():
             yield replace(own_problems.describe_invalid_certificate(own, refused), readyz=refused)
         failed_seeds = [self._failed_seeds[name] for name in self._seeds if name in self._failed_seeds]
+        if ahead_s is not None or refused:  # peers reject this node, which explains the symptoms below
+            yield from (each for each in failed_seeds if each.reason in remedies.NETWORK_REASONS)
+            return
         is_alone = status.is_bootstrap and status.members < 2
         if not is_alone and (why := self._why_not_joined()):
             had_peers = self._joined_round is not None
@@ -128,11 +143,21 @@ class NodeHealth:
             yield from (replace(each, severity="critical", readyz=why) for each in causes)
         else:
             yield from failed_seeds
-        # Peers do not connect to a node that they reject, so an open port would not help.
-        if not status.is_reachable and ahead_s is None and not refused:
-            advice = f": {self._tls_error}" if self._tls_error else "; run `doctor` to diagnose"
-            why = f"no member connects to this node{advice}"
-            yield replace(own_problems.describe_no_inbound(own, self._tls_error), readyz=why)
+        if not status.is_reachable:
+            problem = self._explain_no_inbound()
+            advice = (
+                f": {problem.detail}" if problem.reason or self._tls_error else "; run `doctor` to diagnose"
+            )
+            yield replace(problem, readyz=f"no member connects to this node{advice}")
+
+    def _explain_no_inbound(self) -> Problem:
+        """Describe why no peer connects. The firewall is suspected only if no cause is known."""
+        own = self._node.address
+        listen_ip, _ = parse_listen_address(self._settings.current.node.listen)
+        # A node that advertises another IP may be behind a local proxy, so a peer's refusal counts for more.
+        if self._has_remote_peer and is_loopback(listen_ip) and (own.is_loopback or self._refusal is None):
+            return own_problems.describe_loopback_listener(own)
+        return self._refusal or own_problems.describe_no_inbound(own, self._tls_error)
 
     def _why_not_joined(self) -> str | None:
         """Return why the node has not joined through its seeds, or is stopping; otherwise None."""

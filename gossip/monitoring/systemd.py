@@ -17,8 +17,9 @@ import gevent
 from gevent import Greenlet, socket
 from msgspec import Struct
 
-from gossip.api import RunningNode
+from gossip.api import Problem, RunningNode
 from gossip.commands import as_text
+from gossip.commands.own_problems import describe_unreachable_manager
 from gossip.core.text import format_count
 from gossip.log.daemon_events import ServiceManagerUnreachable
 from gossip.log.logger import NodeLog
@@ -65,7 +66,7 @@ class SystemdNotifier:
         self._manager = manager
         self._log = log
         self._last_status = ""
-        self._is_reachable = True
+        self._send_error = ""  # why the latest message was not accepted
         self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._greenlet: Greenlet | None = None
 
@@ -79,6 +80,12 @@ class SystemdNotifier:
         if self._greenlet is not None:
             self._greenlet.kill()
         self._sock.close()
+
+    def list_problems(self) -> list[Problem]:
+        """Return a problem if the service manager did not accept the latest message."""
+        return (
+            [describe_unreachable_manager(self._manager.path, self._send_error)] if self._send_error else []
+        )
 
     @contextmanager
     def reloading(self) -> Iterator[None]:
@@ -140,10 +147,11 @@ class SystemdNotifier:
         try:
             self._manager.send("\n".join(assignments), self._sock)
         except OSError as error:
-            if self._is_reachable:
-                self._log.emit(ServiceManagerUnreachable(self._manager.path, error.strerror or str(error)))
-            self._is_reachable = False
+            reason = error.strerror or str(error)
+            if not self._send_error:
+                self._log.emit(ServiceManagerUnreachable(self._manager.path, reason))
+            self._send_error = reason
             self._last_status = ""
         else:
-            self._is_reachable = True
-        return self._is_reachable
+            self._send_error = ""
+        return not self._send_error

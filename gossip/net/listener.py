@@ -35,7 +35,6 @@ StreamHandler = Callable[[Connection, str, bytes, frozenset[str] | None], None]
 FIRST_FLIGHT_BYTES = 14_000  # TCP's initial congestion window: bytes sent without waiting for an ACK
 _EXHAUSTED = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 _MANY_CLIENTS = 256  # from this many connected clients on, each gets a smaller send buffer
-_EXHAUSTED_LOGGED_EVERY_S = 60.0
 _OTHER_DESCRIPTORS = 128  # reserved for requests, streams, files, the event loop and one accept batch
 _REQUEST_WAIT_S = 0.01  # the grace period for a late request line
 _SILENT_MAX = 256  # clients in their grace period at once
@@ -49,8 +48,8 @@ class Listener(BackoffServer):
     line that starts with `#`. If the reply is None, `on_stream(connection, ip, line, certificate_ips)` takes
     ownership of the connection; `certificate_ips` is None without TLS. Neither callback may block.
 
-    `on_crash` receives any greenlet that dies of an exception. `on_exhausted` is called at most once a minute
-    when file descriptors or memory run out.
+    `on_crash` receives any greenlet that dies of an exception. `on_exhausted` is called whenever
+    file descriptors or memory run out.
     """
 
     max_accept = 64  # per event loop iteration
@@ -69,7 +68,6 @@ class Listener(BackoffServer):
         self._handle_request = handle_request
         self._on_stream = on_stream
         self._on_exhausted = on_exhausted
-        self._exhausted_logged = -_EXHAUSTED_LOGGED_EVERY_S
         self._handlers: set[Greenlet] = set()
         self._clients: dict[Greenlet, None] = {}  # the handlers that occupy a slot, oldest first
         self._lingering = LingeringConnections()  # each occupies a slot too
@@ -112,9 +110,7 @@ class Listener(BackoffServer):
             return  # the client disconnected while it was in the backlog
         super().handle_accept_error(error)
         self._evict_oldest()
-        if monotonic() - self._exhausted_logged >= _EXHAUSTED_LOGGED_EVERY_S:
-            self._exhausted_logged = monotonic()
-            self._on_exhausted(error)
+        self._on_exhausted(error)
 
     def spawn_handler(self, handler: Callable[..., None], *args: object) -> None:
         """Run `handler(*args)` in a greenlet that `close_clients` ends."""

@@ -36,6 +36,8 @@ if TYPE_CHECKING:
     from gossip.net.tls.connection import TlsConnection
     from gossip.net.tls.policy import TlsPolicy
 
+# Followed by the reason and no newline: a client that does not know this would take a whole line for consent.
+REFUSAL_PREFIX = b"#refused "
 _CHUNK = 16_384
 _READ = 1  # libev's event masks
 _WRITE = 2
@@ -48,6 +50,10 @@ _QUIET = b"quiet"  # a sentinel, compared by identity, that wakes `run` without 
 _LATE_TICKS = 0.05  # grace for a heartbeat that was due just at a tick
 _BUSY_LINES_PER_S = 200  # poll above this rate; ordinary membership changes cause fewer lines
 _POLL_INTERVAL_S = 0.02
+
+
+class StreamRefusedError(OSError):
+    """The peer has refused a stream. The message is its unverified reason, a code as in `caller_refused`."""
 
 
 def open_stream(
@@ -82,6 +88,8 @@ def _read_greeting(connection: Connection, deadline: float) -> bytes:
         connection.settimeout(seconds_left(deadline))
         chunk = connection.recv(_CHUNK)
         if not chunk:
+            if data.startswith(REFUSAL_PREFIX):
+                raise StreamRefusedError(data.removeprefix(REFUSAL_PREFIX).decode("ascii", "replace"))
             raise ConnectionResetError("the peer closed the connection")
         data += chunk
         payload = data.partition(b"\n")[2] if data.startswith(b"#cluster ") else data

@@ -60,17 +60,23 @@ def build_health_strip(report: MemberReport, observed_since: float) -> list[Peri
 def _replay_history(history: Sequence[HistoryEntry], observed_since: float) -> Iterator[tuple[float, Health]]:
     """Yield each time at which the health may have changed, with the health from then on."""
     reported: Health = "healthy"  # by the host itself
+    has_report = False  # of a failing check or a drain
     departure: Health | None = None
     if not history or history[0].kind not in ("joined", "started"):
         yield observed_since, reported
     for entry in history:
         began = None if entry.after_s is None else max(observed_since, entry.at - entry.after_s)
         if entry.kind == "ill":
-            reported = "unhealthy" if entry.drained is None else "drained"
+            is_advisory = {entry.affects.get(name) for name in entry.failing} == {
+                ()
+            } and not entry.more_failing
+            reported = "drained" if entry.drained is not None else "healthy" if is_advisory else "unhealthy"
+            has_report = True
         elif entry.kind == "well":
-            if reported == "healthy" and began is not None:  # the first entry of the pair has been dropped
+            if not has_report and began is not None:  # the first entry of the pair has been dropped
                 yield began, "drained" if entry.undrained else "unhealthy"
             reported = "healthy"
+            has_report = False
         elif entry.kind in _ARRIVALS:
             if departure is None and began is not None:
                 yield began, "dead" if entry.kind == "back" else "absent"

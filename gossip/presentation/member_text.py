@@ -46,7 +46,6 @@ HEALTHY: Final = Condition("well")
 # The values of `Condition.label`, the worst first.
 DOWN_LABELS: Final = ("dead", "cut off", "silent", "shut out")  # the host is not serving
 PROBLEM_LABELS: Final = (*DOWN_LABELS, "failing", "unsteady")  # needs attention
-OUT_OF_SERVICE_LABELS: Final = (*PROBLEM_LABELS, "starting", "drained", "blocked")  # not to be relied on
 LABELS_BY_SEVERITY: Final = (
     *PROBLEM_LABELS,
     "starting",
@@ -54,6 +53,7 @@ LABELS_BY_SEVERITY: Final = (
     "distrusted",
     "out of reach",
     "in doubt",
+    "advisory",
     "blocked",
     "away",
     "well",
@@ -67,6 +67,7 @@ _LABEL_WORDS: Final = {  # the other labels are shown as they are
     "out of reach": "unreachable",
     "in doubt": "suspect",
     "away": "left",
+    "advisory": "healthy",
     "well": "healthy",
 }
 # The symbol, a colour and a shape, that the web UI draws for each label. The others get "other".
@@ -75,6 +76,7 @@ _MARKS: Final = {
     "failing": "unhealthy",
     "unsteady": "unhealthy",
     "drained": "drained",
+    "advisory": "healthy",
     "well": "healthy",
 }
 # Why a request failed; then what each cause means.
@@ -167,10 +169,9 @@ def describe_condition(view: MemberView) -> Condition:
         )
     if view.tombstone_status is not None:
         return describe_tombstone(view.tombstone_status, view.blacklisted or "")
-    is_failing = len(view.failing) > len(view.excused) or view.more_failing > 0
-    if is_failing or (view.ill is not None and not view.starting):
-        checks = _name_checks(_explain_checks(view.failing), view.more_failing)
-        return Condition("failing", why, f"The host is up, but is failing {checks}.")
+    is_failing = any(not (check.is_advisory or check.name in view.excused) for check in view.failing)
+    if is_failing or view.more_failing or (view.ill is not None and not view.starting):
+        return Condition("failing", why, _describe_failing_host(view))
     if view.unsteady_s is not None:
         return Condition("unsteady", "keeps dying or pausing", _FLAPPING)
     if view.starting:
@@ -184,7 +185,13 @@ def describe_condition(view: MemberView) -> Condition:
         return Condition("distrusted", "sent false information", _DISTRUSTED)
     if view.unreachable_s is not None:
         return Condition("out of reach", "no direct connection from this node", _UNREACHABLE)
-    return Condition("in doubt", "not responding to probes", _SUSPECT) if view.failures else HEALTHY
+    if view.failures:
+        return Condition("in doubt", "not responding to probes", _SUSPECT)
+    return Condition("advisory", why, _describe_failing_host(view)) if view.failing else HEALTHY
+
+
+def _describe_failing_host(view: MemberView) -> str:
+    return f"The host is up, but is failing {_name_checks(_explain_checks(view.failing), view.more_failing)}."
 
 
 def list_failing_checks(view: MemberView) -> Sequence[FailingCheck]:
@@ -294,7 +301,8 @@ def describe_remaining_traffic(members: Sequence[MemberView]) -> str:
 
 def find_condition_start(view: MemberView, healthy_since: float | None, wall: float) -> float | None:
     """Return when a member's current condition began, in Unix seconds, or None if unknown."""
-    if view.ill_since is not None and (view.gone_s is None or view.drained is not None):
+    is_advisory = view.ill is None and view.failing and all(check.is_advisory for check in view.failing)
+    if view.ill_since is not None and not is_advisory and (view.gone_s is None or view.drained is not None):
         return view.ill_since
     for lasts_s in (view.gone_s, view.unsteady_s, view.unreachable_s):
         if lasts_s is not None:

@@ -9,11 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
-from msgspec.structs import replace
-
 from gossip.core.text import format_count, printable
 from gossip.core.views.models import MemberView
-from gossip.core.views.selection import is_tag_in_scope
+from gossip.core.views.selection import Policy, Query, Tier, find_tier, is_tag_in_scope
 from gossip.core.wire.health_tags import MAX_REASON_CHARS
 from gossip.presentation import member_text
 from gossip.presentation.outage import HostViews, Outage, find_covering_domain, find_failure_domains
@@ -263,11 +261,8 @@ def _provides(view: MemberView, service: str) -> bool:
 
 
 def _is_serving(view: MemberView, service: str, lost: Iterable[tuple[str, ...] | None]) -> bool:
-    """Return whether a host can be relied on for `service`. `lost` are the scopes of its outages."""
-    if view.failing or view.starting:
-        lost = [*lost, *(check.affects for check in (*view.failing, *view.starting))]
-        view = replace(view, ill=None, failing=(), starting=(), excused=())
-    tags = [tag for tag in view.tags.items() if is_tag_in_scope(*tag, [service])]
-    if any(scope is None or is_tag_in_scope(*tag, scope) for scope in lost for tag in tags):
+    """Return whether a host is in the best tier for `service`. `lost` are the scopes of its outages."""
+    query = Query(tuple(tag for tag in view.tags.items() if is_tag_in_scope(*tag, [service])))
+    if any(query.is_affected(scope, view.tags) for scope in lost):
         return False
-    return member_text.describe_condition(view).label not in member_text.OUT_OF_SERVICE_LABELS
+    return find_tier(view, query, Policy()) is Tier.HEALTHY

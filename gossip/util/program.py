@@ -69,6 +69,12 @@ def default_program_command() -> str:
     return "gossipd" if _IS_INSTALLED else f"python {_SCRIPT}"
 
 
+@cache
+def operator_command() -> str:
+    """Return the command with which an operator, who may not have started this process, runs the program."""
+    return "gossipd" if shutil.which("gossipd") else program_command()
+
+
 def _python_command() -> str:
     """Return a command for a Python that can run this program.
 

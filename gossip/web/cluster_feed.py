@@ -18,8 +18,10 @@ from msgspec.structs import replace
 
 from gossip.api import Problem, ProblemSeverity, RunningNode
 from gossip.commands.explain import ClusterState
-from gossip.commands.problems import find_host_problems, list_problems, read_alerting_state
+from gossip.commands.problems import find_host_problems, find_overdue, list_problems, read_alerting_state
 from gossip.core.text import format_count
+from gossip.core.views.models import MemberView
+from gossip.core.views.selection import Query, Tier, find_tier
 from gossip.presentation import member_text, outage, outage_text
 from gossip.presentation.timeline import TimelineLine, build_timeline
 from gossip.util.slices import in_slices
@@ -32,7 +34,7 @@ _REFRESH_TIME_SHARE = 0.2  # the largest share of time spent on refreshes, which
 _HEARTBEAT_S = 5.0
 _LISTED_MAX = 8  # problems below the headline
 _INSTANCES_MAX = 50  # of one service
-_UNREMARKABLE = ("well", "in doubt")  # a suspicion is settled within seconds
+_UNREMARKABLE = ("well", "advisory", "in doubt")  # a suspicion is settled within seconds
 
 
 class HostRow(msgspec.Struct, frozen=True):
@@ -44,6 +46,7 @@ class HostRow(msgspec.Struct, frozen=True):
         mark: The symbol to draw for `health`; see `member_text.choose_mark`.
         rank: The severity; lower is worse.
         is_unhealthy: The host needs attention.
+        is_in_service: The host is among the first choice of service discovery, for a query without filters.
         since: When `health` last changed, in Unix seconds by this node's clock.
     """
 
@@ -56,6 +59,7 @@ class HostRow(msgspec.Struct, frozen=True):
     mark: str
     rank: int
     is_unhealthy: bool = msgspec.field(name="is_ill")
+    is_in_service: bool
     since: int | None = None
     note: str = ""
 
@@ -143,7 +147,13 @@ class ClusterFeed:
     def _refresh(self) -> None:
         """Rebuild the state that all browsers share, if its inputs have changed. Rate-limited."""
         with self._refresh_lock:
-            inputs = self._node.history.version, self._node.own_problems(), self._read_service_inputs()
+            inputs = (
+                self._node.history.version,
+                self._node.own_problems(),
+                self._node.status().policy,
+                len(find_overdue(self._node)),  # a host becomes overdue without an event
+                self._read_service_inputs(),
+            )
             began = time.monotonic()
             if inputs == self._inputs or began < self._next_refresh_at:
                 return
@@ -166,7 +176,7 @@ class ClusterFeed:
         if not status.policy.services:
             return None
         is_departing = any(each.health == "left" for row in self._services for each in row.report.instances)
-        return status.version, status.policy, time.monotonic() if is_departing else None
+        return status.version, time.monotonic() if is_departing else None
 
     def _encode_event(self, fields: Mapping[str, object]) -> bytes:
         """Return `fields` as a server-sent event, adding this node's time and address."""
@@ -175,12 +185,11 @@ class ClusterFeed:
 
 
 def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[str, HostRow]:
-    """Return a row for each member and tombstone, by address, except for hosts that left gracefully."""
+    """Return a row for each member and tombstone, by address, except those that left and are not overdue."""
     in_outage = outage.infer_conditions(now.outages)
     hosts = dict[str, HostRow]()
-    for view in in_slices(
-        (*now.members, *(view for view in now.tombstones if view.tombstone_status != "left"))
-    ):
+    policy = node.status().policy
+    for view in in_slices(_list_hosts(now)):
         address = view.entry.address
         condition = in_outage.get(address) or member_text.describe_condition(view)
         key = str(address)
@@ -194,11 +203,18 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
             health_text=member_text.format_label(condition.label),
             mark=member_text.choose_mark(condition.label),
             rank=member_text.LABELS_BY_SEVERITY.index(condition.label),
-            is_unhealthy=condition.label in member_text.PROBLEM_LABELS,
+            is_unhealthy=condition.label in (*member_text.PROBLEM_LABELS, "away"),
+            is_in_service=find_tier(view, Query(), policy) is Tier.HEALTHY,
             since=None if since is None else round(since),
             note=condition.note,
         )
     return hosts
+
+
+def _list_hosts(now: ClusterState) -> list[MemberView]:
+    """Return the members, the tombstones of hosts that did not leave gracefully, and the overdue hosts."""
+    overdue = (view for each in now.outages if each.kind == "left" for view in each.hosts)
+    return [*now.members, *(view for view in now.tombstones if view.tombstone_status != "left"), *overdue]
 
 
 def build_service_rows(now: ClusterState) -> list[ServiceRow]:
@@ -268,12 +284,13 @@ def _summarize_outage(now: ClusterState, hosts: Mapping[str, HostRow]) -> Cluste
     if first.kind == "silent":
         own_name = outage_text.format_host_name(now.members[0])
         return ClusterSummary(f"{headline}.", [f"{own_name} itself may be partitioned."], "Partitioned?")
-    views = [*now.members, *(view for view in now.tombstones if view.tombstone_status != "left")]
-    works = sum(each.health not in member_text.OUT_OF_SERVICE_LABELS for each in hosts.values())
+    views = _list_hosts(now)
+    works = sum(each.is_in_service for each in hosts.values())
     roles = {view.tags.get("role") for view in views}  # with one role, its sentence already gives the total
-    shows_total = (len(roles) > 1 or None in roles) and any(each.kind != "stopped" for each in now.outages)
+    is_reduced = works < len(hosts) and any(each.kind != "stopped" for each in now.outages)
+    shows_total = (len(roles) > 1 or None in roles) and is_reduced
     begins_with_name = first.kind != "stopped" and len(first.hosts) > 1 and not first.failure_domains
-    total = f"{works} of {first.total_hosts} hosts {'is' if works == 1 else 'are'} still in service."
+    total = f"{works} of {len(hosts)} hosts {'is' if works == 1 else 'are'} still in service."
     detail = [
         member_text.end_sentence(which if begins_with_name else outage_text.capitalize_first(which))
         if which
@@ -282,7 +299,8 @@ def _summarize_outage(now: ClusterState, hosts: Mapping[str, HostRow]) -> Cluste
         *outage_text.format_remaining_capacity(now.outages, views),
         total if shows_total else "",
     ]
-    unhealthy = sum(each.is_unhealthy for each in hosts.values())
-    return ClusterSummary(
-        f"{headline}.", detail, f"{unhealthy} unhealthy: {outage_text.format_affected(first)}"
+    counts = Counter(
+        each.health_text for each in sorted(hosts.values(), key=lambda row: row.rank) if each.is_unhealthy
     )
+    title = ", ".join(f"{number} {word}" for word, number in counts.items()) or "Needs attention"
+    return ClusterSummary(f"{headline}.", detail, f"{title}: {outage_text.format_affected(first)}")

@@ -12,6 +12,13 @@ from msgspec.structs import replace
 
 from gossip.api import ProblemKind
 from gossip.cli import doctor
+from gossip.commands.own_problems import (
+    describe_exposed_key,
+    describe_log_loss,
+    describe_missing_control_socket,
+    describe_open_node,
+    describe_unreachable_manager,
+)
 from gossip.commands.registry import run_command
 from gossip.core import events as ev
 from gossip.core.settings import NodeSettings, Settings
@@ -23,7 +30,7 @@ from gossip.monitoring import problem_tracker
 from gossip.monitoring.http_pages import HttpEndpoints
 from gossip.monitoring.metrics import EventMetrics, StateMetrics, build_registry
 from gossip.monitoring.problem_tracker import CachedProblems
-from gossip.net.tls.events import TlsRefused
+from gossip.net.tls.events import TlsCertificateExpiring, TlsCrlExpired, TlsRefused, TlsReloadFailed
 from gossip.web.cluster_feed import ClusterFeed
 from tests.support.daemons import running_daemons
 from tests.support.fake_node import OWN, FakeNodeApi
@@ -88,11 +95,24 @@ def partition(node):
     node.lose_peer(reason="timeout")
 
 
+def overdue_host(node):
+    node.config.change("notify.left_after_s=60")
+    node.lose_peer("left", "left")
+
+
+def receives(*events):
+    return lambda node: node.receive(*events)
+
+
+def reports(problem):
+    return set_to(feature_problems=[problem])
+
+
 # Each row: the kind, its cause, the severity, doctor's verdict, a part of the message, one of the remedy.
 CASES = [
     ("stopping", lambda node: node.stopping.set(), "critical", "mend", "is stopping", "start it again"),
     ("clock_skew", set_to(status_fields={"clock_ahead_s": 7200.0}), "critical", "mend", "2h00m ahead", "NTP"),
-    ("certificate", set_to(refused="it expired"), "critical", "mend", "it expired", "`reload`"),
+    ("certificate", set_to(refused="it expired"), "critical", "mend", "it expired", "reload`"),
     ("seed_failing", dead_seed, "critical", "mend", f"{SEED}: connection refused", "start gossipd"),
     ("seed_failing", wrong_secret, "critical", "mend", "different secret", "copy the cluster's secret"),
     ("no_peers", Node.start_joining, "critical", "mend", "has not joined yet", "doctor"),
@@ -133,6 +153,48 @@ CASES = [
         *("warning", "note", "drained (new disk)", "undrain"),
     ),
     ("name_conflict", lambda node: node.change_peer(name="a"), "error", "mend", "named a", "node.name"),
+    (
+        "record_rejected",
+        receives(ev.RecordRejected(Address.parse(SEED), "the signature is invalid")),
+        *("warning", "note", "the signature is invalid", "which program"),
+    ),
+    ("reload_refused", receives(TlsReloadFailed("tls.cert: empty")), "error", "mend", "tls.cert", "reload`"),
+    (
+        "setting",
+        lambda node: node.config.change("notify.left_after_s=604800"),
+        *("warning", "note", "no alert is sent", "correct the setting"),
+    ),
+    (
+        "hook",
+        receives(ev.HookFailed("render", "member-join", OWN, 1.0, None, "exit status 1")),
+        *("warning", "note", "render failed on member-join: exit status 1", "fix the program"),
+    ),
+    (
+        "hook",
+        receives(ev.HookSkipped("render", "member-join", OWN, "queue_full")),
+        *("warning", "note", "queue is full", "hooks.queue_max"),
+    ),
+    (
+        "certificate_expiring",
+        receives(TlsCertificateExpiring("CN=a", "2031-01-01", 2.0)),
+        *("warning", "mend", "expires on 2031-01-01", "replace"),
+    ),
+    ("crl_expired", receives(TlsCrlExpired("CN=ca", "2020-01-01")), "error", "mend", "CN=ca", "new CRL"),
+    ("adversary", set_to(strategy="garbage"), "warning", "mend", "garbage", "adversary.on"),
+    ("log_loss", reports(describe_log_loss("tcp://log", "full", "raise")), "error", "mend", "lost", "raise"),
+    (
+        "control_socket",
+        reports(describe_missing_control_socket("read-only")),
+        *("warning", "note", "read-only", "control.socket"),
+    ),
+    (
+        "service_manager",
+        reports(describe_unreachable_manager("/run/n", "refused")),
+        *("warning", "note", "watchdog", "NOTIFY_SOCKET"),
+    ),
+    ("key_exposed", reports(describe_exposed_key("tls.key", "/k", "chmod")), "error", "mend", "/k", "chmod"),
+    ("open_to_all", reports(describe_open_node(OWN, "use --secret")), "warning", "note", "Anyone", "secret"),
+    ("member_absent", overdue_host, "error", "note", "b left the cluster", "retire 127.0.0.1:5002"),
     ("partitioned", partition, "error", "note", "unable to reach 2 other hosts", "its network"),
     ("member_dead", Node.lose_peer, "error", "note", "gossipd on b has been dead", "start gossipd"),
     ("member_flapping", lambda node: node.change_peer(unsteady_s=9.0), "error", "note", "flapping", "loop"),

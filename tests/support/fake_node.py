@@ -96,8 +96,9 @@ class FakeNodeApi:
         self.is_first = False
         self.refused: str | None = None
         self.fake_stats = NodeStats(1, 3, 8, 4, 500, 6, 700)
+        self.feature_problems: list[Problem] = []
         self.health = NodeHealth(self, self.config.live)
-        self.problem_tracker = ProblemTracker(self, self.health)
+        self.problem_tracker = ProblemTracker(self, self.health, lambda: self.feature_problems)
 
     def own_problems(self) -> Sequence[Problem]:
         return self.problem_tracker.list_own()

@@ -101,6 +101,7 @@ class ShipperView(Struct, frozen=True):
     retries: int
     dropped: int  # the spool was full
     refused: int  # the collector rejected them
+    is_unsaved: bool = False  # the latest position in the spool could not be saved
 
 
 class Shipper:
@@ -195,6 +196,7 @@ class Shipper:
             retries=self._retries,
             dropped=self._dropped,
             refused=self._refused,
+            is_unsaved=self._is_unsaved,
         )
 
     def _run(self) -> None:

@@ -76,7 +76,7 @@ class TlsListener(Listener):
                 _send_and_shut_down(sock, b"")
             elif may_be_plain:
                 self._answer(sock, host, received)
-            else:
+            elif first != b"":  # a port check connects and closes
                 self._tls.log_refusal(host, _plaintext_client_error(first, wait_s))
                 _send_and_shut_down(sock, TLS_REQUIRED_LINE)
 
@@ -133,11 +133,10 @@ def _is_abandoned_handshake(sock: socket.socket) -> bool:
 
 
 def _plaintext_client_error(first: bytes | None, waited_s: float) -> TlsError:
-    """Return the error for a client without TLS. `first` is its data: None if silent, b"" if closed."""
-    if first is None:
-        what = f"it sent nothing for {waited_s:g} s"
-    else:
-        what = "it sent something other than a ClientHello" if first else "it closed without sending data"
+    """Return the error for a client without TLS. `first` is its data: None if it stays silent."""
+    if first and not first.startswith(b"#"):  # an HTTP health check, for example
+        return TlsError(TlsReason.HANDSHAKE, "it sent neither a ClientHello nor a gossip request")
+    what = "it sent a gossip request" if first else f"it sent nothing for {waited_s:g} s"
     detail = (
         f"{what}, so it speaks plain text: start it with the same secret (--secret FILE), or set its tls.mode"
     )

@@ -27,10 +27,12 @@ const ANNOUNCEMENTS_MAX = 50;
 export const isDeath = ({ event, reason }) => event === "member_blacklisted" && !["left", "misbehaving"].includes(reason);
 
 /** Return the health that a "member_ill" line reports: "drained", "starting" or "unhealthy". */
-export function healthOf({ drained, failing, more_failing: more, starting }) {
+export function healthOf({ drained, failing, more_failing: more, starting, affects }) {
   if (typeof drained === "string") return "drained";
-  const isFailing = more > 0 || Object.keys(failing ?? {}).length > 0;
-  return !isFailing && Object.keys(starting ?? {}).length > 0 ? "starting" : "unhealthy";
+  const checks = Object.keys(failing ?? {});
+  if (more > 0 || checks.some((name) => affects?.[name]?.length !== 0)) return "unhealthy";
+  if (Object.keys(starting ?? {}).length > 0) return "starting";
+  return checks.length > 0 ? "ok" : "unhealthy"; // only advisory checks fail, or an older node gave no details
 }
 
 /** A node that some log line mentions. If `hasLog`, its own log is available, so its true state is known. */

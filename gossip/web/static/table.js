@@ -81,9 +81,9 @@ export function updateRow(host, latest, now) {
 }
 
 function groupHeader(value, members) {
-  const unhealthy = members.filter((each) => each.is_ill).length;
+  const inService = members.filter((each) => each.is_in_service).length;
   const all = count(members.length, "host");
-  const state = makeElement("small", {}, unhealthy ? `${formatNumber(unhealthy)} of ${all} unhealthy` : all);
+  const state = makeElement("small", {}, inService < members.length ? `${formatNumber(inService)} of ${all} in service` : all);
   return makeElement("tr", { class: "group", role: "row" }, makeElement("th", { role: "rowheader" }, `${view.group} ${value || "–"} `, state));
 }
 

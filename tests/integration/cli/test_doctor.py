@@ -23,6 +23,7 @@ from gossip.cli.doctor import (
 )
 from gossip.cli.main import main
 from gossip.commands.own_problems import describe_hidden_source
+from gossip.commands.remedies import quote_command
 from gossip.config import secret_file
 from gossip.config.loader import load_settings
 from gossip.core.settings import TlsSettings
@@ -319,7 +320,7 @@ def test_a_running_node_is_judged_by_its_members(
     )
     assert main(["call", "--socket", member.address, "adversary", "on"]) == 0
     capsys.readouterr()
-    assert examined(second)[1]["adversary"] == "adversarial gossip is on, with the attack garbage"
+    assert examined(second)[1]["adversary"] == "Adversarial gossip is on, with the attack garbage"
     status, wrong = examined(nowhere)
     assert status == 1 and wrong["address"].startswith(f"{HOST}:{nowhere} is unknown to ")
 
@@ -362,7 +363,7 @@ def test_a_rejected_certificate_is_reported_even_if_its_files_are_now_valid(tmp_
         if each.topic == "tls"
     ]
     assert reported[0].severity == "mend" and reported[0].message.endswith("certificate: it expired")
-    assert reported[0].remedy.startswith("run `reload` if")
+    assert reported[0].remedy.startswith(f"run {quote_command('reload')} if")
 
 
 def test_a_secret_mismatch_is_reported_with_its_remedy(tmp_path: Path) -> None:

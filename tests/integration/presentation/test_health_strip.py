@@ -36,6 +36,12 @@ DRAIN = entry(8, "ill", drained="")
             0,
             "0 healthy, 2 unhealthy, 8 drained, 11 healthy",
         ),
+        (
+            [entry(2, "ill", failing={"disk": ""}, affects={"disk": ()}), entry(5, "well", 3)],
+            {},
+            0,
+            "0 healthy",
+        ),
         ([], {"status": "dead", "gone_s": 30.0 * HOUR_S}, -40, "0 dead"),
         ([], {"more_failing": 1, "ill_since": 20 * HOUR_S}, 0, "0 healthy, 20 unhealthy"),
         ([DRAIN], {"started": 12 * HOUR_S}, 0, "0 healthy, 8 drained, 12 healthy"),

@@ -44,7 +44,7 @@ def dead(*numbers: int, why: str = "timeout", ago_s: float = AGO_S, **fields: An
 
 def failing(number: int, **services: str) -> MemberView:
     table = tuple(FailingCheck(name, int(WALL - AGO_S), why) for name, why in services.items())
-    return make_host(number, ill="", ill_since=int(WALL - AGO_S), failing=table)
+    return make_host(number, ill="", usable=False, ill_since=int(WALL - AGO_S), failing=table)
 
 
 class Node(FakeNodeApi):

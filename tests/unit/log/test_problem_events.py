@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from typing import get_args
+
+from gossip.api import ProblemKind
 from gossip.log.catalogue import CATALOGUE
 from gossip.log.problem_events import MOMENTARY_EVENTS, PROBLEM_EVENTS
 
@@ -11,13 +14,18 @@ HOW_TO_DECLARE = """\
 - If nothing is left to repair after the event, to MOMENTARY_EVENTS:  "{name}": "why not",
 - If its cause can last, to PROBLEM_EVENTS:  "{name}": ("KIND",),
   and make `status` list KIND until the cause ends. Detect it in gossip/monitoring/problem_tracker.py, which
-  gets the events of `Daemon.emit`, and word it in gossip/commands/own_problems.py. A new KIND also goes into
-  `ProblemKind` (gossip/api.py), CASES (tests/integration/test_problems.py) and docs/TROUBLESHOOTING.md."""
+  gets the events of `Daemon.emit`, or in `Feature.problems`, and word it in
+  gossip/commands/own_problems.py. A new KIND also goes into `ProblemKind` (gossip/api.py),
+  CASES (tests/integration/test_problems.py) and docs/TROUBLESHOOTING.md."""
 
 
 def test_every_warning_opens_a_problem_or_is_momentary() -> None:
     undeclared = sorted(WARNINGS - PROBLEM_EVENTS.keys() - MOMENTARY_EVENTS.keys())
     assert not undeclared, "\n".join(HOW_TO_DECLARE.format(name=name) for name in undeclared)
+
+
+def test_every_declared_kind_exists() -> None:
+    assert {kind for kinds in PROBLEM_EVENTS.values() for kind in kinds} <= {*get_args(ProblemKind)}
 
 
 def test_only_warnings_are_declared_and_each_once() -> None:

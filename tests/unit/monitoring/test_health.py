@@ -14,6 +14,7 @@ from gossip.core.events import (
     PullFinished,
     RequestPurpose,
 )
+from gossip.core.settings import LiveSettings, NodeSettings, Settings
 from gossip.monitoring.health import TICK_S, NodeHealth
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
 from tests.support.metrics import settings_with_seeds
@@ -58,7 +59,9 @@ def test_unhealthy_after_three_intervals_without_a_round(interval_s: float, pati
 
 def test_a_node_that_lacks_the_new_secret_says_so() -> None:
     node = FakeNodeApi()
-    health = NodeHealth(node, settings_with_seeds(str(PEER)))
+    health = NodeHealth(
+        node, LiveSettings(Settings(node=NodeSettings(listen="10.0.0.2:5001", join=(str(PEER),))))
+    )
     health.handle_event(
         PullFailed(PEER, RequestPurpose.JOIN, 1.0, 0, "tls_other_secret", 1, "another secret: …")
     )

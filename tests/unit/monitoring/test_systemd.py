@@ -194,14 +194,16 @@ def test_reload_start_and_end_are_reported_whatever_the_result(start: StartDaemo
 
 def test_unreachable_manager_is_logged_once_and_reconnected(start: StartDaemon, tmp_path: Path) -> None:
     one, path = start(at(free_ports(1)[0])), tmp_path / "n"
-    with informing(one, ServiceManager(str(path), 0.02)):
+    with informing(one, ServiceManager(str(path), 0.02)) as service:
         with gevent.Timeout(DEADLINE_S):
             while not one.log.of_type(ServiceManagerUnreachable):
                 gevent.sleep(0.005)
+        assert [each.kind for each in service.list_problems()] == ["service_manager"]
         with listening(str(path)) as notifications:
             notifications.wait_for("READY", "1")
             notifications.wait_for("STATUS", "1 member; ready")
             assert sum("READY" in message for message in notifications.messages) == 1
+            assert not service.list_problems()
         path.unlink()
     assert one.log.of_type(ServiceManagerUnreachable)[0] == ServiceManagerUnreachable(
         str(path), "No such file or directory"

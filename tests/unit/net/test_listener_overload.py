@@ -39,7 +39,7 @@ class Exhausted:
         return self._sock._accept()
 
 
-def test_descriptor_exhaustion_is_reported_once_and_the_client_is_served_later() -> None:
+def test_descriptor_exhaustion_is_reported_and_the_client_is_served_later() -> None:
     reported: list[OSError] = []
     sock = open_listening_socket("127.0.0.1", 0, 16)
     with Listener(sock, SLOW, lambda *_: LARGE, pytest.fail, pytest.fail, reported.append) as listener:
@@ -50,7 +50,7 @@ def test_descriptor_exhaustion_is_reported_once_and_the_client_is_served_later()
             scarce = listener.socket = Exhausted(listener.socket, times=3)
             assert is_answered(address, LARGE)
             assert scarce.times == 0
-        assert [error.errno for error in reported] == [errno.EMFILE]
+        assert [error.errno for error in reported] == [errno.EMFILE] * 3
         listener.close_clients()
 
 

@@ -6,6 +6,7 @@ import re
 import ssl
 from contextlib import suppress
 from pathlib import Path
+from socket import SHUT_WR
 
 import gevent
 import pytest
@@ -136,7 +137,8 @@ def test_client_with_only_an_old_tls_version_is_refused(ours: TlsSettings) -> No
     ("first", "reason", "detail"),
     [
         (b"", "tls_plain_caller", "it sent nothing for 0.3 s, so it speaks plain text"),
-        (b"GET / HTTP/1.1\r\n\r\n", "tls_plain_caller", "it sent something other than a ClientHello"),
+        (b"GET / HTTP/1.1\r\n\r\n", "tls_handshake", "it sent neither a ClientHello nor a gossip request"),
+        (b"#ask\n", "tls_plain_caller", "it sent a gossip request, so it speaks plain text"),
         (b"\x16\x03\x01", "tls_handshake", "the handshake took longer than 0.3 s"),
         (b"\x16\x03\x01\x40\0\x01\0\x20\0" + b"x" * 9, "tls_handshake", "the handshake took longer than"),
         (b"\x16\x03\x01\x40\0" + b"\0" * 100_000, "tls_handshake", "the handshake failed: "),
@@ -160,7 +162,20 @@ def test_client_without_tls_or_with_an_endless_handshake_is_refused_in_time(
     (refused,) = listening.refusals()
     assert (refused.caller, refused.reason) == (HOST, reason)
     assert refused.detail.startswith(detail)
-    assert (received == TLS_REQUIRED_LINE) == (reason == "tls_plain_caller")
+    assert (received == TLS_REQUIRED_LINE) == (not first.startswith(b"\x16"))
+
+
+def test_a_port_check_is_not_a_refused_peer(ours: TlsSettings) -> None:
+    listening = TlsParty(ours)
+
+    def check_port(address: Address) -> bytes:
+        with connect_client(address) as sock:
+            sock.shutdown(SHUT_WR)
+            return read_to_end(sock)
+
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
+        assert in_thread(check_port, address) == b""
+    assert listening.refusals() == []
 
 
 def test_stalling_clients_delay_nobody(ours: TlsSettings) -> None:
