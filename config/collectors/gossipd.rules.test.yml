@@ -263,7 +263,11 @@ tests:
   - name: TLS
     interval: 1m
     input_series:
-      - {series: 'gossipd_tls_certificate_expiry_timestamp_seconds{instance="late"}', values: "1209900x60"}
+      - {series: 'gossipd_tls_certificate_expiry_timestamp_seconds{instance="late"}', values: "1123500x60"}
+      - {series: 'gossipd_tls_certificate_start_timestamp_seconds{instance="late"}', values: "-6652500x60"}  # 90 days
+      - {series: 'gossipd_tls_certificate_expiry_timestamp_seconds{instance="daily"}', values: "7500x60"}
+      - {series: 'gossipd_tls_certificate_start_timestamp_seconds{instance="daily"}', values: "-78900x60"}
+      - {series: 'gossipd_tls_certificate_expiry_timestamp_seconds{instance="without-start"}', values: "1123500x60"}
       - {series: 'gossipd_tls_certificate_expiry_timestamp_seconds{instance="good"}', values: "9999999x60"}
     alert_rule_test:
       - {alertname: GossipdCertificateExpires, eval_time: 4m, exp_alerts: []}
@@ -272,7 +276,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: late}
             exp_annotations:
-              summary: "The certificate of late expires in 13d 23h 55m 0s"
+              summary: "The certificate of late expires in 12d 23h 55m 0s"
+              description: "Once the certificate expires, all other nodes will reject this node."
+              do: "Replace the certificate files and run `reload`."
+          - exp_labels: {severity: warning, instance: daily}
+            exp_annotations:
+              summary: "The certificate of daily expires in 1h 55m 0s"
+              description: "Once the certificate expires, all other nodes will reject this node."
+              do: "Replace the certificate files and run `reload`."
+          - exp_labels: {severity: warning, instance: without-start}
+            exp_annotations:
+              summary: "The certificate of without-start expires in 12d 23h 55m 0s"
               description: "Once the certificate expires, all other nodes will reject this node."
               do: "Replace the certificate files and run `reload`."
 

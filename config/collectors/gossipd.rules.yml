@@ -155,7 +155,13 @@ groups:
 
       # TLS.
       - alert: GossipdCertificateExpires
-        expr: gossipd_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        # A node loads renewed files from 14 days before expiry, so the alert waits one more day. A certificate that
+        # is valid for at most 60 days is probably renewed automatically, and is late only in its last twelfth.
+        expr: >-
+          gossipd_tls_certificate_expiry_timestamp_seconds - time() < 13 * 86400
+          unless
+          12 * (gossipd_tls_certificate_expiry_timestamp_seconds - time())
+          > (gossipd_tls_certificate_expiry_timestamp_seconds - gossipd_tls_certificate_start_timestamp_seconds <= 60 * 86400)
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"

@@ -122,6 +122,7 @@ def _build_state_metrics(daemon: Daemon, router: LogRouter | None) -> StateMetri
         shipping=lambda: () if router is None else router.shipper_views(),
         problems=problems.list_all,
         services=problems.count_instances,
+        certificate_start=lambda: None if daemon.tls is None else daemon.tls.certificate_start(),
         certificate_expiry=lambda: None if daemon.tls is None else daemon.tls.certificate_expiry(),
     )
 

@@ -353,7 +353,7 @@ class StateMetrics(Struct, frozen=True, eq=False):
     """A Prometheus collector that reads a node's state at each scrape.
 
     The callables return current values. `lines_dropped` counts lost log lines, `shipping` describes the log
-    shippers, and `certificate_expiry` returns Unix seconds, or None without TLS.
+    shippers, and `certificate_start` and `certificate_expiry` return Unix seconds, or None without TLS.
     """
 
     node: RunningNode
@@ -364,6 +364,7 @@ class StateMetrics(Struct, frozen=True, eq=False):
     certificate_expiry: Callable[[], float | None] = lambda: None
     problems: Callable[[], Sequence[Problem]] = tuple
     services: Callable[[], Sequence[ServiceCount]] = tuple
+    certificate_start: Callable[[], float | None] = lambda: None
 
     def collect(self) -> Iterator[Metric]:
         """Yield all metric families; called by the registry at each scrape."""
@@ -418,13 +419,8 @@ class StateMetrics(Struct, frozen=True, eq=False):
         yield _gauge("checks_waiting", "Nodes waiting to be probed.", stats.pending_probes)
         yield _gauge("table_bytes", "The size of the table when it was last served.", stats.table_bytes)
         yield _gauge("callers", "Clients currently connected.", stats.clients)
-        expiry = GaugeMetricFamily(
-            "gossipd_tls_certificate_expiry_timestamp_seconds",
-            "When this node's certificate expires, in Unix seconds.",
-        )
-        if (expires_at := self.certificate_expiry()) is not None:
-            expiry.add_metric([], expires_at)
-        yield expiry
+        yield _certificate_gauge("start", "became valid", self.certificate_start())
+        yield _certificate_gauge("expiry", "expires", self.certificate_expiry())
         yield _counter("callers_accepted", "Client connections accepted.", stats.accepted)
 
     def _process_metrics(self) -> Iterator[Metric]:
@@ -489,6 +485,12 @@ def _service_gauges(services: Sequence[ServiceCount]) -> Iterator[Metric]:
         known.add_metric([service.name], service.instances)
         healthy.add_metric([service.name], service.healthy)
     yield from (known, healthy)
+
+
+def _certificate_gauge(name: str, verb: str, at: float | None) -> GaugeMetricFamily:
+    """Return the gauge for one date of this node's certificate. Without TLS, it has no sample."""
+    description = f"When this node's certificate {verb}, in Unix seconds."
+    return GaugeMetricFamily(f"gossipd_tls_certificate_{name}_timestamp_seconds", description, value=at)
 
 
 def _problem_gauge(problems: Sequence[Problem]) -> GaugeMetricFamily:

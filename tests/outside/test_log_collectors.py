@@ -32,7 +32,9 @@ from tests.support.processes import HOST, free_ports, wait_until
 
 EVENTS = {event["id"]: event for event in sample_events()}
 # Elasticsearch can't have a tag or check `app` beside `app.a` until somebody chooses another type for them.
-TAGGED = {name: {"type": "flat_object"} for name in ("tags", "previous_tags", "failing", "starting")}
+TAGGED = {
+    name: {"type": "flat_object"} for name in ("tags", "previous_tags", "failing", "starting", "affects")
+}
 
 
 @pytest.fixture

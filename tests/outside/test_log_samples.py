@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 import subprocess
 from pathlib import Path
 
@@ -38,9 +40,10 @@ def test_no_sample_is_forgotten() -> None:
     }
 
 
-def run(*command: str | Path, text: str = "") -> None:
+def run(*command: str | Path, text: str = "") -> str:
     done = subprocess.run(command, input=text, capture_output=True, text=True, timeout=300, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
 
 
 @pytest.mark.parametrize("sample", CHECKS)
@@ -54,3 +57,25 @@ def test_the_program_accepts_its_sample(sample: str) -> None:
 def test_lokis_engine_parses_the_queries(sample: str) -> None:
     for query in LOKI_QUERIES[sample]().values():
         run(conda("loki-logcli", "logcli"), "fmt", text=query)
+
+
+# The two methods of Logstash's Event that the sample uses, for fields at the top level.
+LOGSTASH_EVENT = """
+require "json"
+event = JSON.parse(STDIN.read)
+def event.remove(field) = delete(field)
+def event.set(field, value) = store(field[/\\A\\[([^\\[\\]]+)\\]\\z/, 1] || raise(field), value)
+"""
+
+
+@pytest.mark.parametrize(
+    ("tags", "expected"),
+    [({"role": "web", "a.b[m]": "1"}, {"tags.role": "web", "tags.a.b(m)": "1"}), ({}, {})],
+)
+def test_the_logstash_filter_restores_a_members_tags(tags: dict[str, str], expected: dict[str, str]) -> None:
+    """Logstash wraps the object in a list when it renames `tags`; see `initFailTag` in its Event.java."""
+    (code,) = re.findall(r"code => '([^']*)'", (SAMPLES / "logstash.conf").read_text("utf-8"))
+    script = f"{LOGSTASH_EVENT}{code}\nputs JSON.generate(event)"
+    assert (
+        json.loads(run(conda("ruby", "ruby"), "-e", script, text=json.dumps({"_tags": [tags]}))) == expected
+    )

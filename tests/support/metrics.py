@@ -35,6 +35,7 @@ def make_state_metrics(
         lambda: dropped,
         lambda: shipping,
         lambda: 1.5e9,
+        certificate_start=lambda: 1.4e9,
         services=lambda: [ServiceCount("shop", 2, 1)],
     )
 

@@ -50,6 +50,7 @@ def _collect_families() -> Iterator[Metric]:
         is_ready=bool,
         lines_dropped=int,
         shipping=lambda: [thing],
+        certificate_start=float,
         certificate_expiry=float,
         problems=lambda: [thing],
         services=lambda: [thing],

@@ -267,6 +267,10 @@ class TlsPolicy:
 
     # This node's certificate.
 
+    def certificate_start(self) -> float:
+        """Return when this node's certificate became valid, as a Unix time."""
+        return self._identity.cert.not_before.timestamp()
+
     def certificate_expiry(self) -> float:
         """Return when this node's certificate expires, as a Unix time."""
         return self._identity.cert.not_after.timestamp()

@@ -101,6 +101,7 @@ def test_five_nodes_move_from_plain_text_to_required_tls_one_restart_at_a_time(t
         with urllib.request.urlopen(f"http://{HOST}:{http}/metrics", timeout=DEADLINE_S) as answer:
             found = parse_samples(answer.read().decode())
         assert found["gossipd_tls_certificate_expiry_timestamp_seconds"] > time.time()
+        assert found["gossipd_tls_certificate_start_timestamp_seconds"] <= time.time()
         all_run(nodes, "set gossip.interval_s 0.1")
         since = max(node.wait_event("setting_changed")[-1]["ts"] for node in nodes)
         wait_until(lambda: have_pulled(nodes, nodes, since), "a cluster that requires TLS")

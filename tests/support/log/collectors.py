@@ -186,6 +186,8 @@ def _value(schema: Mapping[str, Any], shape: Mapping[str, Any], turn: int, text:
             return [text, "b"][: turn % 3]
         case "object" if "enum" in shape["propertyNames"]:
             return {shape["propertyNames"]["enum"][turn]: turn}
+        case "object" if shape["additionalProperties"]["type"] == "array":
+            return {name: [value][: turn % 3] for name, value in _TAGS[turn % len(_TAGS)].items()}
         case "object":
             return _TAGS[turn % len(_TAGS)]
         case _:

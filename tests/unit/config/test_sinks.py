@@ -186,7 +186,7 @@ def test_the_manual_names_all_fields_whose_names_with_dots_elasticsearch_may_ref
     schema = json.loads((ROOT / "config" / "events.schema.json").read_text())["$defs"]
     fields = {name: field for event in schema.values() for name, field in event.get("properties", {}).items()}
     named_by_users = {
-        name for name, field in fields.items() if field.get("additionalProperties") == {"type": "string"}
+        name for name, field in fields.items() if field.get("propertyNames") == {"type": "string"}
     }
     (paragraph,) = re.findall(
         r"\*\*Tags and .*with dots.*", (ROOT / "docs" / "LOGGING.md").read_text("utf-8")
@@ -216,3 +216,10 @@ def test_display_names_are_redacted_and_distinct(tmp_path: Path) -> None:
 def test_a_level_in_the_wrong_place_gets_a_warning(sink: str, expected: str | None) -> None:
     warnings = find_setting_warnings(load_settings(sets=[f"log.sinks={sink}", SPOOL]))
     assert [each.split()[-1] for each in warnings] == ([expected] if expected else [])
+
+
+def test_no_sample_promises_more_than_its_collector_keeps() -> None:
+    """A TCP collector sends no acknowledgement, so the node cannot know that rsyslog failed to write."""
+    assert "disk is full" in (SAMPLES / "rsyslog.conf").read_text("utf-8")
+    for sample in SAMPLES.iterdir():
+        assert not re.search(r"log\.sinks.*(nothing is lost|no loss|lossless)", sample.read_text("utf-8"))

@@ -227,6 +227,7 @@ def test_scrape_reads_the_current_state() -> None:
         "table_bytes": 500,
         "callers": 6,
         "callers_accepted_total": 700,
+        "tls_certificate_start_timestamp_seconds": 1.4e9,
         "tls_certificate_expiry_timestamp_seconds": 1.5e9,
         "ready": 0,
         "crashed": 0,
