@@ -19,7 +19,7 @@ from gevent.event import Event
 from gossip.load import compare, ramp, report
 from gossip.load.measure import run_load
 from gossip.load.options import parse_options
-from gossip.load.report import LoadOptions
+from gossip.load.summary import LoadOptions
 from gossip.load.target import TargetError, find_listening_pid, spawn_node
 from gossip.util.progress import make_progress_callback
 from gossip.util.system import raise_open_files_limit
@@ -78,15 +78,16 @@ def _run_comparison(options: LoadOptions, interrupted: Event) -> _CommandResult:
     """Run `load --against` with a progress bar. Raise TargetError if a version cannot be started."""
     paint = make_progress_callback(compare.ROUNDS)
     paint(0, 0.0)
-    comparisons, errors = compare.compare_versions(
+    comparisons, errors, notes = compare.compare_versions(
         options, options.against, interrupted, lambda done: paint(done, 0.0)
     )
     paint(compare.ROUNDS, 0.0)
     return (
         1 if errors.baseline or errors.current else 0,
         compare.comparison_to_json(options.against, comparisons, errors)
-        | {"interrupted": interrupted.is_set()},
+        | {"interrupted": interrupted.is_set(), "notes": notes},
         [
+            *notes,
             *compare.format_comparison(options.against, comparisons),
             *compare.format_failures(options.against, errors),
         ],

@@ -37,8 +37,10 @@ from gossip.core.text import format_significant
 from gossip.core.wire.address import Address
 from gossip.load.clients import CLIENT_KINDS, PULLING_CLIENTS, LoadContext
 from gossip.load.measure import run_load
+from gossip.load.notes import find_notes
 from gossip.load.options import distribute_clients
-from gossip.load.report import LoadOptions, LoadSummary, errors_to_json, format_errors
+from gossip.load.report import errors_to_json, format_errors
+from gossip.load.summary import LoadOptions, LoadSummary
 from gossip.load.tally import BadReply
 from gossip.load.target import TargetError, spawn_node
 from gossip.load.usage import read_cpu_s, read_usage
@@ -101,14 +103,15 @@ class FailedPulls(NamedTuple):
 
 def compare_versions(
     options: LoadOptions, against: str, interrupted: Event, on_round_done: Callable[[int], None]
-) -> tuple[dict[str, MetricComparison], FailedPulls]:
-    """Load-test this version and `against` (a directory or a commit); return the metrics and the failures.
+) -> tuple[dict[str, MetricComparison], FailedPulls, list[str]]:
+    """Load-test this version and `against` (a directory or a commit); return metrics, failures and notes.
 
     `on_round_done` receives the number of finished rounds. After an interrupt, only finished rounds count.
     Metrics that could not be measured are omitted. Raise TargetError if a version cannot be found or started.
     """
     rounds: list[Sequence[dict[str, float]]] = []
     failures = FailedPulls(Counter(), Counter())
+    summaries: list[list[LoadSummary]] = []
     with checkout_version(against) as other:
         for number in range(ROUNDS):
             step = -1 if number % 2 else 1  # alternate which version runs first
@@ -116,6 +119,7 @@ def compare_versions(
             if interrupted.is_set():
                 break
             rounds.append([_metrics(summary, cost_us) for summary, cost_us in results])
+            summaries.append([summary for summary, _ in results])
             for counts, (summary, _) in zip(failures, results, strict=True):
                 counts.update(summary.failed_pulls)
             on_round_done(number + 1)
@@ -128,7 +132,23 @@ def compare_versions(
         ]
         if pairs:
             comparisons[name] = MetricComparison(*zip(*pairs, strict=True))
-    return comparisons, failures
+    return comparisons, failures, collect_notes(against, summaries)
+
+
+def collect_notes(against: str, rounds: Sequence[Sequence[LoadSummary]]) -> list[str]:
+    """Return one note per version and cause, from the last round with that cause, and how many had it.
+
+    Each round has the summaries of `against` and of this version.
+    """
+    lines = []
+    for index, where in enumerate((f"In {against}", "Here")):
+        found = [find_notes(each[index]) for each in rounds]
+        latest = {cause: note for notes in found for cause, note in notes.items()}
+        for cause, note in latest.items():
+            lines.append(
+                f"{where}, in {sum(cause in notes for notes in found)} of {len(rounds)} rounds: {note}"
+            )
+    return lines
 
 
 def _run_round(

@@ -5,8 +5,6 @@ from __future__ import annotations
 import math
 from collections import Counter
 
-_BITS = 10
-
 
 class Histogram:
     """Counts non-negative integers, with quantiles accurate to three significant digits.
@@ -14,9 +12,12 @@ class Histogram:
     Values below 2,048 are exact. Above that, each power of two is divided into 1,024 equal buckets, so no
     bucket is wider than 1/1,024 of its values. PyPI's `hdrhistogram` does the same in C; this class costs 0.3
     µs per value and avoids a compiled dependency.
+
+    With fewer `bits`, each power of two has 2**bits buckets, which saves memory.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, bits: int = 10) -> None:
+        self._bits = bits
         self._counts: Counter[int] = Counter()  # keyed by each bucket's upper bound
         self.count = self.total = self.max = 0
 
@@ -24,7 +25,7 @@ class Histogram:
         """Count a value. Raise ValueError if it is negative."""
         if value < 0:
             raise ValueError(f"expected a value from 0 up, found {value}")
-        shift = max(0, value.bit_length() - _BITS - 1)
+        shift = max(0, value.bit_length() - self._bits - 1)
         upper_bound = (((value >> shift) + 1) << shift) - 1
         # `+= 1` on a Counter takes a microsecond longer.
         self._counts[upper_bound] = self._counts.get(upper_bound, 0) + 1

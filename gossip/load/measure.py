@@ -6,9 +6,7 @@ import pickle
 import sys
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import replace
-from random import Random
 from time import monotonic
 
 import gevent
@@ -17,15 +15,15 @@ from gevent.event import Event
 
 from gossip.client.subprocesses import GOSSIPD_SCRIPT
 from gossip.core.wire.address import Address
-from gossip.load.clients import CLIENT_KINDS, PULLING_CLIENTS, LoadContext, pull_legacy_table
-from gossip.load.report import LoadOptions, LoadSummary, ServerUsage
-from gossip.load.tally import OVERLOADED, UNANSWERED, BadReply, Tally, error_reason
-from gossip.load.target import TargetError
+from gossip.load.clients import CLIENT_KINDS, PULLING_CLIENTS
+from gossip.load.preflight import run_preflight
+from gossip.load.summary import LoadOptions, LoadSummary, ServerUsage
+from gossip.load.tally import UNANSWERED, Tally
+from gossip.load.usage import read_listen_overflows, read_usage
 from gossip.load.worker import WorkerJob
 from gossip.util.progress import ProgressLine, format_progress_bar
 
 _PAINT_EVERY_S = 0.2
-_PREFLIGHT_WAIT_S = 1.0  # in a test with a duration
 _INTERRUPT_GRACE_S = 0.7  # how long to wait for the workers' final tallies after Ctrl-C
 
 
@@ -35,7 +33,12 @@ def run_load(options: LoadOptions, target: Address, pid: int | None, interrupted
     `pid` is the target's process, if known, for CPU and memory statistics. Raise TargetError if the target
     is unreachable.
     """
-    tallies = [_preflight(options, target, interrupted)]
+    baseline = run_preflight(options, target, interrupted)
+    overflows = read_listen_overflows()
+    tallies = [Tally()]
+    if interrupted.is_set() and baseline.pull_s is None:  # the preflight pull stands in for the test
+        tallies[0].count_start("honest")
+        tallies[0].count_error("honest", UNANSWERED)
     if not interrupted.is_set():
         jobs = _split_into_jobs(options, target, pid)
         tallies = [Tally() for _ in jobs]
@@ -64,40 +67,10 @@ def run_load(options: LoadOptions, target: Address, pid: int | None, interrupted
         worker_tallies=tallies,
         server=server,
         interrupted=interrupted.is_set(),
+        baseline=baseline,
+        listen_overflows=0 if server is None else read_listen_overflows() - overflows,
+        has_node_exited=server is not None and read_usage(pid) is None,
     )
-
-
-def _preflight(options: LoadOptions, target: Address, interrupted: Event) -> Tally:
-    """Make one uncounted pull. Raise TargetError if the target is unreachable or demands TLS.
-
-    An invalid reply or overload is left for the load test to report. So is a slow reply, if waiting for the
-    timeout would take longer than the test. The returned tally stands in for the test's if the user has
-    interrupted it; a pending pull counts as unanswered there.
-    """
-    load = LoadContext(target, options.timeout_s, Random(), options.credentials)
-
-    def pull() -> OSError | None:
-        """Return the pull's error if it makes the load test pointless, otherwise None."""
-        try:
-            with suppress(BadReply):
-                pull_legacy_table(load)
-        except OSError as error:
-            return None if error_reason(error) == OVERLOADED else error
-        return None
-
-    is_short = options.duration_s is not None and options.duration_s < options.timeout_s
-    has_pulls = any(kind in PULLING_CLIENTS for kind in options.clients)
-    first = gevent.spawn(pull)
-    with gevent.Timeout(_PREFLIGHT_WAIT_S if is_short and has_pulls else None, False):
-        gevent.wait([first, interrupted], count=1)
-    first.kill()
-    tally = Tally()
-    if isinstance(first.value, gevent.GreenletExit):
-        tally.count_start("honest")
-        tally.count_error("honest", UNANSWERED)
-    elif first.value is not None:
-        raise TargetError(f"{target} doesn't answer ({error_reason(first.value)})")
-    return tally
 
 
 def _split_into_jobs(options: LoadOptions, target: Address, pid: int | None) -> list[WorkerJob]:
@@ -134,9 +107,11 @@ def _run_workers(jobs: Sequence[WorkerJob], tallies: list[Tally], interrupted: E
         """Store each tally that worker `index` writes, until EOF."""
         while True:
             try:
-                tallies[index] = pickle.load(processes[index].stdout)
+                latest = pickle.load(processes[index].stdout)
             except EOFError:
                 return
+            latest.seconds = tallies[index].seconds | latest.seconds  # a worker forgets past seconds
+            tallies[index] = latest
 
     for process, job in zip(processes, jobs, strict=True):
         process.stdin.write(pickle.dumps(job))

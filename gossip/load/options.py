@@ -17,7 +17,7 @@ from gossip.config.setting_types import parse_seconds
 from gossip.control.sockets import SocketError, find_node_address
 from gossip.core.wire.address import Address, AddressError, parse_user_address
 from gossip.load.clients import CLIENT_KINDS, MISBEHAVING_CLIENTS, PULLING_CLIENTS, ClientCredentials
-from gossip.load.report import MS_PER_UNIT, Expectation, LoadOptions
+from gossip.load.summary import MS_PER_UNIT, Expectation, LoadOptions
 
 _DEFAULT_PULLS = 100_000
 _DEFAULT_MEMBERS = 250
@@ -138,7 +138,8 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
     if not 0 <= args.warmup_s < float("inf"):
         raise ValueError(f"--warmup-s: expected a number from 0 up, found {args.warmup_s}")
     pulls = args.pulls if args.pulls is not None or args.duration_s is not None else _DEFAULT_PULLS
-    clients = distribute_clients(parse_mix(args.mix), args.clients)
+    mix = parse_mix(args.mix)
+    clients = distribute_clients(mix, args.clients)
     needs_pulls = args.against or args.ramp
     if (pulls is not None or needs_pulls) and not any(kind in clients for kind in PULLING_CLIENTS):
         other = "" if needs_pulls else ", or give --duration-s"
@@ -148,6 +149,7 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
     own_settings = [f"tls.secret={json.dumps(secret)}"] if secret and target is None else []
     return LoadOptions(
         target=target,
+        mix=mix,
         clients=clients,
         pulls=pulls,
         duration_s=args.duration_s,

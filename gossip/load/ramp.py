@@ -9,11 +9,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from math import log, sqrt
+from math import ceil, floor, log10, sqrt
 from typing import Final, NamedTuple
 
 from gossip.core.text import format_significant
-from gossip.load.report import Expectation, LoadOptions, LoadSummary, Verdict, errors_to_json, format_errors
+from gossip.load.notes import find_notes
+from gossip.load.report import errors_to_json, format_errors, timeline_to_json
+from gossip.load.summary import Expectation, LoadOptions, LoadSummary, Verdict
 from gossip.load.target import TargetError
 
 _FIRST_RATE = 100.0
@@ -22,7 +24,7 @@ _WARMUP_S = 0.2
 _GROWTH: Final = 1.5
 _SUSTAINED_SHARE: Final = 0.95  # a rate is sustained if this share of the scheduled pulls is answered
 _BISECTION_STEPS: Final = 2  # steps between the last sustained rate and the first failed one
-_BAR_WIDTH: Final = 40
+_BAR_WIDTH: Final = 30
 
 
 class RampStep(NamedTuple):
@@ -64,6 +66,8 @@ class RampStep(NamedTuple):
             "errors": errors_to_json(self.summary.total.errors),
             "never_started": self.summary.total.missed,
             "outcomes": self.summary.outcomes._asdict(),
+            "per_second": timeline_to_json(self.summary),
+            "notes": list(find_notes(self.summary).values()),
         }
 
 
@@ -79,6 +83,19 @@ class Ramp(NamedTuple):
     def max_sustained_rate(self) -> float:
         """The highest sustained rate, or 0 if there is none."""
         return max((step.rate for step in self.steps if step.is_sustained), default=0.0)
+
+    @property
+    def first_missed(self) -> RampStep | None:
+        """The step with the lowest rate that was not sustained."""
+        return next((step for step in self.steps if not step.is_sustained), None)
+
+    @property
+    def notes(self) -> list[str]:
+        """The notes of the step that ended the ramp, or else of the highest step."""
+        if not self.steps:
+            return []
+        step = self.first_missed or self.steps[-1]
+        return [f"At {step.rate:,.0f} pulls/s: {note}" for note in find_notes(step.summary).values()]
 
     @property
     def verdicts(self) -> list[Verdict]:
@@ -115,6 +132,7 @@ class Ramp(NamedTuple):
             "expected": [each.to_json() for each in self.verdicts],
             "error": self.error or None,
             "interrupted": self.is_interrupted,
+            "notes": self.notes,
         }
 
 
@@ -151,31 +169,59 @@ def run_ramp(options: LoadOptions, run: Callable[[LoadOptions], LoadSummary]) ->
 
 
 def format_ramp(ramp: Ramp) -> list[str]:
-    """Return the verdicts, a table of the steps with a logarithmic bar chart of p99, and the conclusion."""
+    """Return the verdicts, a table of the steps with a bar chart of p99, the notes and the conclusion."""
     if not ramp.steps:
         return ["interrupted before there was anything to show"]
     lines = [each.format() for each in ramp.verdicts]
-    lines.append(f"{'due/s':>9} {'answered/s':>11} {'failed':>7} {'p50 ms':>8} {'p99 ms':>8}")
+    header = f"{'due/s':>9} {'answered/s':>11} {'failed':>7} {'p50 ms':>8} {'p99 ms':>8}"
     p99s = [p99 for step in ramp.steps if (p99 := step.latency_ms(0.99))]
-    least = min(p99s, default=1.0)
-    scale = _BAR_WIDTH / max(1.0, log(max(p99s, default=1.0) / least))
+    scale = _LogScale.covering(p99s) if p99s else None
+    lines.append(f"{header} p99 ms, on a logarithmic scale" if scale else header)
     for step in ramp.steps:
         latencies = f"{'-':>8} {'-':>8}"
-        if p99 := step.latency_ms(0.99):
-            bar = "█" * (1 + round(scale * log(p99 / least)))
+        if scale and (p99 := step.latency_ms(0.99)):
+            bar = "█" * (1 + scale.column_of(p99))
             latencies = f"{format_significant(step.latency_ms(0.5)):>8} {format_significant(p99):>8} {bar}"
         lines.append(
             f"{step.rate:9,.0f} {step.summary.pulls_per_s:11,.0f} {step.summary.failed:7,} {latencies}"
         )
+    if scale:
+        lines += [f"{'':{len(header)}} {line}" for line in scale.format_axis()]
     if errors := sum((step.summary.total.errors for step in ramp.steps), Counter[tuple[str, str]]()):
         lines.append(f"errors: {format_errors(errors)}")
-    return [*lines, _conclusion(ramp)]
+    return [*lines, *ramp.notes, _conclusion(ramp)]
+
+
+class _LogScale(NamedTuple):
+    """A logarithmic axis from 10**`low` to 10**`high`."""
+
+    low: int
+    high: int
+
+    @classmethod
+    def covering(cls, values: Sequence[float]) -> _LogScale:
+        """Return the shortest axis of whole decades that includes these positive values."""
+        low = floor(log10(min(values)))
+        return cls(low, max(low + 1, ceil(log10(max(values)))))
+
+    def column_of(self, value: float) -> int:
+        return round(_BAR_WIDTH * (log10(value) - self.low) / (self.high - self.low))
+
+    def format_axis(self) -> tuple[str, str]:
+        """Return a line with a tick at each decade, and a line with the labels that have room."""
+        ticks = labels = ""
+        for value in (10.0**exponent for exponent in range(self.low, self.high + 1)):
+            column = self.column_of(value)
+            ticks = ticks.ljust(column, "-") + "+"
+            if not labels or len(labels) < column:
+                labels = labels.ljust(column) + format_significant(value)
+        return ticks, labels
 
 
 def _conclusion(ramp: Ramp) -> str:
     """Return the sentence that states the highest sustained rate, and what kept it from being higher."""
     sustained = f"{ramp.max_sustained_rate:,.0f} pulls/s"
-    first_missed = next((step for step in ramp.steps if not step.is_sustained), None)
+    first_missed = ramp.first_missed
     if ramp.error:
         return f"The node kept up with {sustained}, and then stopped answering."
     if ramp.is_interrupted or first_missed is None:
@@ -184,6 +230,8 @@ def _conclusion(ramp: Ramp) -> str:
         before = f" None failed at {sustained}." if ramp.max_sustained_rate else ""
         return f"Pulls failed at {first_missed.rate:,.0f} pulls/s.{before}"
     if first_missed.summary.was_bottleneck:
+        if not ramp.max_sustained_rate:
+            return f"The clients could not reach {first_missed.rate:,.0f} pulls/s; the node may be faster."
         return f"The clients could not exceed {sustained}; the node may be faster."
     within = " within the limits" if any(limit.metric != "rate" for limit in ramp.expected) else ""
     if not ramp.max_sustained_rate:

@@ -1,4 +1,4 @@
-"""Read the CPU time, memory and scheduling delay of a process. Linux only."""
+"""Read the CPU time, memory and scheduling delay of a process, and a counter of TCP. Linux only."""
 
 from __future__ import annotations
 
@@ -21,6 +21,8 @@ def read_usage(pid: int | None) -> ProcessUsage | None:
     """Return a process's resource usage, or None if `pid` is None, has exited or /proc is unavailable."""
     try:
         pages = int(Path(f"/proc/{pid}/statm").read_text("utf-8").split()[1])
+        if not pages:  # it has exited, but its parent has not waited for it yet
+            return None
         return ProcessUsage(
             read_cpu_s(pid or 0), pages * os.sysconf("SC_PAGE_SIZE"), read_run_queue_wait_s(pid)
         )
@@ -44,3 +46,12 @@ def read_run_queue_wait_s(pid: int | None) -> float:
         for thread in Path(f"/proc/{pid}/task").iterdir():
             waited += int((thread / "schedstat").read_text("utf-8").split()[1])
     return waited / 1e9
+
+
+def read_listen_overflows() -> int:
+    """Return how many connection attempts full listen queues have dropped on this host; 0 if unknown."""
+    with suppress(OSError, KeyError, ValueError):
+        lines = Path("/proc/net/netstat").read_text("utf-8").splitlines()
+        names, values = (line.split() for line in lines if line.startswith("TcpExt:"))
+        return int(dict(zip(names, values, strict=True))["ListenOverflows"])
+    return 0

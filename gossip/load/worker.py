@@ -10,19 +10,21 @@ import gc
 import os
 import pickle
 import sys
-from collections.abc import Callable, Iterable
-from functools import partial
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from itertools import islice
 from math import ceil, inf
 from random import Random
 from time import monotonic, process_time
 from typing import NamedTuple
 
 import gevent
-from gevent import Greenlet, GreenletExit, socket
+from gevent import GreenletExit, socket
 
 from gossip.core.wire.address import Address
 from gossip.load.clients import MISBEHAVING_CLIENTS, PULLING_CLIENTS, LoadContext
-from gossip.load.report import LoadOptions
+from gossip.load.stalls import StallMonitor
+from gossip.load.summary import LoadOptions
 from gossip.load.tally import ERROR_PAUSE_S, UNANSWERED, BadReply, Tally, error_reason
 from gossip.load.usage import read_run_queue_wait_s, read_usage
 
@@ -88,14 +90,37 @@ class PullSchedule:
         return max(0, int(min(due, self._pulls)))
 
 
+def interleave_kinds(weights: Mapping[str, int]) -> Iterator[str]:
+    """Yield kinds endlessly, so that every stretch has their shares (smooth weighted round robin)."""
+    total = sum(weights.values())
+    credits = dict.fromkeys(weights, 0)
+    while True:
+        for kind, weight in weights.items():
+            credits[kind] += weight
+        chosen = max(credits, key=credits.__getitem__)
+        credits[chosen] -= total
+        yield chosen
+
+
 class Worker:
-    """The clients of one process. Misbehaving clients start on construction, pulling clients in `run`."""
+    """The clients of one process. Misbehaving clients start on construction, pulling clients in `run`.
+
+    A pulling client has no kind of its own. Each pull gets the next kind of the mix when it starts.
+    """
 
     def __init__(self, job: WorkerJob) -> None:
         self._options = job.options
         self.load = LoadContext(job.target, self._options.timeout_s, Random(), self._options.credentials)
         self._stopped = gevent.spawn(socket.wait_read, sys.stdin.fileno())  # finishes at EOF
-        self._misbehaving = self._start(MISBEHAVING_CLIENTS, self._misbehave)
+        self._pid = job.pid
+        weights = {kind: weight for kind, weight in self._options.mix.items() if kind in PULLING_CLIENTS}
+        # Each worker starts at another kind, in case each makes only a few pulls.
+        self._kinds = islice(interleave_kinds(weights), job.shard[0], None)
+        self._clients = list(Counter(self._options.clients).elements())
+        self._misbehaving = [
+            gevent.spawn(self._misbehave, kind) for kind in self._clients if kind in MISBEHAVING_CLIENTS
+        ]
+        self._lag_when_on_time_s = 0.0  # the monitor's total when a pull last started on time
 
     def run(self, schedule: PullSchedule) -> None:
         """Run the pulling clients until `schedule` is exhausted or standard input closes.
@@ -103,21 +128,24 @@ class Worker:
         After the duration, pending pulls get `_GRACE_S` to finish, and are then abandoned. Without pulling
         clients, only wait for the duration. Re-raise any unexpected exception of a client.
         """
-        pullers = self._start(PULLING_CLIENTS, partial(self._pull_repeatedly, schedule))
+        monitor = StallMonitor(self.load, self._pid)
+        monitoring = gevent.spawn(monitor.run)
+        self._lag_when_on_time_s = 0.0
+        pullers = [
+            gevent.spawn(self._pull_repeatedly, schedule, monitor)
+            for kind in self._clients
+            if kind in PULLING_CLIENTS
+        ]
         done = gevent.spawn(gevent.joinall, pullers, raise_error=True)
         if not pullers:
             done = gevent.spawn(self._stopped.join, schedule.remaining_s(monotonic()))
         if not gevent.wait([done, self._stopped], schedule.remaining_s(monotonic()), count=1):
             gevent.wait([done, self._stopped], _GRACE_S, count=1)
+        monitoring.kill()
         gevent.killall(pullers)
-        for client in (done, *self._misbehaving):
+        for client in (done, monitoring, *self._misbehaving):
             if client.exception is not None:  # a bug in the load tester, which invalidates the results
                 raise client.exception
-
-    def _start(self, kinds: Iterable[str], run_client: Callable[[str], None]) -> list[Greenlet]:
-        """Spawn the job's number of clients for each of `kinds`, and return their greenlets."""
-        clients = self._options.clients
-        return [gevent.spawn(run_client, kind) for kind in kinds for _ in range(clients.get(kind, 0))]
 
     def _misbehave(self, kind: str) -> None:
         """Run one misbehaving client for as long as the process lives."""
@@ -130,12 +158,14 @@ class Worker:
                 tally.errors[kind, error_reason(error)] += 1
                 gevent.sleep(ERROR_PAUSE_S)
 
-    def _pull_repeatedly(self, schedule: PullSchedule, kind: str) -> None:
+    def _pull_repeatedly(self, schedule: PullSchedule, monitor: StallMonitor) -> None:
         """Run one pulling client until `schedule` is exhausted."""
+        is_first = True
         while (due := schedule.take_next(monotonic())) is not None:
             if self._options.rate is not None:
-                due = self._wait_until_due(due)
-            if not self._pull(kind, due):
+                due = self._wait_until_due(due, monitor, is_first=is_first)
+            is_first = False
+            if not self._pull(next(self._kinds), due):
                 gevent.sleep(ERROR_PAUSE_S)
 
     def _pull(self, kind: str, due: float) -> bool:
@@ -146,33 +176,35 @@ class Worker:
         try:
             PULLING_CLIENTS[kind](self.load)
         except (OSError, BadReply) as error:
-            tally.count_error(kind, error_reason(error))
+            tally.count_error(kind, error_reason(error), monotonic())
             return False
         except GreenletExit:
             if is_hanging(monotonic() - due, tally):
-                tally.count_error(kind, UNANSWERED)
+                tally.count_error(kind, UNANSWERED, monotonic())
             raise
         finally:
             ended = monotonic()
             tally.busy_s += ended - began
-        tally.count_answer(kind, ended - due)
+        tally.count_answer(kind, ended - due, ended)
         return True
 
-    def _wait_until_due(self, due: float) -> float:
+    def _wait_until_due(self, due: float, monitor: StallMonitor, *, is_first: bool) -> float:
         """Sleep until a pull is due, and return the time from which its latency counts.
 
         A start up to `_LATE_S` late is not charged to the target, because system timers fire up to a
-        millisecond late. A later start counts from `due`, and is tallied as the generator's delay or as a
-        lack of free clients.
+        millisecond late. A later start counts from `due`. It is the generator's delay if the client was free,
+        as it is before its first pull, or if the worker's own lag explains most of the backlog.
         """
         late_s = monotonic() - due
         was_free = late_s < 0
         if was_free:
             gevent.sleep(-late_s)
             late_s = monotonic() - due
+        lag_s = monitor.lag_s(due + late_s)
         if late_s <= _LATE_S:
+            self._lag_when_on_time_s = lag_s
             return due + max(0.0, late_s)
-        if was_free:
+        if was_free or is_first or lag_s - self._lag_when_on_time_s > late_s / 2:
             self.load.tally.generator_late += 1
         else:
             self.load.tally.clients_busy += 1
@@ -191,14 +223,15 @@ def is_hanging(waited_s: float, tally: Tally) -> bool:
 class _Reporter:
     """Completes a worker's tally with the time and resources used since construction, and writes it.
 
-    Every written tally can serve as the final one, in case the worker is killed.
+    Every written tally can serve as the final one, in case the worker is killed. Past seconds are left out
+    once written, so that a report does not grow with the length of the test.
     """
 
     def __init__(self, tally: Tally, schedule: PullSchedule, job: WorkerJob) -> None:
         self._tally = tally
         self._schedule = schedule
         self._job = job
-        self._began = monotonic()
+        tally.began = monotonic()
         self._cpu_s = process_time()
         self._wait_s = read_run_queue_wait_s(os.getpid())
         self._first_usage = read_usage(job.pid)
@@ -210,24 +243,18 @@ class _Reporter:
         if any(kind in PULLING_CLIENTS for kind in self._job.options.clients):
             started = sum(tally.connections[kind] for kind in PULLING_CLIENTS)
             tally.missed = max(0, self._schedule.count_due(now) - started)
-        tally.elapsed_s = now - self._began
+        tally.elapsed_s = now - tally.began
         tally.cpu_s = process_time() - self._cpu_s
         tally.wait_s = read_run_queue_wait_s(os.getpid()) - self._wait_s
         if self._first_usage is not None and (usage := read_usage(self._job.pid)) is not None:
             tally.usage = (self._first_usage, usage)
         _write_tally(tally)
+        for number in [number for number in tally.seconds if number < int(tally.elapsed_s)]:
+            del tally.seconds[number]
 
     def report_periodically(self) -> None:
-        """Report at short intervals until killed, and track the longest stall of the target."""
-        tally = self._tally
-        pulls = 0
-        answered_at = monotonic()
+        """Report at short intervals until killed."""
         while True:
-            now = monotonic()
-            if tally.pulls > pulls or not tally.unfinished:
-                pulls = tally.pulls
-                answered_at = now
-            tally.longest_stall_s = max(tally.longest_stall_s, now - answered_at)
             self.report()
             gevent.sleep(_REPORT_EVERY_S)
 

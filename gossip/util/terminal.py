@@ -24,7 +24,7 @@ _ASCII_SUBSTITUTES: Final = {
     "’": "'",
     "“": '"',
     "”": '"',
-    "█": "#",
+    **dict(zip("▁▂▃▄▅▆▇█", "__--==##", strict=True)),
     "░": ".",
 }
 _to_utf16: Final = codecs.getencoder("utf-16-be")  # load the codec now; it may be needed much later

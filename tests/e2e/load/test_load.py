@@ -254,12 +254,13 @@ def test_only_clients_with_the_secret_can_pull_from_a_secured_node(tmp_path: Pat
         status, report = run_load(*few, "--secret", str(secret))
         assert "PRIVATE KEY" not in json.dumps(report)
         assert (status, report["pulls"], report["errors"]) == (0, 12, {})
+        remedy = "give its cluster's secret with --secret FILE"
         status, out, err = end_load(start_load(*few, "--secret", str(other)))
         assert (status, out) == (1, "")
-        assert err == f"gossipd: {node.address} doesn't answer (tls_other_secret)\n"
-        status, out, err = end_load(start_load(*few))
+        assert err == f"gossipd: {node.address} doesn't answer (tls_other_secret): {remedy}\n"
+        status, out, err = end_load(start_load(node.address, "--duration-s", "100ms"))
         assert (status, out) == (1, "")
-        assert err == f"gossipd: {node.address} doesn't answer (tls_required)\n"
+        assert err == f"gossipd: {node.address} doesn't answer (tls_required): it requires TLS, so {remedy}\n"
 
 
 def test_a_table_of_several_tls_records_is_read_to_its_end(tmp_path: Path) -> None:
@@ -303,6 +304,21 @@ def test_an_open_loop_does_not_hide_a_stall() -> None:
     assert report["elapsed_s"] >= 0.99
 
 
+def test_a_pause_of_the_node_is_named_and_visible_in_its_second() -> None:
+    def answer(nth: int) -> bytes:
+        if nth == 20:
+            time.sleep(3.0)
+        return TABLE
+
+    with closing(FakeNode(answer)) as node:
+        status, report = run_load(node.address, "--rate", "50", "--pulls", "200", "--processes", "2")
+    seconds = report["per_second"]
+    assert (status, sum(each["pulls"] for each in seconds)) == (0, 200)
+    assert any(each["pulls"] == 0 and each["latency_ms"] is None for each in seconds)
+    assert max(each["latency_ms"]["max"] for each in seconds if each["pulls"]) == report["latency_ms"]["max"]
+    assert any(note.startswith("The node stalled for") for note in report["notes"])
+
+
 def test_a_target_that_hangs_does_not_prolong_the_test() -> None:
     with peers.FakePeer(lambda _, peer: peer.hold()) as node:  # not even the preflight pull is answered
         times = ("--duration-s", "500ms", "--timeout-s", "10min", "--rate", "1000")
@@ -312,12 +328,12 @@ def test_a_target_that_hangs_does_not_prolong_the_test() -> None:
 
 
 def test_every_pull_that_was_due_has_one_outcome() -> None:
-    numbers = itertools.count()  # the preflight pull is number 0
+    is_preflight = iter([True])
+    numbers = itertools.count(1)
 
     def behave(conn: socket.socket, peer: peers.FakePeer) -> None:
-        number = next(numbers)
-        if number:
-            conn.recv(100)
+        # A canary sends nothing, so it gets no number.
+        number = 0 if next(is_preflight, False) or not conn.recv(100) else next(numbers)
         if number == 1:
             peers.reset(conn)
         else:
@@ -379,7 +395,7 @@ def test_hanging_pulls_count_as_errors_after_an_interrupt() -> None:
         long = ("--duration-s", "600", "--timeout-s", "600")
         load = start_load(str(node.address), "--clients", "5", *long, "--json")
         try:
-            wait_until(lambda: len(hanging) == 5 or load.poll() is not None, "all to hang")
+            wait_until(lambda: len(hanging) >= 5 or load.poll() is not None, "all to hang")
             time.sleep(1.1)  # only pulls pending for over a second count as errors
             load.send_signal(signal.SIGINT)
         finally:

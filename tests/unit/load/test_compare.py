@@ -59,7 +59,7 @@ def test_a_slower_listener_is_detected_by_its_cpu_time(
         ["--against", str(tmp_path), *few, "--mix", ",".join(f"{kind}=1" for kind in CLIENT_KINDS)]
     )
     done: list[int] = []
-    found, failures = compare.compare_versions(options, options.against, Event(), done.append)
+    found, failures, _ = compare.compare_versions(options, options.against, Event(), done.append)
     assert done == [1]
     assert compare.format_failures("before", failures) == []
     failures.baseline["ask", "reset"] += 2

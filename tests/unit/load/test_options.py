@@ -10,7 +10,8 @@ from hypothesis import strategies as st
 
 from gossip.load.clients import CLIENT_KINDS
 from gossip.load.options import distribute_clients, parse_mix, parse_options
-from gossip.load.report import LoadSummary, ServerUsage, format_summary, summary_to_json
+from gossip.load.report import format_summary, summary_to_json
+from gossip.load.summary import LoadSummary, ServerUsage
 from gossip.load.tally import Tally
 from tests.support.config_helpers import refused_in_one_line
 
@@ -102,13 +103,8 @@ def test_a_generator_bottleneck_is_reported_first(result: LoadSummary, message: 
     assert result.was_bottleneck
     assert format_summary(result)[0].startswith(message)
     for unhindered in (summary(), summary(cpu_s=1.8, is_node_busy=True)):
-        assert (unhindered.was_bottleneck, unhindered.notes) == (False, [])
-
-
-def test_a_closed_loop_warns_about_a_hidden_stall() -> None:
-    assert "The node stalled for 2.0 s" in summary(longest_stall_s=2.0).notes[0]
-    assert "with --rate 25 they do" in summary(longest_stall_s=2.0).notes[0]
-    assert summary("--rate", "50", longest_stall_s=2.0).notes == []
+        assert not unhindered.was_bottleneck
+        assert "clients" not in str(summary_to_json(unhindered)["notes"])
 
 
 @pytest.mark.parametrize(

@@ -1,10 +1,12 @@
 """`load --ramp` finds the highest sustained rate, and reports failures as a single load test does."""
 
+from dataclasses import replace
+
 import pytest
 
 from gossip.load.options import parse_options
 from gossip.load.ramp import format_ramp, run_ramp
-from gossip.load.report import LoadSummary
+from gossip.load.summary import LoadSummary
 from gossip.load.tally import Tally
 from gossip.load.target import TargetError
 
@@ -37,7 +39,11 @@ def test_the_rate_rises_until_the_node_no_longer_keeps_up():
     assert ramp.exit_status == 0
     lines = format_ramp(ramp)
     assert lines[-1] == f"The node keeps up with {ramp.max_sustained_rate:,.0f} pulls/s."
-    assert lines[1].endswith(" 1 █") and lines[-2].endswith("█" * 40)
+    assert lines[0].endswith("p99 ms, on a logarithmic scale")
+    *_, slowest, ticks, labels, _ = lines
+    assert labels.split() == ["1", "10", "100", "1,000", "10,000"]
+    assert (len(lines[1]), len(slowest)) == (labels.index("1") + 1, labels.index("1,000") + 2)
+    assert [ticks[labels.index(label)] for label in labels.split()] == ["+"] * 5
     assert "e+" not in "".join(lines)
 
 
@@ -111,3 +117,22 @@ def test_a_distant_node_keeps_up_although_its_last_reply_ends_each_step_late():
         return LoadSummary("x", options, [tally], None, False)
 
     assert 900 < ramp_of(distant).max_sustained_rate < 1060
+
+
+@pytest.mark.parametrize(
+    ("flaw", "note"),
+    [
+        ({"longest_pause_s": 0.4}, "The load generator itself stalled for 0.4 s."),
+        ({"clients_busy": 20, "busy_s": 0.011}, "so this rate needs more --clients"),
+    ],
+)
+def test_a_ramp_does_not_blame_the_node_for_a_limit_of_the_clients(flaw, note):
+    def run(options):
+        summary = node(20)(options)
+        return replace(summary, worker_tallies=[replace(summary.worker_tallies[0], **flaw)])
+
+    ramp = ramp_of(run)
+    *_, cause, conclusion = format_ramp(ramp)
+    assert cause.startswith("At 100 pulls/s: ") and note in cause
+    assert conclusion == "The clients could not reach 100 pulls/s; the node may be faster."
+    assert ramp.to_json()["notes"] == [cause]

@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from gossip.load.options import parse_options
-from gossip.load.report import LoadSummary, format_summary, summary_to_json
+from gossip.load.report import format_summary, summary_to_json
+from gossip.load.summary import LoadSummary
 from gossip.load.tally import Tally
 
 
@@ -54,8 +55,3 @@ def test_the_report_states_each_outcome_and_the_concurrency():
     assert "concurrency  mean 2.5, at most 7 pulls in progress at once" in lines
     assert any(line.startswith("The node was overloaded") for line in lines)
     assert summary_to_json(summary)["concurrency"] == {"mean": 2.5, "max": 7}
-
-
-def test_a_latency_that_may_be_the_wait_for_a_client_hello_is_explained():
-    (note,) = summary_of(latency_s=0.201).notes
-    assert "tls.hello_wait_s" in note

@@ -2,19 +2,23 @@
 
 import os
 import sys
-from itertools import count
+from collections import Counter
+from itertools import count, islice
 from time import monotonic
 
 import gevent
 import pytest
 from gevent.event import Event
+from gevent.monkey import get_original
 
 from gossip.load import worker
-from gossip.load.clients import PULLING_CLIENTS
+from gossip.load.clients import PULLING_CLIENTS, LoadContext
 from gossip.load.options import parse_options
 from gossip.load.tally import BadReply, Tally
-from gossip.load.worker import PullSchedule, Worker, WorkerJob, is_hanging
+from gossip.load.worker import PullSchedule, Worker, WorkerJob, interleave_kinds, is_hanging
 from tests.support.peers import until
+
+block = get_original("time", "sleep")  # stops the whole event loop
 
 
 def test_a_backlog_does_not_start_after_the_duration_but_was_due():
@@ -70,3 +74,51 @@ def test_the_counts_add_up_during_a_run_and_after_an_interrupt(monkeypatch):
         run.get()
     assert (tally.connections.total(), tally.pulls, tally.errors.total(), tally.unfinished) == (30, 24, 3, 3)
     assert tally.peak_concurrency == 3
+
+
+@pytest.mark.parametrize(
+    "weights", [{"honest": 50, "ask": 25, "pull": 25}, {"honest": 1, "ask": 90, "pull": 9}]
+)
+def test_every_stretch_of_pulls_has_the_shares_of_the_mix(weights):
+    kinds = list(islice(interleave_kinds(weights), 300))
+    for length in (4, 10, 100):
+        for start in range(200):
+            found = Counter(kinds[start : start + length])
+            assert all(abs(found[kind] - length * weight / 100) < 2 for kind, weight in weights.items())
+
+
+@pytest.fixture
+def run_worker(monkeypatch):
+    """Return a function that runs a worker in this process, and returns its tally."""
+    reading, writing = os.pipe()
+    monkeypatch.setattr(LoadContext, "exchange", lambda *_: b"")  # a canary's pull
+
+    def run(*args, shard=(0, 1)):
+        options = parse_options(["127.0.0.1:5001", *args])
+        running = Worker(WorkerJob(options, options.target, shard, None))
+        running.run(PullSchedule(monotonic(), options.pulls, None, options.rate))
+        return running.load.tally
+
+    with open(reading) as stdin, open(writing, "w") as parent:
+        monkeypatch.setattr(sys, "stdin", stdin)
+        yield run
+        parent.close()
+        gevent.idle()  # the workers stop watching standard input
+
+
+@pytest.mark.parametrize("args", [("--rate", "1000"), (), ("--clients", "3")], ids=str)
+def test_a_short_test_sends_every_kind_in_its_share(args, run_worker, monkeypatch):
+    for kind in PULLING_CLIENTS:
+        monkeypatch.setitem(PULLING_CLIENTS, kind, lambda _: gevent.sleep(0))
+    mix = ("--mix", "honest=8,ask=1,pull=1", *args)
+    assert run_worker(*mix, "--pulls", "20").connections == {"honest": 16, "ask": 2, "pull": 2}
+    one_each = [run_worker(*mix, "--pulls", "1", shard=(index, 10)).connections for index in range(10)]
+    assert sum(one_each, Counter()) == {"honest": 8, "ask": 1, "pull": 1}
+
+
+def test_a_backlog_after_a_pause_of_the_worker_is_not_the_nodes(run_worker, monkeypatch):
+    pauses_s = iter([0.0, 0.4])
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", lambda _: block(next(pauses_s, 0.0)))
+    tally = run_worker("--clients", "2", "--rate", "100", "--pulls", "30")
+    assert tally.generator_late >= 25
+    assert tally.longest_pause_s > 0.3
