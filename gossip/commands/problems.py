@@ -21,10 +21,12 @@ from gossip.core.views.models import MemberView, filter_former_members
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.presentation import member_text, outage_text
 from gossip.presentation.outage import HostProblem, Outage, OutageKind, detect_outages, group_outages
+from gossip.util.program import operator_command
 from gossip.util.slices import in_slices
 
 _NAME_CONFLICTS_MAX: Final = 10
-_CHECK_REMEDY: Final = f"repair the service or its check; {quote_command('checks')} on the host reruns it"
+# These remedies are templates for `_format_remedy`, because the program's name is not known at import time.
+_CHECK_REMEDY: Final = "repair the service or its check; `{program} checks` on the host reruns it"
 _OUTAGES: Final[Mapping[OutageKind, tuple[ProblemKind, str]]] = {
     "dead": ("member_dead", "check the host, its network and its gossipd"),
     "stopped": ("member_dead", "look in the host's log for the cause, and start gossipd"),
@@ -40,8 +42,8 @@ _CONDITIONS: Final[Mapping[str, tuple[ProblemKind, str]]] = {
     "out of reach": ("member_unreachable", "look for a firewall or a broken link between the hosts"),
     "distrusted": ("member_distrusted", "check the host's clock, and which program runs at its address"),
     "starting": ("member_starting", "wait until the health checks pass"),
-    "drained": ("member_drained", f"when the work is done, run {quote_command('undrain')} on the host"),
-    "blocked": ("member_blocked", f"to admit it again, run {quote_command('unblock ADDRESS')}"),
+    "drained": ("member_drained", "when the work is done, run `{program} undrain` on the host"),
+    "blocked": ("member_blocked", "to admit it again, run `{program} unblock ADDRESS`"),
 }
 
 
@@ -84,16 +86,17 @@ def find_host_problems(state: ClusterState) -> list[Problem]:
     """Return one problem per outage, in their order, and then the other problems of hosts. May yield."""
     own = next(view for view in state.members if view.is_own)
     found = [_describe_outage(each, own) for each in state.outages]
+    check_remedy = _format_remedy(_CHECK_REMEDY)
     if unnamed := outage_text.count_unnamed_checks(state.outages):
         kind: ProblemKind = "check_failing" if own.more_failing else "member_unhealthy"
         summary = outage_text.format_more_services(unnamed)
-        found.append(Problem(kind, "error", "", summary, "", _CHECK_REMEDY, since=int(state.wall)))
+        found.append(Problem(kind, "error", "", summary, "", check_remedy, since=int(state.wall)))
     covered = {each.subject for each in found if each.kind == "check_failing"}
     found += [each for each in _find_own_checks(own, state.wall) if each.subject not in covered]
     if own.more_failing and not any(each.kind == "check_failing" for each in found):
         summary = f"{format_count(own.more_failing, 'health check fails', 'health checks fail')} on this host"
         detail = "their names do not fit in its record"
-        found.append(Problem("check_failing", "error", "", summary, detail, _CHECK_REMEDY, own.ill_since))
+        found.append(Problem("check_failing", "error", "", summary, detail, check_remedy, own.ill_since))
     if own.drained is not None:
         found.append(_describe_own_drain(own, state))
     for name, addresses in islice(find_name_conflicts(state.members).items(), _NAME_CONFLICTS_MAX):
@@ -109,9 +112,14 @@ def find_host_problems(state: ClusterState) -> list[Problem]:
     return [*found, *_find_conditions(state)]
 
 
+def _format_remedy(template: str) -> str:
+    return template.format(program=operator_command())
+
+
 def _describe_outage(outage: Outage, own: MemberView) -> Problem:
     """Describe an outage in the sentence of its alert. A check that fails on this host has its own kind."""
-    kind, remedy = _OUTAGES[outage.kind]
+    kind, template = _OUTAGES[outage.kind]
+    remedy = _format_remedy(template)
     summary = outage_text.format_outage(outage)
     if outage.service and any(view.is_own for view in outage.hosts):
         kind = "check_failing"
@@ -143,7 +151,7 @@ def _find_own_checks(own: MemberView, wall: float) -> Iterator[Problem]:
         is_expected = own.drained is not None or name not in failing
         severity: ProblemSeverity = "warning" if is_expected else "error"
         summary = f"{subject} {'has not passed since the start' if name in waiting else 'fails'}"
-        yield Problem("check_failing", severity, name, summary, detail, _CHECK_REMEDY, since)
+        yield Problem("check_failing", severity, name, summary, detail, _format_remedy(_CHECK_REMEDY), since)
 
 
 def _describe_effect(check: FailingCheck) -> str:
@@ -188,7 +196,8 @@ def _find_conditions(state: ClusterState) -> Iterator[Problem]:
 
 def _describe_condition(label: str, hosts: Sequence[MemberView], wall: float) -> Problem:
     """Describe the hosts that have the same condition: the cause if there is one host, else their names."""
-    kind, remedy = _CONDITIONS[label]
+    kind, template = _CONDITIONS[label]
+    remedy = _format_remedy(template)
     names = [outage_text.format_host_name(view, escape_text) for view in hosts]
     starts = (member_text.find_condition_start(view, None, wall) for view in hosts)
     since = min((int(at) for at in starts if at is not None), default=None)
