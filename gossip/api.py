@@ -117,7 +117,10 @@ class NodeApi(Protocol):
         """Announce a new state, from 0 to 9, and return the node's entry."""
 
     def set_tags(self, changes: Mapping[str, str]) -> Mapping[str, str]:
-        """Change some tags, and return all of them. An empty value removes a tag."""
+        """Change some tags, and return all of them. An empty value removes a tag.
+
+        Raise ValueError if they do not fit in a record, or contradict the node's certificate.
+        """
 
     def set_adversary(self, strategy: str | None) -> str | None:
         """Start an adversarial strategy, or stop with None. Return the unmet requirement if it cannot run."""

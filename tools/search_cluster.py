@@ -2,12 +2,14 @@
 
 Honest nodes stop, restart and change, while malicious members and outsiders send lines derived from a corpus
 of all traffic so far: replayed, truncated, spliced or signed again. So the fuzzer can find attacks that
-nobody thought of. Only the steps about refutations are scripted, because random lines rarely provoke one.
+nobody thought of. Only the steps about refutations and bindings are scripted, because random lines rarely
+provoke those.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from random import Random
 from typing import Any, NamedTuple
 
@@ -17,6 +19,7 @@ from gossip.core.effects import OpenStream, Output, SendLines
 from gossip.core.settings import Settings
 from gossip.core.user_messages import INTERNAL_NAME_PREFIX, QUERY_PREFIX
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import Binding
 from gossip.core.wire.messages import (
     ASK,
     SUSPECT,
@@ -32,6 +35,7 @@ from gossip.sim.network import block_between
 from gossip.sim.node import SimNode
 from gossip.sim.roster import Roster
 from gossip.sim.scenario import Clocks, Scenario, Stop
+from tools.search_bindings import BindingAttacks
 from tools.search_invariants import DETECTION_DEADLINE_S, ObservedWorld, SearchInvariants
 
 _MAX_LINES_PER_SUBJECT = 1000  # per message type
@@ -203,6 +207,7 @@ class SearchCluster:
         world.on_send.append(self._corpus.add)
         world.on_start.append(self._intercept_replies)
         roster.start()
+        self._bindings = BindingAttacks(world, roster.liars, self._relay)
         inert: Any = _InertNode()
         outsiders = [Address(f"10.66.0.{number}", 5001) for number in (1, 2)]
         attackers = [world.nodes[each] for each in sorted(roster.liars)]
@@ -292,8 +297,18 @@ class SearchCluster:
         if rng.random() < 0.5:
             out = sim_node.node.set_state(rng.randint(0, 9), now)
         else:
-            out = sim_node.node.set_tags({"role": rng.choice(["db", "web", ""])}, now)
+            tag = "tier" if sim_node.binding else "role"
+            out = sim_node.node.set_tags({tag: rng.choice(["db", "web", ""])}, now)
         self.world.apply_output(sim_node, out)
+
+    def change_pass(self, rng: Random) -> None:
+        """a node gets a new pass with another role, and an attacker replays its earlier records"""
+        sim_node = rng.choice(self._invariants.honest)
+        self._last_affected = sim_node.address
+        earlier = sim_node.node.local_record.line + b"\n"
+        role = rng.choice(["db", "web", ""])
+        self._bindings.issue_pass(sim_node, Binding(f"host-{sim_node.address.host}", {"role": role}))
+        self._relay(earlier, rng.choice(self._invariants.honest), rng.choice([5.0, 60.0]))
 
     def break_link(self, rng: Random) -> None:
         """the link between two nodes breaks for a while"""
@@ -346,6 +361,19 @@ class SearchCluster:
             self._last_affected if rng.random() < 0.6 else rng.choice(self._roster.addresses), rng
         )
         self._repeat(lambda: self._send_on_streams(sim_node, next(lies)), every_s, for_s)
+
+    def claim_role(self, rng: Random) -> None:
+        """a member claims a name or role that its pass forbids, also around a restart or its own death"""
+        self._bindings.claim(rng)
+
+    def _relay(self, data: bytes, target: SimNode, for_s: float) -> None:
+        """Let an outsider dial `target`, and all attackers send `data` on their streams for a while."""
+        outsider, _ = self._liars[-1]
+        time_ms = int(1000 * self.world.read_clock(outsider).wall)
+        hello = encode_hello(outsider.address, target.address, time_ms, "", bytes(32), self.world.signatures)
+        self.world.apply_output(outsider, Output([OpenStream(target.address, hello)]))
+        for attacker, _ in self._liars:
+            self._repeat(partial(self._send_on_streams, attacker, data), 2.0, for_s)
 
     def accuse(self, rng: Random) -> None:
         """all attackers keep accusing one node or all, and asking for relays, with new nonces"""
@@ -461,4 +489,6 @@ STEP_HANDLERS: dict[str, Callable[[SearchCluster, Random], None]] = {
     "accuse": SearchCluster.accuse,
     "withhold": SearchCluster.withhold_refutations,
     "refute": SearchCluster.flood_refutations,
+    "pass": SearchCluster.change_pass,
+    "claim": SearchCluster.claim_role,
 }

@@ -13,10 +13,11 @@ import shutil
 import stat
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext, suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from gossip.agent.tls_setup import AddressNotCoveredError, load_tls
+from gossip.agent.tls_setup import AddressNotCoveredError, find_binding_conflict, load_tls
 from gossip.config.checks import parse_check
 from gossip.config.files import ConfigPaths, as_path_list, list_config_files
 from gossip.config.hooks import parse_hook
@@ -128,7 +129,7 @@ def check_settings(
     tls_events: list[Event] = []
     is_waiting = loaded is not None and not loaded.has_address
     with suppress(AddressNotCoveredError) if is_waiting else nullcontext():  # `own` may be a placeholder
-        load_tls(settings.tls, own, tls_events.append)
+        load_tls(settings.tls, own, tls_events.append, check_binding=partial(find_binding_conflict, settings))
     for requirement in _requirements(settings):
         try:
             problem = requirement.find_problem(requirement.target)

@@ -32,7 +32,7 @@ from gossip.agent.queries import handle_retire, query_members
 from gossip.agent.reload import ConfigReloader
 from gossip.agent.restore import Claim, claim_data_directory
 from gossip.agent.snapshot_store import SnapshotStore, SnapshotWriter
-from gossip.agent.tls_setup import load_tls, reload_tls, watch_expiry
+from gossip.agent.tls_setup import find_binding_conflict, load_tls, reload_tls, watch_expiry
 from gossip.api import JoinReport, Problem, QueryResponse, TableReadResult, build_join_report
 from gossip.config.loader import SettingsLoader, advertised_address
 from gossip.core import effects
@@ -54,6 +54,7 @@ from gossip.core.views.models import (
     OutOfService,
 )
 from gossip.core.wire.address import Address, split_host_port
+from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import HealthFailure
 from gossip.core.wire.record import matches_tags
@@ -110,9 +111,17 @@ class Daemon:
         self._source_ip = choose_source_ip(self._host, address)
         self.health = NodeHealth(self, self._settings)
         self._problems = ProblemTracker(self, self.health, lambda: self.features.problems())
-        self.tls = load_tls(settings.tls, address, self._log_fault, allow_invalid_dates=True)
+        self.tls = load_tls(
+            settings.tls,
+            address,
+            self._log_fault,
+            allow_invalid_dates=True,
+            check_binding=lambda binding: find_binding_conflict(self._settings.current, binding),
+        )
         if self.tls is not None:
             self.config.add_reload_hook(partial(reload_tls, self.tls))
+            self.config.check_change = lambda wanted: find_binding_conflict(wanted, self._binding)
+            self.tls.on_binding_change = self._apply_binding
         self.config.add_reload_hook(lambda _: self._problems.clear_hook_failures())
         snapshot, claim_events = claim or claim_data_directory(settings, lambda: self.tls)
         for event in claim_events:
@@ -165,7 +174,13 @@ class Daemon:
 
     def _create_node(self, address: Address, snapshot: Snapshot | None = None) -> AdversarialNode:
         """Create the protocol core, from a snapshot or with no prior state."""
-        return AdversarialNode(self._settings.current, address, self._rng, Ed25519(), _now(), snapshot)
+        settings = self._settings.current
+        return AdversarialNode(settings, address, self._rng, Ed25519(), _now(), snapshot, self._binding)
+
+    @property
+    def _binding(self) -> Binding:
+        """The name and tags that this node's certificate binds."""
+        return UNBOUND if self.tls is None else self.tls.binding
 
     def _restore_history(self, address: Address, snapshot: Snapshot | None) -> History:
         """Create the member history, continuing that of the snapshot if there is one."""
@@ -498,6 +513,10 @@ class Daemon:
         self._execute(self._node.apply_settings(settings, _now()))
         for listener in self._listeners.values():
             listener.apply_settings(settings.listener)
+
+    def _apply_binding(self, binding: Binding) -> None:
+        """Pass the binding of a reloaded or renewed certificate to the core."""
+        self._execute(self._node.set_binding(binding, _now()))
 
     # Effects and timers.
 

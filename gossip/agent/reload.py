@@ -61,6 +61,7 @@ class ConfigReloader:
         self._lock = BoundedSemaphore()  # a reload can block, so changes could otherwise interleave
         self._reload_hooks: list[ReloadHook] = []
         self._reload_contexts: list[ReloadContext] = []
+        self.check_change: Callable[[Settings], str | None] = lambda _: None  # returns why `change` must fail
 
     @property
     def current(self) -> Settings:
@@ -117,6 +118,8 @@ class ConfigReloader:
                 loader.check_relations(wanted, {key: f"set {key}={format_setting(value)}"})
             except ConfigError as error:
                 return ConfigChange(problem=str(error))
+            if problem := self.check_change(wanted):
+                return ConfigChange(problem=problem)
             known = {*find_setting_warnings(self.current)}
             result = self._apply(wanted)
         return self._warn(result, [each for each in find_setting_warnings(wanted) if each not in known])

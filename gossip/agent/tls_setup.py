@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from gevent.event import Event as Flag
@@ -11,10 +12,11 @@ from gossip.config.loader import ConfigError
 from gossip.core.events import Event
 from gossip.core.settings import SettingDifference, Settings, TlsSettings
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import Binding
 from gossip.util.slices import enable_time_slicing
 
 if TYPE_CHECKING:
-    from gossip.net.tls.policy import TlsPolicy
+    from gossip.net.tls.policy import BindingCheck, TlsPolicy
 
 _EXPIRY_CHECK_INTERVAL_S = 0.5  # some certificates last less than a minute
 
@@ -29,11 +31,12 @@ def load_tls(
     emit: Callable[[Event], None],
     *,
     allow_invalid_dates: bool = False,
+    check_binding: BindingCheck = lambda _: None,
 ) -> TlsPolicy | None:
     """Return the node's TLS policy, or None if TLS is off. Raise ConfigError if a file cannot be used.
 
     `emit` receives events about the certificate. `allow_invalid_dates` accepts a certificate outside its
-    validity period, because the clock may be wrong.
+    validity period, because the clock may be wrong. `check_binding` is as in `TlsPolicy`.
     """
     if settings.mode == "off":
         return None
@@ -41,11 +44,19 @@ def load_tls(
     from gossip.net.tls.policy import TlsPolicy
 
     try:
-        return TlsPolicy(settings, address, emit, allow_invalid_dates=allow_invalid_dates)
+        return TlsPolicy(
+            settings, address, emit, allow_invalid_dates=allow_invalid_dates, check_binding=check_binding
+        )
     except WrongAddressError as error:
         raise AddressNotCoveredError(str(error)) from None
     except TlsFileError as error:
         raise ConfigError(str(error)) from None
+
+
+def find_binding_conflict(settings: Settings, binding: Binding) -> str | None:
+    """Return why a node with these settings cannot use a certificate with this binding, or None."""
+    conflict = binding.explain_conflict(settings.node.name, settings.tags)
+    return conflict and f"{conflict}; remove the setting, or issue a new pass or certificate"
 
 
 def watch_expiry(tls: TlsPolicy, stopping: Flag) -> None:
@@ -60,7 +71,7 @@ def watch_expiry(tls: TlsPolicy, stopping: Flag) -> None:
 def reload_tls(tls: TlsPolicy, settings: Settings) -> str | SettingDifference | None:
     """Read the TLS files again. Return an error message, the first change in their contents, or None."""
     before = tls.file_summaries
-    problem = tls.reload(settings.tls)
+    problem = tls.reload(settings.tls, partial(find_binding_conflict, settings))
     changes = (
         SettingDifference(key, before[key], after)
         for key, after in tls.file_summaries.items()

@@ -10,7 +10,14 @@ from dataclasses import dataclass, field
 from time import time
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
 
-from gossip.core.views.selection import AVAILABLE, Availability, Policy, read_availability, read_policy
+from gossip.core.views.selection import (
+    AVAILABLE,
+    Availability,
+    Policy,
+    read_availability,
+    read_certified_tags,
+    read_policy,
+)
 
 RESERVED_TAG_PREFIX = "gossipd."  # tags that gossipd sets itself; the library hides them
 _STARTED_TAG = "gossipd.since"  # the start time; older nodes forward it as an ordinary tag
@@ -61,7 +68,7 @@ class Member:
     unsteady_since: when it began flapping (dying or pausing repeatedly), in Unix seconds; or None.
     ill: why it reports itself as unhealthy, such as a failing health check; "" if it does not.
     failing: its failing health checks, including those that affect nothing and therefore leave `ill` empty.
-    availability, policy: the input of `discover`; not a stable interface.
+    availability, policy, certified_tags: the input of `discover` and `instances`; not a stable interface.
 
     >>> Member("10.0.0.7:5001", tags={"role": "cache"}).host
     '10.0.0.7'
@@ -80,6 +87,7 @@ class Member:
     failing: tuple[FailingCheck, ...] = field(default=(), compare=False, repr=False)
     availability: Availability = field(default=AVAILABLE, compare=False, repr=False)
     policy: Policy = field(default=Policy(), compare=False, repr=False)
+    certified_tags: Mapping[str, str] = field(default=Tags(), compare=False, repr=False)
 
     @property
     def host(self) -> str:
@@ -264,6 +272,7 @@ def member_from_row(row: Mapping[str, Any]) -> Member:
         failing=tuple(map(_read_check, row.get("failing", ()))),
         availability=read_availability(row),
         policy=read_policy(row),
+        certified_tags=Tags(read_certified_tags(row)),
     )
 
 

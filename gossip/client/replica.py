@@ -195,4 +195,4 @@ def _event_fields(member: Member) -> tuple[object, ...]:
 
 def _compared_fields(member: Member) -> tuple[object, ...]:
     """Return the values whose change updates the snapshot, with or without an event."""
-    return *_event_fields(member), member.since, member.started, member.policy
+    return *_event_fields(member), member.since, member.started, member.policy, member.certified_tags

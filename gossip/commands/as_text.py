@@ -143,6 +143,7 @@ def format_member_table(
         }
     else:
         cells["tags"] = lambda member: format_tags(member.tags)
+        cells["certified"] = lambda member: escape_text(",".join(member.certified_fields))
     columns = {name: [*map(cell, in_slices(members))] for name, cell in cells.items()}
     columns = {name: column for name, column in columns.items() if {*column} - {"", "-"}}
     yield_if_due()

@@ -33,7 +33,6 @@ from gossip.commands.registry import (
 )
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import Address, normalize_host_port
-from gossip.core.wire.record import check_tags_size, merge_tags
 from gossip.util.typos import find_tag_typo
 
 _HOST = re.compile(r"[a-z0-9_.-]*[a-z][a-z0-9_.-]*(:[0-9]+)?", re.ASCII | re.IGNORECASE)
@@ -150,15 +149,15 @@ def _state(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResu
 )
 def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `tags`: apply any `KEY=VALUE` changes, then show the local tags and warn of likely typos."""
-    tags, name = next((view.tags, view.name or "") for view in node.members() if view.is_own)
+    tags = next(view.tags for view in node.members() if view.is_own)
     if args:
         changes = dict(
             parse_tag_argument(text, "expected KEY=VALUE, or KEY= to remove a tag") for text in args
         )
-        problem = check_tags_size(merge_tags(tags, changes), name)
-        if problem:
-            raise CommandError(problem)
-        tags = node.set_tags(changes)
+        try:
+            tags = node.set_tags(changes)
+        except ValueError as error:
+            raise CommandError(str(error)) from None
     text_line = as_text.format_tags(tags) or "this node has no tags; tags role=db sets one"
     result = _change_result(json, text_line, {"tags": dict(tags)}, unsaved=node.save() if args else "")
     warnings = [f"warning: {typo}" for typo in map(find_tag_typo, args) if typo and not json]

@@ -16,6 +16,7 @@ from gossip.api import NodeApi, Problem, ProblemKind, ProblemSeverity
 from gossip.commands.as_text import escape_text, find_name_conflicts
 from gossip.commands.explain import ClusterState
 from gossip.commands.remedies import NETWORK_REASONS, find_peer_remedy, quote_command
+from gossip.core.membership.bindings import CONTRADICTS_CERTIFICATE
 from gossip.core.text import format_count
 from gossip.core.views.models import MemberView, filter_former_members
 from gossip.core.wire.health_tags import FailingCheck
@@ -132,6 +133,8 @@ def _describe_outage(outage: Outage, own: MemberView) -> Problem:
     if kind in ("member_dead", "member_absent") and len(outage.hosts) == 1:
         # By address, because a name is not safe to paste.
         remedy += f"; if it will not return, run {quote_command(f'retire {outage.hosts[0].address}')}"
+    if any(view.blacklisted == CONTRADICTS_CERTIFICATE for view in outage.hosts):
+        remedy = "treat the host as compromised, unless it runs 0.8.0 or older with settings that need fixing"
     subject = outage.service or outage_text.format_affected(outage)
     return Problem(kind, "error", subject, summary, "", remedy, since=int(outage.since), reason=reason)
 

@@ -427,6 +427,8 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
     for name, service in settings.services.items():
         if not (service.get("tags") or service.get("port_tag")):
             yield {SERVICES_PREFIX + name: SERVICE_EXPECTED}
+        elif service.get("certified") and not service.get("tags"):
+            yield {SERVICES_PREFIX + name: "expected tags too, because certified applies only to them"}
     if WILDCARD.match(node.listen) and not node.advertise:
         yield {"node.listen": "expected node.advertise too, the ip:port at which others reach this node"}
     networks = Networks(allow)

@@ -660,6 +660,7 @@ SERVICE_KEYS: Final[Mapping[str, SettingType]] = {  # of a [services.NAME] table
         ),
     ),
     "fail_open": SettingType("fail_open", bool),
+    "certified": SettingType("certified", bool),
     "consul_tags": SettingType(
         "consul_tags",
         tuple[str, ...],

@@ -15,6 +15,7 @@ from gossip.core.node import Node
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.signing import SignatureScheme
 
 
@@ -29,8 +30,9 @@ class AdversarialNode(Node):
         signatures: SignatureScheme,
         now: Instant,
         saved: Snapshot | None = None,
+        binding: Binding = UNBOUND,
     ) -> None:
-        super().__init__(settings, address, rng, signatures, now, saved)
+        super().__init__(settings, address, rng, signatures, now, saved, binding)
         adversary = Adversary(self._settings, self.membership, self._local, signatures, rng)
         self.adversary = adversary
         self._broadcaster.line_filter = adversary.may_send

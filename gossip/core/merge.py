@@ -5,6 +5,8 @@ first-hand (in a reply from its own address) or signed with the key that it pres
 records of one key, the highest incarnation wins, so the order of arrival does not matter. Any other report at
 most triggers a probe (`membership/hearsay.py`). False data about this node is refuted.
 
+A record must also agree with its member's certificate (`membership/bindings.py`).
+
 With `gossip.trust = "hearsay"`, the newest entry for a member wins from any source, as in Pygossip.
 """
 
@@ -18,6 +20,7 @@ from gossip.core import events as ev
 from gossip.core.dissemination.streams import Stream
 from gossip.core.effects import Instant
 from gossip.core.legacy import RefutationLimit
+from gossip.core.membership.bindings import may_accept, may_accept_relayed
 from gossip.core.membership.descriptions import record_name
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
@@ -30,7 +33,7 @@ from gossip.core.user_messages import EVENT_PREFIX, UserMessage, UserMessages
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.legacy_table import DecodedReply
-from gossip.core.wire.messages import parse_suspect
+from gossip.core.wire.messages import parse_binding_report, parse_suspect
 from gossip.core.wire.record import RECORD_PREFIX, Record, parse_record
 
 
@@ -39,7 +42,7 @@ class Merged(Struct):
 
     events: list[ev.Event] = []
     records: list[Record] = []  # accepted records, to broadcast
-    messages: list[bytes] = []  # new user events, to broadcast
+    messages: list[bytes] = []  # new user events and `#binding` lines, to broadcast
     has_forgery: bool = False  # a signature was invalid, and not merely disputed; later lines are skipped
     is_round_pull: bool = False  # the lines are from the member that this node picked for its round
 
@@ -71,7 +74,7 @@ class RecordMerger:
         """Store a member's own entry and verified record, from a reply. Return whether they are news.
 
         Without a record, the member loses its trusted key and becomes a legacy peer. The caller passes a new
-        record on.
+        record on, and has stored the binding from the same reply.
         """
         current = member.record
         if record is not None:
@@ -80,7 +83,7 @@ class RecordMerger:
             if current.key != record.key:
                 merged.events.append(ev.KeyChanged(member.address))
                 self._hearsay.throttle_key_changes(member.address, now)
-            elif current.supersedes(record):
+            elif current.supersedes(record) and may_accept(current, member.binding):
                 return False  # it lost its latest incarnation; its next pull from here will correct that
         if (entry, record) == (member.entry, current):
             return False
@@ -166,7 +169,7 @@ class RecordMerger:
             case Member(record=Record() as current) as member if (
                 current.key == record.key or self._settings.current.gossip.trust == "hearsay"
             ):
-                if not record.supersedes(current) or not self._verify(record, merged):
+                if not record.supersedes(current) or not self._vet(record, member, source, merged, now):
                     return
                 merged.records.append(record)
                 if record.is_leaving:
@@ -211,7 +214,7 @@ class RecordMerger:
                 if record.line == tombstone.record.line and not record.is_leaving:
                     self._handle_listed_tombstone(record, tombstone, source, merged, now)
                 return
-            if not self._verify(record, merged):
+            if not self._vet(record, tombstone, source, merged, now):
                 return
             merged.records.append(record)
             if record.is_leaving:  # it has moved to another address
@@ -255,8 +258,16 @@ class RecordMerger:
         return []
 
     def _merge_event_or_suspicion(self, line: bytes, source: Address, merged: Merged, now: Instant) -> None:
-        """Handle a user event or a suspicion, unless the source has sent a forgery. Ignore other lines."""
+        """Handle a user event, a suspicion or a `#binding` line, unless the source has sent a forgery."""
         if merged.has_forgery:
+            return
+        if report := parse_binding_report(line):
+            subject, digest = report
+            member = self._table.get(subject)
+            if member is not None and member.record is not None:
+                merged.events += self._hearsay.queue_probe(
+                    member.record, source, ProbeReason.HINT, now, binding_digest=digest
+                )
             return
         if not line.startswith(EVENT_PREFIX):
             suspect = parse_suspect(line)
@@ -300,11 +311,22 @@ class RecordMerger:
 
     # Helpers.
 
-    def _verify(self, record: Record, merged: Merged) -> bool:
-        """Return whether a relayed record is validly signed. If it is forged, note that in `merged`."""
-        if self._local.verify(record.line, record.key):
+    def _vet(
+        self, record: Record, known: Member | Tombstone, source: Address, merged: Merged, now: Instant
+    ) -> bool:
+        """Return whether a newer relayed record is validly signed, and agrees with the member's binding.
+
+        If it is forged, note that in `merged`. If it disagrees, probe the member for its current certificate.
+        """
+        if not self._local.verify(record.line, record.key):
+            merged.has_forgery = self._local.is_forged(record.line, record.key)
+            return False
+        if may_accept_relayed(record, known, self._settings.current):
             return True
-        merged.has_forgery = self._local.is_forged(record.line, record.key)
+        if isinstance(known, Tombstone):
+            self._hearsay.queue_probe(record, source, ProbeReason.RETRY, now, known.early_retry_from)
+        else:
+            merged.events += self._hearsay.queue_probe(record, source, ProbeReason.HINT, now)
         return False
 
     def _update_member(

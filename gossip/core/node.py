@@ -47,10 +47,12 @@ from gossip.core.effects import (
 )
 from gossip.core.events import RequestPurpose
 from gossip.core.liveness import LivenessExchange
+from gossip.core.membership.bindings import NO_DIGEST
 from gossip.core.membership.descriptions import health_events
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
+from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.merge import Merged, RecordMerger
 from gossip.core.redaction import redact_setting
 from gossip.core.replies import ReplyHandler
@@ -69,6 +71,7 @@ from gossip.core.views.inspection import LineIterator, TableInspection, inspect_
 from gossip.core.views.node_views import NodeViews
 from gossip.core.views.provenance import Provenance
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.health_tags import HealthFailure
 from gossip.core.wire.messages import (
     ALIVE,
@@ -91,7 +94,7 @@ _MIN_WAKE_DELAY_S = 0.02
 
 
 class Node:
-    """One gossip node, optionally restored from the snapshot `saved`.
+    """One gossip node, optionally restored from the snapshot `saved`. `binding` is that of its certificate.
 
     State changes only inside method calls, which must not overlap. `views` offers read-only views, `table`
     holds the members, `membership` adds candidates and tombstones, `messages` signs user queries, and
@@ -106,6 +109,7 @@ class Node:
         signatures: SignatureScheme,
         now: Instant,
         saved: Snapshot | None = None,
+        binding: Binding = UNBOUND,
     ) -> None:
         live = LiveSettings(settings)
         self._settings = live
@@ -114,7 +118,7 @@ class Node:
         self._wake_at = inf
         self._saved_version: int | None = -1  # None while a SaveSnapshot effect is outstanding
 
-        self._local = LocalNode(live, address, signatures, now, saved.identity if saved else None)
+        self._local = LocalNode(live, address, signatures, now, saved.identity if saved else None, binding)
         self._streams = StreamOverlay(live, rng)
         self.membership = Membership(live, self._local.record, rng, self._streams.peers)
         self.table = self.membership.table
@@ -178,6 +182,7 @@ class Node:
             self._join_schedule,
             self._convergence,
             self._provenance,
+            self._local,
         )
 
     @property
@@ -200,6 +205,11 @@ class Node:
         """Start the node: join immediately, and schedule the first round at a random phase."""
         self._next_round_at = now.mono + self._rng.uniform(0, self._settings.current.gossip.interval_s)
         out = Output([Schedule(Timer.ROUND, self._next_round_at)])
+        for member in self.table.members.values() if self._settings.current.tls.mode == "require" else ():
+            if member.binding is None:  # an older release saved it, or this node has not used TLS before
+                probe = PendingProbe(member.address, None, ProbeReason.HINT, now.mono, record=member.record)
+                probe.binding_digest = NO_DIGEST
+                self.membership.queue_probe(probe)
         if self._join_schedule.begin_round(now.mono):
             out.effects.append(ResolveJoinNames())
         return self._finish(out, now)
@@ -557,17 +567,35 @@ class Node:
         return Output([self._first_request(address, RequestPurpose.USER, now)])
 
     def set_tags(self, changes: Mapping[str, str], now: Instant) -> Output:
-        """Change and announce tags; an empty value removes a tag. Raise ValueError if they do not fit."""
+        """Change and announce tags; an empty value removes a tag.
+
+        Raise ValueError if they do not fit, or contradict this node's certificate.
+        """
         before = self.local_record.tags
         tags = merge_tags(before, changes)
         if problem := check_tags_size(tags, self.local_record.name):
             raise ValueError(problem)
+        binding = self._local.binding
+        meant = {name: value for name, value in changes.items() if value or name in binding.tags}
+        if problem := binding.explain_conflict("", meant):
+            raise ValueError(f"{problem}; only a new pass or certificate can change that")
         out = Output()
         if tags != before:
-            self._broadcaster.announce(out, now, tags=changes)
+            free = {name: value for name, value in changes.items() if name not in binding.tags}
+            self._broadcaster.announce(out, now, tags=free)
             for name, value in changes.items():
                 if value != before.get(name, ""):
                     out.events.append(ev.SettingChanged(f"tags.{name}", before.get(name, ""), value))
+        return self._finish(out, now)
+
+    def set_binding(self, binding: Binding, now: Instant) -> Output:
+        """Adopt the binding of this node's new certificate, and announce the name and tags that result."""
+        before = self.local_record
+        self._local.binding = binding
+        self._local.apply_settings()
+        out = Output(events=[ev.MemberCertified(before.address, binding.name, dict(binding.tags))])
+        self._broadcaster.announce(out, now)
+        out.events += self.membership.descriptions.compare(before, self.local_record, ev.FIRST_HAND)
         return self._finish(out, now)
 
     def set_health_check_result(self, name: str, why: str | None, now: Instant) -> Output:

@@ -14,6 +14,7 @@ from gossip.core.events import FIRST_HAND, Novelty, format_relayed_source
 from gossip.core.states import MemberState, PeerProtocol
 from gossip.core.uptime import UptimeBound
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import Record
 
@@ -79,6 +80,7 @@ class Member(Struct):
     proved_at: float = -inf  # when its last proof of life arrived
     busy_until: float = -inf  # a suspicion that begins earlier may get a grace period
     weak_link_at: float = -inf  # when a proof of life last showed that this node's link to it is broken
+    binding: Binding | None = None  # of the certificate in its last reply; None if this node has seen none
 
     @property
     def gossip_line(self) -> bytes:
@@ -115,6 +117,7 @@ class Tombstone(Struct):
     # Events describe a rejoin relative to this record, and a leave record is passed on to peers. It is None
     # after a restart, and for a blocked node.
     record_at_removal: Record | None = None
+    binding: Binding | None = None  # as in `Member`
 
     @property
     def is_banned(self) -> bool:

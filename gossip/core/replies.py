@@ -27,6 +27,7 @@ from gossip.core.dissemination.streams import StreamOverlay
 from gossip.core.effects import Instant, Output, ResolveJoinNames
 from gossip.core.events import RequestPurpose
 from gossip.core.legacy import build_entry_rules
+from gossip.core.membership import bindings
 from gossip.core.membership.address_reuse import (
     ADDRESS_REUSED,
     has_unexplained_key,
@@ -45,9 +46,15 @@ from gossip.core.settings import LiveSettings
 from gossip.core.states import TOMBSTONES, Evidence, MemberState
 from gossip.core.views.convergence import ConvergenceTracker
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import UNBOUND
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.legacy_table import DecodedReply, decode_reply, parse_entry
-from gossip.core.wire.messages import SAME, describe_cluster_mismatch, parse_cluster_name
+from gossip.core.wire.messages import (
+    SAME,
+    describe_cluster_mismatch,
+    encode_binding_report,
+    parse_cluster_name,
+)
 from gossip.core.wire.record import (
     RECORD_PREFIX,
     Record,
@@ -91,6 +98,12 @@ class NotAdmitted(Struct, frozen=True):
     record: Record | None
 
 
+class Contradicting(Struct, frozen=True):
+    """The peer's record contradicts the certificate that it has presented. It is banned."""
+
+    entry: Entry
+
+
 class Invalid(Struct, frozen=True):
     """The reply is not a valid description of the peer, or is from another node. It counts as a failure."""
 
@@ -112,7 +125,7 @@ class Obsolete(Struct, frozen=True):
     """The peer got a tombstone while the request was open."""
 
 
-Outcome = Answered | Leaving | NotAdmitted | Invalid | OtherCluster | NeedsTable | Obsolete
+Outcome = Answered | Leaving | NotAdmitted | Contradicting | Invalid | OtherCluster | NeedsTable | Obsolete
 
 
 class _Reply(Struct, frozen=True):
@@ -177,6 +190,8 @@ class ReplyHandler:
                 self._remove_leaver(reply, record, out)
             case NotAdmitted(reason, entry, record):
                 self._refuse_admission(reply, reason, entry, record, out)
+            case Contradicting(entry):
+                self._ban_contradictor(reply, entry, out)
             case Invalid(reason, detail):
                 self._refuse_reply(reply, reason, detail, out)
             case OtherCluster(name):
@@ -262,7 +277,9 @@ class ReplyHandler:
         if entry is None:
             # A member's `#same` proves that it is alive. So does garbage, although that earns a strike.
             is_alive = SAME in decoded.messages or decoded.mostly_rejected or _names_itself(peer, decoded)
-            return Answered(None, None) if is_alive else Invalid("no_own_entry")
+            if not is_alive or member is None:
+                return Invalid("no_own_entry")
+            return self._check_binding(reply, member.entry, member.record) or Answered(None, None)
         if record is None and member is not None and member.line in decoded.seen:
             record = member.record  # a native peer's record line was truncated or dropped
 
@@ -273,10 +290,22 @@ class ReplyHandler:
             rules = build_entry_rules(self._settings.current, peer, reply.now)
             if lists_only_strangers(self._membership, peer, decoded.seen, rules):
                 return Invalid(ADDRESS_REUSED)
-        if record is not None and record.is_leaving:
-            return NotAdmitted(LEFT, entry, record) if member is None else Leaving(record)
-        problem = self._membership.admission_problem(peer) if member is None else None
-        return Answered(entry, record) if problem is None else NotAdmitted(problem, entry, record)
+        is_leaving = record is not None and record.is_leaving
+        if member is None and (problem := LEFT if is_leaving else self._membership.admission_problem(peer)):
+            return NotAdmitted(problem, entry, record)
+        accepted = Leaving(record) if record is not None and is_leaving else Answered(entry, record)
+        return self._check_binding(reply, entry, record) or accepted
+
+    def _check_binding(self, reply: _Reply, entry: Entry, record: Record | None) -> Outcome | None:
+        """Return the outcome if the peer's own description contradicts the reply's certificate, or None."""
+        binding = reply.raw.binding
+        if record is None:  # it claims nothing, and the record may just have been cut off
+            return None if bindings.may_accept(None, binding) else Invalid("no_own_entry")
+        is_contradicted = not bindings.may_accept(record, binding) or any(
+            not bindings.may_accept(each, binding) and self._local.verify(each.line, each.key)
+            for each in bindings.find_withheld_records(record, reply.request.probes)
+        )
+        return Contradicting(entry) if is_contradicted else None
 
     def _is_obsolete(self, peer: Address, request: OpenRequest) -> bool:
         """Return whether the peer got a tombstone during the request.
@@ -361,6 +390,7 @@ class ReplyHandler:
         member = self._table.get(peer)
         if member is not None:
             reply.merged.events += self._membership.handle_probe_success(member, now)
+            self._store_binding(reply, member)
         if entry is not None:
             self._store_own_description(reply, entry, record, out)
             self._check_claims(reply, entry, record)
@@ -422,15 +452,40 @@ class ReplyHandler:
 
     def _remove_leaver(self, reply: _Reply, record: Record, out: Output) -> None:
         """Replace the member with a tombstone, and pass its leave record on."""
-        reply.merged.events += self._membership.handle_probe_success(
-            self._table.members[reply.peer], reply.now
-        )
+        member = self._table.members[reply.peer]
+        reply.merged.events += self._membership.handle_probe_success(member, reply.now)
+        self._store_binding(reply, member)
         reply.merged.events += self._membership.handle_leave_record(record, reply.now)
         reply.merged.records.append(record)
         self._check_claims(reply, record.entry, record)
         self._merge_relayed_lines(reply, is_accepted=False)
         self._observe_convergence(reply)
         self._close_reply(reply, out, answered=False, against=LEFT)
+
+    def _ban_contradictor(self, reply: _Reply, entry: Entry, out: Output) -> None:
+        """Ban the peer and notify the neighbours, or count a failed retry if it is banned already.
+
+        Nothing in the reply is merged. The tombstone keeps the last accepted record if the binding permits.
+        """
+        membership = self._membership
+        peer = reply.peer
+        merged = reply.merged
+        binding = reply.raw.binding
+        reason = bindings.CONTRADICTS_CERTIFICATE
+        detail = f"its record contradicts its certificate, which binds {binding}"
+        if membership.state_of(peer) is MemberState.BANNED:
+            merged.events += membership.handle_probe_failure(peer, reason, reply.now)
+        else:
+            last = membership.last_record_of(peer)
+            is_kept = last is not None and bindings.may_accept(last, binding)
+            details = Details(entry=last.entry, record=last) if last and is_kept else Details(entry=entry)
+            merged.events.append(ev.RecordRejected(peer, detail))
+            merged.events += membership.change_state(peer, Evidence.CONTRADICTION, reply.now, details)
+            merged.messages.append(encode_binding_report(peer, bindings.NO_DIGEST))
+        if (tombstone := membership.tombstones.get(peer)) is not None:
+            tombstone.binding = binding
+            tombstone.last_failure = reason
+        self._close_reply(reply, out, answered=None, against=reason, detail=detail)
 
     def _refuse_admission(
         self, reply: _Reply, reason: str, entry: Entry, record: Record | None, out: Output
@@ -536,6 +591,7 @@ class ReplyHandler:
             source = next(filter(None, sources), str(reply.request.purpose))
             details = Details(source=source, entry=entry, record=record)
             reply.merged.events += self._membership.change_state(peer, Evidence.REPLY, reply.now, details)
+            self._store_binding(reply, self._table.members[peer])
             self._hearsay.handle_admission(peer, reply.now)
         elif not self._merger.merge_first_hand(member, entry, record, reply.merged, reply.now):
             return
@@ -543,6 +599,18 @@ class ReplyHandler:
             self._broadcaster.introduce(record, out, reply.now)
         elif record is not None:
             reply.merged.records.append(record)
+
+    def _store_binding(self, reply: _Reply, member: Member) -> None:
+        """Store the binding of the reply's certificate. Notify the neighbours if it replaces another."""
+        before = member.binding
+        if reply.raw.binding == before:
+            return
+        self._table.set_binding(member, reply.raw.binding)
+        binding = reply.raw.binding or UNBOUND
+        if binding or before:
+            reply.merged.events.append(ev.MemberCertified(member.address, binding.name, dict(binding.tags)))
+            if before is not None:
+                reply.merged.messages.append(encode_binding_report(member.address, binding.digest))
 
     def _measure(self, member: Member, reply: _Reply) -> None:
         """Store the round-trip time and uptime of a member that has replied."""

@@ -196,6 +196,7 @@ class ServiceSettings(Struct, frozen=True):
     tags: Mapping[str, str] = field(default_factory=dict)
     port_tag: tuple[str, ...] = ()
     fail_open: bool | None = None
+    certified: bool = False
     consul_tags: tuple[str, ...] = ()
 
 

@@ -24,6 +24,7 @@ from gossip.core.states import MemberState
 from gossip.core.user_messages import UserMessages
 from gossip.core.views.history import HistoryEntry
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import Record, parse_record
 
@@ -39,6 +40,7 @@ class PersistedTombstone(Struct):
     entry: Entry | None
     record: Record | None = field(name="word")
     successor: Address | None = None
+    binding: Binding | None = None
 
 
 class PersistedMember(Struct, frozen=True):
@@ -47,6 +49,7 @@ class PersistedMember(Struct, frozen=True):
     entry: Entry
     record: Record | None = field(name="word")
     source: str
+    binding: Binding | None = None
 
 
 class _PersistedHealth(Struct, frozen=True, array_like=True):
@@ -103,7 +106,8 @@ def take_snapshot(
         address=local_node.record.address,
         identity=local_node.identity,
         members=tuple(
-            PersistedMember(each.entry, _to_persisted_record(each.record), each.source) for each in members
+            PersistedMember(each.entry, _to_persisted_record(each.record), each.source, each.binding)
+            for each in members
         ),
         tombstones=tuple(_to_persisted_tombstone(each, to_wall) for each in membership.tombstones),
         messages=tuple(messages.lines),
@@ -122,6 +126,7 @@ def _to_persisted_tombstone(tombstone: Tombstone, to_wall: float) -> PersistedTo
         entry=tombstone.entry,
         record=_to_persisted_record(tombstone.record),
         successor=tombstone.successor,
+        binding=tombstone.binding,
     )
 
 
@@ -142,6 +147,7 @@ def _from_persisted_tombstone(persisted: PersistedTombstone, max_delay_s: float,
         retry_at=retry_at,
         retries=persisted.retries,
         successor=persisted.successor,
+        binding=persisted.binding,
     )
 
 
@@ -194,7 +200,7 @@ def restore_snapshot(membership: Membership, snapshot: Snapshot, now: Instant, l
     for address, member in members.items():
         if address != local_node.record.address and address not in tombstones:
             record = _from_persisted_record(member.record) if is_same_cluster else None
-            membership.table.add(member.entry, record, member.source)
+            membership.table.add(member.entry, record, member.source).binding = member.binding
             if record is not None:
                 # Register the name; any conflict was reported before.
                 membership.descriptions.report_name_conflict(record)

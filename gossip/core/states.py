@@ -76,6 +76,7 @@ class Evidence(StrEnum):
     CONNECT_FAILURE = auto()  # the operator's `join` command (`Node.connect`) fails; not a pull from a seed
     LEAVE_RECORD = auto()  # first-hand from a member, or relayed and signed with its trusted key
     STRIKES = auto()  # it has sent too many forgeries or false reports (`membership/reputation.py`)
+    CONTRADICTION = auto()  # its own record contradicts its certificate (`membership/bindings.py`)
     NAME_TAKEN = auto()  # a member with its name started after its death
     BLOCK = auto()  # this and the next two are commands of the operator
     UNBLOCK = auto()
@@ -131,6 +132,9 @@ TRANSITIONS = (
     Transition(MEMBERS, Evidence.SUSPICION_TIMEOUT, DEAD, ev.MemberBlacklisted),
     Transition(MEMBERS | {DEAD, REPLACED}, Evidence.LEAVE_RECORD, LEFT, ev.MemberBlacklisted),
     Transition(MEMBERS, Evidence.STRIKES, BANNED, ev.MemberBlacklisted),
+    Transition(
+        _UNLISTED | MEMBERS | _RETRIED - {BANNED}, Evidence.CONTRADICTION, BANNED, ev.MemberBlacklisted
+    ),
     # Tombstones.
     Transition(_RETRIED, Evidence.REPLY, ALIVE, ev.MemberRejoined),
     Transition({DEAD, REPLACED}, Evidence.HELLO, ALIVE, ev.MemberRejoined),

@@ -62,9 +62,10 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     os.umask(0o022)  # the service user must read the files, and nobody else may write them
     if TLS_MODE_BY_PHASE.get(args.close) == "require":
         service.wait_for_tls_peers(_print_line)
-    text, settings, new_settings = prepare_settings(args, target)
+    credential = _choose_credential(args, target)
+    text, settings, new_settings = prepare_settings(args, target, credential)
     location = choose_location(target)
-    wanted = layout.base_resources(text, _choose_credential(args, target))
+    wanted = layout.base_resources(text, credential)
     shadowing: list[str] = []
     if not (target.is_superuser or target.is_live_system):  # only root can create the user
         del wanted[0]

@@ -20,13 +20,16 @@ from gossip.config.arguments import CommandLineParser
 from gossip.config.loader import ConfigError, load_settings, validate_setting
 from gossip.config.own_address import to_ascii_hostname
 from gossip.config.secret_file import format_secrets, next_rotation_step, rotation_step_number
-from gossip.core.text import normalize_text
+from gossip.core.text import normalize_text, split_key_value
 from gossip.core.wire.address import split_host_port
+from gossip.core.wire.binding import Binding, parse_binding
+from gossip.core.wire.record import check_tags_size
 from gossip.deploy.host_list import hosts_from_args
+from gossip.deploy.issued_bindings import EARLIER_PASS_NOTE, IssuedBindings
 from gossip.deploy.secret_rotation import SecretRotation, load_secrets, matches_host, save_secrets
 from gossip.net.tls.secret import issue_pass as issue_node_certificate
 from gossip.util.formatting import abbreviate
-from gossip.util.terminal import print_lines
+from gossip.util.terminal import print_lines, print_note
 
 _STEPS: Final = {
     1: "nodes will accept the new secret as well as the old one",
@@ -82,18 +85,50 @@ def issue_pass(argv: Sequence[str]) -> int:
     parser = CommandLineParser(
         prog="gossipd.py pass",
         description="Print a pass: a node certificate that lets a node at the given addresses join the "
-        "cluster, but not admit other nodes.",
-        epilog="On that host, use the pass instead of the secret: `--secret web-7.pass`.",
+        "cluster, but not admit other nodes. A pass can also bind the node's name and tags.",
+        epilog="On that host, use the pass instead of the secret: `--secret web-7.pass`. "
+        f"Note that {EARLIER_PASS_NOTE}.",
     )
     parser.add_argument("hosts", nargs="+", metavar="ADDRESS", help="IP address or DNS name of the host")
     parser.add_argument("--secret", metavar="FILE", help="file that contains the cluster secret")
+    parser.add_argument("--name", metavar="NAME", help="the only name that the node may have")
+    tag_help = "a tag that the node must have, or with KEY= must not have; repeatable"
+    parser.add_argument("--tag", metavar="KEY=VALUE", action="append", default=[], help=tag_help)
     args = parser.parse_args(argv)
+    binding = _build_binding(args.name, args.tag)
     hosts = [_parse_host(text) for text in args.hosts]
     path = args.secret or next(iter(load_settings(os.devnull).tls.secret), "")
     if not path:
         parser.error("expected --secret FILE with the cluster secret")
-    _print_privately(issue_node_certificate(hosts, load_secrets(path)))
+    _print_privately(issue_node_certificate(hosts, load_secrets(path), binding=binding))
+    issued = IssuedBindings(path)
+    try:
+        issued.add(hosts, binding)
+    except OSError as error:
+        risk = "so `install` and key rotation cannot notice if the host replaces this pass"
+        print_note(f"warning: {issued.path} cannot be written ({error.strerror}), {risk}")
+    if binding:
+        print_note(f"This pass binds {binding}. Note that {EARLIER_PASS_NOTE}.")
     return 0
+
+
+def _build_binding(name: str | None, tags: Sequence[str]) -> Binding:
+    """Return the binding for `--name` and each `--tag`, validated as settings are. Raises ConfigError."""
+    if name is not None and not (name := validate_setting("node.name", name)):
+        raise ConfigError("--name: expected a name; omit the option to leave the name free")
+    uris = Binding(name or "").uris
+    for text in tags:
+        pair = split_key_value(text)
+        if pair is None:
+            raise ConfigError(f"expected --tag KEY=VALUE, such as --tag role=db; found {abbreviate(text)}")
+        uris += Binding(tags={pair[0]: validate_setting(f"tags.{pair[0]}", pair[1])}).uris
+    try:
+        binding = parse_binding(uris)
+    except ValueError as error:
+        raise ConfigError(f"cannot bind {error}") from None
+    if problem := check_tags_size(binding.apply({}), binding.name):
+        raise ConfigError(f"--tag: {problem}")
+    return binding
 
 
 def _parse_host(text: str) -> str:

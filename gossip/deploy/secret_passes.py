@@ -2,7 +2,7 @@
 
 A host has a pass because it is trusted less than the others. So it never receives the secret, and its file is
 untrusted input: a new pass names only addresses that the operator has approved, either by signing the old
-pass or on the command line.
+pass or on the command line. The same holds for its binding (see `issued_bindings`).
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from gossip.config.secret_file import PASS_PREFIX, ROTATION_UNFINISHED_COMMENT, Secret, parse_secrets
 from gossip.core.text import printable
 from gossip.core.wire.address import split_host_port
+from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.deploy import DeployError
+from gossip.deploy.issued_bindings import EARLIER_PASS_NOTE, IssuedBindings
 from gossip.deploy.ssh import BootstrapSession
 from gossip.net.tls.certificates import TEXT_MAX, SecretName, parse_secret_name
 from gossip.net.tls.files import split_pass
@@ -32,6 +34,7 @@ class HostPass(NamedTuple):
     certificate: bytes  # in DER
     addresses: tuple[str, ...]
     secrets: tuple[SecretName, ...]  # those that it accepts, starting with the one that it claims as signer
+    binding: Binding
 
     @classmethod
     def parse(cls, text: str) -> HostPass:
@@ -52,7 +55,7 @@ class HostPass(NamedTuple):
         if not has_key:
             raise ValueError("lacks the private key of its certificate")
         accepted = filter(None, (parse_secret_name(ca.parsed.subject) for ca in cas))
-        return cls(leaf.der, addresses, tuple(dict.fromkeys((signer, *accepted))))
+        return cls(leaf.der, addresses, tuple(dict.fromkeys((signer, *accepted))), leaf.parsed.binding)
 
     def is_signed_with(self, secrets: Iterable[Secret]) -> bool:
         """Return whether the CA of one of `secrets` signed this pass."""
@@ -73,9 +76,16 @@ def accepted_secrets(text: str) -> Sequence[SecretName]:
     return [identify_secret(secret) for secret in parse_secrets(text)]
 
 
-def reissue_pass(addresses: Sequence[str], secrets: Sequence[Secret]) -> str:
-    """Return a new pass that accepts all of `secrets` until it is replaced, like a secret file."""
-    text = issue_pass(addresses, secrets)
+def read_binding(text: str | None) -> Binding:
+    """Return the binding of a pass, unverified. A secret or a damaged pass binds nothing."""
+    with suppress(ValueError):
+        return HostPass.parse(text or "").binding
+    return UNBOUND
+
+
+def reissue_pass(old: HostPass, secrets: Sequence[Secret]) -> str:
+    """Return a pass with the addresses and binding of `old`. Like a secret file, it accepts all `secrets`."""
+    text = issue_pass(old.addresses, secrets, binding=old.binding)
     return ROTATION_UNFINISHED_COMMENT + text if len(secrets) > 1 else text
 
 
@@ -85,8 +95,12 @@ def credential_for_local_host(given: str, installed: str | None, file: str) -> H
     This host can read the secret anyway, so a pass from an earlier secret is renewed for its own addresses.
     Raises DeployError if the installed pass is damaged or forged.
     """
-    if PASS_PREFIX in given or installed is None or PASS_PREFIX not in installed:
+    if installed is None or PASS_PREFIX not in installed:
         return HostCredential(given)
+    if PASS_PREFIX in given:
+        is_rebound = read_binding(given) != read_binding(installed)
+        note = f"the new pass has another binding; {EARLIER_PASS_NOTE}"
+        return HostCredential(given, note if is_rebound else "")
     secrets = parse_secrets(given)
     return _renew(_read_installed_pass(installed, secrets, file), installed, secrets)
 
@@ -97,7 +111,8 @@ def credential_for_remote_host(
     """Return what to send to a host, where `given` is the text of the `--secret` `file`. Raises DeployError.
 
     A pass from an earlier secret cannot be verified. It is renewed only if all its addresses are among
-    `approved` (ssh destinations or addresses from the operator), or are what those resolve to.
+    `approved` (ssh destinations or addresses from the operator), or are what those resolve to. If it has a
+    binding, the operator's list must confirm that too.
     """
     if PASS_PREFIX in given:
         return HostCredential(given)
@@ -107,13 +122,21 @@ def credential_for_remote_host(
             f"cannot tell whether this host has a pass: {reply['problem']}; repair or delete it"
         )
     installed = reply.get("pass")
+    issued = IssuedBindings(file)
+    approved_hosts = _expand_hosts(approved)
     if not installed:
+        issued.verify(approved_hosts, UNBOUND)
         return HostCredential(given)
     secrets = parse_secrets(given)
     host_pass = _read_installed_pass(installed, secrets, file)
-    if not (host_pass.is_signed_with(secrets) or {*host_pass.addresses} <= _expand_hosts(approved)):
-        claimed = printable(", ".join(host_pass.addresses), TEXT_MAX)
-        raise _cannot_renew(f"is from another secret, so its addresses ({claimed}) cannot be verified", file)
+    is_confirmed = issued.verify({*approved_hosts, *host_pass.addresses}, host_pass.binding)
+    if not host_pass.is_signed_with(secrets):
+        if not {*host_pass.addresses} <= approved_hosts:
+            claimed = printable(", ".join(host_pass.addresses), TEXT_MAX)
+            why = f"is from another secret, so its addresses ({claimed}) cannot be verified"
+            raise _cannot_renew(why, file)
+        if host_pass.binding and not is_confirmed:
+            raise _cannot_renew("is from another secret, so its name and tags cannot be verified", file)
     return _renew(host_pass, installed, secrets)
 
 
@@ -129,12 +152,12 @@ def _read_installed_pass(text: str, secrets: Sequence[Secret], file: str) -> Hos
 
 
 def _renew(host_pass: HostPass, text: str, secrets: Sequence[Secret]) -> HostCredential:
-    """Return a new pass for the same addresses, or the pass's own `text` if it is up to date."""
+    """Return a new pass with the same addresses and binding, or its own `text` if it is up to date."""
     addresses = printable(", ".join(host_pass.addresses), TEXT_MAX)
     if host_pass.secrets == tuple(map(identify_secret, secrets)):
         return HostCredential(text, f"this host keeps its pass for {addresses} and does not get the secret")
     note = f"this host has a pass, so it gets a new pass for {addresses} instead of the secret"
-    return HostCredential(reissue_pass(host_pass.addresses, secrets), note)
+    return HostCredential(reissue_pass(host_pass, secrets), note)
 
 
 def _cannot_renew(why: str, file: str) -> DeployError:

@@ -40,6 +40,7 @@ from gossip.deploy import DeployError
 from gossip.deploy.bootstrap import hash_secret, replace_file
 from gossip.deploy.fleet import Fleet
 from gossip.deploy.host_list import HostSpec
+from gossip.deploy.issued_bindings import IssuedBindings
 from gossip.deploy.member_list import wait_for_complete_view
 from gossip.deploy.secret_passes import HostPass, reissue_pass
 from gossip.deploy.ssh import BootstrapSession
@@ -91,9 +92,9 @@ class _RotationHost:
         self.has_conflict = False  # another rotation has changed its file
         self._hash = ""  # of its secret file
         self._accepted: Sequence[SecretName] = ()  # the secrets it accepts; it presents the first
-        self._pass_addresses: Sequence[str] = ()  # from its verified pass; empty if it holds the secret
+        self._pass: HostPass | None = None  # its verified pass; None if it holds the secret
 
-    def connect(self, fleet: Fleet, secrets: Sequence[Secret]) -> None:
+    def connect(self, fleet: Fleet, secrets: Sequence[Secret], issued: IssuedBindings) -> None:
         """Connect and inspect the host's secret file and node. Raises DeployError if it cannot take part."""
         self.remote = fleet.connect(
             self.destination, "" if self.destination == LOCALHOST else self.destination
@@ -106,7 +107,8 @@ class _RotationHost:
                 raise DeployError(
                     f"the pass on this host is not signed with the cluster's secret; {_BY_HAND}"
                 )
-            self._pass_addresses = host_pass.addresses  # later replies cannot change them
+            issued.verify(host_pass.addresses, host_pass.binding)
+            self._pass = host_pass  # later replies cannot change it
         if status := self._status():
             if "secrets" not in status:
                 raise DeployError("gossipd on this host is too old; upgrade it with `gossipd install`")
@@ -199,9 +201,7 @@ class _RotationHost:
         """Return the secrets or the new pass to write for this step, or "" if the file is up to date."""
         if self.is_at_step(secrets):
             return ""
-        return (
-            reissue_pass(self._pass_addresses, secrets) if self._pass_addresses else format_secrets(secrets)
-        )
+        return reissue_pass(self._pass, secrets) if self._pass else format_secrets(secrets)
 
     def _status(self) -> dict[str, Any] | None:
         """Return the node's `status --json`, or None if no node is running."""
@@ -214,7 +214,7 @@ class _RotationHost:
         wanted = [identify_secret(each).text for each in secrets]
         if status is None:
             return False  # the node will read the file when it starts
-        if self._pass_addresses and rotation_step_number(secrets) == 2 and status["secrets"] == wanted[:1]:
+        if self._pass and rotation_step_number(secrets) == 2 and status["secrets"] == wanted[:1]:
             return False  # the node has dropped the old secret by itself
         return list(status["secrets"]) != wanted
 
@@ -269,7 +269,8 @@ class SecretRotation:
         complete.
         """
         self._fleet.board.add_hosts([each.destination for each in self._hosts])
-        self._run_on_hosts(self._hosts, lambda host: host.connect(self._fleet, self._secrets))
+        issued = IssuedBindings(self._file)
+        self._run_on_hosts(self._hosts, lambda host: host.connect(self._fleet, self._secrets, issued))
         step = self._secrets
         while len(step) > 1:  # the rotation may have continued from another copy of the file
             step = next_rotation_step(step)

@@ -34,9 +34,9 @@ from gossip.config.variables import Expansion
 from gossip.core.settings import Settings
 from gossip.core.text import split_key_value
 from gossip.core.wire.address import DEFAULT_PORT
-from gossip.deploy import layout, service
+from gossip.deploy import DeployError, layout, service
 from gossip.deploy.bootstrap import TRANSITION_COMMENT
-from gossip.deploy.secret_passes import accepted_secrets
+from gossip.deploy.secret_passes import accepted_secrets, read_binding
 from gossip.deploy.target import InstallTarget
 from gossip.util.formatting import abbreviate
 from gossip.util.program import SHIPPED_DIR
@@ -50,20 +50,27 @@ _INITIAL_SETTINGS: Final = ("http.listen=:5101", "log.leave_out=pull_finished", 
 _PREFER: Final = re.compile(r"""^[^#\n]*\bmode["']?\s*=\s*(["'])prefer\1.*""", re.MULTILINE)
 
 
-def prepare_settings(args: argparse.Namespace, target: InstallTarget) -> tuple[str, Settings, list[str]]:
+def prepare_settings(
+    args: argparse.Namespace, target: InstallTarget, credential: str | None = None
+) -> tuple[str, Settings, list[str]]:
     """Apply `args` to the target's settings file, or to the sample if it has none. Nothing is written.
+
+    `credential` is the secret or pass that will be installed, if any.
 
     Returns the new text, the Settings that it yields, and lines that describe the changes. Raises ConfigError
     for invalid settings, and DeployError if a new secret would cut the running node off from its peers.
     """
     path = target.locate(layout.SETTINGS_FILE)
     is_new = not path.exists()
+    with suppress(DeployError):  # a dry run may not be allowed to read it
+        credential = credential or read_installed_credential(target)
+    binding = read_binding(credential)
     has_explicit_mode = bool(args.close) or any(each.startswith("tls.mode") for each in args.set)
     try:
         text = read_text(SHIPPED_DIR / path.name if is_new else path, SETTINGS_MAX)
         text = text.replace("gossipd.py", "gossipd") if is_new else text
         before = _parse_flat(text)
-        initial = _initial_values(args, target) if is_new else {}
+        initial = _initial_values(args, target, has_name=bool(binding.name)) if is_new else {}
         text = set_toml_values(text, {**initial, **_values_from_args(args, before)})
         if has_explicit_mode:  # the comment marks only a temporary `tls.mode`
             text = re.sub(f" *{re.escape(TRANSITION_COMMENT)}", "", text)
@@ -76,6 +83,11 @@ def prepare_settings(args: argparse.Namespace, target: InstallTarget) -> tuple[s
     expansions = {key: Expansion(key, value) for key, value in after.items()}
     known = {key: (layout.SETTINGS_FILE, each.value) for key, each in expansions.items() if not each.problems}
     settings = load_settings(os.devnull, (), known)
+    conflict = binding.explain_conflict(settings.node.name, settings.tags)
+    if conflict and settings.tls.secret and not settings.tls.cert:
+        raise ConfigError(
+            f"{conflict}; remove the setting with `--name=` or `--tag KEY=`, or issue a new pass"
+        )
     if not (after.get("node.listen") or settings.tls.secret):
         example = f"--listen {detect_own_ip()}:5001"
         raise ConfigError(f"expected {example}, or another address at which peers can reach this host")
@@ -93,11 +105,16 @@ def prepare_settings(args: argparse.Namespace, target: InstallTarget) -> tuple[s
     return text, settings, changes
 
 
-def _initial_values(args: argparse.Namespace, target: InstallTarget) -> dict[str, Any]:
-    """Return the defaults for a new settings file: the hostname, `_INITIAL_SETTINGS` and `--at-first`."""
+def _initial_values(
+    args: argparse.Namespace, target: InstallTarget, *, has_name: bool = False
+) -> dict[str, Any]:
+    """Return the defaults for a new settings file: the hostname, `_INITIAL_SETTINGS` and `--at-first`.
+
+    With `has_name`, the pass provides the name.
+    """
     values = dict(map(parse_setting, (*_INITIAL_SETTINGS, *args.at_first)))
     name = socket.gethostname().partition(".")[0] if target.is_live_system else ""  # an image has no hostname
-    return values if name in ("", "localhost") else {"node.name": name, **values}
+    return values if has_name or name in ("", "localhost") else {"node.name": name, **values}
 
 
 def _parse_flat(text: str) -> dict[str, Any]:

@@ -22,6 +22,7 @@ from gossip.core.views.selection import (
     Tier,
     find_departure_left_s,
     read_availability,
+    read_certified_tags,
     read_policy,
     select,
 )
@@ -67,6 +68,7 @@ class Member:
     is_starting: bool = False
     is_overdue: bool = False
     service: str = field(default="", kw_only=True)
+    certified_tags: Mapping[str, str] = field(default_factory=dict, kw_only=True, repr=False)
     availability: Availability = field(default=AVAILABLE, repr=False)
     policy: Policy = field(default=Policy(), repr=False)
     selected_by: Query | None = field(default=None, repr=False, compare=False)
@@ -168,6 +170,7 @@ def _members_from_rows(rows: Sequence[Mapping[str, Any]], policy: Policy) -> lis
                 drained=row.get("drained"),
                 is_starting=bool(row.get("starting")),
                 is_overdue=failing > len(row.get("excused", ())),
+                certified_tags=read_certified_tags(row),
                 availability=read_availability(row),
                 policy=policy,
             )

@@ -130,6 +130,7 @@ _EVENT_COUNTERS: tuple[tuple[type[ev.Event], str, str], ...] = (
     (ev.StreamEnded, "streams_ended", "Streams that ended."),
     (ev.MemberDescribed, "descriptions", "Changes of a member's name or tags."),
     (ev.NameConflict, "names_shared", "Name conflicts between two members."),
+    (ev.MemberCertified, "certifications", "New or changed bindings of a name or tags in certificates."),
     (ev.KeyChanged, "keys_changed", "Members that restarted with a different signing key."),
     (ev.MemberUnreachable, "unreachable", "Times a live member was not directly reachable from this node."),
     (ev.MemberFlapping, "became_unsteady", "Times a member began flapping: 3 status changes in 5 minutes."),

@@ -239,7 +239,8 @@ def _read_result(
         is_connecting = isinstance(connection, ReadOnlySocket) and not _is_connected(connection)
         is_connect_timeout = is_connecting and end is ReplyEnd.TIMEOUT
         return RequestFailure(str(end), reader.size, is_connect_timeout=is_connect_timeout)
-    reply = reader.to_reply(end, connect_s)
+    certificate = getattr(connection, "certificate", None)  # only a `TlsConnection` has one
+    reply = reader.to_reply(end, connect_s, None if certificate is None else certificate.binding)
     if reply.data.startswith(TLS_REQUIRED_LINE):
         return RequestFailure(str(TlsReason.REQUIRED), reader.size, detail=_TLS_ONLY)
     if reply.data.startswith(WRONG_SOURCE_PREFIX):

@@ -95,6 +95,7 @@ _MEANINGS: Final = {
     "address_reused": "A node of another cluster now answers at its address.",
 }
 _UNREACHABLE = "Other members can reach it, but this node cannot: check for a firewall or a broken link."
+_CONTRADICTS = "It claims a name or tags that its certificate forbids, so the host may be compromised."
 _BANNED = "It sent false information and is ignored: another program or an attacker may have its address."
 _DISTRUSTED = (
     "It sent false information: it is malicious or has a wrong clock. Its reports on others are ignored."
@@ -140,6 +141,8 @@ def choose_mark(label: str) -> str:
 
 def describe_tombstone(status: TombstoneStatus, reason: str) -> Condition:
     """Return the condition of a former member, from its tombstone's status and reason."""
+    if status == "misbehaving" and reason == "contradicts_certificate":
+        return Condition("shut out", "its name or tags contradict its certificate", _CONTRADICTS)
     if status == "misbehaving":
         return Condition("shut out", "it sent false information", _BANNED)
     if status == "blocked":

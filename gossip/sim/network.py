@@ -185,6 +185,7 @@ def _run_pull(
     first_line = b"" if is_late else request.payload
     reply = target.build_reply(client.address.host, first_line, target.clock.read(scheduler.now))
     assert reply is not None
+    binding = target.binding
     limits = client.settings.pull
     speed = network.get_bandwidth(target.address, client.address)
     reader = ReplyReader(limits.max_bytes, limits.max_lines, request.stop_prefix)
@@ -209,7 +210,7 @@ def _run_pull(
         yield at
     if end in (ReplyEnd.TIMEOUT, ReplyEnd.RESET) and not reader.has_line:
         return RequestFailure(str(end), reader.size)
-    return reader.to_reply(end)
+    return reader.to_reply(end, binding=binding)
 
 
 def _read_reply(

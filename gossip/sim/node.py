@@ -10,6 +10,7 @@ from gossip.core.effects import Instant, ReplyStep, Timer
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.record import Record
 from gossip.sim.clock import NodeClock
 
@@ -30,6 +31,7 @@ class Endpoint:
     generation: int = 1
     inbound_requests: int = 0
     frozen_until: float = 0.0  # virtual time
+    binding: Binding = UNBOUND  # of the certificate that it presents
 
     def build_reply(self, client_ip: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep] | None:
         """Return the reply to a client's first line, whole or in timed steps. Subclasses override this."""

@@ -11,6 +11,7 @@ from gossip.core.membership.local_node import Identity
 from gossip.core.settings import Settings
 from gossip.core.snapshot import PersistedMember, Snapshot
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import UNBOUND
 from gossip.core.wire.record import Record, sign_record
 from gossip.sim.clock import NodeClock
 from gossip.sim.node import SimNode
@@ -60,7 +61,7 @@ class Roster:
             record = sign_record(address, time_ms, node.state, "", {}, node.cluster, secret, signatures)
             # One millisecond earlier, so that the node's first record is the one that its peers hold.
             records.append((record, Identity(secret, time_ms - 1)))
-        known = tuple(PersistedMember(record.entry, record, "join") for record, _ in records)
+        known = tuple(PersistedMember(record.entry, record, "join", UNBOUND) for record, _ in records)
         return [
             self._add_node(record.address, Snapshot(record.address, identity, known, ()), clock)
             for (record, identity), clock in zip(records, clocks, strict=True)

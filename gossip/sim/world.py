@@ -7,6 +7,7 @@ of random draws and of scheduled callbacks stays the same.
 
 from __future__ import annotations
 
+import dataclasses
 from collections import Counter
 from collections.abc import Callable, Container
 from functools import lru_cache
@@ -22,6 +23,7 @@ from gossip.core.events import Event
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.net.signatures import Ed25519
 from gossip.sim.clock import NodeClock, Scheduler
@@ -130,7 +132,9 @@ class SimulatedWorld(Scheduler):
         """Start a killed node again with a new core, from its last snapshot if `keep_snapshot`."""
         sim_node = self.nodes[address]
         sim_node.snapshot = sim_node.snapshot if keep_snapshot else None
-        sim_node.node = self._create_core(sim_node.settings, address, sim_node.clock, sim_node.snapshot)
+        sim_node.node = self._create_core(
+            sim_node.settings, address, sim_node.clock, sim_node.snapshot, sim_node.binding
+        )
         sim_node.alive = True
         sim_node.silent = False
         sim_node.up_since = self.now
@@ -138,11 +142,18 @@ class SimulatedWorld(Scheduler):
         return sim_node
 
     def _create_core(
-        self, settings: Settings, address: Address, clock: NodeClock, snapshot: Snapshot | None
+        self,
+        settings: Settings,
+        address: Address,
+        clock: NodeClock,
+        snapshot: Snapshot | None,
+        binding: Binding = UNBOUND,
     ) -> AdversarialNode:
         """Create a core with a random generator of its own, seeded from the world's."""
         rng = Random(self._rng.getrandbits(64))
-        return AdversarialNode(settings, address, rng, self.signatures, clock.read(self.now), snapshot)
+        return AdversarialNode(
+            settings, address, rng, self.signatures, clock.read(self.now), snapshot, binding
+        )
 
     def _start(self, sim_node: SimNode) -> None:
         """Count a node as running, notify the listeners, and schedule its start handler."""
@@ -336,7 +347,7 @@ class SimulatedWorld(Scheduler):
             connect_s = self.now - began
 
         def finish(result: RawReply | RequestFailure) -> None:
-            done(RawReply(result.data, result.end, connect_s) if isinstance(result, RawReply) else result)
+            done(dataclasses.replace(result, connect_s=connect_s) if isinstance(result, RawReply) else result)
 
         def pull(failure: RequestFailure | None) -> None:
             if failure is not None:

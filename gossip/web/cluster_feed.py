@@ -48,6 +48,7 @@ class HostRow(msgspec.Struct, frozen=True):
         is_unhealthy: The host needs attention.
         is_in_service: The host is among the first choice of service discovery, for a query without filters.
         since: When `health` last changed, in Unix seconds by this node's clock.
+        certified: What its certificate binds, as in `MemberView.certified_fields`.
     """
 
     address: str
@@ -62,6 +63,7 @@ class HostRow(msgspec.Struct, frozen=True):
     is_in_service: bool
     since: int | None = None
     note: str = ""
+    certified: Sequence[str] = ()
 
 
 class ServiceRow(msgspec.Struct, frozen=True):
@@ -207,6 +209,7 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
             is_in_service=find_tier(view, Query(), policy) is Tier.HEALTHY,
             since=None if since is None else round(since),
             note=condition.note,
+            certified=view.certified_fields,
         )
     return hosts
 

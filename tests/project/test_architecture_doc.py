@@ -35,7 +35,10 @@ def test_the_drawing_has_every_change_of_state_that_needs_no_operator():
     arrows = re.findall(r"(\w+) -- (.+) --> (\w+)", DRAWING)
     drawn = {transition for arrow in arrows for transition in expand(*arrow)}
     assert drawn <= ROWS.keys()
-    assert drawn >= {row for row in ROWS if row[1] not in OPERATOR_EVIDENCE and row[0] is not row[2]}
+    omitted = {row for row in ROWS if row[1] is Evidence.CONTRADICTION and row[0] not in MEMBERS}
+    assert drawn | omitted >= {
+        row for row in ROWS if row[1] not in OPERATOR_EVIDENCE and row[0] is not row[2]
+    }
 
 
 def test_the_groups_have_their_states():

@@ -27,7 +27,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import FailingCheck, HealthFailure
 from gossip.core.wire.legacy_table import EntryRules
-from gossip.core.wire.record import merge_tags
+from gossip.core.wire.record import check_tags_size, merge_tags
 from gossip.core.wire.reply import RawReply, ReplyEnd
 from gossip.log.logger import EventLog
 from gossip.monitoring.health import NodeHealth
@@ -175,6 +175,8 @@ class FakeNodeApi:
         return {}
 
     def set_tags(self, changes: Mapping[str, str]) -> Mapping[str, str]:
+        if problem := check_tags_size(merge_tags(self.own_tags, changes)):
+            raise ValueError(problem)
         self.own_tags = merge_tags(self.own_tags, changes)
         return self.own_tags
 

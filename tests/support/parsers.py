@@ -26,6 +26,7 @@ from gossip.core.text import printable
 from gossip.core.user_messages import parse_user_message
 from gossip.core.wire import messages
 from gossip.core.wire.address import Address, normalize_host_port, normalize_ip_port, try_parse_address
+from gossip.core.wire.binding import parse_binding
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.legacy_table import DecodedReply, EntryRules, decode_reply, parse_entry
 from gossip.core.wire.record import (
@@ -177,6 +178,17 @@ def _tags(data: bytes) -> None:
         }
 
 
+def _binding(data: bytes) -> None:
+    """A node that follows a binding is permitted by it, as its peers read it."""
+    messages.parse_binding_report(data)
+    try:
+        binding = parse_binding(data.decode("ascii", "ignore").split())
+    except ValueError:
+        return
+    assert parse_binding(binding.uris) == binding
+    assert binding.permits(binding.name, parse_tags(encode_tags(binding.apply({"ROLE": "db"}))))
+
+
 def _address(data: bytes) -> None:
     """What is meant is meant again, and what is an address is written as one."""
     text = data.decode("utf-8", "replace")
@@ -274,6 +286,13 @@ def _consul_query(data: bytes) -> None:
 
 PARSERS = {
     "consul": Parser(_consul_query, (b"index=17&wait=1m30.5s&stale=&passing=1&tag=a%3Db&dc=dc1&filter=",)),
+    "binding": Parser(
+        _binding,
+        (
+            b"gossipd://name/web%207 gossipd://tag/role=w%C3%A4b gossipd://tag/pool= spiffe://a/b",
+            messages.encode_binding_report(B, b"0123456789abcdef"),
+        ),
+    ),
     "table": Parser(
         _table,
         (

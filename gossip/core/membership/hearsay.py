@@ -19,6 +19,7 @@ from gossip.core import events as ev
 from gossip.core import legacy
 from gossip.core.backoff import next_backoff_s
 from gossip.core.effects import Instant
+from gossip.core.membership import bindings
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
@@ -57,12 +58,13 @@ class HearsayVerifier:
         after: float = -inf,
         *,
         is_listed: bool = False,
+        binding_digest: bytes = b"",
     ) -> list[ev.Event]:
         """Queue a probe of the node that `source` reported, due no earlier than `after`.
 
         The report is dropped if the node is not allowed, its network is in back-off, or the source is
-        distrusted. A record's signature is not verified until the probe is taken. `is_listed` is as in
-        `PendingProbe`.
+        distrusted. A record's signature is not verified until the probe is taken. `is_listed` and
+        `binding_digest` are as in `PendingProbe`.
         """
         subject = report.address
         membership = self._membership
@@ -76,12 +78,13 @@ class HearsayVerifier:
             return [ev.HintIgnored(subject, source, distrust)] if reason is ProbeReason.HINT else []
         known = membership.lookup(subject)
         if isinstance(known, Member) and isinstance(report, Record):
-            # With a new key, it must answer every node itself: no relay can vouch for it.
+            # With a new key or certificate, it must answer every node itself: no relay can vouch for it.
             membership.detector.mark_busy(known, now.mono)
         is_known_legacy = known is not None and known.protocol is PeerProtocol.LEGACY
         entry, record = (None, report) if isinstance(report, Record) else (report, None)
         due = max(now.mono, after)
         probe = PendingProbe(subject, source, reason, due, entry, record, is_known_legacy, is_listed)
+        probe.binding_digest = binding_digest
         if probe.may_be_legacy:
             probe.due += legacy.draw_probe_delay_s(self._settings.current, self._rng)
         if not membership.queue_probe(probe):
@@ -186,6 +189,15 @@ class HearsayVerifier:
                 return True
             if probe.entry is not None and probe.entry.supersedes(member.entry):
                 return True
+            if bindings.is_unconfirmed(probe, member):
+                return True
+            is_newer = record is not None and member.record is not None and record.supersedes(member.record)
+            if (
+                is_newer
+                and record
+                and not bindings.may_accept_relayed(record, member, self._settings.current)
+            ):
+                return True
         return any(probe.reason is ProbeReason.INBOUND for probe in probes)
 
     def _drop_forged(
@@ -213,6 +225,7 @@ class HearsayVerifier:
     ) -> list[ev.Event]:
         """Compare peers' reports with the node's first-hand `entry` and `record`, and penalise false ones."""
         events: list[ev.Event] = []
+        member = self._membership.table.get(entry.address)
         for probe in probes:
             source = probe.source
             claimed = probe.entry
@@ -220,7 +233,8 @@ class HearsayVerifier:
                 continue
             if probe.record is not None:
                 # No strike: either the source lied, or the subject did sign with another key.
-                if record is None or probe.record.key != record.key:
+                has_other_binding = member is not None and bindings.is_unconfirmed(probe, member)
+                if record is None or probe.record.key != record.key or has_other_binding:
                     probe.is_disproved = True
                     self.reputation.note_unconfirmed_hint(source, entry.address, now.mono)
             elif claimed is not None and claimed.supersedes(entry):

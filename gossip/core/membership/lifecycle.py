@@ -159,6 +159,7 @@ class Membership:
         self._link_successors(record, now)
         if not isinstance(before, Tombstone):
             return self.descriptions.compare(None, record, ev.FIRST_HAND)
+        member.binding = before.binding
         self._retry_lost_together(before, now)
         events = self.descriptions.compare(before.record_at_removal or before.record, record, ev.FIRST_HAND)
         return events + self._count_flap(member.address, now) if before.is_flap else events
@@ -188,6 +189,7 @@ class Membership:
             since=now.mono,
             entry=entry,
             record=record,
+            binding=before.binding if isinstance(before, Member | Tombstone) else None,
         )
         self.tombstones.add(tombstone)
         if state is MemberState.BLOCKED:

@@ -20,6 +20,7 @@ from gossip.core.effects import Instant
 from gossip.core.events import ClientRejection
 from gossip.core.settings import LiveSettings, resolve_checks
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import FailingCheck, HealthFailure, build_health_failure
 from gossip.core.wire.messages import StreamHello
@@ -55,7 +56,9 @@ class LocalNode:
         signatures: SignatureScheme,
         now: Instant,
         saved: Identity | None = None,
+        binding: Binding = UNBOUND,
     ) -> None:
+        self.binding = binding  # of this node's certificate; it overrides the settings and the operator
         self._settings = settings
         self._signatures = signatures
         self._address = address
@@ -79,7 +82,7 @@ class LocalNode:
         self._drop_stale_overrides()
         record = self.record
         receivers = fingerprint_receivers(self._settings.current.notify.urls)
-        wanted = (self._settings.current.node.name, self._state, self._tags, receivers)
+        wanted = (self._name, self._state, self._tags, receivers)
         has_new_scopes = self.health_failure != self._announced_health
         return has_new_scopes or (record.name, record.state, record.tags, record.receivers) != wanted
 
@@ -185,13 +188,17 @@ class LocalNode:
         return int(override.value) if override is not None else self._settings.current.node.state
 
     @property
+    def _name(self) -> str:
+        return self.binding.name or self._settings.current.node.name
+
+    @property
     def _tags(self) -> dict[str, str]:
         overrides = {
             key.removeprefix(_TAG): each.value
             for key, each in self._overrides.items()
             if key.startswith(_TAG)
         }
-        return merge_tags(self._settings.current.tags, overrides)
+        return self.binding.apply(merge_tags(self._settings.current.tags, overrides))
 
     @property
     def health_failure(self) -> HealthFailure | None:
@@ -223,12 +230,15 @@ class LocalNode:
         return self._settings.current.tags.get(key.removeprefix(_TAG), "") if key.startswith(_TAG) else ""
 
     def _drop_stale_overrides(self) -> None:
-        """Drop overrides whose configured value changed, and all tag overrides if the tags no longer fit."""
+        """Drop overrides whose configured value changed or is bound, and those of tags that no longer fit."""
+        bound = {_TAG + tag for tag in self.binding.tags}
         valid = {
-            key: each for key, each in self._overrides.items() if each.instead_of == self._configured(key)
+            key: each
+            for key, each in self._overrides.items()
+            if each.instead_of == self._configured(key) and key not in bound
         }
         self._overrides = valid
-        if check_tags_size(self._tags, self._settings.current.node.name):
+        if check_tags_size(self._tags, self._name):
             self._overrides = {key: each for key, each in valid.items() if not key.startswith(_TAG)}
 
     def _next_record(self, now: Instant) -> Record:
@@ -269,7 +279,7 @@ class LocalNode:
             address=address,
             incarnation_ms=incarnation_ms,
             state=self._state,
-            name=settings.node.name,
+            name=self._name,
             tags=self._tags,
             cluster=settings.node.cluster,
             secret=self.secret,

@@ -57,7 +57,8 @@ class PendingProbe(Struct):
     record: Record | None = None
     is_known_legacy: bool = False  # the subject presented no record, so `record` proves nothing
     is_listed: bool = False  # `record` is from a round's pull, which may end a back-off (`candidates.py`)
-    is_disproved: bool = False  # the subject replied, and did not confirm the reported key
+    is_disproved: bool = False  # the subject replied, and did not confirm the reported key or binding
+    binding_digest: bytes = b""  # from a `#binding` line (`bindings.py`)
 
     @property
     def may_be_legacy(self) -> bool:
@@ -297,6 +298,7 @@ def _merge_probes(waiting: PendingProbe, probe: PendingProbe) -> None:
     """Update `waiting` with the earlier due time, and the newer record and entry, of the two probes."""
     waiting.due = min(waiting.due, probe.due)
     waiting.is_listed |= probe.is_listed
+    waiting.binding_digest = probe.binding_digest or waiting.binding_digest
     if probe.record is not None and (
         waiting.record is None or probe.record.incarnation_ms > waiting.record.incarnation_ms
     ):

@@ -18,6 +18,7 @@ from gossip.core.legacy import LegacyTable
 from gossip.core.peers import Member
 from gossip.core.states import MemberState, PeerProtocol
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import BUCKETS
 from gossip.core.wire.record import Record
@@ -135,6 +136,11 @@ class MemberTable:
             self._native_peers[member.address] = None
         else:
             self._native_peers.pop(member.address, None)
+
+    def set_binding(self, member: Member, binding: Binding | None) -> None:
+        """Set a member's binding."""
+        member.binding = binding
+        self.version += 1
 
     def remove(self, address: Address) -> None:
         """Remove the member at `address`, which must be in the table."""

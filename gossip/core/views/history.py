@@ -134,7 +134,7 @@ class History:
         match event:
             case ev.PullFinished() | ev.PullFailed():  # by far the most frequent events
                 return
-            case ev.MemberSuspected() | ev.SuspicionCleared():
+            case ev.MemberSuspected() | ev.SuspicionCleared() | ev.MemberCertified():
                 self.version += 1
             case ev.MemberForgotten(member) | ev.MemberExcluded(member):
                 self._forget(member)

@@ -19,6 +19,7 @@ from gossip.core.views.history import HistoryEntry
 from gossip.core.views.provenance import ProvenanceEntry
 from gossip.core.views.selection import AVAILABLE, Availability, Policy, read_availability, read_policy
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import FailingCheck
 
@@ -64,6 +65,7 @@ class MemberView(Struct, frozen=True, dict=True):
     excused: tuple[str, ...] = ()  # the names in `failing` that cause no alert yet, because they are starting
     discovery: Mapping[str, bool] | None = None  # the node's `Policy`; only in its own row
     services: Mapping[str, Mapping[str, Any]] | UnsetType = UNSET  # its [services], if any; only there too
+    certified: Binding | UnsetType = UNSET  # what its certificate binds, if anything
 
     @cached_property
     def entry(self) -> Entry:
@@ -76,6 +78,17 @@ class MemberView(Struct, frozen=True, dict=True):
         if self.usable and self.ill is None and self.status == "ok":  # skips the conversion for most members
             return AVAILABLE
         return read_availability(to_builtins(self))
+
+    @property
+    def certified_tags(self) -> Mapping[str, str]:
+        """The tags that the member's certificate binds. The value "" certifies that a tag is absent."""
+        return self.certified.tags if self.certified else {}
+
+    @property
+    def certified_fields(self) -> list[str]:
+        """What is certified, for display: `name`, then the tags' names, with `!` before an absent one."""
+        tags = [name if value else f"!{name}" for name, value in sorted(self.certified_tags.items())]
+        return ["name", *tags] if self.certified and self.certified.name else tags
 
     @property
     def is_only_starting(self) -> bool:

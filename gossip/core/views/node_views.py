@@ -10,7 +10,10 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+from msgspec import UNSET
+
 from gossip.core.effects import Instant
+from gossip.core.membership.bindings import CONTRADICTS_CERTIFICATE
 from gossip.core.membership.tombstones import STATUS_BY_STATE
 from gossip.core.states import MemberState
 from gossip.core.views.models import (
@@ -34,6 +37,7 @@ if TYPE_CHECKING:
     from gossip.core.dissemination.requests import RequestScheduler
     from gossip.core.dissemination.streams import StreamOverlay
     from gossip.core.membership.lifecycle import Membership
+    from gossip.core.membership.local_node import LocalNode
     from gossip.core.membership.reputation import Reputation
     from gossip.core.settings import LiveSettings, Settings
     from gossip.core.views.convergence import ConvergenceTracker
@@ -58,7 +62,9 @@ class NodeViews:
         join_schedule: JoinSchedule,
         convergence: ConvergenceTracker,
         provenance: Provenance,
+        local: LocalNode,
     ) -> None:
+        self._local = local
         self._settings = settings
         self._membership = membership
         self._reputation = reputation
@@ -140,6 +146,7 @@ class NodeViews:
         if address == own.address:
             usable = _is_in_service(own) or keep_unhealthy
             fields = {"learned_from": "self", "is_own": True, "usable": usable, **_record_fields(own)}
+            fields["certified"] = self._local.binding or UNSET
             fields["discovery"] = {"keep_ill": keep_unhealthy, "fail_open": self._policy.fail_open}
             if services := self._policy.services:
                 fields["services"] = {
@@ -147,6 +154,7 @@ class NodeViews:
                         "tags": dict(each.tags),
                         "port_tag": each.port_tags,
                         "fail_open": each.fail_open,
+                        **({"certified": True} if each.certified else {}),
                     }
                     for each in services
                 }
@@ -175,6 +183,7 @@ class NodeViews:
             unreachable_s=_elapsed_s(unreachable_since, now),
             unsteady_s=_elapsed_s(flapping_since, now),
             usable=unreachable_since is None and flapping_since is None and is_healthy,
+            certified=(member.record and member.binding) or UNSET,
             **_record_fields(member.record),
         )
 
@@ -206,7 +215,8 @@ class NodeViews:
         tombstone = self._membership.tombstones.get(address)
         if tombstone is None:
             return None
-        reason = (tombstone.is_lost and tombstone.last_failure) or tombstone.reason
+        is_explained = tombstone.is_lost or tombstone.last_failure == CONTRADICTS_CERTIFICATE
+        reason = (is_explained and tombstone.last_failure) or tombstone.reason
         retry_in_s = (
             None if tombstone.state is MemberState.BLOCKED else max(0.0, tombstone.retry_at - now.mono)
         )
@@ -220,11 +230,13 @@ class NodeViews:
         if tombstone.entry is None:
             return MemberView(str(address), **fields)
         health = tombstone.record.health_failure if tombstone.record else None
+        named = tombstone.record or tombstone.binding  # a banned member may never have had a valid record
         return _build_view(
             tombstone.entry,
             now,
             tombstone.entry.timestamp,
-            name=tombstone.record.name or None if tombstone.record else None,
+            name=named.name or None if named else None,
+            certified=(tombstone.record and tombstone.binding) or UNSET,
             tags=tombstone.record.tags if tombstone.record else {},
             unsteady_s=_elapsed_s(self._membership.flapping.flapping_since(address), now),
             drained=None if health is None else health.drained,  # a drained host's death raises no alert

@@ -37,16 +37,18 @@ class Service(NamedTuple):
     """A named query, from `[services.NAME]`. `tags` is as in `Query`.
 
     A member has one instance for each of the `port_tags` that it has. `fail_open`, unless None, overrides the
-    node's policy.
+    node's policy. With `certified`, a member's certificate must bind all of `tags`.
     """
 
     name: str
     tags: tuple[tuple[str, str], ...] = ()
     port_tags: tuple[str, ...] = ()
     fail_open: bool | None = None
+    certified: bool = False
 
     def __str__(self) -> str:
-        return str(Query(self.tags, (" or ".join(self.port_tags),) if self.port_tags else ()))
+        query = Query(self.tags, (" or ".join(self.port_tags),) if self.port_tags else ())
+        return f"certified {query}" if self.certified else str(query)
 
 
 class Policy(NamedTuple):
@@ -216,9 +218,15 @@ def read_services(tables: Mapping[str, Mapping[str, Any]]) -> tuple[Service, ...
             tags=tuple(table.get("tags", {}).items()),
             port_tags=tuple(table.get("port_tag", ())),
             fail_open=table.get("fail_open"),
+            certified=table.get("certified", False),
         )
         for name, table in sorted(tables.items())
     )
+
+
+def read_certified_tags(row: Mapping[str, Any]) -> Mapping[str, str]:
+    """Return the tags that a member's certificate binds."""
+    return dict(row.get("certified", {}).get("tags", {}))
 
 
 def find_departure_left_s(row: Mapping[str, Any]) -> float:

@@ -9,7 +9,7 @@ Only code that has found a service in a `Policy` imports this module.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Generic, NamedTuple, TypeVar
+from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from gossip.core.views.selection import (
     Availability,
@@ -22,7 +22,15 @@ from gossip.core.views.selection import (
     select,
 )
 
-_Member = TypeVar("_Member", bound=Selectable)
+
+class Certifiable(Selectable, Protocol):
+    """What a service needs to know about a member."""
+
+    @property
+    def certified_tags(self) -> Mapping[str, str]: ...
+
+
+_Member = TypeVar("_Member", bound=Certifiable)
 _NO_FILTER = Query()
 
 
@@ -56,6 +64,7 @@ def list_instances(service: Service, members: Iterable[_Member]) -> list[Instanc
     return [
         Instance(member, tag, int(member.tags[tag]) if tag else 0, _apply_scopes(member, query))
         for member in members
+        if not service.certified or member.certified_tags.items() >= {*service.tags}
         for tag, query in queries.items()
         if query.matches(member.tags)
     ]

@@ -13,6 +13,7 @@ A *request* is one line on a short TCP connection. A *stream* stays open and car
     #suspect ADDRESS NONCES [relayed] indirect probe
     #alive ADDRESS TIME NONCES SIG    ack
     #refute ADDRESS RUN MS KEY SIG    a suspect's proof of life for all nodes
+    #binding ADDRESS DIGEST           the sender has seen a member's certificate change, or be contradicted
     #pull, #compared same|other       anti-entropy without a new connection
     #end                              the sender has replaced this stream
 
@@ -72,6 +73,7 @@ _DIGESTS = struct.Struct(f">{BUCKETS}I")
 ALIVE: Final = b"#alive "
 SUSPECT: Final = b"#suspect "
 REFUTE: Final = b"#refute "
+BINDING: Final = b"#binding "
 PULL: Final = b"#pull "
 COMPARED: Final = b"#compared "
 END: Final = b"#end"  # the last line on a stream that is closed only because another replaces it
@@ -82,6 +84,7 @@ _NAME = re.compile(rf"[A-Za-z0-9._-]{{1,{_NAME_MAX}}}", re.ASCII)
 _HELLO = re.compile(
     rb"#stream (\S+) (\S+) ([1-9][0-9]{0,14})" + EXTRA_FIELDS_PATTERN + rb" ([0-9a-f]{64}) ([0-9a-f]{128})"
 )
+_BINDING = re.compile(rb"#binding (\S+) (-|[0-9a-f]{16})" + EXTRA_FIELDS_PATTERN)
 MAX_NONCES: Final = 32  # per ack
 _ALIVE = re.compile(
     rb"#alive (\S+) ([1-9][0-9]{0,14})(?: (\S+))?" + EXTRA_FIELDS_PATTERN + b" " + SIGNATURE_PATTERN
@@ -195,6 +198,18 @@ def parse_suspect(line: bytes) -> Address | None:
     if not line.startswith(SUSPECT):
         return None
     return try_parse_address(line.split(b" ")[1].decode("ascii", "replace"))
+
+
+def encode_binding_report(member: Address, digest: bytes) -> bytes:
+    """Build the line that asks peers to probe `member`, unless they know the binding with this digest."""
+    return BINDING + b"%s %s" % (str(member).encode("ascii"), digest)
+
+
+def parse_binding_report(line: bytes) -> tuple[Address, bytes] | None:
+    """Return the address and digest in a `#binding` line, or None for any other line."""
+    found = _BINDING.fullmatch(line)
+    address = try_parse_address(found[1].decode("ascii", "replace")) if found else None
+    return (address, found[2]) if found and address else None
 
 
 def parse_nonces(line: bytes) -> tuple[bytes, ...]:

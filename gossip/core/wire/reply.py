@@ -7,6 +7,8 @@ from enum import StrEnum
 from math import inf
 from typing import NamedTuple
 
+from gossip.core.wire.binding import Binding
+
 
 class ReplyEnd(StrEnum):
     """Why reading a reply stopped. ENOUGH: the wanted line arrived. QUIET: the peer paused too long."""
@@ -32,6 +34,7 @@ class RawReply:
     data: bytes
     end: ReplyEnd
     connect_s: float = field(default=inf, compare=False)  # how long the TCP handshake took, if measured
+    binding: Binding | None = field(default=None, compare=False)  # of its certificate; None in plain text
 
 
 class RequestFailure(NamedTuple):
@@ -101,9 +104,9 @@ class ReplyReader:
             return ReplyEnd.MAX_BYTES
         return end
 
-    def to_reply(self, end: ReplyEnd, connect_s: float = inf) -> RawReply:
+    def to_reply(self, end: ReplyEnd, connect_s: float = inf, binding: Binding | None = None) -> RawReply:
         """Return the bytes collected, with `end` as the reason why reading stopped."""
-        return RawReply(bytes(self._buffer), end, connect_s)
+        return RawReply(bytes(self._buffer), end, connect_s, binding)
 
     def _cut_after_line(self, count: int, start: int) -> None:
         """Truncate the buffer after the `count`th newline from offset `start`."""

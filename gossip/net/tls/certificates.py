@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 
 from gossip.core.text import printable
+from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.net.tls.errors import TlsError, TlsReason
 
 TEXT_MAX: Final = 120  # for text that others chose
@@ -30,7 +31,10 @@ _WRONG_CA = frozenset({2, 7, 18, 19, 20, 21, 30})  # no issuer was found, or its
 
 
 class Certificate(Struct, frozen=True):
-    """A certificate's subject, issuer and validity period, and its IPs and DNS names other than wildcards."""
+    """A certificate's subject, issuer and validity period, its binding, and its IPs and DNS names.
+
+    `dns` omits wildcards.
+    """
 
     subject: str
     issuer: str
@@ -39,6 +43,7 @@ class Certificate(Struct, frozen=True):
     has_wildcard: bool  # it lists ANY_ADDRESS
     not_before: datetime
     not_after: datetime
+    binding: Binding = UNBOUND
 
 
 def format_utc(when: datetime) -> str:

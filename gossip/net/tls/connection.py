@@ -42,7 +42,7 @@ class TlsConnection:
         try_setsockopt(sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.sock = sock  # a new owner of the descriptor replaces this with its own socket object
         self.identity = identity
-        self._is_server = is_server
+        self.is_server = is_server
         self._in = ssl.MemoryBIO()
         self._out = ssl.MemoryBIO()
         self._tls = identity.new_endpoint(self._in, self._out, is_server=is_server)
@@ -65,7 +65,7 @@ class TlsConnection:
         while True:
             try:
                 self._tls.do_handshake()
-                if self._is_server:
+                if self.is_server:
                     self._flush()  # a client instead sends its last flight with its first line
                 self._read_peer_certificate()
                 return
@@ -73,7 +73,7 @@ class TlsConnection:
                 self._flush()
             except ssl.SSLError as error:
                 raise self._fail(error) from None
-            data = self._read_server_hello() if self._received == 0 and not self._is_server else self._fill()
+            data = self._read_server_hello() if self._received == 0 and not self.is_server else self._fill()
             if not data:
                 raise TlsError(TlsReason.HANDSHAKE, "the peer closed the connection during the handshake")
             if self._received > HANDSHAKE_BYTES_MAX:

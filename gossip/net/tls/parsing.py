@@ -19,6 +19,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.utils import CryptographyDeprecationWarning
 
 from gossip.core.text import printable
+from gossip.core.wire.binding import parse_binding
 from gossip.net.tls.certificates import ANY_ADDRESS, TEXT_MAX, Certificate
 from gossip.net.tls.errors import TlsError, TlsReason
 
@@ -72,6 +73,7 @@ def parse_certificate(der: bytes, *, with_addresses: bool = True) -> Certificate
             issuer=format_name(cert.issuer),
             ips=[str(name.value) for name in names if isinstance(name, x509.IPAddress)],
             dns=[name.value for name in names if isinstance(name, x509.DNSName)],
+            uris=[name.value for name in names if isinstance(name, x509.UniformResourceIdentifier)],
             validity=(cert.not_valid_before_utc, cert.not_valid_after_utc),
         )
     except PARSE_ERRORS as error:
@@ -88,6 +90,7 @@ def describe_peer(endpoint: ssl.SSLObject) -> Certificate:
             issuer=_format_reported_name(report["issuer"]),
             ips=[value.strip() for kind, value in names if kind == "IP Address"],
             dns=[value for kind, value in names if kind == "DNS"],
+            uris=[value for kind, value in names if kind == "URI"],
             validity=(_parse_reported_time(report["notBefore"]), _parse_reported_time(report["notAfter"])),
         )
     except (ValueError, ssl.SSLError) as error:
@@ -134,9 +137,15 @@ def _parse_reported_time(text: str) -> datetime:
 
 
 def _build_description(
-    *, subject: str, issuer: str, ips: Iterable[str], dns: Sequence[str], validity: tuple[datetime, datetime]
+    *,
+    subject: str,
+    issuer: str,
+    ips: Iterable[str],
+    dns: Sequence[str],
+    uris: Iterable[str],
+    validity: tuple[datetime, datetime],
 ) -> Certificate:
-    """Normalise the IPs and set wildcards apart. Raise ValueError for a malformed IP."""
+    """Normalise the IPs and set wildcards apart. Raise ValueError for a malformed IP or binding."""
     return Certificate(
         subject=subject,
         issuer=issuer,
@@ -145,4 +154,5 @@ def _build_description(
         has_wildcard=ANY_ADDRESS in dns,
         not_before=validity[0],
         not_after=validity[1],
+        binding=parse_binding(uris),
     )

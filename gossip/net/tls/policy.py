@@ -8,6 +8,8 @@
   in the pass, as a client too.
 - A certificate that `tls.crl` revokes is refused in both directions.
 - An open connection is aborted once its certificate is no longer accepted, after a reload or on expiry.
+- When this node's binding changes, it aborts the connections that presented the former one to a client.
+  Otherwise a reply could pair the new record with the old certificate, and the client would ban this node.
 """
 
 from __future__ import annotations
@@ -26,6 +28,7 @@ from gossip.core.bounded_dict import put_bounded
 from gossip.core.events import Event
 from gossip.core.settings import TlsSettings
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import Binding
 from gossip.net.connection import Connection
 from gossip.net.tls.certificate_hosts import CertificateHosts
 from gossip.net.tls.certificates import (
@@ -59,6 +62,8 @@ _REFUSALS_MAX = 1024
 
 # Performs the handshake on a socket that is connected to a peer, before a deadline.
 Transport = Callable[[socket.socket, Address, float], TlsConnection]
+# Returns why this node cannot use a certificate with a binding, or None.
+BindingCheck = Callable[[Binding], str | None]
 
 
 class TlsPolicy:
@@ -66,6 +71,7 @@ class TlsPolicy:
 
     `emit` logs an event, and `wall` returns the Unix time. With `allow_invalid_dates`, the node starts even
     if its certificate is outside its validity period, because a host may boot before its clock is set.
+    `check_binding` vets each certificate that is loaded, and `on_binding_change` is called after a switch.
     """
 
     def __init__(
@@ -76,7 +82,10 @@ class TlsPolicy:
         wall: Callable[[], float] = time.time,
         *,
         allow_invalid_dates: bool = False,
+        check_binding: BindingCheck = lambda _: None,
     ) -> None:
+        self.on_binding_change: Callable[[Binding], object] = lambda _: None
+        self._check_binding = check_binding
         self.settings = settings
         self._address = own
         self._emit = emit
@@ -88,16 +97,18 @@ class TlsPolicy:
         self._logged_until: dict[tuple[str, str], float] = {}
         self._files = FileWatch(settings)
         self._renewal_failed_at: float | None = None  # Unix time
-        self._activate(self._load(settings, allow_invalid_dates=allow_invalid_dates))
+        self._identity = self._load(settings, check_binding, allow_invalid_dates=allow_invalid_dates)
+        self._activate(self._identity)
 
-    def reload(self, settings: TlsSettings) -> str | None:
+    def reload(self, settings: TlsSettings, check_binding: BindingCheck | None = None) -> str | None:
         """Read the files again, and abort connections that are no longer trusted. Return None on success.
 
         If a file cannot be used, keep the current identity, log the error and return its message.
+        `check_binding` replaces the constructor's for this call.
         """
         files = FileWatch(settings)
         try:
-            identity = self._load(settings)
+            identity = self._load(settings, check_binding or self._check_binding)
         except TlsFileError as error:
             self._emit(TlsReloadFailed(str(error)))
             return str(error)
@@ -106,6 +117,11 @@ class TlsPolicy:
         self._renewal_failed_at = None
         self._activate(identity)
         return None
+
+    @property
+    def binding(self) -> Binding:
+        """The name and tags that this node's certificate binds."""
+        return self._identity.cert.binding
 
     @property
     def secrets(self) -> tuple[str, ...]:
@@ -119,7 +135,10 @@ class TlsPolicy:
         until = (f"valid until {format_utc(self._identity.cert.not_after)}",) if self.settings.cert else ()
         cas = tuple(ca.subject for ca in self._identity.cas if parse_secret_name(ca.subject) is None)
         crls = tuple(crl.summary for crl in self._identity.credentials.crls)
-        return {"tls.secret": self.secrets, "tls.cert": until, "tls.ca": cas, "tls.crl": crls}
+        summaries = {"tls.secret": self.secrets, "tls.cert": until, "tls.ca": cas, "tls.crl": crls}
+        if self.binding:
+            summaries["tls.cert" if self.settings.cert else "tls.secret"] += (f"binds {self.binding}",)
+        return summaries
 
     def peer_uses_tls(self, peer: Address) -> bool:
         """Return whether `peer` used TLS when it last answered this node."""
@@ -254,6 +273,8 @@ class TlsPolicy:
     def _is_still_trusted(self, connection: TlsConnection) -> bool:
         """Return whether the peer's certificate from the handshake is still trusted and unexpired."""
         if connection.identity is not self._identity:
+            if connection.is_server and connection.identity.cert.binding != self.binding:
+                return False
             if not self._identity.still_trusts(connection.certificate_der, connection.identity):
                 return False
             connection.identity = self._identity  # verify once per change, not at every request
@@ -280,7 +301,9 @@ class TlsPolicy:
         problem = describe_invalid_dates(self._identity.chain, datetime.fromtimestamp(self._wall(), UTC))
         return f"{problem}: replace it, or set the clock" if problem else None
 
-    def _load(self, settings: TlsSettings, *, allow_invalid_dates: bool = False) -> TlsIdentity:
+    def _load(
+        self, settings: TlsSettings, check_binding: BindingCheck, *, allow_invalid_dates: bool = False
+    ) -> TlsIdentity:
         """Load an identity and verify that it covers this node's IP. Raise TlsFileError.
 
         If the certificate's names cannot be resolved for now, log a warning and accept it.
@@ -293,6 +316,8 @@ class TlsPolicy:
                 raise
             identity = error.identity
             self._emit(TlsCertificateOutOfDate(str(error)))
+        if conflict := check_binding(identity.cert.binding):
+            raise TlsFileError(f"{identity.credentials.origin}: {conflict}")
         deadline = monotonic() + self.settings.handshake_timeout_s
         if not self.certificate_hosts.covers(identity.cert, host, deadline):
             # A host may boot before its name server.
@@ -306,8 +331,11 @@ class TlsPolicy:
 
     def _activate(self, identity: TlsIdentity) -> None:
         """Switch to `identity`, abort untrusted connections, and log the certificate and CRLs."""
+        has_new_binding = identity.cert.binding != self.binding
         self._identity = identity
         self._abort_untrusted()
+        if has_new_binding:
+            self.on_binding_change(self.binding)
         cert = identity.cert
         self._emit(
             TlsCertificate(
@@ -349,7 +377,7 @@ class TlsPolicy:
         """Switch to the files if their chain or a CRL is new. Return an error message or None."""
         files = self._files
         try:
-            identity = self._load(self.settings)
+            identity = self._load(self.settings, self._check_binding)
         except TlsFileError as error:
             self._renewal_failed_at = self._wall()
             return str(error)

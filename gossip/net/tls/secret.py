@@ -3,7 +3,9 @@
 Every node that holds the secret derives the same CA key, and signs its own certificate. Such a certificate is
 valid at any address, since its owner could sign one for any address anyway; this makes NAT and multi-homed
 hosts work. A pass is a key and certificate issued in advance. It cannot sign, and is valid only for the
-addresses that it lists. Nothing expires: rotating the secret revokes everything, and clocks may be wrong.
+addresses that it lists. It may also bind a name and tags.
+
+Nothing expires: rotating the secret revokes everything, and clocks may be wrong.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
 from gossip.config.secret_file import Secret
+from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.net.tls.certificates import ANY_ADDRESS, SecretName
 
 # The derivation and the CA's name are the same in every release; existing secrets and passes depend on them.
@@ -61,7 +64,9 @@ def derive_ca(secret: Secret) -> CertificateAndKey:
     return CertificateAndKey(builder.sign(key, hashes.SHA256()), key)
 
 
-def issue_certificate(secret: Secret, hosts: Sequence[str], *, is_pass: bool) -> CertificateAndKey:
+def issue_certificate(
+    secret: Secret, hosts: Sequence[str], *, is_pass: bool, binding: Binding = UNBOUND
+) -> CertificateAndKey:
     """Generate a key, and a certificate for `hosts` (IPs or DNS names) signed by the secret's CA.
 
     Unless `is_pass`, the certificate also carries the wildcard that makes it valid at any address.
@@ -69,6 +74,7 @@ def issue_certificate(secret: Secret, hosts: Sequence[str], *, is_pass: bool) ->
     ca = derive_ca(secret)
     key = ec.generate_private_key(ec.SECP256R1())
     names = [_general_name(host) for host in (hosts if is_pass else (*hosts, ANY_ADDRESS))]
+    names += map(x509.UniformResourceIdentifier, binding.uris)
     subject = _distinguished_name(hosts[0][:_COMMON_NAME_MAX])
     builder = _start_certificate(issuer=ca.cert.subject, subject=subject, key=key)
     builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
@@ -76,13 +82,16 @@ def issue_certificate(secret: Secret, hosts: Sequence[str], *, is_pass: bool) ->
     return CertificateAndKey(builder.sign(ca.key, hashes.SHA256()), key)
 
 
-def issue_pass(hosts: Sequence[str], secrets: Sequence[Secret], *, is_pass: bool = True) -> str:
+def issue_pass(
+    hosts: Sequence[str], secrets: Sequence[Secret], *, is_pass: bool = True, binding: Binding = UNBOUND
+) -> str:
     """Return the PEM text of a pass: a key, its certificate from the first secret, and each secret's CA."""
-    own = issue_certificate(secrets[0], hosts, is_pass=is_pass)
+    own = issue_certificate(secrets[0], hosts, is_pass=is_pass, binding=binding)
     key = own.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     certificates = (own.cert, *(derive_ca(secret).cert for secret in secrets))
     pem = key + b"".join(cert.public_bytes(Encoding.PEM) for cert in certificates)
-    return f"# A pass for {', '.join(hosts)}\n{pem.decode('ascii')}"
+    binds = f"# It binds {binding}\n" if binding else ""
+    return f"# A pass for {', '.join(hosts)}\n{binds}{pem.decode('ascii')}"
 
 
 @cache

@@ -192,12 +192,13 @@ function renderDetails(host) {
   fetchReport(host);
   const hostLines = lines.filter(({ about }) => about.includes(host.address));
   const tags = joinWithAnd(Object.entries(host.tags).map((tag) => tag.join(" ")));
+  const certified = joinWithAnd(host.certified.map((field) => field.replace(/^!/, "no ")));
   return makeElement("tr", { class: "story", role: "row" }, makeElement("td", { role: "cell" },
     makeElement("p", {}, typeset(report.said.slice(1).join(" "))), // the host's row already shows the first sentence
     ...renderChecks(report.checks, now()),
     ...renderStrip(report.strip, now()),
     makeElement("ol", { class: "events" }, ...hostLines.map((line) => renderHistoryLine(line, false, confirmationsOf(line), false))),
-    makeElement("p", { class: "soft" }, [host.address, tags].filter(Boolean).join(": "))));
+    makeElement("p", { class: "soft" }, [host.address, tags].filter(Boolean).join(": ") + (certified && `. Certified: ${certified}`))));
 }
 
 const renderTable = () => renderRows(all(), (host) => updateRow(host, latest.get(host.address), now()), renderDetails);

@@ -34,7 +34,7 @@ function columnsFor(hosts) {
 export function updateColumns(hosts) {
   const table = byId("table");
   const needed = columnsFor(hosts);
-  const letters = (column) => hosts.reduce((most, host) => Math.max(most, valueOf(host, column).length), column.length);
+  const letters = (column) => hosts.reduce((most, host) => Math.max(most, valueOf(host, column).length + (host.certified.includes(column) ? 2 : 0)), column.length);
   const widthOf = (column) => {
     if (column === "health") return "minmax(0, 17rem)"; // columns shrink in a narrow window
     if (column === "note") return "minmax(8.2rem, 1fr)";
@@ -77,6 +77,11 @@ export function updateRow(host, latest, now) {
   for (const [name, isOn] of Object.entries(signs)) row.classList.toggle(name, isOn);
   row.querySelector(".health").dataset.mark = host.mark;
   columns.forEach((column, index) => setText(column === "name" ? row.cells[index].firstChild : row.cells[index], texts[column] ?? valueOf(host, column)));
+  columns.forEach((column, index) => {
+    const isCertified = (column === "name" || !FIELDS.includes(column)) && host.certified.includes(column);
+    row.cells[index].classList.toggle("certified", isCertified);
+    row.cells[index].title = isCertified ? "Certified by the host’s pass or certificate" : "";
+  });
   return row;
 }
 

@@ -69,6 +69,7 @@ def _host_row(number: int) -> dict[str, Any]:
         "mark": choose_mark(health),
         "rank": LABELS_BY_SEVERITY.index(health),
         "is_ill": number == _DEAD,
+        "certified": [],
         "is_lost": number == _DEAD,
         "is_idle": number == _DEAD,
         "since": 900,

@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 from datetime import timedelta
+from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
+import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
 from msgspec.structs import replace
 
 from gossip.agent.daemon import Daemon
@@ -50,6 +56,36 @@ def test_a_node_without_peers_loads_a_renewed_certificate(tmp_path, start_with_t
     write_tls_files(directory)
     until(lambda: len(log.of_type(TlsCertificate)) == 2, "the renewal")
     assert daemon.tls.certificate_expiry() > (NOW + timedelta(days=2)).timestamp()
+
+
+def test_a_certificate_of_the_operators_ca_binds_tags_and_its_renewal_changes_them(tmp_path, start_with_tls):
+    def issue(role, **dates):
+        settings = write_tls_files(tmp_path / "web")
+        write_leaf(settings, issue_with_uris(f"gossipd://tag/role={role}", "spiffe://example.org/a", **dates))
+        return settings
+
+    observer, log = start_with_tls(write_tls_files(tmp_path / "observer"))
+    node, _ = start_with_tls(issue("web", not_after=NOW + timedelta(days=1)))
+    until(lambda: (view := observer.member(node.address)) and view.certified_tags == {"role": "web"}, "web")
+    issue("db", not_after=NOW + timedelta(days=300))
+    until(lambda: observer.member(node.address).tags == {"role": "db"}, "the new role")
+    assert observer.member(node.address).certified_tags == {"role": "db"}
+    assert not log.named("member_blacklisted")
+
+
+def issue_with_uris(*uris, not_after):
+    """Return a certificate for HOST with these URI names too, which trustme cannot issue."""
+    ca = named_ca("Ours")
+    key = ec.generate_private_key(ec.SECP256R1())
+    issuer = x509.load_pem_x509_certificate(ca.cert_pem.bytes()).subject
+    subject = x509.Name.from_rfc4514_string("CN=web")
+    names = [x509.IPAddress(ip_address(HOST)), *map(x509.UniformResourceIdentifier, uris)]
+    builder = x509.CertificateBuilder(issuer, subject, key.public_key(), 7, PAST, not_after)
+    builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+    cert = builder.sign(serialization.load_pem_private_key(ca.private_key_pem.bytes(), None), SHA256())
+    pem = serialization.Encoding.PEM
+    key_pem = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    return trustme.LeafCert(key_pem, cert.public_bytes(pem), [])
 
 
 def write_credentials(directory, kind):

@@ -3,11 +3,16 @@
 import sys
 from argparse import Namespace
 
+import pytest
+
 from gossip.cli.main import main
-from gossip.config.loader import load_settings
+from gossip.config.loader import ConfigError, load_settings
+from gossip.config.secret_file import generate_secret
+from gossip.core.wire.binding import Binding
 from gossip.deploy import layout
 from gossip.deploy.settings_file import prepare_settings
 from gossip.deploy.target import InstallTarget
+from gossip.net.tls.secret import issue_pass
 
 LISTEN = "10.0.0.7:5001"
 
@@ -20,6 +25,16 @@ def install(root, *assignments):
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_text(prepare_settings(args, InstallTarget(str(root)))[0])
     return load_settings(file)
+
+
+def test_settings_must_agree_with_the_installed_pass(tmp_path):
+    file = tmp_path / layout.SECRET_FILE[1:]
+    file.parent.mkdir(parents=True)
+    file.write_text(issue_pass(["10.0.0.7"], [generate_secret()], binding=Binding("web-7", {"role": "web"})))
+    for assignment in ("tags.role=db", "node.name=db-1"):
+        with pytest.raises(ConfigError, match="contradicts this node's certificate"):
+            install(tmp_path, f"tls.secret={layout.SECRET_FILE}", assignment)
+    assert install(tmp_path, f"tls.secret={layout.SECRET_FILE}", "tags.zone=eu").tags == {"zone": "eu"}
 
 
 def test_only_a_new_installation_alerts_about_hosts_that_do_not_return(tmp_path):

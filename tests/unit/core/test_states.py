@@ -6,7 +6,9 @@ from msgspec.structs import replace
 from gossip.core.events import RequestPurpose
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.states import TRANSITIONS, Evidence, MemberState, find_transition
+from gossip.core.wire.binding import Binding
 from gossip.core.wire.record import sign_record
+from gossip.core.wire.reply import RawReply, ReplyEnd
 from tests.support.core.harness import ED, TIMED_OUT, A, B, C, NodeHarness, secret_of
 
 CAUSES = [(state, each.evidence) for each in TRANSITIONS for state in sorted(each.before)]
@@ -99,6 +101,11 @@ class Subject:
 
     def strikes(self):
         self.world.receive(self.world.open_inbound(A)[0], self.world.forged_record(B))
+
+    def contradiction(self):
+        self.node.connect(A, self.world.now)
+        reply = RawReply(self.world.record(A, age_s=0).line + b"\n", ReplyEnd.CLOSED, binding=Binding("db"))
+        self.node.handle_reply(A, reply, self.world.now)
 
     def name_taken(self):
         wall = int(self.world.now.wall)

@@ -10,6 +10,7 @@ import pytest
 
 from gossip.cli.main import main
 from gossip.config.secret_file import format_secrets, generate_secret
+from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.deploy import bootstrap, install_command
 from gossip.deploy.fleet import Fleet
 from gossip.deploy.secret_passes import HostPass
@@ -108,6 +109,62 @@ def test_verified_pass_is_kept_or_renewed_for_all_its_addresses(host: FakeSessio
 @pytest.mark.parametrize("forgery", FORGERIES)
 def test_host_with_a_forged_pass_gets_nothing(host: FakeSession, forgery: str) -> None:
     host.file.write_text(FORGERIES[forgery](NEW))
+    assert (install(OWN_IP), host.received) == (1, None)
+
+
+WEB = Binding("web-7", {"role": "web", "pool": ""})
+BIND_WEB = ["pass", OWN_IP, "--secret", "secret", "--name", "web-7", "--tag", "role=web", "--tag", "pool="]
+
+
+def test_pass_binds_its_options_and_warns_of_earlier_passes(host, capsys) -> None:
+    assert main(BIND_WEB[:4]) == 0
+    assert capsys.readouterr().err == "" and not Path("secret.bindings").exists()
+    assert main(BIND_WEB) == 0
+    out, err = capsys.readouterr()
+    assert HostPass.parse(out).binding == WEB
+    assert "stays valid until the secret is rotated" in err
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        ["--name="],
+        ["--tag=role"],
+        ["--tag=a=1", "--tag=a=2"],
+        ["--tag=gossipd.ill="],
+        ["--tag=a=" + "x" * 600],
+    ],
+)
+def test_pass_refuses_a_binding_that_no_node_could_use(host, capsys, options) -> None:
+    assert main([*BIND_WEB[:4], *options]) == 2
+    assert capsys.readouterr().out == ""
+
+
+@pytest.mark.parametrize("signer", [OLD, NEW])
+def test_a_renewed_pass_keeps_its_binding(host: FakeSession, signer) -> None:
+    assert main(BIND_WEB) == 0
+    Path("secret").write_text(format_secrets([NEW, generate_secret(3)]))
+    host.file.write_text(issue_pass([OWN_IP], [signer], binding=WEB))
+    assert install(OWN_IP) == 0
+    renewed = HostPass.parse(host.received or "")
+    assert renewed.is_signed_with([NEW]) and renewed.binding == WEB
+
+
+@pytest.mark.parametrize("signer", [None, OLD, NEW])
+@pytest.mark.parametrize("binding", [UNBOUND, Binding("web-7", {"role": "db", "pool": ""})])
+def test_a_host_gains_nothing_by_deleting_or_swapping_its_pass(host, capsys, signer, binding) -> None:
+    assert main(BIND_WEB) == 0
+    if signer is not None:
+        host.file.write_text(issue_pass([OWN_IP], [signer], binding=binding))
+    assert (install(OWN_IP), host.received) == (1, None)
+    assert f"the latest pass for {OWN_IP} binds the name web-7" in capsys.readouterr().out
+    assert main(BIND_WEB[:4]) == 0  # the operator lifts the binding
+    host.file.write_text(issue_pass([OWN_IP], [OLD]))
+    assert install(OWN_IP) == 0
+
+
+def test_a_binding_that_nothing_confirms_is_not_signed(host: FakeSession) -> None:
+    host.file.write_text(issue_pass([OWN_IP], [OLD], binding=WEB))
     assert (install(OWN_IP), host.received) == (1, None)
 
 

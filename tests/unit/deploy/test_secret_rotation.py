@@ -25,6 +25,7 @@ from gossip.config.secret_file import (
 )
 from gossip.deploy import DeployError, bootstrap
 from gossip.deploy.fleet import Fleet
+from gossip.deploy.secret_passes import HostPass
 from gossip.deploy.secret_rotation import matches_host
 from gossip.net.tls.certificates import parse_secret_name
 from gossip.net.tls.parsing import parse_certificate
@@ -125,6 +126,21 @@ def test_rotation_resumes_after_any_failure_and_never_partitions(
     assert new.number == 2 and Path("secret").read_text() == format_secrets([new])
     assert [there.accepts for there in cluster.values()] == [[identify_secret(new).text]] * 3
     assert {there.file.stat().st_mode & 0o777 for there in cluster.values()} == {0o640}
+
+
+def test_rotation_keeps_a_binding_and_does_not_renew_an_earlier_pass(
+    cluster: dict[str, FakeHost], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["pass", "10.0.0.2", "--secret", "secret", "--name", "guest", "--tag", "role=web"]) == 0
+    bound = capsys.readouterr().out
+    before = Path("secret").read_text()
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 1  # the host shows its unbound pass
+    assert "the latest pass for 10.0.0.2 binds" in capsys.readouterr().out
+    assert Path("secret").read_text() == before
+    cluster["guest"].file.write_text(bound)
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 0
+    renewed = HostPass.parse(cluster["guest"].file.read_text())
+    assert renewed.secrets[0].number == 2 and renewed.binding == HostPass.parse(bound).binding
 
 
 def test_only_excluded_hosts_are_locked_out(

@@ -77,6 +77,7 @@ ADDS: list[tuple[ev.Event, dict[str, float]]] = [
     (ev.ClientRefused(PEER.host, "bad_hello"), {'callers_refused_total{reason="bad_hello"}': 1}),
     (ev.MemberDescribed(PEER, "web-1", {"role": "db"}, "first-hand"), {"descriptions_total": 1}),
     (ev.NameConflict(PEER, "web-1", OTHER), {"names_shared_total": 1}),
+    (ev.MemberCertified(PEER, "web-7", {}), {"certifications_total": 1}),
     (ev.KeyChanged(PEER), {"keys_changed_total": 1}),
     (ev.MemberUnreachable(PEER, OTHER), {"unreachable_total": 1}),
     (ev.JoinFailed("one.example:5001", "refused"), {"joins_failed_total": 1}),

@@ -7,13 +7,17 @@ from random import Random
 
 import pytest
 
+from gossip.core import merge, snapshot
 from gossip.core.detection import indirect_probe, refutation
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.detection.refutation import Refutations
 from gossip.core.effects import Output
 from gossip.core.events import MemberBlacklisted, QueryReceived, UserEventReceived
+from gossip.core.membership.lifecycle import Membership
 from gossip.core.settings import Settings
+from gossip.core.snapshot import PersistedMember
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import Binding
 from gossip.core.wire.record import sign_record
 from gossip.sim.invariants import InvariantViolation
 from gossip.sim.roster import start_cluster
@@ -36,11 +40,11 @@ def test_the_search_finds_no_violation() -> None:
 
 def test_a_node_that_accepts_replayed_acks_is_caught(monkeypatch, capsys):
     monkeypatch.setattr(IndirectProbes, "_matches", lambda *_: True)
-    found = search.find_violation(1, search.generate_steps(1))
+    found = search.find_violation(8, search.generate_steps(8))
     assert found is not None and "after its death" in found.violation
     numbers = ",".join(str(step.number) for step in found.steps)
-    assert found.text.endswith(f"python -m tools.search --seed 1 --seeds 1 --steps {numbers}")
-    assert search.main(["--seed", "1", "--steps", numbers]) == 1
+    assert found.text.endswith(f"python -m tools.search --seed 8 --seeds 1 --steps {numbers}")
+    assert search.main(["--seed", "8", "--steps", numbers]) == 1
     assert found.violation in "".join(capsys.readouterr()), "a seed always gives the same run"
 
 
@@ -67,6 +71,27 @@ def test_floods_and_withheld_refutations_are_caught(monkeypatch, kind, flaw, vio
     steps = [SearchStep(1, 10.0, kind, STEP_SEEDS[kind]), SearchStep(2, 45.0, "change", 1)]
     monkeypatch.setattr(*flaw)
     assert re.search(violation, search.find_violation(CLUSTER_SEED, steps).violation)
+
+
+def revive_without_binding(membership, record, *args, revive=Membership.revive):
+    membership.tombstones.get(record.address).binding = None
+    return revive(membership, record, *args)
+
+
+@pytest.mark.parametrize(
+    ("flaw", "step_seed"),
+    [
+        ((Binding, "permits", lambda *_: True), 0),
+        ((merge, "may_accept_relayed", lambda *_: True), 0),
+        ((snapshot, "PersistedMember", lambda *fields: PersistedMember(*fields[:3])), 14),  # a restart
+        ((Membership, "revive", revive_without_binding), 4),  # a return by an ack
+    ],
+)
+def test_claims_against_a_pass_are_caught(monkeypatch, flaw, step_seed):
+    steps = [SearchStep(1, 10.0, "claim", step_seed)]
+    assert search.find_violation(CLUSTER_SEED, steps) is None
+    monkeypatch.setattr(*flaw)
+    assert "a false claim" in search.find_violation(CLUSTER_SEED, steps).violation
 
 
 def test_shrinking_keeps_only_the_necessary_steps(monkeypatch: pytest.MonkeyPatch) -> None:
