@@ -31,7 +31,7 @@ from prometheus_client.parser import text_string_to_metric_families
 import gossip
 import gossip.aio
 import gossip.testing
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.processes import (
     DEADLINE_S,
     GOSSIPD,
@@ -213,9 +213,7 @@ def command_line() -> Offer:
 
 def _printed(*arguments: str) -> str:
     own = environment(Path(RUNTIME.name))
-    return (
-        fork_server.start([*GOSSIPD, *arguments], env=own, stdout=subprocess.PIPE).communicate()[0].decode()
-    )
+    return launch.start([*GOSSIPD, *arguments], env=own, stdout=subprocess.PIPE).communicate()[0].decode()
 
 
 def files() -> Offer:
@@ -406,7 +404,7 @@ def _with_json(line: str, addresses: dict[str, str]) -> str:
 
 
 def _run(line: str, addresses: dict[str, str]) -> subprocess.CompletedProcess[str]:
-    return fork_server.run([*GOSSIPD, *line.format(**addresses).split()], env=environment(Path(RUNTIME.name)))
+    return launch.run([*GOSSIPD, *line.format(**addresses).split()], env=environment(Path(RUNTIME.name)))
 
 
 def _deploy_result(line: str, addresses: dict[str, str]) -> Offer:

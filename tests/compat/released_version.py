@@ -60,14 +60,10 @@ def run_there(commit: str, *command: str | Path, text: str = "") -> str:
 
 
 class Released(Node):
-    """A node of the first released version.
-
-    Most versions before 0.7.0 apply fewer monkey patches than the fork server. `-u` gives them a fresh
-    interpreter, because the server runs no script after an option.
-    """
+    """A node of the first released version."""
 
     commit = "7677a42"
-    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
     def __init__(self, *args: object, **popen: object) -> None:
         unpack(self.commit)
@@ -81,21 +77,21 @@ class LaterReleased(Released):
     """A node of the second one."""
 
     commit = "478c47e"
-    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
 class Version030(Released):
     """A node of version 0.3.0."""
 
     commit = "4a20169"
-    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
 class Version051(Released):
     """A node of version 0.5.1."""
 
     commit = "22c545da"
-    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
 class Version070(Released):

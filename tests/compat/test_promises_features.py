@@ -9,7 +9,7 @@ import pytest
 
 from gossip.sim import scenario
 from tests.compat.released_version import Version051, Version070, Version080, unpack
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.processes import HOST, LONG_TIMEOUTS, Node, environment, free_ports, wait_until
 
 pytestmark = pytest.mark.slow
@@ -45,7 +45,7 @@ def node_version(request, released):
 
 def run(version, home, *arguments):
     """Run a subcommand of a version, require success, and return its output."""
-    result = fork_server.run([*version.program, *map(str, arguments)], env=environment(home), cwd=home)
+    result = launch.run([*version.program, *map(str, arguments)], env=environment(home), cwd=home)
     assert result.returncode == 0, result.stderr
     return result.stdout
 

@@ -19,7 +19,7 @@ from gossip.commands import registry
 from gossip.config.arguments import CommandLineParser
 from gossip.config.loader import load_reloadable_settings
 from gossip.util.subcommands import SUBCOMMANDS
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.doc_sessions import follow_in, needs, typed_steps
 from tests.support.processes import GOSSIPD, HOST, ROOT, Node, free_ports, starting
 
@@ -208,7 +208,7 @@ def test_a_simulation_prints_the_same_everywhere() -> None:
     command, shown = re.findall(
         r"^    \$ (?:python )?gossipd\S* (.*)\n((?:    .*\n|\n)+)", text, re.MULTILINE
     )[0]
-    done = fork_server.run([*GOSSIPD, *command.split()])
+    done = launch.run([*GOSSIPD, *command.split()])
     assert done.stdout == f"{textwrap.dedent(shown).strip()}\n"
 
 
@@ -216,7 +216,7 @@ def test_the_riddle_has_this_answer(tmp_path: Path) -> None:
     text = part("docs/internals/TEACHING.md", "Find the liar (8 minutes)")
     (command,) = re.findall(r"^    gossipd (sim .*)", text, re.MULTILINE)
     (answer,) = re.findall(r"\*\*Answer\.\*\* ([\d.]+)\. ", text)
-    assert fork_server.run([*GOSSIPD, *command.split()], cwd=tmp_path).returncode == 0
+    assert launch.run([*GOSSIPD, *command.split()], cwd=tmp_path).returncode == 0
     lines = [json.loads(line) for line in (tmp_path / "all.json").read_text().splitlines()]
     said: dict[str, set[int]] = {line["node"]: {0} for line in lines}
     red = set()
@@ -234,7 +234,7 @@ def test_one_liar_is_enough() -> None:
     (command,) = re.findall(r"^    gossipd (sim .*)", text, re.MULTILINE)
     assert "nine in ten beliefs are false" in text
     words = [*GOSSIPD, *command.split()]
-    lied = fork_server.run(words).stdout
+    lied = launch.run(words).stdout
     assert 85 < float(re.findall(r"poisoned +([\d.]+)%", lied)[0]) < 95
-    asked = fork_server.run(words[:-2]).stdout
+    asked = launch.run(words[:-2]).stdout
     assert "no honest node believed a false entry" in asked

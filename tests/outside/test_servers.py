@@ -17,7 +17,7 @@ import pytest
 
 from gossip import Cluster, MemberDead, MemberLeft
 from tests.outside.programs import CACHE_DIR, fetch_once
-from tests.support.library import warm_nodes
+from tests.support.library import patient_joins
 from tests.support.processes import DEADLINE_S, ROOT, RUNTIME, free_ports, wait_until
 
 PACKAGES = (
@@ -78,7 +78,7 @@ def programs() -> Path:
 
 @pytest.fixture(scope="module")
 def seed() -> Iterator[Cluster]:
-    with warm_nodes(), Cluster(name="seed") as cluster:
+    with patient_joins(), Cluster(name="seed") as cluster:
         yield cluster
 
 

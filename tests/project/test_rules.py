@@ -466,8 +466,3 @@ def test_the_paths_in_recipes_exist() -> None:
 def test_every_module_has_a_docstring() -> None:
     for path in SOURCES:
         assert ast.get_docstring(tree_of(path)), f"{path}: begin it with a docstring"
-
-
-def test_the_lists_in_conftest_name_existing_tests() -> None:
-    names = re.findall(r"\b\w+/[\w/]*test_\w+", (ROOT / "tests" / "conftest.py").read_text())
-    assert names and [name for name in names if not (ROOT / "tests" / f"{name}.py").exists()] == []

@@ -1,22 +1,18 @@
-"""Helpers for tests that use the library in the test process, with nodes forked from a preloaded process."""
+"""Helpers for tests that use the library in the test process."""
 
 from __future__ import annotations
 
 import asyncio
-import subprocess
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from types import SimpleNamespace
 from typing import Any, TypeVar
 
 import pytest
 
 from gossip import Cluster, MemberDead, MemberJoined, MemberLeft, MemberUpdated
-from gossip.client import process
 from gossip.client.events import Events
-from tests.support import fork_server
 from tests.support.processes import DEADLINE_S
 
 # Settings with which a node quickly suspects a silent member, and declares a killed one dead.
@@ -30,18 +26,10 @@ MemberEvent = TypeVar("MemberEvent", MemberJoined, MemberUpdated, MemberLeft, Me
 
 
 @contextmanager
-def warm_nodes() -> Iterator[None]:
-    """Start each Cluster's node from the preloaded process, with a private directory for its sockets.
-
-    Also raise the default `join_s` to the tests' deadline, so that joins finish on a busy host.
-    """
-
-    def popen(command: list[str], *, start_new_session: bool, **more: Any) -> subprocess.Popen[bytes]:
-        return fork_server.start(command, **more)
-
+def patient_joins() -> Iterator[None]:
+    """Raise the default `join_s` of a Cluster to the tests' deadline, so that joins finish on a busy host."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setitem(Cluster.__init__.__kwdefaults__, "join_s", DEADLINE_S)
-        patch.setattr(process, "subprocess", SimpleNamespace(**vars(subprocess) | {"Popen": popen}))
         yield
 
 

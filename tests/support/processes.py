@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import IO, Any, Protocol, TypeVar
 
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.isolation import RUNTIME as RUNTIME
 from tests.support.log.line_schema import schema_violation
 from tests.support.ports import reserve_ports
@@ -81,7 +81,7 @@ def environment(home: Path) -> dict[str, str]:
     """Return a user's own environment: a home, a terminal, and no settings of Python's or of colours."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "NO_COLOR"))}
     own = {"HOME": str(home), "TERM": "xterm", "LC_ALL": "C.UTF-8"}
-    return kept | own | fork_server.PORTABLE
+    return kept | own | launch.PORTABLE
 
 
 class Process:
@@ -97,7 +97,7 @@ class Process:
         with self._out.open("wb") as out, self._err.open("wb") as err:
             streams: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": out, "stderr": err, **popen}
             command = [*prefix, *self.program, *args]
-            self.popen = fork_server.start(command, env=environment(home), cwd=home, **streams)
+            self.popen = launch.start(command, env=environment(home), cwd=home, **streams)
 
     @property
     def stdout(self) -> str:

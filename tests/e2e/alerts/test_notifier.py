@@ -28,7 +28,7 @@ from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.record import fingerprint_receivers
 from gossip.presentation import member_text
 from tests.compat.released_version import Released, Version030, Version051, Version070, Version080
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.alerts import webhook_receiver
 from tests.support.alerts.scripted_http import scripted_servers
 from tests.support.fake_node import tombstone_view
@@ -55,7 +55,7 @@ SECRET = "abcdEFGHijklMNOPqrstUVWX"
 def start_chat(folder: Path, port: int) -> subprocess.Popen[bytes]:
     (folder / "chat").touch()
     program = Path(webhook_receiver.__file__)
-    return fork_server.start([sys.executable, str(program), str(folder / "chat"), f"{HOST}:{port}"])
+    return launch.start([sys.executable, str(program), str(folder / "chat"), f"{HOST}:{port}"])
 
 
 def messages(folder: Path) -> list[dict[str, object]]:
@@ -70,7 +70,7 @@ def test_one_death_causes_one_alert_and_the_webhook_secret_stays_hidden(spawn: S
         tests = [*GOSSIPD, "notify", "--test", "--name", "db-1", "--set", f"notify.urls={url}"]
 
         def test_again() -> bool:  # the chat may still be starting
-            return fork_server.run(tests, env=environment(tmp_path)).returncode == 0
+            return launch.run(tests, env=environment(tmp_path)).returncode == 0
 
         wait_until(test_again, "a test message")
         (test,) = messages(tmp_path)

@@ -40,14 +40,14 @@ from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.core.events import KeyChanged, OwnStateSet
 from tests.support.control_socket import ControlFactory, ControlFixture, until
 from tests.support.fake_node import OWN, PEER
-from tests.support.fork_server import PORTABLE
 from tests.support.hosts.network import find_skip_reason
+from tests.support.launch import PORTABLE
 from tests.support.library import (
     FAST_DETECTION,
     call_in_thread,
     next_event_about,
+    patient_joins,
     run_async_in_thread,
-    warm_nodes,
 )
 from tests.support.processes import DEADLINE_S, HOST, ROOT, RUNTIME, free_ports, wait_until
 
@@ -57,7 +57,7 @@ ENVIRONMENT = {**os.environ, "PYTHONPATH": PYTHONPATH}
 
 @pytest.fixture(scope="module", autouse=True)
 def own_sockets() -> Iterator[None]:
-    with warm_nodes():
+    with patient_joins():
         yield
 
 

@@ -19,7 +19,7 @@ import pytest
 import gossip.aio
 from gossip import Cluster, MemberLeft, MemberUpdated, NodeGone
 from gossip.testing import World
-from tests.support.library import next_event_about, run_async_in_thread, warm_nodes
+from tests.support.library import next_event_about, patient_joins, run_async_in_thread
 from tests.support.processes import DEADLINE_S, ROOT, free_ports, wait_until
 
 EXAMPLES = ROOT / "docs" / "examples"
@@ -56,7 +56,7 @@ def running(directory: Path, *command: str) -> Iterator[Path]:
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with warm_nodes(), Cluster() as made:
+    with patient_joins(), Cluster() as made:
         yield made
 
 

@@ -21,13 +21,13 @@ from gossip.client.node_log import start_log_forwarding
 from gossip.client.process import NodeProcess
 from gossip.config import own_address
 from gossip.testing import World
-from tests.support.library import next_event_about, run_async_in_thread, warm_nodes
+from tests.support.library import next_event_about, patient_joins, run_async_in_thread
 from tests.support.processes import DEADLINE_S, HOST, ROOT, free_ports, wait_until
 
 
 @pytest.fixture(scope="module", autouse=True)
-def warm() -> Iterator[None]:
-    with warm_nodes():
+def patient() -> Iterator[None]:
+    with patient_joins():
         yield
 
 

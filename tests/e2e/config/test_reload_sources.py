@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.processes import GOSSIPD, HeadlessNode, free_ports, starting
 
 
@@ -24,7 +24,7 @@ def test_reload_reads_a_new_file_warns_and_hides_a_token(
         node.wait_event("control_opened")
         check = f"http://127.0.0.1:{closed}/"
         (directory / "a.toml").write_text('tags.a = "${NO_SUCH}"\nchecks.web = "' + check + '${CHECK_TOKEN}"')
-        changes = fork_server.run([*call, "--json"]).stdout
+        changes = launch.run([*call, "--json"]).stdout
         assert "checks.web" in changes and "tiny-t0k" not in changes
-        assert "NO_SUCH is not set" in fork_server.run(call).stdout
+        assert "NO_SUCH is not set" in launch.run(call).stdout
         node.wait_event("config_warning")

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.processes import GOSSIPD, HOST, environment, free_ports, wait_until
 
 REPEATED = ["--log-file", os.devnull, "--log-file"]
@@ -33,7 +33,7 @@ def run_briefly(tmp_path: Path, *arguments: str) -> tuple[str, str]:
     """Start and stop a node with two repeated options. Return its standard output and standard error."""
     command = [*GOSSIPD, "--until-eof", "--listen", f"{HOST}:{free_ports(1)[0]}", *arguments]
     command += ["--name", "a", "--name", "b", "--tag", "x=1", "--tag", "x=2"]
-    done = fork_server.run(command, typed="", env=environment(tmp_path), cwd=tmp_path)
+    done = launch.run(command, typed="", env=environment(tmp_path), cwd=tmp_path)
     return done.stdout, done.stderr
 
 

@@ -29,7 +29,7 @@ from gossip.control.client import ControlClient
 from gossip.control.sockets import SocketError
 from gossip.shell import attach
 from gossip.util.command_names import OTHER_COMMANDS, PROMPT_COMMANDS, READ_ONLY_COMMANDS
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.processes import (
     DEADLINE_S,
     GOSSIPD,
@@ -77,7 +77,7 @@ def _call(home: Path, *args: str, **extra: Any) -> Ended:
 
 
 def _ended(home: Path, *args: str, **extra: Any) -> Ended:
-    ended = fork_server.run([*GOSSIPD, *args], env=environment(home), **extra)
+    ended = launch.run([*GOSSIPD, *args], env=environment(home), **extra)
     return ended.returncode, ended.stdout, ended.stderr
 
 
@@ -186,7 +186,7 @@ def test_a_node_is_changed_and_stopped_without_call(spawn, tmp_path):
     assert _ended(tmp_path, "tags", "a=b | c", "--socket", "leaver") == (0, "a='b | c'\n", "")
     assert _ended(tmp_path, "--socket=leaver", "reload")[0] == 0
     for where in ("leaver", node.address, str(node.port)):
-        ended = fork_server.run([*GOSSIPD, "call", where], "state 7\n", env=environment(tmp_path))
+        ended = launch.run([*GOSSIPD, "call", where], "state 7\n", env=environment(tmp_path))
         assert (ended.returncode, ended.stdout) == (0, f"{node.address} --> 7\n")
     assert _ended(tmp_path, "leave", "leaver")[2].endswith("to select a node, use --socket leaver\n")
     assert _call(tmp_path, "web-99")[2].endswith("no running node of yours is named web-99 either\n")
@@ -325,7 +325,7 @@ def test_closed_standard_output_is_not_an_error(spawn: Spawn, tmp_path: Path) ->
     read, write = os.pipe()
     os.close(read)
     command = [*GOSSIPD, "call", "help", "--socket", node.address]
-    ended = fork_server.run(command, stdout=write, env=environment(tmp_path))
+    ended = launch.run(command, stdout=write, env=environment(tmp_path))
     os.close(write)
     assert (ended.returncode, ended.stderr) == (0, "")
 
@@ -365,7 +365,7 @@ def test_script_allows_comments_and_reports_the_failed_line(spawn: Spawn, tmp_pa
     node = _ready(spawn(HeadlessNode, free_ports(1)[0], "--name", "web 7"))
     lines = "# for the night\nstate 4  # digits\n\nnonsense\r\ntags note='a # b'\n"
     for where in (node.address, "web 7", str(node.port)):
-        ended = fork_server.run([*GOSSIPD, "call", "--socket", where], lines, env=environment(tmp_path))
+        ended = launch.run([*GOSSIPD, "call", "--socket", where], lines, env=environment(tmp_path))
         assert ended.returncode == 2
         assert ended.stdout == f"{node.address} --> 4\nnote='a # b'\n"
         assert ended.stderr.endswith("; help lists all commands\ngossipd: line 4 failed\n")

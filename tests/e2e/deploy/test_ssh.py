@@ -23,7 +23,7 @@ from gossip.deploy.fleet import Fleet, ProgressBoard
 from gossip.deploy.host_list import HostSpec, parse_host_list
 from gossip.deploy.install_command import RemoteInstaller
 from gossip.deploy.ssh import BootstrapSession, LoginPrompt, PromptHandler, UnansweredPromptError
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.processes import GOSSIPD, HOST, ROOT, free_ports, wait_until
 from tests.support.terminal.emulator import Terminal
 
@@ -230,7 +230,7 @@ def test_jump_host_prompt_is_shown_once_for_two_hosts(ssh_dir: Path, tmp_path: P
 def test_ssh_prompt_is_reported_without_a_terminal(ssh_dir: Path) -> None:
     def said() -> str:
         command = ["env", f"PATH={ssh_dir}:{PATH}", *GOSSIPD, "install", "--dry-run", "web-1"]
-        done = fork_server.run(command)
+        done = launch.run(command)
         assert (done.returncode, done.stderr) == (1, "")
         return done.stdout.splitlines()[0]
 

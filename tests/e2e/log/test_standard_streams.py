@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.processes import (
     GOSSIPD,
     HOST,
@@ -113,7 +113,7 @@ def _run_under_journal(tmp_path: Path, *arguments: str) -> list[str]:
             status = os.fstat(theirs.fileno())
             env = environment(tmp_path) | {"JOURNAL_STREAM": f"{status.st_dev}:{status.st_ino}"}
             streams = dict.fromkeys(("stdout", "stderr"), theirs.fileno())
-            fork_server.run([*GOSSIPD, "--until-eof", *arguments], typed="", env=env, cwd=tmp_path, **streams)
+            launch.run([*GOSSIPD, "--until-eof", *arguments], typed="", env=env, cwd=tmp_path, **streams)
         return lines.read().splitlines()
 
 

@@ -15,7 +15,7 @@ from gossip.alerts.incidents import Incident
 from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.config.sinks import parse_sink
 from gossip.core.wire.address import Address
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.processes import GOSSIPD, ROOT, HeadlessNode, free_ports, settings, starting
 
 UNIT = ROOT / "config" / "gossipd.service"
@@ -69,7 +69,7 @@ def test_start_and_reload_check_the_same_command(tmp_path: Path) -> None:
         .replace("/run/gossipd", "/tmp")
         for word in shlex.split(check)[2:]
     ]
-    done = fork_server.run([*GOSSIPD, *words])
+    done = launch.run([*GOSSIPD, *words])
     assert (done.returncode, done.stderr) == (0, "")
     assert "attention.checks_per_round = 5  # " in done.stdout
 

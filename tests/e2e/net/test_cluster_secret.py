@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from gossip.control.sockets import connect
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.control_socket import RawControlClient
 from tests.support.hosts.network import Host, create_network, find_skip_reason
 from tests.support.processes import (
@@ -35,7 +35,7 @@ def printed(directory: Path, name: str, *command: str) -> Path:
     """Save a command's output in a file."""
     file = directory / name
     with file.open("wb") as output:
-        assert fork_server.run([*GOSSIPD, *command], stdout=output, cwd=directory).returncode == 0
+        assert launch.run([*GOSSIPD, *command], stdout=output, cwd=directory).returncode == 0
     return file
 
 
@@ -130,7 +130,7 @@ def test_secret_rotation_in_a_running_cluster_raises_no_suspicion(tmp_path: Path
         away.stop()
         began = time.time()
         for _ in range(3):
-            assert fork_server.run([*GOSSIPD, "secret", "--next", str(secret)]).returncode == 0
+            assert launch.run([*GOSSIPD, "secret", "--next", str(secret)]).returncode == 0
             for host in present:
                 shutil.copy(secret, host.home)
                 (control,) = reloaded(host)

@@ -17,7 +17,7 @@ from gossip.sim.results import RunResult
 from gossip.sim.scenario import Scenario
 from gossip.sim.simulation import run_scenario
 from gossip.util import program
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.processes import GOSSIPD, wait_until
 
 ARGV = ("sim", "--nodes", "8", "--rounds", "4", "--liars", "0.2", "--trials", "4", "--json")
@@ -25,7 +25,7 @@ ARGV = ("sim", "--nodes", "8", "--rounds", "4", "--liars", "0.2", "--trials", "4
 
 def simulate(*where: str) -> str:
     """Return the output of four small runs."""
-    output = fork_server.run([*GOSSIPD, *ARGV, *where]).stdout
+    output = launch.run([*GOSSIPD, *ARGV, *where]).stdout
     assert '"trials": 4' in output
     return output
 
@@ -39,7 +39,7 @@ def test_a_run_that_is_killed_takes_its_processes_along() -> None:
         stat = Path(f"/proc/{pid}/stat")
         return stat.exists() and ") Z " not in stat.read_text()
 
-    running = fork_server.start([*GOSSIPD, "sim", "--nodes", "100", "--trials", "9", "--jobs", "2"])
+    running = launch.start([*GOSSIPD, "sim", "--nodes", "100", "--trials", "9", "--jobs", "2"])
     children = Path(f"/proc/{running.pid}/task/{running.pid}/children")
     try:
         wait_until(lambda: len(children.read_text().split()) == 2, "two processes")
@@ -66,7 +66,7 @@ def test_runs_after_a_violation_are_not_reported(
 
 def test_an_unreachable_dask_cluster_is_a_one_line_error() -> None:
     command = [*GOSSIPD, *ARGV, "--dask", "nonsense"]
-    ran = fork_server.run(command)
+    ran = launch.run(command)
     assert ran.returncode == 2
     assert ran.stderr.startswith('gossipd: --dask "nonsense": missing port number')
     assert ran.stderr.count("\n") == 1
@@ -86,6 +86,6 @@ def test_dask_without_its_library_says_how_to_get_it(
 def test_a_closed_output_pipe_is_no_error() -> None:
     reading, writing = os.pipe()
     os.close(reading)
-    ran = fork_server.run([*GOSSIPD, "sim", "--list"], stdout=writing)
+    ran = launch.run([*GOSSIPD, "sim", "--list"], stdout=writing)
     os.close(writing)
     assert (ran.returncode, ran.stderr) == (0, "")

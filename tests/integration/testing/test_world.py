@@ -24,7 +24,7 @@ from gossip import (
 )
 from gossip.testing import World
 from tests.support.hosts.network import create_network, find_skip_reason
-from tests.support.library import call_in_thread, next_event_about, run_async_in_thread, warm_nodes
+from tests.support.library import call_in_thread, next_event_about, patient_joins, run_async_in_thread
 from tests.support.processes import DEADLINE_S, wait_until
 from tests.support.real_world import RealWorld, WorldOfHosts
 
@@ -34,7 +34,7 @@ def world(request: pytest.FixtureRequest) -> Iterator[World | RealWorld]:
     if request.param == "memory":
         yield World()
         return
-    with warm_nodes(), ExitStack() as end:
+    with patient_joins(), ExitStack() as end:
         yield RealWorld(end)
 
 

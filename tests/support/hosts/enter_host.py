@@ -28,9 +28,6 @@ def enter_namespaces(pid: str, host: str) -> None:
 
 def exit_with_parent(parent_pid: int) -> None:
     """Have the kernel kill this process with its parent. Call it last: changing credentials resets it."""
-    while os.getppid() != parent_pid:  # the nursery's process that forked this one is still there
-        os.kill(parent_pid, 0)
-        time.sleep(0.001)
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     os.kill(parent_pid, 0)
 

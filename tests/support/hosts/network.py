@@ -24,7 +24,7 @@ from functools import cache
 from itertools import islice
 from pathlib import Path
 
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.hosts.observations import ObservationLog
 from tests.support.hosts.switch import HostsError, Switch
 from tests.support.hosts.systems import PORT, Gossipd, MembershipSystem
@@ -80,7 +80,7 @@ class Host:
         log = self.home / f"{sum(1 for _ in self.home.glob('*.log'))}.log"
         command = self._lan.system.command(self.address, join.address, self.control, self._lan.hooks_of_nodes)
         with log.open("wb") as out, log.with_suffix(".err").open("wb") as err:
-            self.node = fork_server.start(
+            self.node = launch.start(
                 [*prefix, *command, *args],
                 env=environment(self.home),
                 cwd=self.home,
@@ -150,7 +150,7 @@ class Host:
 
 
 class LightweightHost(Host):
-    """A host on a shared loopback interface. Its node starts as a fresh process, not as a fork."""
+    """A host on a shared loopback interface."""
 
     def run(self, join: Host, *args: str, ahead_s: float | None = None) -> None:
         assert ahead_s is None

@@ -13,7 +13,7 @@ from typing import Any
 
 import pyte
 
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.processes import DEADLINE_S, ROOT, environment
 
 ROWS, COLUMNS = 200, 160
@@ -57,7 +57,7 @@ class Terminal:
         termios.tcsetwinsize(self._fd, (rows, columns))
         self._device = os.ttyname(theirs)
         self.modes_before = self.modes()
-        self.child = fork_server.start(
+        self.child = launch.start(
             command,
             stdin=theirs,
             stdout=theirs,

@@ -28,8 +28,9 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import sign_record
 from gossip.net.signatures import Ed25519
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.peers import no_descriptor_leak
+from tests.support.processes import ROOT
 
 ADDRESS = Address("127.0.0.1", 5001)
 SIX = Address("::1", 5001)
@@ -172,15 +173,12 @@ for number in range(kept.identity.latest_ms + 1, 2**63):
 
 def test_sigkill_during_saves_leaves_the_last_finished_snapshot_or_the_next(tmp_path: Path) -> None:
     rng = random.Random(5)
-    program = tmp_path / "save.py"
-    program.write_text(SAVE_FOR_EVER)
+    command = [sys.executable, "-c", SAVE_FOR_EVER, str(tmp_path)]
     for begin in range(0, 20_000, 1000):
         store = SnapshotStore(str(tmp_path), ADDRESS)
         store.save(snapshot(begin, members=300))
         store.close()
-        with fork_server.start(
-            [sys.executable, str(program), str(tmp_path)], stdout=subprocess.PIPE
-        ) as child:
+        with launch.start(command, cwd=ROOT, stdout=subprocess.PIPE) as child:
             assert child.stdout is not None
             output = child.stdout.readline()
             time.sleep(rng.uniform(0, 0.01))  # somewhere during the following saves

@@ -22,7 +22,7 @@ from gossip.net.fast_path import FastPathListener
 from gossip.net.listener import Listener, ListenerReply
 from gossip.net.server import open_listening_socket
 from tests.support.daemons import QUICK_LISTENER, pull_once, running_listener
-from tests.support.fork_server import PORTABLE
+from tests.support.launch import PORTABLE
 from tests.support.peers import (
     ON_LOOPBACK,
     WAIT_TIMEOUT_S,

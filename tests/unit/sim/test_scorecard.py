@@ -22,7 +22,7 @@ from gossip.sim.scorecard import (
     iter_cell_keys,
     summarize_cell,
 )
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.processes import GOSSIPD, ROOT, environment
 
 ATTACKS_MD = ROOT / "docs" / "internals" / "ATTACKS.md"
@@ -145,7 +145,7 @@ def test_every_attack_is_played_at_every_share_in_both_modes_after_the_attack_fr
 def test_a_small_scorecard(tmp_path: Path) -> None:
     argv = "sim --scorecard --attack forge --nodes 5 --trials 1 --seed 3 --json --jobs 2"
     command = [*GOSSIPD, *argv.split()]
-    ran = fork_server.run(command, env=environment(tmp_path))
+    ran = launch.run(command, env=environment(tmp_path))
     cells = json.loads(ran.stdout)["cells"]
     by = {(one["attack"], one["share"], one["trust"]): one for one in cells}
     assert len(by) == len(cells) == 12

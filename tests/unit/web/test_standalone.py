@@ -10,7 +10,7 @@ import urllib.request
 from pathlib import Path
 
 from gossip.web.standalone import PrivatePage
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.processes import GOSSIPD, wait_until
 
 
@@ -42,7 +42,7 @@ os.rename("seen.new", "seen")
 def test_a_browser_is_opened_automatically(tmp_path: Path) -> None:
     (tmp_path / "browser.py").write_text(_BROWSER)
     environ = os.environ | {"DISPLAY": ":9", "BROWSER": f"{sys.executable} browser.py %s"}
-    with fork_server.start(
+    with launch.start(
         [*GOSSIPD, "lesson"], cwd=tmp_path, env=environ, stdout=subprocess.PIPE, stderr=subprocess.PIPE
     ) as process:
         wait_until((tmp_path / "seen").exists, "the browser has it")
@@ -54,7 +54,7 @@ def test_a_browser_is_opened_automatically(tmp_path: Path) -> None:
 def test_the_printed_url_serves_the_page_until_ctrl_c(tmp_path: Path) -> None:
     log = tmp_path / "log"
     log.write_text('{"ts":"2026-01-01T00:00:00.000000Z","event":"node_stopped","node":"10.0.0.1:5001"}\n')
-    with fork_server.start([*GOSSIPD, "replay", str(log)], stdout=subprocess.PIPE) as process:
+    with launch.start([*GOSSIPD, "replay", str(log)], stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         url = process.stdout.readline().decode().removeprefix("web UI:").strip()
         with urllib.request.urlopen(url) as page:
