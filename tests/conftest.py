@@ -19,7 +19,8 @@ from tests.support.daemons import StartDaemon, running_daemons
 from tests.support.hypothesis_profiles import load_profiles
 from tests.support.log import line_schema
 from tests.support.peers import no_descriptor_leak
-from tests.support.processes import DEADLINE_S, Peer, Spawn, starting, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, Peer, Spawn, starting
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser

@@ -32,6 +32,7 @@ import gossip
 import gossip.aio
 import gossip.testing
 from tests.support import launch
+from tests.support.polling import wait_until
 from tests.support.processes import (
     DEADLINE_S,
     GOSSIPD,
@@ -45,7 +46,6 @@ from tests.support.processes import (
     free_ports,
     settings,
     starting,
-    wait_until,
 )
 from tests.support.tls import write_tls_files
 

@@ -10,7 +10,8 @@ import pytest
 from gossip.sim import scenario
 from tests.compat.released_version import Version051, Version070, Version080, unpack
 from tests.support import launch
-from tests.support.processes import HOST, LONG_TIMEOUTS, Node, environment, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, LONG_TIMEOUTS, Node, environment, free_ports
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,8 @@ import pytest
 
 from gossip import Cluster
 from tests.compat.released_version import ALL_RELEASED, FOLDER, Released, run_there
-from tests.support.processes import HOST, HeadlessNode, Node, Spawn, free_ports, settings, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, HeadlessNode, Node, Spawn, free_ports, settings
 
 pytestmark = pytest.mark.slow
 

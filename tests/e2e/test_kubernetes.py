@@ -11,7 +11,7 @@ import pytest
 from gossip.net.server import open_listening_socket, parse_listen_address
 from tests.support.hosts.network import find_skip_reason
 from tests.support.pods import USER, Pod, Pods, container, documents, pods
-from tests.support.processes import wait_until
+from tests.support.polling import wait_until
 
 pytestmark = pytest.mark.slow
 

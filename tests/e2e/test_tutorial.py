@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.doc_sessions import is_as_shown, needs, reader, running_in, steps_of
-from tests.support.processes import ROOT, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import ROOT
 
 pytestmark = pytest.mark.slow
 

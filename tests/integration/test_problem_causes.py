@@ -20,14 +20,8 @@ from gossip.util import program
 from tests.integration.test_problems import SEED, Node, read_status
 from tests.support.daemons import StartDaemon
 from tests.support.fake_node import OWN
-from tests.support.peers import (
-    FakePeer,
-    connect_client,
-    free_addresses,
-    in_thread,
-    read_to_end,
-    until,
-)
+from tests.support.peers import FakePeer, connect_client, free_addresses, in_thread, read_to_end
+from tests.support.polling import wait_until
 from tests.support.problems import summarize_page
 
 FAR = Address("192.0.2.1", 5001)
@@ -131,7 +125,9 @@ def test_both_nodes_name_gossip_allow(start: StartDaemon):
     seed.daemon.config.change(f"gossip.allow={seed.address.host}/32")
     new = start(free_addresses(1, "127.0.0.2")[0], seed.address)
     for node in (seed, new):
-        until(lambda node=node: any("gossip.allow" in each.remedy for each in node.daemon.own_problems()))
+        wait_until(
+            lambda node=node: any("gossip.allow" in each.remedy for each in node.daemon.own_problems())
+        )
         (problem,) = node.daemon.own_problems()
         assert "gossip.allow" in problem.detail and "firewall" not in problem.remedy
 
@@ -147,7 +143,7 @@ def test_a_refused_query_carries_its_reason(start: StartDaemon, monkeypatch):
     monkeypatch.setattr("gossip.core.user_messages._MAX_PER_SENDER", 1)
     first, second = free_addresses(2)
     asker, peer = start(first), start(second, first)
-    until(lambda: len(asker.states()) == len(peer.states()) == 2)
+    wait_until(lambda: len(asker.states()) == len(peer.states()) == 2)
     answers: list[QueryResponse] = []
     for _ in range(2):
         asker.daemon.ask("load", "", {}, 20.0, answers.append, second)

@@ -35,7 +35,8 @@ from gossip.web.cluster_feed import ClusterFeed
 from tests.support.daemons import running_daemons
 from tests.support.fake_node import OWN, FakeNodeApi
 from tests.support.metrics import parse_samples
-from tests.support.peers import free_addresses, until
+from tests.support.peers import free_addresses
+from tests.support.polling import wait_until
 
 SEED = "127.0.0.1:5002"
 STRANGER = Address("127.0.0.9", 5001)
@@ -382,8 +383,8 @@ def test_a_daemon_reports_a_dead_seed_until_the_seed_starts():
     seed, own = free_addresses(2)
     with running_daemons() as start:
         node = start(own, seed).daemon
-        until(lambda: [each.kind for each in node.own_problems()] == ["seed_failing"])
+        wait_until(lambda: [each.kind for each in node.own_problems()] == ["seed_failing"])
         released = f"the node knows no other member yet; node.join has 1 name: {seed}: refused"
         assert node.health.why_not_ready() == released
         start(seed)
-        until(lambda: not node.own_problems())
+        wait_until(lambda: not node.own_problems())

@@ -16,16 +16,8 @@ from typing import Any
 import pytest
 
 from tests.outside.programs import conda, debian
-from tests.support.processes import (
-    GOSSIPD,
-    HOST,
-    HeadlessNode,
-    Spawn,
-    environment,
-    free_ports,
-    settings,
-    wait_until,
-)
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD, HOST, HeadlessNode, Spawn, environment, free_ports, settings
 from tests.support.tls import named_ca
 
 TEXT_BYTES = 4096  # longer messages become files, where these are allowed

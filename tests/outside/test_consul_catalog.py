@@ -24,7 +24,8 @@ import pytest
 
 from gossip.control.client import open_client
 from tests.outside.programs import conda
-from tests.support.processes import HOST, ROOT, HeadlessNode, Spawn, free_ports, settings, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, ROOT, HeadlessNode, Spawn, free_ports, settings
 
 MANUAL = (ROOT / "docs" / "CONSUL.md").read_text()
 NODE_TOML, TRAEFIK_YAML, PROMETHEUS_YAML = re.findall(

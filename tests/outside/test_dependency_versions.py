@@ -18,6 +18,7 @@ from dns import query
 from dns.message import make_query
 from packaging.requirements import Requirement
 
+from tests.support.polling import wait_until
 from tests.support.processes import (
     DEADLINE_S,
     HOST,
@@ -28,7 +29,6 @@ from tests.support.processes import (
     environment,
     free_ports,
     settings,
-    wait_until,
 )
 from tests.support.terminal.emulator import Terminal
 

@@ -16,7 +16,8 @@ from pathlib import Path
 import pytest
 
 from tests.outside.programs import CACHE_DIR, conda, debian, fetch_once, require_root
-from tests.support.processes import ROOT, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import ROOT
 
 NETWORK = f"gossipd-docker-{os.getpid()}"
 NODES = [f"node{number}" for number in range(1, 6)]

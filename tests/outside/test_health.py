@@ -15,7 +15,8 @@ import pytest
 from tests.e2e.monitoring.test_prometheus_grafana import FOLDER, RULES, Prometheus
 from tests.outside.programs import CACHE_DIR, debian, fetch_once
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
-from tests.support.processes import HOST, ROOT, HeadlessNode, Spawn, free_ports, settings, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, ROOT, HeadlessNode, Spawn, free_ports, settings
 
 MANUAL = (ROOT / "docs" / "HEALTH.md").read_text()
 # Listens at once, as many application servers do, but answers 503 until it has warmed up.

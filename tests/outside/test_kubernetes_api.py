@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from tests.outside.programs import conda
-from tests.support.processes import ROOT, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import ROOT, free_ports
 
 FILE = ROOT / "config" / "kubernetes.yaml"
 

@@ -10,15 +10,8 @@ from pathlib import Path
 from gossip.load.clients import PULLING_CLIENTS
 from gossip.load.options import distribute_clients, parse_mix
 from tests.e2e.load.test_locustfile import locust, measure
-from tests.support.processes import (
-    DEADLINE_S,
-    HOST,
-    HeadlessNode,
-    answers,
-    free_ports,
-    starting,
-    wait_until,
-)
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, HOST, HeadlessNode, answers, free_ports, starting
 
 MIX = "honest=50,ask=20,pull=20,slow=1,rubbish=1,flood=1"
 

@@ -24,7 +24,7 @@ from tests.support.log.collectors import (
     sample_events,
     shipping_logs,
 )
-from tests.support.peers import until
+from tests.support.polling import wait_until
 from tests.support.processes import HOST, free_ports
 from tests.support.tls import named_ca
 
@@ -83,7 +83,7 @@ def is_listening(port: int) -> bool:
 
 
 def wait_until_confirmed(log: ShippingLog, count: int) -> None:
-    until(lambda: log.router.shipper_views()[0].sent == count, "all confirmed", 120)
+    wait_until(lambda: log.router.shipper_views()[0].sent == count, "all confirmed", 120)
 
 
 @pytest.mark.parametrize(
@@ -110,11 +110,11 @@ def test_no_event_is_lost_behind_haproxy_while_the_collector_restarts(
     run_until_cleanup(cleanup, debian("haproxy"), "-db", "-f", config)
     log = ship(tmp_path / "spool", f"syslog+tcp://{HOST}:{port}")
     log.emit_numbered(100)
-    until(lambda: len(set(numbers_in(collector.out))) == 100, "the first events")
+    wait_until(lambda: len(set(numbers_in(collector.out))) == 100, "the first events")
 
     collector.stop(signal.SIGKILL)
     retries = log.router.shipper_views()[0].retries
-    until(
+    wait_until(
         lambda: log.emit_numbered(1) or log.router.shipper_views()[0].retries >= retries + 2, "two failures"
     )
     assert log.reports[-1][0] == "shipping_failed"
@@ -167,7 +167,7 @@ def test_syslog_ng_gets_each_event_as_a_message_of_its_own(
     for event in events:
         log.router.write(json.dumps(event).encode() + b"\n")
     wait_until_confirmed(log, len(events))
-    until(
+    wait_until(
         lambda: collector.out.exists() and collector.out.read_text().count("\n") >= len(events), "all written"
     )
     messages = [line.split(" ", 2) for line in collector.out.read_text().splitlines()]
@@ -183,7 +183,7 @@ def test_no_event_is_lost_while_syslog_ng_is_killed_and_restarted(
     collector = SyslogNg(tmp_path, cleanup)
     first = collector.start()
     log = ship(tmp_path / "spool", collector.urls["newline"])
-    until(lambda: log.emit_numbered(10) or numbers_in(collector.out), "the first events")
+    wait_until(lambda: log.emit_numbered(10) or numbers_in(collector.out), "the first events")
     log.emit_numbered(2000)
     first.kill()
     first.wait()
@@ -207,7 +207,7 @@ def test_ten_nodes_fit_into_the_ten_connections_of_syslog_ng(
         return min(map(len, confirmed)) > 2
 
     confirmed: list[set[int]] = [set() for _ in logs]
-    until(have_all_confirmed_twice, "confirmations while all nodes keep logging")
+    wait_until(have_all_confirmed_twice, "confirmations while all nodes keep logging")
     for log in logs:
         wait_until_confirmed(log, log.emitted)
     emitted = sum(log.emitted for log in logs)
@@ -229,14 +229,14 @@ def test_the_tls_input_of_the_rsyslog_sample_takes_events_only_with_a_trusted_ce
     collector.start()
     certificate = tmp_path / "node.pem"
     named_ca("Theirs").issue_cert(HOST).private_key_and_cert_chain_pem.write_to_path(certificate)
-    until(lambda: is_listening(collector.tls_port), "rsyslogd")
+    wait_until(lambda: is_listening(collector.tls_port), "rsyslogd")
 
     url = f"syslog+tls://{HOST}:{collector.tls_port}?ca={tmp_path}/ca.pem&cert={certificate}&{option}"
     log = ship(tmp_path / "spool", url)
     log.emit_numbered(5)
-    until(lambda: log.reports or log.router.shipper_views()[0].sent, "the outcome")
+    wait_until(lambda: log.reports or log.router.shipper_views()[0].sent, "the outcome")
     assert log.router.shipper_views()[0].sent == 0
     assert "certificate" in str(log.reports[0][1]["reason"])
     own.private_key_and_cert_chain_pem.write_to_path(certificate)
     wait_until_confirmed(log, 5)
-    until(lambda: set(numbers_in(collector.out)) == set(range(5)), "all written")
+    wait_until(lambda: set(numbers_in(collector.out)) == set(range(5)), "all written")

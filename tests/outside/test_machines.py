@@ -13,7 +13,8 @@ import pytest
 from gossip.deploy.layout import MANUAL_INSTALL_GLOBS
 from gossip.deploy.program_files import source_files
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
-from tests.support.processes import ROOT, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import ROOT
 
 DEB = ROOT / ".venv-deb"  # what Debian's own Python needs
 FIND = "find / -xdev -name '*gossipd*' -not -path '/root/*' -not -path '/tmp/*' -not -path '/var/tmp/*'"

@@ -14,7 +14,7 @@ from tests.outside.programs import CACHE_DIR, fetch_once
 from tests.support.log.collectors import sample_events, send_all, shipping_logs
 from tests.support.log.otlp import attributes, decode, records
 from tests.support.log.web_collector import web_collectors
-from tests.support.peers import until
+from tests.support.polling import wait_until
 from tests.support.processes import HOST, free_ports
 
 ROTEL = "rotel==0.0.1a15"
@@ -44,7 +44,7 @@ def test_every_event_passes_through_a_collector(encoding: str, tmp_path: Path) -
         with subprocess.Popen([program, "start", *options], env={}) as collector:
             try:
                 send_all(ship(tmp_path, f"otlp+http://{HOST}:{http_port}?type={encoding}"), events)
-                until(lambda: len(forwarded()) == len(events), "all forwarded")
+                wait_until(lambda: len(forwarded()) == len(events), "all forwarded")
             finally:
                 collector.kill()
     by_id = {attributes(record.attributes)["id"]: record for record in forwarded()}

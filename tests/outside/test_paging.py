@@ -16,7 +16,8 @@ from typing import Any
 import pytest
 
 from tests.outside.programs import debian
-from tests.support.processes import HOST, ROOT, HeadlessNode, Spawn, free_ports, settings, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, ROOT, HeadlessNode, Spawn, free_ports, settings
 
 KEY = "0123456789abcdef" * 2
 EVENTS: list[dict[str, Any]] = []

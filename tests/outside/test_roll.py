@@ -14,7 +14,7 @@ import pytest
 from tests.outside.programs import CACHE_DIR, debian, fetch_once
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
 from tests.support.doc_samples import shipped
-from tests.support.processes import wait_until
+from tests.support.polling import wait_until
 from tests.support.terminal.emulator import Terminal
 
 pytestmark = pytest.mark.long

@@ -17,7 +17,8 @@ import pytest
 from gossip.control.client import ControlClient
 from gossip.control.sockets import connect_to_node
 from tests.support.deploy.ssh_site import SshSite, ssh_site
-from tests.support.processes import HOST, HeadlessNode, Process, Spawn, environment, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, HeadlessNode, Process, Spawn, environment, free_ports
 
 ROLL = ("roll", "role=web", "--settle-s=0")
 UNTIL_GO = "until [ -e go ]; do sleep 0.1; done"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.support.deploy.containers import container_hosts
-from tests.support.processes import wait_until
+from tests.support.polling import wait_until
 
 
 def test_cluster_is_secured_and_its_secret_rotated_despite_a_host_failure() -> None:

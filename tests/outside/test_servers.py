@@ -18,7 +18,8 @@ import pytest
 from gossip import Cluster, MemberDead, MemberLeft
 from tests.outside.programs import CACHE_DIR, fetch_once
 from tests.support.library import patient_joins
-from tests.support.processes import DEADLINE_S, ROOT, RUNTIME, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, ROOT, RUNTIME, free_ports
 
 PACKAGES = (
     "gevent==26.9.0",

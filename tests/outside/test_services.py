@@ -15,7 +15,8 @@ import pytest
 from tests.e2e.health.test_starting import row_of
 from tests.outside.programs import debian
 from tests.outside.test_health import running
-from tests.support.processes import DEADLINE_S, GOSSIPD, HOST, Node, free_ports, settings, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, GOSSIPD, HOST, Node, free_ports, settings
 
 SERVICES = ("http", "redis")  # both speak HTTP here, so that a lost request is easy to see
 REQUESTS = 200  # per proxy and service

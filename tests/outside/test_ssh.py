@@ -10,7 +10,8 @@ import pytest
 
 from tests.outside.test_machines import built
 from tests.support.deploy.containers import ContainerSite, container_hosts
-from tests.support.processes import ROOT, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import ROOT
 from tests.support.terminal.emulator import Terminal
 
 # Other routes to the first host: with a changed key, with an unknown key, and through a jump host.

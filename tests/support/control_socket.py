@@ -9,8 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-import gevent
-from gevent import Greenlet, Timeout, socket
+from gevent import Greenlet, socket
 from gevent.event import Event as Flag
 
 from gossip.control.client import ControlClient
@@ -108,9 +107,3 @@ def control_sockets(path: Path) -> Iterator[ControlFactory]:
         for one in opened:
             one.close()
     assert not [crash for one in opened for crash in one.crashes]
-
-
-def until(is_so: Callable[[], bool]) -> None:
-    with Timeout(DEADLINE_S):
-        while not is_so():
-            gevent.sleep(0.005)

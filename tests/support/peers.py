@@ -13,7 +13,6 @@ import os
 import socket
 import struct
 import threading
-import time
 from collections.abc import Callable, Iterator, Sequence
 from types import SimpleNamespace, TracebackType
 from typing import Any, cast
@@ -22,8 +21,8 @@ import gevent
 import pytest
 
 from gossip.core.wire.address import Address
+from tests.support.polling import DEADLINE_S, wait_until
 from tests.support.ports import reserve_ports
-from tests.support.processes import DEADLINE_S
 
 WAIT_TIMEOUT_S = DEADLINE_S
 Behaviour = Callable[[socket.socket, "FakePeer"], None]
@@ -35,14 +34,7 @@ ON_LOOPBACK = [
 ]
 
 
-def until(
-    holds: Callable[[], object], what: str = "the condition", timeout_s: float = WAIT_TIMEOUT_S
-) -> None:
-    """Let gevent run until `holds()`; fail after `timeout_s`."""
-    deadline = time.monotonic() + timeout_s
-    while not holds():
-        assert time.monotonic() < deadline, f"{what} did not come about in {timeout_s:g} s"
-        gevent.sleep(0.005)
+until = wait_until  # the former name, until its last users are converted
 
 
 def in_thread(function: Callable[..., Any], *args: object) -> Any:
@@ -57,7 +49,7 @@ def in_thread(function: Callable[..., Any], *args: object) -> Any:
 
     thread = threading.Thread(target=call, daemon=True)
     thread.start()
-    until(lambda: results, str(function), 2 * WAIT_TIMEOUT_S)
+    wait_until(lambda: results, str(function), 2 * WAIT_TIMEOUT_S)
     thread.join()
     value, error = results[0]
     if error is not None:
@@ -74,7 +66,7 @@ def no_descriptor_leak() -> Iterator[None]:
     yield
     if _descriptors() > before:
         gc.collect()  # a socket that was lost is closed with a ResourceWarning, which fails the test
-    until(lambda: _descriptors() <= before, f"closing all but {before} descriptors")
+    wait_until(lambda: _descriptors() <= before, f"closing all but {before} descriptors")
 
 
 def _descriptors() -> int:
@@ -106,7 +98,9 @@ class FakePeer:
         self.finished.set()
         self._socket.shutdown(socket.SHUT_RDWR)  # wakes accept()
         # Not by join(): a thread may wait for a node that runs in this one.
-        until(lambda: not any(thread.is_alive() for thread in self._threads), "the end of a peer's threads")
+        wait_until(
+            lambda: not any(thread.is_alive() for thread in self._threads), "the end of a peer's threads"
+        )
         self._socket.close()
 
     def hold(self) -> None:

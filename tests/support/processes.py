@@ -1,7 +1,4 @@
-"""Real `gossipd.py` processes and plain-socket peers, for end-to-end tests.
-
-Nothing here sleeps for a fixed time. `wait_until` polls, and its failure message names the condition.
-"""
+"""Real `gossipd.py` processes and plain-socket peers, for end-to-end tests."""
 
 from __future__ import annotations
 
@@ -15,19 +12,20 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import IO, Any, Protocol, TypeVar
 
 from tests.support import launch
 from tests.support.isolation import RUNTIME as RUNTIME
 from tests.support.log.line_schema import schema_violation
+from tests.support.polling import DEADLINE_S as DEADLINE_S
+from tests.support.polling import wait_until
 from tests.support.ports import reserve_ports
 
 ROOT = Path(__file__).parents[2]
 GOSSIPD = [sys.executable, str(ROOT / "gossipd.py")]
 HOST = "127.0.0.1"
-DEADLINE_S = 240.0  # how long anything may take on a busy machine before a test gives up on it
 INTERVAL_S = 0.2
 
 Event = dict[str, Any]
@@ -54,17 +52,6 @@ QUICK = settings(
 LONG_TIMEOUTS = settings(
     suspicion__first_answer_s=10
 )  # for a test in which nobody may be suspected of being late
-
-
-def wait_until(
-    condition: Callable[[], bool], what: Callable[[], str] | str, deadline_s: float = DEADLINE_S
-) -> None:
-    """Poll until `condition` holds. Polls slow down during a long wait, because some start a process."""
-    began = time.monotonic()
-    while not condition():
-        waited_s = time.monotonic() - began
-        assert waited_s < deadline_s, f"timed out: {what if isinstance(what, str) else what()}"
-        time.sleep(min(0.02 + waited_s / 10, 0.5))
 
 
 def free_ports(count: int) -> list[int]:

@@ -14,7 +14,7 @@ from gossip import Cluster, Member, NodeGone
 from gossip.util.program import FROM_PYTHON_OPTION
 from tests.support.hosts.network import Host, HostNetwork
 from tests.support.library import FAST_DETECTION
-from tests.support.processes import wait_until
+from tests.support.polling import wait_until
 
 
 class RealWorld:

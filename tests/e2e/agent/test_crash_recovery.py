@@ -21,6 +21,7 @@ import pytest
 from gossip import Cluster
 from gossip.control.client import ControlClient
 from gossip.control.sockets import connect
+from tests.support.polling import wait_until
 from tests.support.processes import (
     GOSSIPD,
     HOST,
@@ -34,7 +35,6 @@ from tests.support.processes import (
     free_ports,
     settings,
     starting,
-    wait_until,
 )
 
 pytestmark = pytest.mark.slow

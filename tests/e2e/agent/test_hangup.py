@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from gossip.agent import hangup
-from tests.support.peers import until
-from tests.support.processes import GOSSIPD, HOST, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD, HOST, free_ports
 from tests.support.terminal.emulator import Terminal
 
 NOHUP = ["sh", "-c", 'trap "" HUP; exec "$@"', "sh"]
@@ -61,8 +61,8 @@ def test_the_signal_and_the_loss_of_the_terminal_stop_the_node_only_together(
     actions = {
         "close": lambda: os.close(window),
         "signal": handler.handle_signal,
-        "wait": lambda: until(lambda: "stop" in calls),
-        "forget": lambda: until(lambda: handler._terminal is None),
+        "wait": lambda: wait_until(lambda: "stop" in calls),
+        "forget": lambda: wait_until(lambda: handler._terminal is None),
     }
     for step in steps.split():
         actions[step]()

@@ -10,17 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import (
-    HOST,
-    HeadlessNode,
-    Node,
-    Peer,
-    Spawn,
-    answers,
-    fetch,
-    free_ports,
-    wait_until,
-)
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, HeadlessNode, Node, Peer, Spawn, answers, fetch, free_ports
 
 RING = 5
 ROUNDS_TO_MEET = 10

@@ -17,6 +17,7 @@ import pytest
 
 from gossip.control.client import ControlClient
 from gossip.control.sockets import connect
+from tests.support.polling import wait_until
 from tests.support.processes import (
     GOSSIPD,
     HOST,
@@ -28,7 +29,6 @@ from tests.support.processes import (
     free_ports,
     settings,
     starting,
-    wait_until,
 )
 from tests.support.tls import write_tls_files
 

@@ -12,7 +12,8 @@ import pytest
 from gossip.config.loader import ConfigError, load_reloadable_settings
 from gossip.core.settings import Settings
 from gossip.demo.command import _build_node_settings
-from tests.support.processes import HOST, HeadlessNode, Node, Process, Spawn, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, HeadlessNode, Node, Process, Spawn, free_ports
 
 
 @pytest.fixture

@@ -32,6 +32,7 @@ from tests.support import launch
 from tests.support.alerts import webhook_receiver
 from tests.support.alerts.scripted_http import scripted_servers
 from tests.support.fake_node import tombstone_view
+from tests.support.polling import wait_until
 from tests.support.processes import (
     DEADLINE_S,
     GOSSIPD,
@@ -43,7 +44,6 @@ from tests.support.processes import (
     free_ports,
     settings,
     starting,
-    wait_until,
 )
 
 pytestmark = pytest.mark.slow
@@ -150,9 +150,7 @@ def test_a_running_node_logs_why_the_receiver_refused_an_alert(spawn: Spawn) -> 
         url = start(f"HTTP/1.1 200 OK\nContent-Length: {len(body)}\n\n{body}")
         more = settings(notify__urls=f"{url}/{SECRET}", checks__web="exec:false", health__startup_s=0)
         node = spawn(HeadlessNode, free_ports(1)[0], *more, *settings(health__every_s=1))
-        with gevent.Timeout(DEADLINE_S):
-            while not node.events("people_not_told"):
-                gevent.sleep(0.1)  # lets the receiver run
+        node.wait_event("people_not_told")
     assert "no chat for …" in node.events("people_not_told")[0]["reason"]
     assert not node.events("people_told") and SECRET not in node.log() and "Traceback" not in node.log()
 

@@ -38,7 +38,7 @@ from gossip.client.events import Events
 from gossip.client.feed import Feed
 from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.core.events import KeyChanged, OwnStateSet
-from tests.support.control_socket import ControlFactory, ControlFixture, until
+from tests.support.control_socket import ControlFactory, ControlFixture
 from tests.support.fake_node import OWN, PEER
 from tests.support.hosts.network import find_skip_reason
 from tests.support.launch import PORTABLE
@@ -49,7 +49,8 @@ from tests.support.library import (
     patient_joins,
     run_async_in_thread,
 )
-from tests.support.processes import DEADLINE_S, HOST, ROOT, RUNTIME, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, HOST, ROOT, RUNTIME, free_ports
 
 PYTHONPATH = os.pathsep.join([*PORTABLE.values(), str(ROOT)])
 ENVIRONMENT = {**os.environ, "PYTHONPATH": PYTHONPATH}
@@ -168,7 +169,7 @@ def following(served: ControlFixture) -> Iterator[Feed]:
     feed = Feed(str(served.path), str(OWN), None)
     feed.start()
     try:
-        until(feed.is_complete.is_set)
+        wait_until(feed.is_complete.is_set)
         yield feed
     finally:
         feed.close()
@@ -183,7 +184,7 @@ def test_the_replica_resyncs_after_lost_events(serve: ControlFactory) -> None:
         served.console.others = [structs.replace(peer, state=9)]
         for _ in range(300):  # overflows the subscriber's queue, without mentioning the peer
             served.server.publish(OwnStateSet(3, 3, 1_630_281_124))
-        until(lambda: feed.replica.snapshot.members[str(PEER)].state == 9)
+        wait_until(lambda: feed.replica.snapshot.members[str(PEER)].state == 9)
         lost, updated = events.take(DEADLINE_S), events.take(DEADLINE_S)
         assert isinstance(lost, EventsLost) and lost.count > 0
         assert isinstance(updated, MemberUpdated) and updated.member.state == 9
@@ -196,7 +197,7 @@ def test_a_key_change_is_reported_as_death_and_join(serve: ControlFactory) -> No
         feed.subscribe(events := Events())
         served.server.publish(KeyChanged(PEER))
         received: list[object] = []
-        until(lambda: len(received) == 2 or received.extend(filter(None, [events.take(0)])))
+        wait_until(lambda: len(received) == 2 or received.extend(filter(None, [events.take(0)])))
         died, came = received
         assert died == MemberDead(replace(member, health="dead"), "restarted")
         assert came == MemberJoined(member)

@@ -20,7 +20,8 @@ import gossip.aio
 from gossip import Cluster, MemberLeft, MemberUpdated, NodeGone
 from gossip.testing import World
 from tests.support.library import next_event_about, patient_joins, run_async_in_thread
-from tests.support.processes import DEADLINE_S, ROOT, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, ROOT, free_ports
 
 EXAMPLES = ROOT / "docs" / "examples"
 PATH = os.pathsep.join([str(ROOT), str(EXAMPLES)])

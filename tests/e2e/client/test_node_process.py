@@ -22,7 +22,8 @@ from gossip.client.process import NodeProcess
 from gossip.config import own_address
 from gossip.testing import World
 from tests.support.library import next_event_about, patient_joins, run_async_in_thread
-from tests.support.processes import DEADLINE_S, HOST, ROOT, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, HOST, ROOT, free_ports
 
 
 @pytest.fixture(scope="module", autouse=True)

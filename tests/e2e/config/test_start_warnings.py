@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from tests.support import launch
-from tests.support.processes import GOSSIPD, HOST, environment, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD, HOST, environment, free_ports
 
 REPEATED = ["--log-file", os.devnull, "--log-file"]
 

@@ -30,6 +30,7 @@ from gossip.control.sockets import SocketError
 from gossip.shell import attach
 from gossip.util.command_names import OTHER_COMMANDS, PROMPT_COMMANDS, READ_ONLY_COMMANDS
 from tests.support import launch
+from tests.support.polling import wait_until
 from tests.support.processes import (
     DEADLINE_S,
     GOSSIPD,
@@ -41,7 +42,6 @@ from tests.support.processes import (
     environment,
     free_ports,
     settings,
-    wait_until,
 )
 from tests.support.terminal.emulator import Terminal
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from gossip import Cluster
-from tests.support.processes import GOSSIPD, HeadlessNode, Process, free_ports, settings, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD, HeadlessNode, Process, free_ports, settings
 from tests.support.terminal.emulator import Terminal
 
 

@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from tests.support.polling import wait_until
 from tests.support.processes import (
     HOST,
     Event,
@@ -18,7 +19,6 @@ from tests.support.processes import (
     fetch,
     free_ports,
     settings,
-    wait_until,
 )
 
 

@@ -28,8 +28,9 @@ from gossip.demo.command import _choose_free_ports, change_states_forever
 from gossip.demo.lie_monitor import LieMonitor
 from gossip.net.server import open_listening_socket
 from tests.support.daemons import StartDaemon
-from tests.support.peers import free_addresses, until
-from tests.support.processes import GOSSIPD, HOST, QUICK, Peer, answers, free_ports, wait_until
+from tests.support.peers import free_addresses
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD, HOST, QUICK, Peer, answers, free_ports
 from tests.support.terminal.emulator import Terminal
 
 CTRL_C, CTRL_D = "\x03", "\x04"
@@ -212,16 +213,16 @@ def test_random_changes_pause_after_a_change_by_the_user(
         patched.setattr(ManualTimeoutEvent, "waits", [], raising=False)
         patched.setattr(demo_module, "Flag", ManualTimeoutEvent)
         changing = gevent.spawn(change_states_forever, reader.daemon, [other.daemon], 5.0, Random(1))
-        until(lambda: len(ManualTimeoutEvent.waits) == 1, "the first wait")
+        wait_until(lambda: len(ManualTimeoutEvent.waits) == 1, "the first wait")
         reader.daemon.set_state(7)
-        until(lambda: len(ManualTimeoutEvent.waits) == 2, "another one, as long as the first")
+        wait_until(lambda: len(ManualTimeoutEvent.waits) == 2, "another one, as long as the first")
         assert (ManualTimeoutEvent.waits, changes) == ([5.0, 5.0], [])
         ManualTimeoutEvent.is_late.set()
-        until(lambda: len(changes) == 1, "the first change")
+        wait_until(lambda: len(changes) == 1, "the first change")
         gevent.kill(changing)
 
     hasty = gevent.spawn(change_states_forever, reader.daemon, [other.daemon], 0.001, Random(1))
-    until(lambda: len(changes) > 100, "a hundred changes")
+    wait_until(lambda: len(changes) > 100, "a hundred changes")
     gevent.kill(hasty)
     assert all(before != after for before, after in changes)
 

@@ -24,7 +24,8 @@ from gossip.deploy.host_list import HostSpec, parse_host_list
 from gossip.deploy.install_command import RemoteInstaller
 from gossip.deploy.ssh import BootstrapSession, LoginPrompt, PromptHandler, UnansweredPromptError
 from tests.support import launch
-from tests.support.processes import GOSSIPD, HOST, ROOT, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD, HOST, ROOT, free_ports
 from tests.support.terminal.emulator import Terminal
 
 pytestmark = pytest.mark.slow

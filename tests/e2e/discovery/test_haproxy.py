@@ -19,7 +19,8 @@ from gossip.core.settings import DnsSettings, Settings
 from gossip.discovery.dns import DnsServer, DnsZone
 from tests.support.daemons import StartDaemon
 from tests.support.doc_samples import shipped
-from tests.support.peers import ON_LOOPBACK, free_addresses, until
+from tests.support.peers import ON_LOOPBACK, free_addresses
+from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, HOST, free_ports
 from tests.support.services import configure
 
@@ -88,9 +89,11 @@ def test_a_killed_member_gets_no_more_requests(tmp_path: Path, start: StartDaemo
             opened.enter_context(web_server(web))
         opened.enter_context(haproxy(tmp_path, dns_port, port))
         both = {str(one), str(other)}
-        until(lambda: {served_by(port) for _ in range(4)} == both, "requests to both")
+        wait_until(lambda: {served_by(port) for _ in range(4)} == both, "requests to both")
         peer.vanish()
-        until(lambda: {served_by(port) for _ in range(4)} == {str(one)}, "requests to the living one only")
+        wait_until(
+            lambda: {served_by(port) for _ in range(4)} == {str(one)}, "requests to the living one only"
+        )
 
 
 @pytest.mark.slow
@@ -104,11 +107,15 @@ def test_servers_outlast_a_starting_node_but_not_an_empty_answer(tmp_path: Path,
     server.start()
     log = tmp_path / "haproxy.log"
     with closing(server), web_server(web), haproxy(tmp_path, dns_port, port):
-        until(lambda: served_by(port) == str(web) and "web_last_known/web1" in log.read_text(), "a server")
+        wait_until(
+            lambda: served_by(port) == str(web) and "web_last_known/web1" in log.read_text(), "a server"
+        )
         why_not = "it is starting"
         wanted = ("'web' has no server available", "'gossipd' has no server available")
-        until(lambda: all(each in log.read_text() for each in wanted), "the reaction to SERVFAIL")
+        wait_until(lambda: all(each in log.read_text() for each in wanted), "the reaction to SERVFAIL")
         assert served_by(port) == str(web)
         node.daemon.drain("")
         why_not = None
-        until(lambda: "No server is available" in served_by(port), "the end of requests to the drained host")
+        wait_until(
+            lambda: "No server is available" in served_by(port), "the end of requests to the drained host"
+        )

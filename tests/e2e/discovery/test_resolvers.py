@@ -16,7 +16,8 @@ from dns.rcode import Rcode
 from gossip.core.settings import DnsSettings
 from gossip.discovery.dns import DnsServer
 from tests.support.doc_samples import shipped
-from tests.support.peers import ON_LOOPBACK, in_thread, until
+from tests.support.peers import ON_LOOPBACK, in_thread
+from tests.support.polling import wait_until
 from tests.support.processes import HOST, free_ports
 from tests.unit.discovery.test_dns import member, zone_of
 
@@ -62,7 +63,7 @@ def test_a_resolver_passes_on_all_members(
     with (tmp_path / "log").open("wb") as log:
         running = subprocess.Popen([path, *arguments.split(), tmp_path / "conf"], stdout=log, stderr=log)
     try:
-        until(lambda: found() == MEMBERS, f"all members from {program}")
+        wait_until(lambda: found() == MEMBERS, f"all members from {program}")
     finally:
         running.kill()
         running.wait()

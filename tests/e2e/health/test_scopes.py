@@ -5,7 +5,8 @@ from __future__ import annotations
 import gossip
 from tests.compat.released_version import Version070, run_there
 from tests.e2e.health.test_starting import row_of
-from tests.support.processes import LONG_TIMEOUTS, Node, free_ports, settings, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import LONG_TIMEOUTS, Node, free_ports, settings
 
 OLD_CLIENT = """
 import gossip, sys

@@ -9,16 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.compat.released_version import Version051
-from tests.support.processes import (
-    HOST,
-    LONG_TIMEOUTS,
-    HeadlessNode,
-    Node,
-    Spawn,
-    free_ports,
-    settings,
-    wait_until,
-)
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, LONG_TIMEOUTS, HeadlessNode, Node, Spawn, free_ports, settings
 
 
 def row_of(watcher: Node, name: str) -> dict[str, Any]:

@@ -12,7 +12,8 @@ import pytest
 
 from tests.support.hosts import switch
 from tests.support.hosts.network import HostNetwork, HostsError, create_network, find_skip_reason
-from tests.support.processes import ROOT, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import ROOT
 
 _TWO = """
 from tests.support.hosts.network import create_network

@@ -14,11 +14,8 @@ from typing import Any
 import pytest
 
 from tests.e2e.load.test_load import TABLE, FakeNode
-from tests.support.processes import (
-    DEADLINE_S,
-    ROOT,
-    wait_until,
-)
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, ROOT
 
 pytestmark = pytest.mark.slow
 

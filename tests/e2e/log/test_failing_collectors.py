@@ -12,7 +12,8 @@ from gossip.cli.main import main
 from gossip.config.loader import load_settings
 from tests.support.log.failing_collector import running_collector
 from tests.support.peers import free_addresses
-from tests.support.processes import Process, Spawn, free_ports, settings, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import Process, Spawn, free_ports, settings
 
 
 def test_a_node_reports_a_collectors_failure_once_and_then_its_recovery(

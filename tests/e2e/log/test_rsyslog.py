@@ -17,7 +17,7 @@ from tests.support.log.collectors import (
     send_all,
     shipping_logs,
 )
-from tests.support.peers import until
+from tests.support.polling import wait_until
 
 EVENTS = 50_000
 
@@ -46,13 +46,13 @@ def test_fifty_thousand_events_arrive_although_rsyslogd_is_killed_and_stopped(
         rsyslogd.stop(signal.SIGKILL)
         assert 0 < len(rsyslogd.lines()) < EVENTS // 2
         ship.emit_numbered(EVENTS // 4)
-        until(lambda: ship.reports_named("shipping_failed"), "the failure")
+        wait_until(lambda: ship.reports_named("shipping_failed"), "the failure")
         rsyslogd.start()
         rsyslogd.wait_for_more(200_000)
         rsyslogd.stop(signal.SIGTERM)
         ship.emit_numbered(EVENTS // 4)
         rsyslogd.start()
-        until(lambda: ship.router.shipper_views()[0].lag_events == 0, "all of them shipped")
+        wait_until(lambda: ship.router.shipper_views()[0].lag_events == 0, "all of them shipped")
         (view,) = ship.router.shipper_views()
     assert (view.sent, view.dropped, view.refused, ship.router.dropped) == (EVENTS, 0, 0, 0)
     # The killed process may have left a partial line, which its successor continued.
@@ -68,10 +68,10 @@ def test_a_message_arrives_as_it_was_written_over_tcp_and_udp(rsyslogd: Rsyslogd
         tcp = start(tmp_path / "tcp", f"syslog+tcp://127.0.0.1:{rsyslogd.port}?confirm_s=0.05")
         tcp.emit_numbered(1, text=hostile)
         tcp.emit_numbered(1, text="x" * 100_000)
-        until(lambda: tcp.router.shipper_views()[0].sent == 2, "both over TCP")  # so that it listens
+        wait_until(lambda: tcp.router.shipper_views()[0].sent == 2, "both over TCP")  # so that it listens
         udp = start(tmp_path / "udp", f"syslog+udp://127.0.0.1:{rsyslogd.port}?facility=local3&app=gossipd")
         udp.emit_numbered(1, text=hostile)
-        until(lambda: len(rsyslogd.lines()) == 3, "the third over UDP")
+        wait_until(lambda: len(rsyslogd.lines()) == 3, "the third over UDP")
     texts = [json.loads(line)["previous"] for line in rsyslogd.lines()]
     assert texts == [hostile, "x" * 100_000, hostile]
 
@@ -83,5 +83,5 @@ def test_each_event_arrives_once_and_intact_however_long(rsyslogd: Rsyslogd, tmp
     rsyslogd.start()
     with shipping_logs() as start:
         send_all(start(tmp_path / "spool", f"syslog+tcp://127.0.0.1:{rsyslogd.port}?confirm_s=0.05"), events)
-        until(lambda: len(rsyslogd.lines()) == len(events), "all written")
+        wait_until(lambda: len(rsyslogd.lines()) == len(events), "all written")
     assert [json.loads(line) for line in rsyslogd.lines()] == events

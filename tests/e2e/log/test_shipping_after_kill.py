@@ -7,7 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from tests.support.log.failing_collector import FailingCollector, running_collector
-from tests.support.processes import HeadlessNode, Process, free_ports, settings, starting, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import HeadlessNode, Process, free_ports, settings, starting
 
 
 def spooled(folder: Path) -> list[str]:

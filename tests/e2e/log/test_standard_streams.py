@@ -15,16 +15,8 @@ from pathlib import Path
 import pytest
 
 from tests.support import launch
-from tests.support.processes import (
-    GOSSIPD,
-    HOST,
-    Process,
-    Spawn,
-    environment,
-    free_ports,
-    settings,
-    wait_until,
-)
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD, HOST, Process, Spawn, environment, free_ports, settings
 
 # A warning before the node starts. A sink that fails, below, causes a warning while the node runs.
 WARNING = settings(log__fields__member="x")

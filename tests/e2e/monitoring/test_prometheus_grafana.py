@@ -22,16 +22,8 @@ from gossip.monitoring.metrics import EventMetrics, build_registry
 from tests.support.doc_samples import sample
 from tests.support.fake_node import PEER, FakeNodeApi, tombstone_view
 from tests.support.metrics import FakeShipping, make_state_metrics
-from tests.support.processes import (
-    DEADLINE_S,
-    HOST,
-    ROOT,
-    HeadlessNode,
-    free_ports,
-    settings,
-    starting,
-    wait_until,
-)
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, HOST, ROOT, HeadlessNode, free_ports, settings, starting
 
 FOLDER = ROOT / "config" / "collectors"
 RULES, RULES_TEST = FOLDER / "gossipd.rules.yml", FOLDER / "gossipd.rules.test.yml"

@@ -17,16 +17,8 @@ from gossip.control.sockets import connect
 from tests.support import launch
 from tests.support.control_socket import RawControlClient
 from tests.support.hosts.network import Host, create_network, find_skip_reason
-from tests.support.processes import (
-    GOSSIPD,
-    HOST,
-    LONG_TIMEOUTS,
-    HeadlessNode,
-    fetch,
-    free_ports,
-    starting,
-    wait_until,
-)
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD, HOST, LONG_TIMEOUTS, HeadlessNode, fetch, free_ports, starting
 
 HOSTS = 4
 

@@ -10,7 +10,8 @@ import pytest
 
 from tests.e2e.discovery.test_haproxy import HAPROXY
 from tests.support.hosts.network import find_skip_reason
-from tests.support.processes import GOSSIPD, RUNTIME, HeadlessNode, Spawn, settings, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD, RUNTIME, HeadlessNode, Spawn, settings
 from tests.support.tls import named_ca
 
 SITE = "localhost"

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.polling import wait_until
 from tests.support.processes import (
     GOSSIPD,
     INTERVAL_S,
@@ -21,7 +22,6 @@ from tests.support.processes import (
     fetch,
     free_ports,
     settings,
-    wait_until,
 )
 from tests.support.terminal.emulator import Terminal
 from tests.support.terminal.user import ENTER, TerminalUser

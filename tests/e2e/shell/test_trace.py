@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.polling import wait_until
 from tests.support.processes import (
     DEADLINE_S,
     GOSSIPD,
@@ -20,7 +21,6 @@ from tests.support.processes import (
     free_ports,
     settings,
     starting,
-    wait_until,
 )
 from tests.support.terminal.emulator import Terminal
 

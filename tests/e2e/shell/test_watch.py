@@ -17,8 +17,9 @@ from gossip.core.views.models import NodeStatus
 from gossip.shell import remote
 from gossip.shell.local import LocalShell
 from gossip.shell.prompt import Prompt
-from tests.support.control_socket import control_sockets, until
+from tests.support.control_socket import control_sockets
 from tests.support.fake_node import FakeNodeApi
+from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD, QUICK, Node, Spawn, free_ports
 from tests.support.terminal.emulator import Terminal
 from tests.support.terminal.prompt_terminal import HOST_SCRIPT
@@ -204,9 +205,9 @@ def test_toolbar_reports_an_unresponsive_node(tmp_path: Path, monkeypatch: pytes
     fake_node = _SlowNode()
     with control_sockets(Path("c.sock")) as serve:
         shell = serve(fake_node).connect_shell()
-        until(lambda: " | 2 members" in shell.toolbar())
+        wait_until(lambda: " | 2 members" in shell.toolbar())
         fake_node.is_served = True
-        until(lambda: " | no response since " in shell.toolbar())
+        wait_until(lambda: " | no response since " in shell.toolbar())
         fake_node.may_answer.set()
-        until(lambda: " | 2 members" in shell.toolbar())
+        wait_until(lambda: " | 2 members" in shell.toolbar())
         shell.close()

@@ -7,7 +7,8 @@ import re
 import sys
 from pathlib import Path
 
-from tests.support.processes import HOST, LONG_TIMEOUTS, ROOT, Node, Process, free_ports, starting, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, LONG_TIMEOUTS, ROOT, Node, Process, free_ports, starting
 
 PAGE = ROOT / "docs" / "internals" / "READING.md"
 LINES_MAX = 80

@@ -18,7 +18,8 @@ from gossip.sim.scenario import Scenario
 from gossip.sim.simulation import run_scenario
 from gossip.util import program
 from tests.support import launch
-from tests.support.processes import GOSSIPD, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD
 
 ARGV = ("sim", "--nodes", "8", "--rounds", "4", "--liars", "0.2", "--trials", "4", "--json")
 

@@ -12,7 +12,8 @@ from playwright.sync_api import Browser, Page, expect
 from gossip.cli import main
 from gossip.demo import lesson
 from gossip.web.standalone import STATIC
-from tests.support.processes import DEADLINE_S, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S
 from tests.support.web.frames import limit_frame_rate
 
 pytestmark = pytest.mark.slow

@@ -12,8 +12,9 @@ from gossip.agent import snapshot_store
 from gossip.core.wire.address import Address
 from tests.compat.released_version import ALL_RELEASED
 from tests.support.daemons import RunningDaemon, StartDaemon
-from tests.support.peers import ON_LOOPBACK, free_addresses, until
-from tests.support.processes import HOST, Node, Spawn, free_ports, settings, wait_until
+from tests.support.peers import ON_LOOPBACK, free_addresses
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, Node, Spawn, free_ports, settings
 
 pytestmark = ON_LOOPBACK
 FORMER_IP, NEW_IP = "127.0.0.2", "127.0.0.3"
@@ -117,11 +118,11 @@ def test_moved_node_sends_no_leave_for_an_address_that_another_node_has_taken(
     node.daemon.shut_down()
     heir = start(first)
     witness = start(third, first)
-    until(lambda: first in witness.states(), "the new node at the old address")
+    wait_until(lambda: first in witness.states(), "the new node at the old address")
     node = start(second, third, data_dir=str(tmp_path))
-    until(lambda: second in witness.states(), "the moved node")
+    wait_until(lambda: second in witness.states(), "the moved node")
     assert (key(node), len(node.log.named("address_changed"))) == (own, 1)
-    until(lambda: node.daemon.stats().streams, "a stream")
+    wait_until(lambda: node.daemon.stats().streams, "a stream")
     assert key(heir) != own and first in witness.states() and not witness.blacklisted()
 
 
@@ -147,12 +148,12 @@ def test_nodes_that_share_a_directory_keep_their_own_snapshots(
 ) -> None:
     first, second, _ = addresses_on_three_ips
     node = start(first, data_dir=str(tmp_path))
-    until(lambda: files(tmp_path), "a save")
+    wait_until(lambda: files(tmp_path), "a save")
     neighbour = start(second, data_dir=str(tmp_path))
     assert neighbour.log.named("own_key_made")[0]["former"] == str(first)
     keys = key(node), key(neighbour)
     assert keys[0] != keys[1]
     for each in (node, neighbour):
-        until(lambda: len(files(tmp_path)) == 2, "both files")
+        wait_until(lambda: len(files(tmp_path)) == 2, "both files")
         each.daemon.shut_down()
     assert [key(start(address, data_dir=str(tmp_path))) for address in (second, first)] == [*keys[::-1]]

@@ -11,7 +11,8 @@ from gossip.core import events as ev
 from gossip.core.settings import NodeSettings, Settings
 from gossip.core.wire.address import Address
 from tests.support.daemons import RecordingLog, StartDaemon
-from tests.support.peers import ON_LOOPBACK, connect_client, free_addresses, in_thread, read_to_end, until
+from tests.support.peers import ON_LOOPBACK, connect_client, free_addresses, in_thread, read_to_end
+from tests.support.polling import wait_until
 
 pytestmark = ON_LOOPBACK
 
@@ -70,11 +71,11 @@ def test_a_port_in_use_is_skipped_and_logged(start: StartDaemon) -> None:
 def test_aliases_are_admitted_first_hand_and_gone_when_it_is_honest(start: StartDaemon) -> None:
     own, other = free_addresses(2)
     liar, honest = start(own), start(other, own)
-    until(lambda: own in honest.states(), "the liar as a member")
+    wait_until(lambda: own in honest.states(), "the liar as a member")
     liar.daemon.set_adversary("frame")
-    until(lambda: len(honest.states()) > 3, "an alias as a member")
+    wait_until(lambda: len(honest.states()) > 3, "an alias as a member")
     liar.daemon.set_adversary(None)
-    until(lambda: set(honest.states()) == {own, other}, "the end of the aliases")
+    wait_until(lambda: set(honest.states()) == {own, other}, "the end of the aliases")
     assert {event.reason for event in honest.log.of_type(ev.MemberBlacklisted)} == {"refused"}
 
 

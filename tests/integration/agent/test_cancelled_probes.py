@@ -4,7 +4,8 @@ import threading
 
 from gossip.core import events as ev
 from gossip.core.effects import CancelRequest, Output
-from tests.support.peers import ON_LOOPBACK, FakePeer, discard_until_closed, free_addresses, until
+from tests.support.peers import ON_LOOPBACK, FakePeer, discard_until_closed, free_addresses
+from tests.support.polling import wait_until
 
 pytestmark = ON_LOOPBACK
 
@@ -19,8 +20,8 @@ def test_a_cancelled_request_is_closed_and_has_no_result(start):
     (address,) = free_addresses(1)
     with FakePeer(wait_for_close) as peer:
         node = start(address, peer.address, interval_s=3600.0, pull_timeout_s=60.0)
-        until(lambda: peer.client_ips, "the request")
+        wait_until(lambda: peer.client_ips, "the request")
         node.daemon._execute(Output([CancelRequest(peer.address)]))
-        until(closed.is_set, "the end of the connection")
+        wait_until(closed.is_set, "the end of the connection")
     assert peer.address not in node.daemon._node._requests
     assert node.log.of_type(ev.PullFailed) == node.log.of_type(ev.PullFinished) == []

@@ -15,7 +15,8 @@ from gossip.agent import machine
 from gossip.agent.snapshot_store import SnapshotStore, SnapshotStoreError
 from gossip.core.wire.address import Address
 from tests.support.daemons import RunningDaemon, StartDaemon
-from tests.support.peers import ON_LOOPBACK, free_addresses, until
+from tests.support.peers import ON_LOOPBACK, free_addresses
+from tests.support.polling import wait_until
 from tests.support.processes import HOST, Node, Spawn, free_ports, settings
 
 pytestmark = ON_LOOPBACK
@@ -31,7 +32,7 @@ class Image:
         self.address, self.elsewhere = Address("127.0.0.2", port), Address("127.0.0.3", port)
         self.data, self.copy = home / "data", home / "copy"
         node = start(self.address, self.seed.address, name=name, data_dir=str(self.data))
-        until(lambda: self.seed.address in node.states(), "the seed")
+        wait_until(lambda: self.seed.address in node.states(), "the seed")
         node.daemon.drain("taking an image")
         node.daemon.set_state(7)
         node.daemon.set_tags({"rack": "r7"})
@@ -93,7 +94,7 @@ def test_a_copy_is_recognised_without_its_original(
     assert image.is_inherited_by(node) != is_copy
     assert (image.copy / "copied-1").exists() == is_copy
     assert [view.address for view in node.daemon.blacklist()] == [str(BLOCKED)]
-    until(lambda: node.address in image.seed.states(), "the node, which has no seeds")
+    wait_until(lambda: node.address in image.seed.states(), "the node, which has no seeds")
 
 
 def test_a_wrong_guess_is_logged_once_and_can_be_undone(start: StartDaemon, tmp_path: Path) -> None:
@@ -121,7 +122,7 @@ def test_a_copy_with_the_same_name_is_recognised_if_the_original_answers(
     original = start(image.address, name="web-1", data_dir=str(image.data))
     node = start(image.elsewhere, name="web-1", data_dir=str(image.copy))
     assert (image.is_inherited_by(original), image.is_inherited_by(node)) == (True, False)
-    until(lambda: {image.address, image.elsewhere} <= image.seed.states().keys(), "both nodes")
+    wait_until(lambda: {image.address, image.elsewhere} <= image.seed.states().keys(), "both nodes")
 
 
 def test_a_moved_node_keeps_its_drain_if_another_program_has_its_former_address(

@@ -23,8 +23,8 @@ from tests.support.peers import (
     in_thread,
     read_to_end,
     sends,
-    until,
 )
+from tests.support.polling import wait_until
 
 pytestmark = ON_LOOPBACK
 
@@ -35,7 +35,7 @@ pytestmark = ON_LOOPBACK
 def test_ipv6_nodes_gossip(start: StartDaemon) -> None:
     one, other = free_addresses(2, "::1")
     pair = [start(one, other, state=1), start(other, f"localhost:{one.port}", one, state=2)]
-    until(lambda: all(node.states() == {one: 1, other: 2} for node in pair))
+    wait_until(lambda: all(node.states() == {one: 1, other: 2} for node in pair))
 
 
 def test_hints_about_other_nodes_are_verified_before_they_are_accepted(start: StartDaemon) -> None:
@@ -45,32 +45,36 @@ def test_hints_about_other_nodes_are_verified_before_they_are_accepted(start: St
     with FakePeer(sends(table), port=liar.port):
         truthful = start(honest, state=2)
         node = start(one, liar, state=4)
-        until(
+        wait_until(
             lambda: node.log.of_type(ev.HintDisproved) or honest in node.states(),
             "the check of the honest one",
         )
-        until(lambda: any(e.peer == nobody for e in node.log.of_type(ev.PullFailed)), "the check of nobody")
+        wait_until(
+            lambda: any(e.peer == nobody for e in node.log.of_type(ev.PullFailed)), "the check of nobody"
+        )
         assert node.states() == {one: 4, liar: 1, honest: 2}
         assert node.log.of_type(ev.OwnEntryRefuted)
-        until(lambda: truthful.states() == {honest: 2, one: 4, liar: 1}, "who called, and who answered")
+        wait_until(lambda: truthful.states() == {honest: 2, one: 4, liar: 1}, "who called, and who answered")
 
 
 def test_an_adversarial_node_is_blacklisted_and_goes_on_pulling(start: StartDaemon) -> None:
     addresses = free_addresses(3)
     nodes = [start(address, *(a for a in addresses if a != address)) for address in addresses]
-    until(lambda: all(len(node.states()) == 3 for node in nodes), "three members")
+    wait_until(lambda: all(len(node.states()) == 3 for node in nodes), "three members")
     bad, *good = nodes
     bad.daemon.set_adversary("garbage")
-    until(
+    wait_until(
         lambda: all(node.blacklisted() == {bad.address: "misbehaving"} for node in good), "the blacklisting"
     )
     assert all(node.log.of_type(ev.StrikeGiven) for node in good)
     before = [bad.pull_count(node.address) for node in good]
-    until(
+    wait_until(
         lambda: all(bad.pull_count(n.address) > b for n, b in zip(good, before, strict=True)), "its own pulls"
     )
     bad.daemon.set_adversary(None)
-    until(lambda: all(not node.blacklisted() and len(node.states()) == 3 for node in good), "the forgiveness")
+    wait_until(
+        lambda: all(not node.blacklisted() and len(node.states()) == 3 for node in good), "the forgiveness"
+    )
 
 
 # User commands.
@@ -80,7 +84,7 @@ def test_node_with_a_wrong_advertised_address_reports_no_inbound_connections(sta
     one, other, wrong = free_addresses(3)
     known = start(one)
     lost = start(other, one, advertise=str(wrong))
-    until(lambda: lost.log.of_type(ev.NoInboundConnections), "the warning")
+    wait_until(lambda: lost.log.of_type(ev.NoInboundConnections), "the warning")
     assert lost.log.of_type(ev.NoInboundConnections) == [ev.NoInboundConnections(wrong)]
     assert (set(lost.states()), set(known.states())) == ({wrong, one}, {one})
     assert (lost.daemon.status().is_reachable, known.daemon.status().is_reachable) == (False, True)
@@ -108,7 +112,7 @@ def test_join_reports_what_it_found(start: StartDaemon) -> None:
     start(one, listen=f"0.0.0.0:{one.port}", advertise=str(one))
     report = node.daemon.join(Address("127.0.0.9", one.port))  # replies, but advertises 127.0.0.1
     assert (report.failure, report.state, report.entries) == (None, None, 1)
-    until(lambda: one in node.states(), "the node under the address that it gave")
+    wait_until(lambda: one in node.states(), "the node under the address that it gave")
     with pytest.raises(ValueError, match="this node itself"):
         node.daemon.join(alone)
 
@@ -116,9 +120,9 @@ def test_join_reports_what_it_found(start: StartDaemon) -> None:
 def test_nodes_that_start_together_meet_before_the_next_round(start: StartDaemon) -> None:
     one, two = free_addresses(2)
     early = start(one, two, interval_s=600.0)
-    until(lambda: bool(early.log.of_type(ev.PullFailed)), "a join of a node that isn't there yet")
+    wait_until(lambda: bool(early.log.of_type(ev.PullFailed)), "a join of a node that isn't there yet")
     start(two, interval_s=600.0)
-    until(lambda: two in early.states(), "another join")
+    wait_until(lambda: two in early.states(), "another join")
 
 
 def test_two_joins_of_one_address_share_one_pull(start: StartDaemon) -> None:
@@ -134,7 +138,7 @@ def test_two_joins_of_one_address_share_one_pull(start: StartDaemon) -> None:
 def test_blocked_member_is_excluded_until_unblocked(start: StartDaemon) -> None:
     one, other = free_addresses(2)
     node, _ = start(one, other), start(other, one)
-    until(lambda: other in node.states())
+    wait_until(lambda: other in node.states())
     assert node.daemon.block(other)
     assert not node.daemon.block(other)
     assert node.blacklisted() == {other: "blocked"}
@@ -143,7 +147,7 @@ def test_blocked_member_is_excluded_until_unblocked(start: StartDaemon) -> None:
     assert node.daemon.join(other).failure == "blocked by hand"
     assert node.daemon.unblock(other)
     assert not node.daemon.unblock(other)
-    until(lambda: other in node.states(), "the return of the unblocked one")
+    wait_until(lambda: other in node.states(), "the return of the unblocked one")
 
 
 def test_join_names_are_resolved_and_failures_are_logged_and_retried(
@@ -152,10 +156,10 @@ def test_join_names_are_resolved_and_failures_are_logged_and_retried(
     one, other = free_addresses(2)
     bad = ["no-such-name.invalid:5001", "a..b:5001", f"{'x' * 70}.org:5001", "0.0.0.0:5001"]
     node = start(one, *bad, f"localhost:{other.port}")
-    until(lambda: len(node.log.named("join_unresolved")) > 2 * len(bad), "the second try")
+    wait_until(lambda: len(node.log.named("join_unresolved")) > 2 * len(bad), "the second try")
     assert {fields["name"] for fields in node.log.named("join_unresolved")} == set(bad)
     start(other)
-    until(lambda: other in node.states(), "the join by name")
+    wait_until(lambda: other in node.states(), "the join by name")
 
 
 def test_hanging_lookup_runs_once_and_delays_neither_rounds_nor_shutdown(
@@ -171,7 +175,7 @@ def test_hanging_lookup_runs_once_and_delays_neither_rounds_nor_shutdown(
 
     monkeypatch.setattr(resolver, "resolve", resolve)
     node = start(one, "slow.example:5001")
-    until(lambda: node.daemon.status().round > 10, "ten rounds")
+    wait_until(lambda: node.daemon.status().round > 10, "ten rounds")
     node.daemon.shut_down()
     assert lookups == ["slow.example:5001"]
 
@@ -207,9 +211,9 @@ def test_shutting_down_lets_an_open_pull_finish_and_begins_no_other(start: Start
     with FakePeer(behave, port=slow.port) as peer, FakePeer(sends(), port=newcomer.port) as other:
         patient = {"shutdown_s": WAIT_TIMEOUT_S, "quiet_s": WAIT_TIMEOUT_S, "pull_timeout_s": WAIT_TIMEOUT_S}
         node = start(one, slow, **patient, jitter=0)
-        until(asked.is_set, "the pull")
+        wait_until(asked.is_set, "the pull")
         stopping = gevent.spawn(node.daemon.shut_down)
-        until(node.daemon.stopping.is_set)
+        wait_until(node.daemon.stopping.is_set)
         go_on.set()
         stopping.get(timeout=WAIT_TIMEOUT_S)
         assert node.pull_count(slow) == 1
@@ -226,7 +230,7 @@ def test_shutting_down_takes_shutdown_s_at_most_and_ends_a_join_that_waits(start
     with FakePeer(sends(keep_open=True)) as silent:
         node = start(one, shutdown_s=0.2, pull_timeout_s=600)
         join = gevent.spawn(node.daemon.join, silent.address)
-        until(lambda: silent.client_ips, "the join's pull")
+        wait_until(lambda: silent.client_ips, "the join's pull")
         began = time.monotonic()
         node.daemon.shut_down()
         assert time.monotonic() - began > 0.15
@@ -240,7 +244,7 @@ def test_shutting_down_disconnects_waiting_clients(start: StartDaemon) -> None:
     node = start(one)
     node.daemon.set_adversary("silent")
     with connect_client(one) as sock:
-        until(lambda: node.daemon.stats().clients == 1, "the caller")
+        wait_until(lambda: node.daemon.stats().clients == 1, "the caller")
         node.daemon.shut_down()
         in_thread(read_to_end, sock)
 
@@ -266,10 +270,10 @@ def test_a_stream_that_opens_while_the_node_stops_is_closed(start: StartDaemon) 
     with FakePeer(behave) as peer:
         node = start(one)
         dialling = gevent.spawn(node.daemon._dial, peer.address, b"#stream")
-        until(asked.is_set, "the call")
+        wait_until(asked.is_set, "the call")
         node.daemon.shut_down()
         go_on.set()
-        until(ended.is_set, "its end")
+        wait_until(ended.is_set, "its end")
         dialling.get(timeout=WAIT_TIMEOUT_S)
 
 
@@ -291,16 +295,16 @@ def test_crash_in_one_pull_is_logged_and_the_node_continues(
 ) -> None:
     one, other = free_addresses(2)
     node, peer = start(one, other), start(other, one)
-    until(lambda: other in node.states() and one in peer.states())
+    wait_until(lambda: other in node.states() and one in peer.states())
     monkeypatch.setattr(node.daemon._node, "handle_reply", lambda *_: 1 / 0)
-    until(lambda: node.log.named("greenlet_crashed"), "the report")
+    wait_until(lambda: node.log.named("greenlet_crashed"), "the report")
     monkeypatch.undo()
     node.may_crash = True
     assert (node.daemon.exit_status, node.daemon.stopping.is_set()) == (1, False)
     traces = [str(crash["traceback"]).splitlines()[-1] for crash in node.log.named("greenlet_crashed")]
     assert set(traces) == {"ZeroDivisionError: division by zero"}
     peer.daemon.set_state(5)
-    until(lambda: node.states()[other] == 5, "news after the crash")
+    wait_until(lambda: node.states()[other] == 5, "news after the crash")
 
 
 def test_crash_while_replying_is_logged_and_the_node_continues(
@@ -315,7 +319,7 @@ def test_crash_while_replying_is_logged_and_the_node_continues(
         with connect_client(one) as sock:
             assert in_thread(read_to_end, sock) == b""
     node.may_crash = True
-    until(lambda: node.daemon.exit_status, "the report")
+    wait_until(lambda: node.daemon.exit_status, "the report")
     (error,) = node.log.named("greenlet_crashed")
     assert "ZeroDivisionError" in str(error["traceback"])
     assert (node.daemon.exit_status, node.daemon.stopping.is_set()) == (1, False)
@@ -330,6 +334,6 @@ def test_crash_in_an_event_loop_callback_is_logged(
     monkeypatch.setattr(gevent.get_hub(), "print_exception", None)  # restored after the test
     report_hub_errors(node.daemon, node.log)
     gevent.get_hub().loop.run_callback(lambda: 1 / 0)
-    until(lambda: node.daemon.exit_status == 1, "the report")
+    wait_until(lambda: node.daemon.exit_status == 1, "the report")
     (error,) = node.log.named("hub_error")
     assert "ZeroDivisionError" in str(error["traceback"])

@@ -28,8 +28,8 @@ from tests.support.peers import (
     connect_client,
     free_addresses,
     has_ended,
-    until,
 )
+from tests.support.polling import wait_until
 
 pytestmark = ON_LOOPBACK
 
@@ -72,7 +72,7 @@ def test_rounds_follow_a_new_interval(start: StartDaemon) -> None:
     slow = start(own, interval_s=600.0)
     assert slow.daemon.status().round == 0
     set_(slow, "gossip.interval_s=0.05", f"node.join={peer}")
-    until(
+    wait_until(
         lambda: peer in slow.states() and slow.daemon.status().round > 2, "rounds, and the peer as a member"
     )
     changed = [(event.setting, event.previous, event.value) for event in slow.log.of_type(ev.SettingChanged)]
@@ -94,16 +94,16 @@ def test_reply_uses_the_current_timeout(one: RunningDaemon) -> None:
     set_(one, "listener.answer_timeout_s=0.1")
     one.daemon.set_adversary("silent")
     with connect_client(one.address) as sock:
-        until(lambda: has_ended(sock), "the end of an answer that never comes")
+        wait_until(lambda: has_ended(sock), "the end of an answer that never comes")
 
 
 def test_clients_beyond_a_new_limit_are_evicted(one: RunningDaemon) -> None:
     one.daemon.set_adversary("silent")
     clients = [connect_client(one.address) for _ in range(4)]
-    until(lambda: len(one.daemon._listeners[one.address]._clients) == 4, "callers")
+    wait_until(lambda: len(one.daemon._listeners[one.address]._clients) == 4, "callers")
     set_(one, "listener.max_callers=1")
     clients.append(connect_client(one.address))
-    until(lambda: all(map(has_ended, clients[:-1])), "the end of the first ones")
+    wait_until(lambda: all(map(has_ended, clients[:-1])), "the end of the first ones")
     assert not has_ended(clients[-1])
     for sock in clients:
         sock.close()
@@ -117,10 +117,10 @@ def test_burst_of_requests_after_lowering_the_client_limit_crashes_nothing(
     set_(one, "listener.answer_timeout_s=300")  # so that only an eviction ends a client
     one.daemon.set_adversary("silent")  # which keeps them waiting
     clients = [connect_client(one.address) for _ in range(4)]
-    until(lambda: one.daemon.stats().clients == 4, "callers")
+    wait_until(lambda: one.daemon.stats().clients == 4, "callers")
     set_(one, "listener.max_callers=1")
     clients += [connect_client(one.address, b"#ask\n") for _ in range(4)]  # accepted in one batch
-    until(lambda: all(map(has_ended, clients[:-1])), "the end of those beyond the bound")
+    wait_until(lambda: all(map(has_ended, clients[:-1])), "the end of those beyond the bound")
     assert one.daemon.stats().clients == 1
     for sock in clients:
         sock.close()

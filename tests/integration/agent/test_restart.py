@@ -18,7 +18,8 @@ from gossip.agent.snapshot_store import SnapshotStore, SnapshotStoreError
 from gossip.core.snapshot import PersistedTombstone, Snapshot
 from gossip.core.wire.address import Address
 from tests.support.daemons import RunningDaemon, StartDaemon
-from tests.support.peers import ON_LOOPBACK, FakePeer, free_addresses, until
+from tests.support.peers import ON_LOOPBACK, FakePeer, free_addresses
+from tests.support.polling import wait_until
 
 pytestmark = ON_LOOPBACK
 
@@ -67,14 +68,16 @@ def blacklist_on_disk(directory: str, address: Address) -> tuple[PersistedTombst
 def test_member_announces_its_leave_and_can_rejoin(start: StartDaemon) -> None:
     addresses = free_addresses(4)
     nodes = [start(address, *addresses) for address in addresses]
-    until(lambda: all(len(node.states()) == 4 for node in nodes), "four members at all four")
+    wait_until(lambda: all(len(node.states()) == 4 for node in nodes), "four members at all four")
     leaver, *rest = nodes
-    until(lambda: all(node.daemon.stats().streams > 2 for node in nodes), "streams to say it on")
+    wait_until(lambda: all(node.daemon.stats().streams > 2 for node in nodes), "streams to say it on")
     leaver.daemon.shut_down()
-    until(lambda: all(node.blacklisted() == {leaver.address: "left"} for node in rest), "the news at all")
+    wait_until(
+        lambda: all(node.blacklisted() == {leaver.address: "left"} for node in rest), "the news at all"
+    )
     # A new node at that address becomes a member again.
     start(leaver.address, state=4)
-    until(lambda: all(node.states().get(leaver.address) == 4 for node in rest), "the return")
+    wait_until(lambda: all(node.states().get(leaver.address) == 4 for node in rest), "the return")
 
 
 def test_silent_members_delay_a_stop_by_shutdown_s_at_most_and_all_is_saved(
@@ -93,9 +96,9 @@ def test_silent_members_delay_a_stop_by_shutdown_s_at_most_and_all_is_saved(
     with FakePeer(behave) as first, FakePeer(behave) as second, FakePeer(behave) as third:
         peers = {peer.address for peer in (first, second, third)}
         node = start(one, *peers, pull_timeout_s=600.0, shutdown_s=0.8, data_dir=directory)
-        until(lambda: {*node.states()} == {one, *peers}, "three members")
+        wait_until(lambda: {*node.states()} == {one, *peers}, "three members")
         is_silent.append(True)
-        until(lambda: held, "a call that hangs")
+        wait_until(lambda: held, "a call that hangs")
         node.daemon.shut_down()
         assert members_on_disk(directory, one) == peers
         assert node.log.rendered[-1][0] == "node_stopped"
@@ -112,13 +115,16 @@ def test_a_restarted_node_rejoins_without_a_join(start: StartDaemon, directory: 
         own = f"{directory}-{end.__name__}"  # a vanished node may be in the middle of a save
         rest = [start(other, state=2), start(third, other, state=3)]
         node = start(one, other, state=1, data_dir=own)
-        until(lambda: members_on_disk(own, one) == {other, third}, "both members on disk")  # noqa: B023
+        wait_until(lambda: members_on_disk(own, one) == {other, third}, "both members on disk")  # noqa: B023
         end(node)
         again = start(one, state=5, data_dir=own)
         assert again.states() == {one: 5, other: 2, third: 3}
         rest[0].daemon.set_state(8)
-        until(lambda: again.states().get(other) == 8, "news after the restart")  # noqa: B023
-        until(lambda: all(one_of.states().get(one) == 5 for one_of in rest), "the new state at the others")  # noqa: B023
+        wait_until(lambda: again.states().get(other) == 8, "news after the restart")  # noqa: B023
+        wait_until(
+            lambda: all(one_of.states().get(one) == 5 for one_of in rest),  # noqa: B023
+            "the new state at the others",
+        )
         for stopped in (*rest, again):
             stopped.vanish()
 
@@ -141,23 +147,23 @@ def test_blocks_tombstones_and_history_persist(start: StartDaemon, directory: st
     peer = start(alive)
     start(blocked)
     node = start(one, alive, data_dir=directory)
-    until(lambda: alive in node.states())
+    wait_until(lambda: alive in node.states())
     assert node.daemon.block(blocked)
     node.daemon.join(refused)
     before = node.blacklisted()
     assert before == {blocked: "blocked", refused: "refused"}
-    until(lambda: len(blacklist_on_disk(directory, one)) == 2, "both on disk")
+    wait_until(lambda: len(blacklist_on_disk(directory, one)) == 2, "both on disk")
     node.vanish()
     node = start(one, data_dir=directory)
     assert node.blacklisted() == before
     assert node.daemon.join(blocked).failure == "blocked by hand"
     start(refused)
-    until(lambda: refused in node.states(), "the retry, and its success")
+    wait_until(lambda: refused in node.states(), "the retry, and its success")
     assert node.blacklisted() == {blocked: "blocked"}
     assert node.daemon.unblock(blocked)
     node.daemon.shut_down()
     node = start(one, data_dir=directory)
-    until(lambda: {blocked, refused, alive} <= {*node.states()}, "the unblocked one among the members")
+    wait_until(lambda: {blocked, refused, alive} <= {*node.states()}, "the unblocked one among the members")
     assert peer.states()
     assert [each.kind for each in node.daemon.history.entries_for(refused)][:1] == ["joined"]
     assert [each.kind for each in node.daemon.history.entries_for(one)] == [
@@ -174,7 +180,7 @@ def test_peers_accept_a_node_that_crashed_during_a_burst_of_changes(
     peer = start(other)
     for state in (1, 2, 3):
         node = start(one, other, state=state, data_dir=directory)
-        until(lambda: peer.states().get(one) == state, "the new life")  # noqa: B023
+        wait_until(lambda: peer.states().get(one) == state, "the new life")  # noqa: B023
         for further in range(10):
             node.daemon.set_state(further)
         node.vanish()
@@ -185,13 +191,13 @@ def test_own_timestamp_is_monotonic_across_bursts_and_crashes(start: StartDaemon
     times = []
     for _ in range(3):
         node = start(one, data_dir=directory)
-        until(lambda: on_disk(directory, one), "the first save")
+        wait_until(lambda: on_disk(directory, one), "the first save")
         times.append(served_timestamp_ms(node))
         for state in range(1, 10):
             node.daemon.set_state(state)
             times.append(served_timestamp_ms(node))
         node.vanish()
-        until(lambda: 1000 * time.time() >= times[-1] + 1, "a moment, which a process needs to start")
+        wait_until(lambda: 1000 * time.time() >= times[-1] + 1, "a moment, which a process needs to start")
     assert times == sorted(set(times))
 
 
@@ -215,10 +221,10 @@ def hanging_disk() -> Iterator[None]:
 def test_hanging_disk_delays_no_client_state_change_or_stop(start: StartDaemon, directory: str) -> None:
     one, other = free_addresses(2)
     node, peer = start(one, data_dir=directory), start(other, one)
-    until(lambda: members_on_disk(directory, one) == {other}, "the first saves")
+    wait_until(lambda: members_on_disk(directory, one) == {other}, "the first saves")
     with hanging_disk():
         last = [node.daemon.set_state(state) for state in (1, 2, 3)][-1]
-        until(lambda: peer.states().get(one) == 3, "the last state, once the clock has caught up")
+        wait_until(lambda: peer.states().get(one) == 3, "the last state, once the clock has caught up")
         assert time.time() >= last.timestamp
         node.daemon.shut_down()
         assert [str(failed["reason"])[:10] for failed in node.log.named("snapshot_failed")] == ["timed out "]
@@ -233,7 +239,7 @@ def test_restarts_in_quick_succession_do_not_drive_the_own_timestamp_ahead(
     for _ in range(10):
         node = start(one, data_dir=directory)
         own = node.daemon.members()[0].entry
-        until(lambda: on_disk(directory, one), "a save")
+        wait_until(lambda: on_disk(directory, one), "a save")
         node.vanish()
     assert own.timestamp <= time.time() + 1
 
@@ -247,7 +253,7 @@ def test_damaged_snapshot_is_logged_and_set_aside_and_the_node_starts(
     one, other = free_addresses(2)
     start(other)
     node = start(one, other, data_dir=directory)
-    until(lambda: members_on_disk(directory, one) == {other}, "the member on disk")
+    wait_until(lambda: members_on_disk(directory, one) == {other}, "the member on disk")
     node.daemon.shut_down()
     (path,) = Path(directory).glob("*.json")
     for number in (1, 2):
@@ -256,7 +262,7 @@ def test_damaged_snapshot_is_logged_and_set_aside_and_the_node_starts(
         (served_timestamp_ms,) = node.log.named("snapshot_damaged")
         assert served_timestamp_ms["path"] == str(path)
         assert served_timestamp_ms["set_aside"] == str(path.with_suffix(f".damaged-{number}"))
-        until(lambda: members_on_disk(directory, one) == {other}, "the member on disk again")
+        wait_until(lambda: members_on_disk(directory, one) == {other}, "the member on disk again")
         node.daemon.shut_down()
     assert [aside.read_bytes() for aside in Path(directory).glob("*.damaged-*")] == [damage, damage]
 
@@ -279,7 +285,7 @@ def test_failed_start_releases_the_directory_unchanged(start: StartDaemon, direc
     one, other = free_addresses(2)
     start(other)
     node = start(one, other, data_dir=directory)
-    until(lambda: members_on_disk(directory, one) == {other}, "the member on disk")
+    wait_until(lambda: members_on_disk(directory, one) == {other}, "the member on disk")
     node.vanish()
     saved = on_disk(directory, one)
     holder = start(one)

@@ -23,7 +23,8 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.presentation import member_text
 from tests.support.fake_node import BAD, PEER, FakeNodeApi, tombstone_view
-from tests.support.processes import HOST, Node, Peer, Spawn, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, Node, Peer, Spawn, free_ports
 
 A = Address("127.0.0.1", 5001)
 B = Address("::1", 5002)

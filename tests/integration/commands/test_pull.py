@@ -22,7 +22,8 @@ from gossip.core.wire.reply import RawReply, ReplyEnd
 from gossip.net.signatures import Ed25519
 from tests.support.daemons import running_daemons
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
-from tests.support.peers import ON_LOOPBACK, FakePeer, free_addresses, sends, until
+from tests.support.peers import ON_LOOPBACK, FakePeer, free_addresses, sends
+from tests.support.polling import wait_until
 
 NOW = 1_630_284_847
 RULES = EntryRules(128, NOW + 60, loopback_ok=False)
@@ -262,7 +263,7 @@ class TestOnLoopback:
         (own,) = free_addresses(1)
         with running_daemons() as start, FakePeer(sends(0.2, b"\n")) as peer:
             one = start(own, peer.address, interval_s=30)
-            until(lambda: bool(peer.client_ips), "the join's call")
+            wait_until(lambda: bool(peer.client_ips), "the join's call")
             assert one.daemon.read_table(peer.address).inspection is not None
             # The join's pull was over before the reading began.
             pulls = [e for e in one.log.events if isinstance(e, events.PullFinished | events.PullFailed)]

@@ -22,7 +22,8 @@ from tests.support.core.harness import (
 )
 from tests.support.daemons import StartDaemon
 from tests.support.metrics import settings_with_seeds
-from tests.support.peers import free_addresses, until
+from tests.support.peers import free_addresses
+from tests.support.polling import wait_until
 
 
 def clustered(name: str) -> NodeHarness:
@@ -109,13 +110,13 @@ def test_a_newcomer_that_joins_another_cluster_is_not_ready_and_both_sides_say_w
     newcomer = start(lost, other, cluster=theirs)
     health = NodeHealth(newcomer.daemon, settings_with_seeds(str(other)))
     newcomer.daemon.watch(health.handle_event)
-    until(lambda: newcomer.log.of_type(ev.JoinFailed), "the newcomer's warning")
+    wait_until(lambda: newcomer.log.of_type(ev.JoinFailed), "the newcomer's warning")
     assert set(newcomer.log.of_type(ev.ClusterMismatch)) == {ev.ClusterMismatch(other, "prod", theirs)}
     report = newcomer.daemon.join(other)
     assert (report.state, report.against) == (None, "cluster_mismatch")
     assert set(newcomer.states()) == {lost}
     assert "knows no other member" in str(health.why_not_ready())
-    until(lambda: asked.log.of_type(ev.ClusterMismatch), "the warning of the node that was asked")
+    wait_until(lambda: asked.log.of_type(ev.ClusterMismatch), "the warning of the node that was asked")
     assert set(asked.log.of_type(ev.ClusterMismatch)) == {ev.ClusterMismatch(lost, theirs, "prod")}
 
 

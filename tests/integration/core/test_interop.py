@@ -20,7 +20,8 @@ from gossip.core.wire.record import sign_record
 from gossip.net.signatures import Ed25519
 from gossip.net.stream import open_stream
 from tests.support.daemons import StartDaemon
-from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, FakePeer, free_addresses, in_thread, sends, until
+from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, FakePeer, free_addresses, in_thread, sends
+from tests.support.polling import wait_until
 
 pytestmark = ON_LOOPBACK
 
@@ -85,7 +86,7 @@ def test_a_native_and_a_legacy_node_gossip_both_ways(
         seed.table = {str(peer.address): (now, 1), str(other): (now - 9, 0)}
         node, third = start(one, peer.address, state=2), start(other, state=3)
         everybody = {one: 2, other: 3, peer.address: 1}
-        until(lambda: node.states() == everybody, "the seed's node and whom it knows")
+        wait_until(lambda: node.states() == everybody, "the seed's node and whom it knows")
 
         in_thread(seed.pull, one.host, one.port)
         assert {address: state for address, (_, state) in seed.table.items()} == {
@@ -93,10 +94,10 @@ def test_a_native_and_a_legacy_node_gossip_both_ways(
         }
 
         seed.table[str(peer.address)] = (now + 1, 7)
-        until(lambda: node.states()[peer.address] == 7, "the seed's change of state")
+        wait_until(lambda: node.states()[peer.address] == 7, "the seed's change of state")
         node.daemon.set_state(8)
         third.daemon.set_state(9)
-        until(lambda: node.states()[other] == 9)
+        wait_until(lambda: node.states()[other] == 9)
         in_thread(seed.pull, one.host, one.port)
         assert [seed.table[str(address)][1] for address in (one, other)] == [8, 9]
         pulls = [event for event in node.log.of_type(ev.PullFinished) if event.peer == peer.address]
@@ -128,11 +129,11 @@ def test_a_mixed_ring_converges_both_ways(start: StartDaemon) -> None:
             tables = [{Address.parse(a): state for a, (_, state) in seed.table.items()} for seed in seeds]
             return all(known == everybody for known in [*tables, *(node.states() for node in nodes)])
 
-        until(all_agree, "all six at all six")
+        wait_until(all_agree, "all six at all six")
         seeds[1].table[str(peers[1].address)] = (now + 1, 9)
         nodes[2].daemon.set_state(4)
         everybody |= {peers[1].address: 9, ours[2]: 4}
-        until(all_agree, "both changes at all six")
+        wait_until(all_agree, "both changes at all six")
         for node in nodes:
             node.daemon.shut_down()
     for seed, peer in zip(seeds, peers, strict=True):
@@ -146,9 +147,9 @@ def test_the_legacy_adversarial_reply_earns_strikes_and_the_node_later_rejoins(s
     with FakePeer(seed.serve) as peer:
         seed.table = {str(peer.address): (int(time.time()), 1)}
         node = start(one, peer.address, failures=5)  # more than strikes, as by default
-        until(lambda: peer.address in node.states())
+        wait_until(lambda: peer.address in node.states())
         seed.adversarial = True
-        until(lambda: node.blacklisted() == {peer.address: "misbehaving"}, "the blacklisting")
+        wait_until(lambda: node.blacklisted() == {peer.address: "misbehaving"}, "the blacklisting")
         rejected = [event for event in node.log.of_type(ev.PullFinished) if event.rejected]
         assert {(event.rejected["bad_fields"], event.sample) for event in rejected} == {
             (1, ADVERSARIAL.decode())
@@ -156,7 +157,7 @@ def test_the_legacy_adversarial_reply_earns_strikes_and_the_node_later_rejoins(s
         in_thread(seed.pull, one.host, one.port)
         assert list(seed.table) == [str(peer.address), str(one)]
         seed.adversarial = False
-        until(lambda: peer.address in node.states(), "the forgiveness")
+        wait_until(lambda: peer.address in node.states(), "the forgiveness")
 
 
 def test_our_adversarial_answer_adds_nothing_to_the_seeds_table(start: StartDaemon) -> None:
@@ -198,11 +199,11 @@ def test_a_join_works_both_ways(
     other = next(address for address in free_addresses(2, joining_host) if address.port != one.port)
     node = start(one, state=1, **settings(one, listen))
     joining = start(other, one, state=2, **settings(other, joining_listen))
-    until(lambda: node.states() == joining.states() == {one: 1, other: 2}, "both at both")
+    wait_until(lambda: node.states() == joining.states() == {one: 1, other: 2}, "both at both")
     assert node.learned_from()[other] == "caller"
     joining.daemon.set_state(7)
     node.daemon.set_state(8)
-    until(lambda: node.states() == joining.states() == {one: 8, other: 7}, "the changes at both")
+    wait_until(lambda: node.states() == joining.states() == {one: 8, other: 7}, "the changes at both")
     assert not node.log.of_type(ev.ClientRefused) + joining.log.of_type(ev.ClientRefused)
 
 
@@ -210,19 +211,19 @@ def test_six_that_know_one_of_them_come_to_know_each_other(start: StartDaemon) -
     addresses = free_addresses(6)
     star = [start(address, *addresses[: min(i, 1)], state=i) for i, address in enumerate(addresses)]
     everybody = {address: i for i, address in enumerate(addresses)}
-    until(lambda: all(one.states() == everybody for one in star), "all six at all six")
+    wait_until(lambda: all(one.states() == everybody for one in star), "all six at all six")
     star[3].daemon.set_state(9)
     everybody[addresses[3]] = 9
-    until(lambda: all(one.states() == everybody for one in star), "the change at all six")
+    wait_until(lambda: all(one.states() == everybody for one in star), "the change at all six")
 
 
 def test_a_change_is_known_to_all_before_anybodys_next_round(start: StartDaemon) -> None:
     one, *others = free_addresses(3)
     node = start(one, interval_s=3600)
     rest = [start(address, one, interval_s=3600) for address in others]
-    until(lambda: len(node.states()) == 3 and all(one in other.states() for other in rest), "the joins")
+    wait_until(lambda: len(node.states()) == 3 and all(one in other.states() for other in rest), "the joins")
     node.daemon.set_state(6)
-    until(lambda: all(other.states().get(one) == 6 for other in rest), "the change at both others")
+    wait_until(lambda: all(other.states().get(one) == 6 for other in rest), "the change at both others")
     assert all(running_one.daemon.status().round <= 1 for running_one in (node, *rest))
 
 
@@ -232,10 +233,10 @@ def test_clusters_of_different_names_never_merge_and_say_why_once(start: StartDa
     nodes = [start(a, *addresses, cluster=name) for a, name in zip(addresses, names, strict=True)]
     own = [{a for a, n in zip(addresses, names, strict=True) if n == name} for name in names[:4]]
     named = nodes[:4]
-    until(lambda: all({*node.states()} == own[i] for i, node in enumerate(named)), "two clusters")
-    until(lambda: addresses[4] in {event.peer for event in nodes[0].log.of_type(ev.ClusterMismatch)})
+    wait_until(lambda: all({*node.states()} == own[i] for i, node in enumerate(named)), "two clusters")
+    wait_until(lambda: addresses[4] in {event.peer for event in nodes[0].log.of_type(ev.ClusterMismatch)})
     # The node without a cluster name contacts all others and names them to each other. They ignore that.
-    until(lambda: all(node.daemon.status().round > 30 for node in nodes), "thirty rounds")
+    wait_until(lambda: all(node.daemon.status().round > 30 for node in nodes), "thirty rounds")
     for i, node in enumerate(named):
         assert {*node.states()} == own[i]
         added = {event.member for event in node.log.of_type(ev.MemberAdded)}
@@ -268,7 +269,7 @@ def test_a_client_may_claim_only_its_own_ip(start: StartDaemon) -> None:
         refused = node.log.of_type(ev.ClientRefused)
         assert [(event.caller, event.reason) for event in refused] == [(honest.host, "forged_address")]
         calls_as(honest)
-        until(lambda: honest in node.states(), "the caller that told the truth")
-        until(lambda: node.pull_count(honest) > 5, "some rounds")
+        wait_until(lambda: honest in node.states(), "the caller that told the truth")
+        wait_until(lambda: node.pull_count(honest) > 5, "some rounds")
         assert (node.states(), aimed_at.client_ips) == ({one: 0, honest: 2}, [])
     assert node.learned_from()[honest] == "caller"

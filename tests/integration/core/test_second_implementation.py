@@ -8,7 +8,8 @@ from pathlib import Path
 
 from gossip.core.settings import StreamSettings
 from tests.support.core.second_implementation import SecondNode
-from tests.support.processes import HOST, LONG_TIMEOUTS, Node, free_ports, settings, starting, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, LONG_TIMEOUTS, Node, free_ports, settings, starting
 
 
 def test_a_second_implementation_joins_keeps_a_stream_and_has_its_record_accepted(tmp_path: Path) -> None:

@@ -8,7 +8,8 @@ import pytest
 
 from gossip.monitoring import http_server
 from gossip.monitoring.consul import blocking
-from tests.support.peers import ON_LOOPBACK, free_addresses, until
+from tests.support.peers import ON_LOOPBACK, free_addresses
+from tests.support.polling import wait_until
 from tests.support.services import configure, get, read_reply, send_request, serving_http
 
 pytestmark = ON_LOOPBACK
@@ -23,7 +24,7 @@ def site(start):
     node = start(first, name="lb", tags={"http": "81"})
     peer = start(second, first, name="web", tags={"http": "82", "traefik.enable": "true"})
     configure(node, *SERVICES)
-    until(lambda: len(node.states()) == 2 and not node.daemon.health.why_not_discoverable())
+    wait_until(lambda: len(node.states()) == 2 and not node.daemon.health.why_not_discoverable())
     with serving_http(node) as port:
         yield SimpleNamespace(node=node, peer=peer, port=port)
 
@@ -88,7 +89,7 @@ def test_a_client_wakes_only_when_its_own_answer_changes(site, waiting):
     db = get(site.port, "/v1/health/service/db")
     for_shop = send_request(site.port, f"{SHOP}?passing&index={shop.consul_index}")
     for_db = send_request(site.port, f"/v1/health/service/db?index={db.consul_index}&wait=1m30s")
-    until(lambda: len(waiting) == 2)
+    wait_until(lambda: len(waiting) == 2)
     site.peer.daemon.set_state(7)
     site.peer.daemon.drain("new disk")
     drained = read_reply(for_shop)
@@ -110,12 +111,12 @@ def test_waiting_clients_lock_out_nobody(site, waiting, monkeypatch):
     monkeypatch.setattr(http_server, "LONG_POLLS_MAX", 200)
     target = f"{SHOP}?passing&index={get(site.port, f'{SHOP}?passing').consul_index}"
     clients = [send_request(site.port, target) for _ in range(200)]
-    until(lambda: len(waiting) == 200)
+    wait_until(lambda: len(waiting) == 200)
     assert 'gossipd_service_healthy_instances{service="shop"} 2.0' in get(site.port, "/metrics").body
     assert get(site.port, "/readyz").status == 200
     assert get(site.port, target).status == 429
     clients.pop().close()
-    until(lambda: len(waiting) == 199, "the end of the wait of a client that hung up")
+    wait_until(lambda: len(waiting) == 199, "the end of the wait of a client that hung up")
     site.peer.daemon.drain("")
     assert [ports(read_reply(each)) for each in clients] == [[81]] * 199
 
@@ -140,6 +141,6 @@ def test_the_catalog_follows_the_settings_and_waits_for_the_members(start):
         configure(node, *SERVICES)
         assert get(port, SHOP).status == 503
         start(absent)
-        until(lambda: not node.daemon.health.why_not_discoverable())
+        wait_until(lambda: not node.daemon.health.why_not_discoverable())
         configure(node, "services.shop=", "services.db=")
         assert get(port, "/v1/catalog/services").json == {}

@@ -36,8 +36,8 @@ from tests.support.peers import (
     read_to_end,
     sends,
     sends_forever,
-    until,
 )
+from tests.support.polling import wait_until
 from tests.support.tls import FUTURE, PAST, TlsParty, running_tls_listener, write_tls_files
 
 pytestmark = ON_LOOPBACK
@@ -118,13 +118,13 @@ def test_a_stream_ends_at_close_notify_even_if_more_bytes_follow(tmp_path, closi
 
     with running_tls_listener(node, lambda *_: None, on_stream=accept) as address:
         ends["client"] = connect(address, b"#stream", monotonic() + 60, None, node.tls)
-        until(lambda: "server" in ends, "the stream")
+        wait_until(lambda: "server" in ends, "the stream")
     closing = ends.pop(closing_side)
     (reading,) = ends.values()
     received = []
     running = gevent.spawn(PeerStream(reading, StreamSettings(silent_s=600)).run, received.extend)
     closing.sock.sendall(closing.encrypt(last_line) + closing.close_notify() + bytes(1000))
-    until(running.successful, "the end of the stream")
+    wait_until(running.successful, "the end of the stream")
     closing.close()
     assert received == last_line.split()
 
@@ -137,7 +137,7 @@ def test_a_closed_stream_ends_even_if_the_peer_keeps_it_throttled():
     with FakePeer(sends_forever(b"#word\n" * 1000)) as peer:
         stream = open_stream(peer.address, b"#stream", settings, WAIT_TIMEOUT_S, None)
         running = gevent.spawn(stream.run, lambda _: stream.close())
-        until(running.successful, "the end of the stream")
+        wait_until(running.successful, "the end of the stream")
 
 
 def test_heartbeats_count_towards_the_read_limit():
@@ -147,7 +147,7 @@ def test_heartbeats_count_towards_the_read_limit():
         began = monotonic()
         stream = open_stream(peer.address, b"#stream", settings, WAIT_TIMEOUT_S, None)
         running = gevent.spawn(stream.run, received.extend)
-        until(lambda: b"#last" in received, "the last line")
+        wait_until(lambda: b"#last" in received, "the last line")
         assert monotonic() - began > 1.0
         running.kill()
 
@@ -157,7 +157,7 @@ def test_a_stream_ends_when_heartbeats_no_longer_fit_into_its_queue():
         stream = open_stream(peer.address, b"#stream", StreamSettings(), WAIT_TIMEOUT_S, None)
         stream.send(bytes(32 * MIB))  # more than the kernel buffers; the peer never reads
         running = gevent.spawn(stream.run, lambda _: None)
-        until(running.successful, "the end of the stream")
+        wait_until(running.successful, "the end of the stream")
 
 
 # Replies to slow clients.
@@ -176,7 +176,7 @@ def test_slow_clients_are_dropped_only_if_they_hold_too_much(monkeypatch, wrap, 
 
     with running_listener(reply, NO_TIMEOUT) as address, ExitStack() as stack:
         clients = [stack.enter_context(connect_client(address, b"#pull\n")) for _ in complete]
-        until(lambda: len(requests) == len(clients), "all requests")
+        wait_until(lambda: len(requests) == len(clients), "all requests")
         for client in clients:
             in_thread(client.recv, 1, socket.MSG_PEEK)
         assert [len(in_thread(read_to_end, client)) == len(shared) for client in clients] == complete
@@ -189,7 +189,7 @@ def test_queries_beyond_the_limit_are_refused_until_others_are_answered(start, m
     monkeypatch.setattr(daemon, "PENDING_QUERIES_MAX", 2)
     first, second = free_addresses(2)
     asked, asking = start(first), start(second, first)
-    until(lambda: len(asked.states()) == len(asking.states()) == 2, "the cluster")
+    wait_until(lambda: len(asked.states()) == len(asking.states()) == 2, "the cluster")
     may_answer, answers = Event(), []
     asked.daemon.register(Feature(answer_query=lambda *_: may_answer.wait() and b"done"))
 
@@ -197,7 +197,7 @@ def test_queries_beyond_the_limit_are_refused_until_others_are_answered(start, m
         asking.daemon.ask("load", "", {}, WAIT_TIMEOUT_S, answers.append, first)
 
     queries = [gevent.spawn(ask) for _ in range(3)]
-    until(lambda: answers, "the refusal")
+    wait_until(lambda: answers, "the refusal")
     may_answer.set()
     gevent.joinall(queries, raise_error=True)
     ask()

@@ -25,7 +25,8 @@ from gossip import (
 from gossip.testing import World
 from tests.support.hosts.network import create_network, find_skip_reason
 from tests.support.library import call_in_thread, next_event_about, patient_joins, run_async_in_thread
-from tests.support.processes import DEADLINE_S, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S
 from tests.support.real_world import RealWorld, WorldOfHosts
 
 

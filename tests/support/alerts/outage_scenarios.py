@@ -17,7 +17,8 @@ from gossip.alerts.scheduler import rank_senders
 from gossip.core.wire.address import Address
 from tests.support.alerts import webhook_receiver
 from tests.support.hosts.network import Host, HostNetwork
-from tests.support.processes import settings, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import settings
 
 _SIZE = 12
 _RACK = 4

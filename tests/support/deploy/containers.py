@@ -25,7 +25,8 @@ import pytest
 
 from tests.outside.programs import CACHE_DIR, debian, fetch_once, require_root
 from tests.support.hosts.switch import HostsError, Switch
-from tests.support.processes import GOSSIPD, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD
 
 DISK = "1g"  # per host, in memory
 BOOT_S = 300.0  # a dozen at once, on two busy cores

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
-from tests.support.processes import wait_until
+from tests.support.polling import wait_until
 
 TWELVE, OFF, FULL = 12, 11, 12  # the count, and the numbers of the host that is down and the full one
 DISK = "400m"

@@ -16,7 +16,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import GOSSIPD, HOST, environment, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD, HOST, environment, free_ports
 from tests.support.terminal.emulator import Terminal
 
 _SSHD_CONFIG = """

@@ -28,7 +28,8 @@ from tests.support import launch
 from tests.support.hosts.observations import ObservationLog
 from tests.support.hosts.switch import HostsError, Switch
 from tests.support.hosts.systems import PORT, Gossipd, MembershipSystem
-from tests.support.processes import DEADLINE_S, environment, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, environment
 
 _ENTER = str(Path(__file__).with_name("enter_host.py"))
 _HOOK = """#!/bin/sh

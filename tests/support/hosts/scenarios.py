@@ -17,7 +17,7 @@ from typing import NamedTuple
 from gossip.load.usage import read_usage
 from tests.support.hosts.network import Host, HostNetwork
 from tests.support.hosts.systems import PORT
-from tests.support.processes import wait_until
+from tests.support.polling import poll, wait_until
 
 _TIMEOUT_FACTOR = 4  # a scenario waits this many times as long as its limit
 
@@ -40,19 +40,11 @@ class Measurement(NamedTuple):
 HostScenario = Callable[..., Sequence[Measurement]]
 
 
-def _wait_for(is_so: Callable[[], bool], within_s: float) -> bool:
-    """Poll a condition for up to `within_s`, and return whether it became true."""
-    deadline = time.monotonic() + within_s
-    while not (so := is_so()) and time.monotonic() < deadline:
-        time.sleep(0.05)
-    return so
-
-
 def _measure_convergence(
     what: str, lan: HostNetwork, since: float, most_s: float, within_s: float = 0.0
 ) -> Measurement:
     """Measure the seconds from `since` until all running nodes see each other as alive."""
-    _wait_for(lan.all_agree, within_s or _TIMEOUT_FACTOR * most_s)
+    poll(lan.all_agree, within_s or _TIMEOUT_FACTOR * most_s)
     return Measurement(what, max(0.0, lan.observations.converged_at(lan.running()) - since), " s", most_s)
 
 
@@ -143,7 +135,7 @@ def skewed_clock(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]
     http = f"{newcomer.ip}:8080"
     newcomer.run(hosts[0], "--set", f"http.listen={http}", ahead_s=3600)
     wait_until(lambda: newcomer.fetch(f"http://{http}/healthz") != "", lan.observations.format_summary)
-    is_named = _wait_for(lambda: "clock" in newcomer.fetch(f"http://{http}/readyz"), for_s)
+    is_named = poll(lambda: "clock" in newcomer.fetch(f"http://{http}/readyz"), for_s)
     assert not lan.observations.find("alive", members=[newcomer.address]), (
         "the node was listed although its clock is wrong"
     )
@@ -174,9 +166,7 @@ def one_broken_link(lan: HostNetwork, size: int, within_s: float) -> list[Measur
     lan.add_hooks("member-failed")
     *_, one, other = lan.start(size)
     lan.partition([one], [other])
-    _wait_for(
-        lambda: lan.observations.count("dead") > 0 or "unreachable" in one.get_member_row(other), within_s
-    )
+    poll(lambda: lan.observations.count("dead") > 0 or "unreachable" in one.get_member_row(other), within_s)
     return [
         Measurement("false deaths", lan.observations.count("dead"), limit=0),
         Measurement("hooks that ran", len(lan.hooks()), limit=0),

@@ -6,7 +6,8 @@ import json
 import re
 from pathlib import Path
 
-from tests.support.processes import Event, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import Event
 from tests.support.terminal.emulator import PROMPT, Terminal
 
 ENTER, CTRL_L = "\r", "\x0c"

@@ -14,7 +14,8 @@ from pathlib import Path
 from PIL import Image
 from playwright.sync_api import Browser, Page, sync_playwright
 
-from tests.support.processes import GOSSIPD, HOST, ROOT, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD, HOST, ROOT
 from tests.support.terminal.emulator import Terminal
 
 _NODES = 12

@@ -16,7 +16,8 @@ from gevent import Greenlet
 from gossip.agent import snapshot_store
 from gossip.agent.snapshot_store import SnapshotWriter
 from tests.support.daemons import RecordingLog
-from tests.support.peers import WAIT_TIMEOUT_S, until
+from tests.support.peers import WAIT_TIMEOUT_S
+from tests.support.polling import wait_until
 
 FULL = OSError(errno.ENOSPC, "No space left on device")
 NEVER = 3600.0
@@ -111,7 +112,7 @@ def test_many_changes_at_once_are_one_save_and_so_are_those_before_the_close(
     times(0.05, NEVER)
     for _ in range(100):
         rig.ask()
-    until(lambda: rig.store.saved == [1], "the first save")
+    wait_until(lambda: rig.store.saved == [1], "the first save")
     times(NEVER, NEVER)
     for _ in range(100):
         rig.ask()
@@ -131,7 +132,7 @@ def test_continuous_changes_are_debounced_and_the_last_one_is_saved(rig: WriterF
     assert 2 <= len(rig.store.saved) <= 1 + (time.monotonic() - began) / every_s
     before = rig.store.begun
     rig.ask()
-    until(lambda: rig.store.begun > before and not rig.store.inside, "the last save")
+    wait_until(lambda: rig.store.begun > before and not rig.store.inside, "the last save")
     assert rig.store.saved == list(range(1, rig.taken + 1))
 
 
@@ -148,19 +149,19 @@ def test_failing_disk_is_logged_once_and_retried_and_recovery_is_logged(
     times(0.001, 0.01)
     rig.store.error = FULL
     rig.ask()
-    until(lambda: rig.store.begun >= 4, "the third retry")
+    wait_until(lambda: rig.store.begun >= 4, "the third retry")
     assert rig.logged() == [FAILED]
     assert rig.log.named("snapshot_failed")[0]["path"] == str(rig.store.path)
     rig.store.error = None
-    until(lambda: rig.store.saved, "the recovery")
-    until(lambda: rig.logged() == [FAILED, RECOVERED], "the news of it")
+    wait_until(lambda: rig.store.saved, "the recovery")
+    wait_until(lambda: rig.logged() == [FAILED, RECOVERED], "the news of it")
     begun = rig.store.begun
     gevent.sleep(0.05)
     assert rig.store.begun == begun
 
     rig.store.error = FULL
     rig.ask()
-    until(lambda: rig.logged() == [FAILED, RECOVERED, FAILED], "the second failure")
+    wait_until(lambda: rig.logged() == [FAILED, RECOVERED, FAILED], "the second failure")
 
 
 def test_changes_while_the_disk_fails_do_not_make_more_retries(rig: WriterFixture, times: Times) -> None:
@@ -169,7 +170,7 @@ def test_changes_while_the_disk_fails_do_not_make_more_retries(rig: WriterFixtur
     for _ in range(50):
         rig.ask()
         gevent.sleep(0.001)
-    until(lambda: rig.logged() == [FAILED])
+    wait_until(lambda: rig.logged() == [FAILED])
     assert rig.store.begun == 1
 
 
@@ -177,10 +178,10 @@ def test_a_bug_in_a_save_is_reported_and_the_next_change_is_saved(rig: WriterFix
     times(0.001, NEVER)
     rig.store.error = TypeError("a bug")
     rig.ask()
-    until(lambda: rig.crashes, "the report")
+    wait_until(lambda: rig.crashes, "the report")
     rig.store.error = None
     rig.ask()
-    until(lambda: rig.store.saved, "the next save")
+    wait_until(lambda: rig.store.saved, "the next save")
 
 
 def test_explicit_save_skips_the_delay_and_returns_the_error(rig: WriterFixture, times: Times) -> None:
@@ -198,7 +199,7 @@ def test_explicit_saves_during_a_save_share_the_next_one(rig: WriterFixture, tim
     times(0.001, NEVER)
     rig.store.gate.clear()
     rig.ask()
-    until(lambda: rig.store.inside, "the slow save")
+    wait_until(lambda: rig.store.inside, "the slow save")
     users = [gevent.spawn(rig.writer.save) for _ in range(9)]
     gevent.sleep(0.02)
     assert not any(user.ready() for user in users)
@@ -216,14 +217,14 @@ def test_a_slow_save_holds_up_neither_the_hub_nor_more_than_one_thread(
     times(0.001, NEVER)
     rig.store.gate.clear()
     rig.ask()
-    until(lambda: rig.store.inside, "the slow save")
+    wait_until(lambda: rig.store.inside, "the slow save")
     for _ in range(50):
         rig.ask()
         gevent.sleep(0.002)  # a blocked hub would never return from this, because the gate is closed
     assert (rig.store.begun, rig.taken, rig.store.saved) == (1, 1, [])
     assert gevent.get_hub().threadpool.apply(int) == 0  # such as a name lookup
     rig.store.gate.set()
-    until(lambda: rig.store.saved == [1, 2], "the one save of all those changes")
+    wait_until(lambda: rig.store.saved == [1, 2], "the one save of all those changes")
     assert rig.store.most_inside == 1
 
 
@@ -249,7 +250,7 @@ def test_a_close_while_a_save_runs_saves_after_it_and_nothing_comes_later(
     rig.store.gate.clear()
     rig.store.error = error
     rig.ask()
-    until(lambda: rig.store.inside, "the slow save")
+    wait_until(lambda: rig.store.inside, "the slow save")
     rig.ask()
     closing = gevent.spawn(rig.writer.close, WAIT_TIMEOUT_S)
     gevent.sleep(0.02)
@@ -268,7 +269,7 @@ def test_a_close_does_not_wait_for_a_disk_that_hangs_and_keeps_the_lock(rig: Wri
     assert rig.logged() == [("snapshot_failed", "timed out after 0.1 s")]
     assert rig.store.closed_after == []
     rig.store.gate.set()
-    until(lambda: rig.store.saved == [1], "the write, which comes about after all")
+    wait_until(lambda: rig.store.saved == [1], "the write, which comes about after all")
 
 
 def test_abandon_releases_the_lock_without_saving(rig: WriterFixture) -> None:

@@ -25,8 +25,9 @@ from gossip.control.client import InvalidRequestError
 from gossip.control.sockets import LINE_MAX_BYTES
 from gossip.core.events import OwnStateSet, UserEventReceived
 from gossip.core.wire.address import Address
-from tests.support.control_socket import DEADLINE_S, ControlFactory, ControlFixture, until
+from tests.support.control_socket import DEADLINE_S, ControlFactory, ControlFixture
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
+from tests.support.polling import wait_until
 
 
 @contextmanager
@@ -35,7 +36,7 @@ def following(served: ControlFixture) -> Iterator[Feed]:
     feed = Feed(str(served.path), str(OWN), None)
     feed.start()
     try:
-        until(feed.has_members.is_set)
+        wait_until(feed.has_members.is_set)
         yield feed
     finally:
         feed.close()
@@ -52,7 +53,7 @@ def call_in_thread(function: Callable[[], Any]) -> Any:
             done.append(error)
 
     threading.Thread(target=call).start()
-    until(lambda: bool(done))
+    wait_until(lambda: bool(done))
     if isinstance(done[0], Exception):
         raise done[0]
     return done[0]
@@ -62,7 +63,7 @@ def is_fresh(served: ControlFixture, feed: Feed) -> bool:
     """Change the node's state, wait until the replica shows it, and return whether the feed is open."""
     served.console.own = served.console.own._replace(state=(served.console.own.state + 1) % 10)
     served.server.publish(OwnStateSet(3, 3, 1_630_281_124))
-    until(lambda: feed.replica.snapshot.members[str(OWN)].state == served.console.own.state)
+    wait_until(lambda: feed.replica.snapshot.members[str(OWN)].state == served.console.own.state)
     return not feed.is_closed
 
 
@@ -74,7 +75,7 @@ def test_the_own_address_follows_a_restart_at_another_address(serve: ControlFact
         moved = FakeNodeApi()
         moved.own = moved.own._replace(address=Address("127.0.0.9", 5001))
         serve(moved)
-        until(lambda: feed.replica.snapshot.own_address == "127.0.0.9:5001")
+        wait_until(lambda: feed.replica.snapshot.own_address == "127.0.0.9:5001")
         assert feed.replica.snapshot.members.keys() == {"127.0.0.9:5001", str(PEER)}
 
 
@@ -138,7 +139,7 @@ def test_the_feed_reconnects_after_running_out_of_descriptors(
         with monkeypatch.context() as patch:  # `undo` would also reset the socket directory
             patch.setattr(connection, "locate_node", find)
             served.server.close()
-            until(lambda: len(tries) > 1)
+            wait_until(lambda: len(tries) > 1)
             with pytest.raises(NodeGone, match="Too many open files"):
                 call_in_thread(lambda: feed.run_command("state"))
         assert is_fresh(serve(), feed)
@@ -151,7 +152,7 @@ def test_a_successful_command_cuts_the_reconnect_backoff_short(
     served = serve()
     with following(served) as feed:
         served.server.close()
-        until(lambda: feed.replica.snapshot.members[str(OWN)].health == "suspect")
+        wait_until(lambda: feed.replica.snapshot.members[str(OWN)].health == "suspect")
         served = serve()
         assert call_in_thread(lambda: feed.run_command("state", "4")) == [f"{OWN} --> 4"]
         assert is_fresh(served, feed)
@@ -167,10 +168,10 @@ def test_a_crash_of_the_thread_is_raised_in_readers(
         feed.subscribe(events := Events())
         monkeypatch.setattr(feed.replica, "apply_event", None)
         served.server.publish(UserEventReceived(PEER, "tick", ""))
-        until(lambda: events.is_over)
+        wait_until(lambda: events.is_over)
         with pytest.raises(NodeGone, match="an internal error in gossip"):
             events.take()
-        until(lambda: bool(died))
+        wait_until(lambda: bool(died))
 
 
 def test_commands_reuse_the_feeds_connection(serve: ControlFactory) -> None:
@@ -197,11 +198,11 @@ def test_a_slow_command_blocks_no_other_command(serve: ControlFactory) -> None:
         ]
         for thread in asking:
             thread.start()
-        until(lambda: len(served.console.sent) == 2)
+        wait_until(lambda: len(served.console.sent) == 2)
         assert call_in_thread(lambda: feed.run_command("state", "4")) == [f"{OWN} --> 4"]
         assert not outputs
         may_end.set()
-        until(lambda: len(outputs) == 2)
+        wait_until(lambda: len(outputs) == 2)
         assert all('"text":"0.5"' in line for (line,) in outputs)
 
 
@@ -251,7 +252,7 @@ def test_handlers_are_registered_again_after_a_reconnect(serve: ControlFactory) 
         call_in_thread(lambda: feed.register_handlers(answers))
         first.server.close()
         second = serve()
-        until(lambda: second.server.handles_query("load"))
+        wait_until(lambda: second.server.handles_query("load"))
         assert second.server.forward_query(str(PEER), "load", "")[0].get(timeout=DEADLINE_S).text == "1"
 
 
@@ -279,7 +280,7 @@ def test_a_refused_worker_gets_the_reason_until_a_slot_is_free(serve, caplog):
             with pytest.raises(NodeGone, match=reason):
                 call_in_thread(call)
         other.close()
-        until(lambda: "the member list is up to date again" in caplog.messages)
+        wait_until(lambda: "the member list is up to date again" in caplog.messages)
         assert len(worker.members()) == 2
     assert caplog.text.count(reason) == 1
 
@@ -288,7 +289,7 @@ def test_a_node_that_is_down_is_logged(serve, caplog):
     served = serve()
     with following(served) as feed:
         served.server.close()
-        until(lambda: "no node is listening there" in caplog.text)
+        wait_until(lambda: "no node is listening there" in caplog.text)
         assert feed.refusal is None
 
 
@@ -304,11 +305,11 @@ def test_a_node_that_stops_responding_is_reported_until_it_recovers(serve, caplo
     monkeypatch.setattr(served.server, "_handle_request", hang_at_the_ping)
     monkeypatch.setattr(feed_module, "_SILENCE_S", 0.05)
     with following(served) as feed:
-        until(lambda: feed.replica.snapshot.members[str(OWN)].health == "suspect")
+        wait_until(lambda: feed.replica.snapshot.members[str(OWN)].health == "suspect")
         assert f"the member list is not being updated: {OWN} is not responding" in caplog.messages
         monkeypatch.setattr(feed_module, "_SILENCE_S", 600.0)
         may_respond.set()
-        until(lambda: feed.replica.snapshot.members[str(OWN)].health == "ok")
+        wait_until(lambda: feed.replica.snapshot.members[str(OWN)].health == "ok")
 
 
 def test_a_handler_that_is_refused_after_a_reconnect_is_logged(serve, caplog, monkeypatch):
@@ -319,4 +320,4 @@ def test_a_handler_that_is_refused_after_a_reconnect_is_logged(serve, caplog, mo
         first.server.close()
         monkeypatch.setattr(server, "has_write_access", lambda sock: False)
         serve()
-        until(lambda: "queries called load will not be answered: only" in caplog.text)
+        wait_until(lambda: "queries called load will not be answered: only" in caplog.text)

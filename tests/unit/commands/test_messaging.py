@@ -18,8 +18,9 @@ from gossip.core.wire.address import Address
 from gossip.shell.local import LocalShell
 from gossip.shell.prompt import is_reported_by_command
 from gossip.shell.remote import Shell
-from tests.support.control_socket import ControlFactory, until
+from tests.support.control_socket import ControlFactory
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
+from tests.support.polling import wait_until
 
 MUTE = Address("10.0.0.9", 5001)
 ANSWERS = [
@@ -119,7 +120,7 @@ def test_each_response_is_shown_as_it_arrives(fake_node: FakeNodeApi, shell: She
     may_go_on, shown = Flag(), list[str]()
     fake_node.on_answer = lambda: may_go_on.wait() and None  # type: ignore[func-returns-value]
     asking = gevent.spawn(shell.run, "ask uptime", shown.append)
-    until(lambda: len(shown) == 1)
+    wait_until(lambda: len(shown) == 1)
     assert not asking.ready()
     may_go_on.set()
     assert asking.get().lines == (MISSING,)
@@ -131,7 +132,7 @@ def test_abandoned_query_does_not_delay_the_next_command(fake_node: FakeNodeApi,
     fake_node.on_answer = lambda: gevent.sleep(600)
     for count in (1, 2):
         asking = gevent.spawn(shell.run, "ask uptime", shown.append)
-        until(lambda count=count: len(shown) == count)  # type: ignore[misc]
+        wait_until(lambda count=count: len(shown) == count)  # type: ignore[misc]
         asking.kill()
         assert shell.run("state").lines == (f"{OWN} --> 3",)
 

@@ -22,8 +22,9 @@ from gossip.log.event_docs import choices_of, fields_of
 from gossip.log.logger import EventLog
 from gossip.shell.local import LineQueue, LocalShell
 from gossip.shell.remote import Shell
-from tests.support.control_socket import ControlFactory, until
+from tests.support.control_socket import ControlFactory
 from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi
+from tests.support.polling import wait_until
 
 WALL = 1_795_421_000.25
 OTHER = Address("10.0.0.9", 5001)
@@ -164,10 +165,10 @@ def _tracing(shell: Shell, shown: list[str], *, json: bool = False) -> Greenlet:
 def test_a_local_shell_traces_until_it_is_interrupted() -> None:
     fake_node, shown = FakeNodeApi(), list[str]()
     greenlet = _tracing(LocalShell(fake_node), shown)
-    until(lambda: bool(fake_node.watchers))
+    wait_until(lambda: bool(fake_node.watchers))
     fake_node.emit(events.MemberForgotten(OTHER))
     fake_node.emit(events.MemberForgotten(PEER))
-    until(lambda: bool(shown))
+    wait_until(lambda: bool(shown))
     greenlet.kill(KeyboardInterrupt)
     assert [line[10:] for line in shown[:-1]] == ["member forgotten"]
     assert shown[-1] == "interrupted"
@@ -179,10 +180,10 @@ def test_an_attached_shell_traces_until_it_is_interrupted(serve: ControlFactory)
     shell = served.connect_shell()
     greenlet = _tracing(shell, shown, json=True)
     client = next(iter(served.server._clients))
-    until(lambda: client.tracer is not None)
+    wait_until(lambda: client.tracer is not None)
     served.server.publish(events.MemberForgotten(OTHER))
     served.server.publish(events.MemberForgotten(PEER))
-    until(lambda: bool(shown))
+    wait_until(lambda: bool(shown))
     greenlet.kill(KeyboardInterrupt)
     assert [json.loads(line)["event"] for line in shown[:-1]] == ["member_forgotten"]
     assert shown[-1] == "interrupted"
@@ -228,6 +229,6 @@ def test_dropped_lines_are_counted() -> None:
     for number in range(600):
         again.put(str(number))
     following = gevent.spawn(again.consume, shown.append)
-    until(lambda: shown[-1] == "(100 lines dropped)")
+    wait_until(lambda: shown[-1] == "(100 lines dropped)")
     again.put(None)
     following.get(timeout=60)

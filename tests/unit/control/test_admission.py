@@ -10,7 +10,8 @@ from gossip.control import admission
 from gossip.control.admission import RESERVED_SLOTS, RESERVED_SUBSCRIBERS_MAX
 from gossip.control.client import ClientRefusedError, require_subscription
 from gossip.control.sockets import connect
-from tests.support.control_socket import DEADLINE_S, GeventControlClient, to_gevent_socket, until
+from tests.support.control_socket import DEADLINE_S, GeventControlClient, to_gevent_socket
+from tests.support.polling import wait_until
 
 FOLLOW = b'{"do":"follow","id":1,"json":true}\n'
 
@@ -37,7 +38,7 @@ def test_the_operator_has_a_bounded_reserve(serve, operator):
     with pytest.raises(ClientRefusedError, match=r"control\.max_clients is 1"):
         operator(served)
     commands[0].close()
-    until(lambda: len(served.server._clients) == RESERVED_SLOTS)
+    wait_until(lambda: len(served.server._clients) == RESERVED_SLOTS)
     assert served.connect_raw().hello["is"] == "problem"
     assert operator(served).request(do="run", line="status")["ok"]
 

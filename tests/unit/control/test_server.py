@@ -34,9 +34,9 @@ from tests.support.control_socket import (
     GeventControlClient,
     RawControlClient,
     to_gevent_socket,
-    until,
 )
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
+from tests.support.polling import wait_until
 from tests.support.processes import ROOT
 
 FORGOTTEN = Address("10.9.9.9", 5001)
@@ -123,7 +123,7 @@ def test_client_receives_the_queries_it_registered_for(serve: ControlFactory) ->
     assert client.run("?")["ok"]
     client.close()
     assert replies[2].get(timeout=DEADLINE_S).problem == "its program has ended"
-    until(lambda: not served.server.handles_query("load"))
+    wait_until(lambda: not served.server.handles_query("load"))
 
 
 @pytest.mark.parametrize("json", ["true", "false"])
@@ -206,7 +206,7 @@ def test_client_over_the_limit_is_refused_with_a_reason(serve: ControlFactory) -
     with pytest.raises(SocketError, match=problem), closing(to_gevent_socket(connect(served.path))) as sock:
         GeventControlClient(sock, may_use_reserve=False)
     first.close()
-    until(lambda: served.connect_raw().hello["is"] == "hello")
+    wait_until(lambda: served.connect_raw().hello["is"] == "hello")
 
 
 # Slow and stalled clients.
@@ -223,7 +223,7 @@ def test_stalled_follower_loses_notices_and_delays_no_other_client(serve: Contro
         if number % 50 == 0:
             with Timeout(DEADLINE_S):  # before the stalled client times out
                 assert other.run("state").ok  # and so the other one has read
-    until(lambda: len(notices) == 3000)
+    wait_until(lambda: len(notices) == 3000)
     got: list[Any] = []
     reader = gevent.spawn(_collect, stuck, got)
     sent = 3000
@@ -234,7 +234,7 @@ def test_stalled_follower_loses_notices_and_delays_no_other_client(serve: Contro
         sent += 1
         return any(answer["lost"] for answer in got)
 
-    until(has_loss_report)
+    wait_until(has_loss_report)
     served.server.close()
     reader.get()
     assert sum(bool(answer["line"]) + answer["lost"] for answer in got) == sent
@@ -261,7 +261,7 @@ def test_client_that_does_not_read_responses_is_disconnected(serve: ControlFacto
     asker = gevent.spawn(ask_on)
     asker.join(DEADLINE_S)
     assert asker.ready()
-    until(lambda: served.connect_raw().hello["is"] == "hello")
+    wait_until(lambda: served.connect_raw().hello["is"] == "hello")
 
 
 def test_unread_responses_do_not_accumulate(serve: ControlFactory) -> None:
@@ -277,7 +277,7 @@ def test_unread_responses_do_not_accumulate(serve: ControlFactory) -> None:
     served = serve(fake_node, timeout_s=0.5)
     greedy = served.connect_raw()
     greedy.sock.sendall(b'{"do":"look","id":1}\n' * 100)
-    until(lambda: served.server._clients == set())  # dropped, because it doesn't read
+    wait_until(lambda: served.server._clients == set())  # dropped, because it doesn't read
     assert pictures < 5
 
 
@@ -287,9 +287,9 @@ def test_client_that_disconnects_with_pending_requests_frees_its_slot(serve: Con
     served = serve(fake_node, timeout_s=600.0)
     greedy = served.connect_raw()
     greedy.sock.sendall(b'{"do":"look","id":1}\n' * 400)
-    until(lambda: bool(greedy.sock.recv(1)))
+    wait_until(lambda: bool(greedy.sock.recv(1)))
     greedy.close()
-    until(lambda: served.server._clients == set())
+    wait_until(lambda: served.server._clients == set())
 
 
 def test_idle_client_is_disconnected(serve: ControlFactory, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -321,7 +321,7 @@ def test_abandoned_join_does_not_delay_the_next_command(serve: ControlFactory) -
     fake_node.on_join = lambda address: called.append(address) or gevent.sleep(600)  # type: ignore[func-returns-value]
     shell = serve(fake_node).connect_shell()
     joining = gevent.spawn(shell.run, "join 10.0.0.2:7000", print)
-    until(lambda: bool(called))
+    wait_until(lambda: bool(called))
     joining.kill()
     assert shell.run("state 5").lines == (f"{OWN} --> 5",)
 
@@ -333,7 +333,7 @@ def test_crash_in_a_command_is_reported_and_ends_only_that_connection(
     served = serve(fake_node)
     fake_node.on_join = _crash
     assert served.connect_shell().run("join 10.0.0.2:7000").lines == (f"no response: {OWN} is disconnected",)
-    until(lambda: bool(served.crashes))
+    wait_until(lambda: bool(served.crashes))
     assert isinstance(served.crashes.pop().exception, ValueError)
     assert served.connect_shell().run("state").ok
     assert "ValueError" in capsys.readouterr().err  # in production this goes to the log

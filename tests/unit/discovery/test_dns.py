@@ -32,13 +32,8 @@ from gossip.discovery.dns import DnsServer, DnsZone
 from tests.support.config_helpers import error_of
 from tests.support.cost import count_calls
 from tests.support.daemons import StartDaemon
-from tests.support.peers import (
-    ON_LOOPBACK,
-    WAIT_TIMEOUT_S,
-    free_addresses,
-    in_thread,
-    until,
-)
+from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, free_addresses, in_thread
+from tests.support.polling import wait_until
 from tests.support.processes import HOST, free_ports
 
 pytestmark = ON_LOOPBACK
@@ -365,7 +360,7 @@ def test_idle_clients_do_not_lock_out_new_ones(monkeypatch: pytest.MonkeyPatch) 
         with dial(port) as sock:
             send_message(sock, QUERY)
             assert receive_message(sock)
-        until(lambda: len(server._clients) <= 3, "room")
+        wait_until(lambda: len(server._clients) <= 3, "room")
         for sock in idle:
             sock.close()
     monkeypatch.setattr(discovery, "_IDLE_S", 0.05)

@@ -18,7 +18,8 @@ from gossip.discovery.follow import Follower, FollowError, write_file
 from gossip.discovery.follow_command import ExecError, run_command
 from gossip.discovery.templates import Template
 from tests.support.hosts.network import find_skip_reason
-from tests.support.processes import ROOT, HeadlessNode, Process, Spawn, free_ports, settings, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import ROOT, HeadlessNode, Process, Spawn, free_ports, settings
 
 OWN, TWO, THREE = (f"127.0.0.1:500{number}" for number in (1, 2, 3))
 NEWS = {"is": "news", "line": "x", "lost": 0}

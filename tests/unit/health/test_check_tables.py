@@ -25,7 +25,7 @@ from gossip.monitoring.check_metrics import collect_out_of_service
 from gossip.presentation.member_text import describe_condition
 from tests.support.config_helpers import error_of
 from tests.support.core.harness import A, NodeHarness, events_of_type
-from tests.support.peers import until
+from tests.support.polling import wait_until
 
 REDIS = "tcp://127.0.0.1:6379"
 OFTEN = HealthSettings(every_s=0.001, startup_s=0.0)
@@ -104,7 +104,7 @@ def test_only_consecutive_results_change_the_status(monkeypatch, keys, results, 
     monkeypatch.setattr("gossip.health.checks.run_check", run_check)
     checker = HealthChecker(reported.__setitem__, print, print, 1024)
     checker.configure({"web": {"run": REDIS, **keys}}, OFTEN)
-    until(lambda: len(seen) > len(results), "all results")
+    wait_until(lambda: len(seen) > len(results), "all results")
     checker.close()
     assert "".join(seen[1 : len(results) + 1]) == statuses
 

@@ -23,7 +23,7 @@ from gossip.health.checks import HealthChecker
 from tests.support.alerts.scripted_http import OK, REQUESTS, StartServer, scripted_servers
 from tests.support.config_helpers import error_of
 from tests.support.core.harness import A, NodeHarness, events_of_type
-from tests.support.peers import until
+from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, free_ports
 
 OFTEN = HealthSettings(every_s=0.02, timeout_s=5.0)
@@ -89,7 +89,7 @@ class ResultRecorder:
         self.checks.configure(checks, OFTEN)
 
     def wait(self, name: str, why: str | None) -> None:
-        until(lambda: name in self.now and self.now[name] == why, f"{name}: {why}, not {self.now}")
+        wait_until(lambda: name in self.now and self.now[name] == why, f"{name}: {why}, not {self.now}")
 
 
 def test_a_first_failure_is_retried_soon_whatever_the_interval(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -124,7 +124,7 @@ def test_a_service_fails_and_recovers(page: str, tmp_path: Path, monkeypatch: py
     results.wait("redis", "Warning: Insecure.")
     results.wait("load", "WARNING: load 9")
     results.wait("none", "/no/such/program: No such file or directory")
-    until(lambda: (results.now.get("plain") or "").startswith("TLS: "), "a server that speaks no TLS")
+    wait_until(lambda: (results.now.get("plain") or "").startswith("TLS: "), "a server that speaks no TLS")
     monkeypatch.setattr(Page, "status", 503)
     full.touch()
     results.wait("web", "HTTP 503")
@@ -164,7 +164,7 @@ def test_the_failure_reason_is_the_relevant_line_of_output(
     results.checks.configure(
         {"web": f"exec:sh -c {shlex.quote(program)}"}, HealthSettings(every_s=0.02, timeout_s=timeout_s)
     )
-    until(lambda: "web" in results.now, "a failure")
+    wait_until(lambda: "web" in results.now, "a failure")
     results.checks.close()
     assert (results.now["web"] or "").startswith(why)
 

@@ -32,7 +32,7 @@ from gossip.health.checks import HealthChecker
 from gossip.presentation import member_text
 from gossip.util.child_process import SpawnResourceError
 from tests.support.core.harness import A, NodeHarness, events_of_type
-from tests.support.peers import until
+from tests.support.polling import wait_until
 
 SLOW = "exec:sleep 600"
 PATIENT = HealthSettings(every_s=0.02, timeout_s=600.0, startup_s=3600.0)
@@ -48,7 +48,7 @@ class Host:
         self.checker.start(checks, settings, BootMarker(str(data_dir), A), failing)
 
     def wait_starting(self, **starting: str) -> None:
-        until(lambda: self.reports[-1] == starting, f"{starting}, not {self.reports[-1]}")
+        wait_until(lambda: self.reports[-1] == starting, f"{starting}, not {self.reports[-1]}")
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def test_a_host_is_starting_until_each_check_has_passed(start: Callable[..., Hos
     assert {"web", "slow"} <= host.reports[0].keys()
     host.wait_starting(web="exit status 1", slow="")
     reported = len(host.reports)
-    until(lambda: len(host.reports) > reported + 2, "more failures")
+    wait_until(lambda: len(host.reports) > reported + 2, "more failures")
     assert host.results == {"db": None}
     (tmp_path / "up").touch()
     host.wait_starting(slow="")
@@ -82,7 +82,7 @@ def test_a_host_is_starting_until_each_check_has_passed(start: Callable[..., Hos
 
 def test_a_start_that_lasts_is_a_failure_and_still_starting(start: Callable[..., Host]) -> None:
     host = start({"web": "exec:false"}, HealthSettings(every_s=3600.0, timeout_s=600.0, startup_s=0.3))
-    until(lambda: host.results == {"web": "exit status 1"}, "the failure")
+    wait_until(lambda: host.results == {"web": "exit status 1"}, "the failure")
     assert host.reports[-1] == {"web": "exit status 1"}
 
 
@@ -93,7 +93,7 @@ def test_a_restart_causes_no_gap_but_a_reboot_does(
     assert start({"web": SLOW}).reports == [{}]
     start({"web": "exec:false"}).wait_starting(web="exit status 1")
     failed_before = start({"web": "exec:false"}, PATIENT, "web")
-    until(lambda: failed_before.results == {"web": "exit status 1"}, "the failure")
+    wait_until(lambda: failed_before.results == {"web": "exit status 1"}, "the failure")
     assert failed_before.reports == [{}]
     monkeypatch.setattr(boot, "identify_boot", lambda: "second boot")
     assert start({"web": SLOW}).reports == [{"web": ""}]
@@ -104,7 +104,7 @@ def test_a_reload_neither_ends_nor_begins_the_state(start: Callable[..., Host]) 
     host = start({"web": SLOW})
     rarely = msgspec.structs.replace(PATIENT, every_s=3600.0)
     host.checker.configure({"web": f"{SLOW}0", "new": "exec:false"}, rarely)
-    until(lambda: host.results == {"new": "exit status 1"}, "the failure")
+    wait_until(lambda: host.results == {"new": "exit status 1"}, "the failure")
     assert host.reports == [{"web": ""}]
 
 
@@ -130,10 +130,10 @@ def test_a_result_expires_while_the_check_cannot_run(
 
     monkeypatch.setattr(checks_module, "run_check", run_out_of_processes)
     monkeypatch.setattr(checks_module, "monotonic", lambda: clock.now)
-    until(lambda: clock.attempts > 3, "several attempts")
+    wait_until(lambda: clock.attempts > 3, "several attempts")
     assert host.results == {"web": None}
     clock.now += 61
-    until(lambda: host.results == {"web": "cannot run: out of processes"}, "the failure")
+    wait_until(lambda: host.results == {"web": "cannot run: out of processes"}, "the failure")
 
 
 def test_without_a_usable_directory_every_start_is_a_reboot(tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ from gossip.log.router import LogOpenError, open_log_router
 from gossip.log.writer import LogWriter
 from gossip.shell.local import PromptLogSink
 from tests.support.log.collectors import event_numbers, with_sinks
-from tests.support.peers import until
+from tests.support.polling import wait_until
 
 LINE = b'{"ts":"2026-11-23T00:00:00.000000Z","event":"setting_changed","value":%4d}\n'
 BORN = 1_795_392_000.0  # the ts of LINE
@@ -113,10 +113,10 @@ def test_reopens_after_external_rotation(tmp_path: Path, is_sink: bool) -> None:
     assert outlet is not None
     log = EventLog(outlet, "info").bind("n")
     log.emit(SettingChanged("number", "", 0))
-    until(lambda: event_numbers(path.read_bytes().splitlines()) == [0])
+    wait_until(lambda: event_numbers(path.read_bytes().splitlines()) == [0])
     moved = path.rename(tmp_path / "moved")
     log.emit(SettingChanged("number", "", 1))
-    until(lambda: path.exists() and event_numbers(path.read_bytes().splitlines()) == [1])
+    wait_until(lambda: path.exists() and event_numbers(path.read_bytes().splitlines()) == [1])
     outlet.reopen()
     log.emit(SettingChanged("number", "", 2))
     outlet.close(5)
@@ -155,7 +155,7 @@ def test_a_failed_rename_or_open_only_drops_events(tmp_path: Path) -> None:
     writer = LogWriter(file, 1000)
     for line in lines(0, 10):
         writer.write(line)
-    until(lambda: len(event_numbers((folder / "log").read_bytes().splitlines())) == 10)
+    wait_until(lambda: len(event_numbers((folder / "log").read_bytes().splitlines())) == 10)
     (folder / "log").unlink()
     folder.rmdir()
     folder.touch()  # in the way of a new directory

@@ -7,7 +7,6 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
-import gevent
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -38,6 +37,7 @@ from gossip.log.daemon_events import (
 from gossip.log.logger import EventLog, create_event_log, format_timestamp
 from gossip.log.writer import open_log_writer
 from tests.support.log.recording_sink import RecordingSink
+from tests.support.polling import wait_until
 
 PEER = Address("10.0.0.2", 7000)
 EXHAUSTED = ListenerExhausted("too many open files")
@@ -296,9 +296,8 @@ def test_the_real_timer_summarizes_repeats() -> None:
     log = create_event_log(sink, LogSettings(repeat_window_s=0.05, repeat_burst=1)).bind("n")
     for _ in range(4):
         log.emit(EXHAUSTED)
-    with gevent.Timeout(60):  # a busy machine may be so slow that a window ends among the four
-        while sum(line.get("repeated", 1) for line in sink.read()) < 4:
-            gevent.sleep(0.01)
+    # A busy machine may be so slow that a window ends among the four.
+    wait_until(lambda: sum(line.get("repeated", 1) for line in sink.read()) >= 4)
 
 
 def test_changing_the_window_flushes_suppressed_repeats() -> None:

@@ -19,7 +19,7 @@ from gossip.log.logger import create_event_log
 from gossip.log.router import open_log_router
 from gossip.log.sink_levels import is_wanted
 from tests.support.log.collectors import with_sinks
-from tests.support.peers import until
+from tests.support.polling import wait_until
 from tests.unit.log.ship.test_shipper_refusals import judging
 from tests.unit.log.ship.test_stream_shipper import Collector
 
@@ -47,7 +47,7 @@ class Log:
     def wait_until_shipped(self, *counts: int) -> None:
         """Wait until each collector has accepted so many events, and has no lag."""
         expected = [(count, 0) for count in counts]
-        until(
+        wait_until(
             lambda: [(each.sent, each.lag_events) for each in self.router.shipper_views()] == expected, "all"
         )
 

@@ -23,7 +23,8 @@ from gossip.log.destinations import DescriptorDestination, Destination, LogFile
 from gossip.log.logger import EventLog
 from gossip.log.worker_thread import WorkerThread
 from gossip.log.writer import LogWriter, open_file_writer, open_log_writer
-from tests.support.peers import WAIT_TIMEOUT_S, until
+from tests.support.peers import WAIT_TIMEOUT_S
+from tests.support.polling import wait_until
 
 ROOT = Path(__file__).parents[3]
 
@@ -158,11 +159,11 @@ def test_a_named_pipe_recovers_with_its_reader_although_no_event_follows(
     if is_replaced:
         path.unlink()
     EventLog(writer, "debug").bind("n").emit(counted(0))
-    until(lambda: failures, "the failure")
+    wait_until(lambda: failures, "the failure")
     if is_replaced:
         os.mkfifo(path)  # fails if the writer has created a regular file
     reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
-    until(lambda: failures[-1] is None, "the recovery")
+    wait_until(lambda: failures[-1] is None, "the recovery")
     writer.close(WAIT_TIMEOUT_S)
     report = json.loads(os.read(reader, 4096))
     os.close(reader)
@@ -381,7 +382,7 @@ def test_the_thread_ends_after_the_last_call() -> None:
     thread.stop()
     caller.get(timeout=WAIT_TIMEOUT_S)
     assert ran != [threading.get_ident()]
-    until(lambda: ran[0] not in sys._current_frames())
+    wait_until(lambda: ran[0] not in sys._current_frames())
 
 
 def test_a_full_disk_and_its_recovery_are_each_reported_once() -> None:
@@ -400,12 +401,12 @@ def test_a_full_disk_and_its_recovery_are_each_reported_once() -> None:
             gevent.sleep(0.01)
 
     writer.write(b"0\n")
-    until(lambda: writer.dropped == 1, "the first loss")
+    wait_until(lambda: writer.dropped == 1, "the first loss")
     writer.watch_failures(told.append)  # the watcher is registered only now
     write_two()
-    until(lambda: writer.dropped == 3, "more losses")
+    wait_until(lambda: writer.dropped == 3, "more losses")
     full, disk.failure = disk.failure, None
     write_two()
-    until(lambda: len(told) > 1, "the end")
+    wait_until(lambda: len(told) > 1, "the end")
     writer.close(WAIT_TIMEOUT_S)
     assert told == [full, None]

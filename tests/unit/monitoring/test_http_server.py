@@ -24,7 +24,8 @@ from gossip.monitoring.http_server import HttpServer
 from tests.support.config_helpers import error_of
 from tests.support.daemons import StartDaemon
 from tests.support.metrics import parse_samples
-from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, free_addresses, until
+from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, free_addresses
+from tests.support.polling import wait_until
 from tests.support.processes import HOST, HeadlessNode, free_ports, starting
 
 pytestmark = ON_LOOPBACK
@@ -166,7 +167,7 @@ def test_a_request_that_is_dropped_while_its_page_waits_is_not_a_crash(limit):
 
     with serving(page, **limit) as port:  # fails if a greenlet crashes
         dropped = gevent.spawn(ask, port)
-        until(lambda: waiting, "the request")
+        wait_until(lambda: waiting, "the request")
         with dial(port):
             assert dropped.get() == b""
 
@@ -181,7 +182,7 @@ def test_handler_bug_returns_500_is_reported_and_the_next_client_is_served() -> 
 
     with serving(answer, crashes=crashes) as port:
         assert get(port, "/bug")[0] == 500
-        until(lambda: crashes)
+        wait_until(lambda: crashes)
         assert "a bug of ours" in repr(crashes[0].exception.__cause__)
         assert get(port, "/")[0] == 200
     assert len(crashes) == 1
@@ -209,9 +210,9 @@ def test_a_stream_goes_on_beyond_the_deadline_and_ends_with_its_reader() -> None
         assert not ended
         with dial(port) as never_reads:
             never_reads.sendall(LONG)
-            until(lambda: ended == ["/long"])
+            wait_until(lambda: ended == ["/long"])
         sock.close()
-        until(lambda: ended == ["/long", "/slow"])
+        wait_until(lambda: ended == ["/long", "/slow"])
 
 
 def test_bug_in_a_stream_is_reported() -> None:
@@ -223,7 +224,7 @@ def test_bug_in_a_stream_is_reported() -> None:
 
     with serving(lambda *request: HttpResponse("200 OK", b"", stream=pieces()), crashes=crashes) as port:
         assert b"fine" in ask(port)
-        until(lambda: crashes)
+        wait_until(lambda: crashes)
     assert "a bug of ours" in repr(crashes[0].exception.__cause__)
 
 
@@ -262,9 +263,9 @@ def test_a_node_is_watched_over_http(start: StartDaemon) -> None:
         assert parse_samples(get(port, "/metrics")[1].decode())["gossipd_ready"] == 0
 
         peer = start(other, state=2)
-        until(lambda: get(port, "/readyz") == (200, b"ready\n"), "the peer as a member")
+        wait_until(lambda: get(port, "/readyz") == (200, b"ready\n"), "the peer as a member")
         peer.daemon.set_state(7)
-        until(lambda: node.states().get(other) == 7, "the new state")
+        wait_until(lambda: node.states().get(other) == 7, "the new state")
         rows = json.loads(get(port, "/members?state=7")[1])
         assert [row["address"] for row in rows] == [str(other)]
 
@@ -274,7 +275,7 @@ def test_a_node_is_watched_over_http(start: StartDaemon) -> None:
         assert found["gossipd_convergence_lag_seconds_sum"] < 60
         assert found['gossipd_pulls_total{purpose="join",result="answered"}'] >= 1
         assert found["gossipd_callers_accepted_total"] >= 1
-        until(  # the peer's record may still be added to the table
+        wait_until(  # the peer's record may still be added to the table
             lambda: (
                 parse_samples(get(port, "/metrics")[1].decode())["gossipd_table_bytes"]
                 == len(node.daemon._node.table.legacy.render())
@@ -296,10 +297,10 @@ def test_a_node_that_joins_lists_all_members_or_none(start: StartDaemon) -> None
     """Prometheus drops every target that is missing from a list."""
     seed, *others, late = free_addresses(9)
     cluster = [start(seed), *(start(each, seed) for each in others)]
-    until(lambda: all(len(one.states()) == 8 for one in cluster), "all know all")
+    wait_until(lambda: all(len(one.states()) == 8 for one in cluster), "all know all")
     node = start(late, seed, interval_s=5.0)
     health = node.daemon.health
-    until(lambda: health.why_incomplete() is None, "a list")
+    wait_until(lambda: health.why_incomplete() is None, "a list")
     assert len(node.states()) == 9
 
 

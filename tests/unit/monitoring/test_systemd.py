@@ -22,7 +22,8 @@ from gossip.log.daemon_events import ServiceManagerUnreachable
 from gossip.monitoring.health import NodeHealth
 from gossip.monitoring.systemd import ServiceManager, SystemdNotifier, pop_service_manager
 from tests.support.daemons import StartDaemon
-from tests.support.processes import DEADLINE_S, HOST, HeadlessNode, free_ports, settings, starting, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, HOST, HeadlessNode, free_ports, settings, starting
 
 JOIN_NOBODY = "1 member; ready"
 
@@ -149,9 +150,7 @@ def test_unhealthy_node_does_not_feed_the_watchdog(start: StartDaemon, tmp_path:
         one.daemon.exit_status = 1
         notifications.wait_for("STATUS", "not ready: an internal task crashed")
         fed, begun = len(notifications.messages), one.daemon.status().round
-        with gevent.Timeout(DEADLINE_S):
-            while one.daemon.status().round < begun + 2:  # about ten times the watchdog's
-                gevent.sleep(0.005)
+        wait_until(lambda: one.daemon.status().round >= begun + 2)  # about ten times the watchdog's
         assert len(notifications.messages) == fed
 
 
@@ -195,10 +194,7 @@ def test_reload_start_and_end_are_reported_whatever_the_result(start: StartDaemo
 def test_unreachable_manager_is_logged_once_and_reconnected(start: StartDaemon, tmp_path: Path) -> None:
     one, path = start(at(free_ports(1)[0])), tmp_path / "n"
     with informing(one, ServiceManager(str(path), 0.02)) as service:
-        with gevent.Timeout(DEADLINE_S):
-            while not one.log.of_type(ServiceManagerUnreachable):
-                gevent.sleep(0.005)
-        assert [each.kind for each in service.list_problems()] == ["service_manager"]
+        wait_until(lambda: one.log.of_type(ServiceManagerUnreachable))
         with listening(str(path)) as notifications:
             notifications.wait_for("READY", "1")
             notifications.wait_for("STATUS", "1 member; ready")

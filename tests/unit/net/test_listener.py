@@ -35,8 +35,8 @@ from tests.support.peers import (
     is_connected,
     read_to_end,
     reset,
-    until,
 )
+from tests.support.polling import wait_until
 
 pytestmark = [*ON_LOOPBACK, pytest.mark.portable]
 
@@ -91,7 +91,7 @@ def test_client_that_half_closes_first_gets_the_whole_table() -> None:
 def test_client_that_holds_its_connection_open_is_disconnected(table: bytes) -> None:
     with running_listener(lambda *_: table, SLOW) as address, connect_client(address) as sock:
         assert in_thread(read_to_end, sock) == table
-        until(lambda: not is_connected(sock), "the listener's close")
+        wait_until(lambda: not is_connected(sock), "the listener's close")
 
 
 @pytest.mark.skipif(bool(PORTABLE), reason="only Linux has all of 127.0.0.0/8")
@@ -189,7 +189,7 @@ def test_late_line_is_read_and_its_ip_always_gets_a_grace_period() -> None:
         listener.start()
         address = Address("127.0.0.1", listener.server_port)
         # A busy listener may find the first lines readable at accept time, so it does not count them as late.
-        until(lambda: in_thread(ask_late, address) and listener._late_ips, "a line that comes late")
+        wait_until(lambda: in_thread(ask_late, address) and listener._late_ips, "a line that comes late")
         requests: list[bytes] = []
         while len(requests) < 25:
             answer, is_in_time = in_thread(ask_late, address)
@@ -211,7 +211,7 @@ def test_client_that_sends_too_late_gets_the_whole_table(table: bytes) -> None:
         return read_to_end(sock)
 
     with running_listener(answer, SLOW) as address, connect_client(address, receive_buffer=4096) as sock:
-        until(lambda: clients, "the accept")
+        wait_until(lambda: clients, "the accept")
         assert in_thread(speak_late, sock) == table
 
 
@@ -225,9 +225,9 @@ def test_stream_request_is_handed_over_with_the_following_bytes_unread() -> None
         ) as address,
         connect_client(address, hello + b"\n#word\n") as sock,
     ):
-        until(lambda: streams, "the stream")
+        wait_until(lambda: streams, "the stream")
         crowd = [connect_client(address, b"and more") for _ in range(20)]  # there is only one client slot
-        until(lambda: sum(map(has_ended, crowd)) >= 19, "the end of the crowd")
+        wait_until(lambda: sum(map(has_ended, crowd)) >= 19, "the end of the crowd")
         ours, *stream_args = streams[0]
         assert stream_args == ["127.0.0.1", hello, None]
         assert ours.recv(100) == b"#word\n"
@@ -309,7 +309,7 @@ def test_burst_beyond_max_callers_evicts_the_oldest_clients() -> None:
         sockets = [
             connect_client(address, b"#hello\n") for _ in range(50)
         ]  # the first silent ones are served later
-        until(lambda: sum(map(has_ended, sockets)) == 45, "the end of 45 callers")
+        wait_until(lambda: sum(map(has_ended, sockets)) == 45, "the end of 45 callers")
         assert [has_ended(sock) for sock in sockets] == [True] * 45 + [False] * 5
         for sock in sockets:
             sock.close()
@@ -321,11 +321,11 @@ def test_beyond_max_callers_a_new_client_is_served_by_evicting_the_oldest() -> N
         lambda *_: answers.pop(0), ListenerSettings(max_callers=2, answer_timeout_s=60)
     ) as address:
         held = [connect_client(address, b"#hello\n"), connect_client(address, b"#hello\n")]
-        until(lambda: len(answers) == 2, "two held callers")
+        wait_until(lambda: len(answers) == 2, "two held callers")
         assert is_answered(address, TABLE)  # such a short reply needs no slot
         assert not has_ended(held[0])
         assert is_answered(address, LARGE)
-        until(lambda: has_ended(held[0]), "the end of the first")
+        wait_until(lambda: has_ended(held[0]), "the end of the first")
         assert not has_ended(held[1])
         held[0].close()
         held[1].close()
@@ -364,7 +364,7 @@ def test_a_strategy_that_yields_for_ever_to_a_fast_reader_delays_nobody(step: Re
     answers: list[ListenerReply] = [TABLE, TABLE, iter(lambda: step, None)]
     with running_listener(lambda *_: answers.pop(), SLOW) as address, connect_client(address) as sock:
         reading = gevent.spawn(in_thread, discard_until_closed, sock)
-        until(lambda: len(answers) == 2, "the endless answer's start")
+        wait_until(lambda: len(answers) == 2, "the endless answer's start")
         assert is_answered(address, TABLE)
         assert is_answered(address, TABLE)
         assert not reading.ready()
@@ -387,7 +387,7 @@ def test_handler_crash_is_reported_and_the_next_client_is_served(
         assert is_answered(address, b"")
         assert is_answered(address, b"a")
         assert is_answered(address, TABLE)
-        until(lambda: len(crashes) == 2, "the reports")
+        wait_until(lambda: len(crashes) == 2, "the reports")
     assert [type(greenlet.exception) for greenlet in crashes] == reported == [KeyError, ZeroDivisionError]
 
 
@@ -395,7 +395,7 @@ def test_close_clients_interrupts_a_large_reply() -> None:
     clients: list[str] = []
     with running_listener(lambda client, _: clients.append(client) or HUGE, SLOW) as address:
         sock = connect_client(address, receive_buffer=4096)
-        until(lambda: clients, "the caller's greenlet")
+        wait_until(lambda: clients, "the caller's greenlet")
     assert len(in_thread(read_to_end, sock)) < len(HUGE)
     sock.close()
 

@@ -15,8 +15,9 @@ from gossip.core.wire.address import Address
 from gossip.net.listener import Listener
 from gossip.net.server import open_listening_socket
 from tests.support.daemons import running_listener
-from tests.support.peers import ON_LOOPBACK, connect_client, in_thread, read_to_end, until
-from tests.support.processes import HeadlessNode, answers, free_ports, starting, wait_until
+from tests.support.peers import ON_LOOPBACK, connect_client, in_thread, read_to_end
+from tests.support.polling import wait_until
+from tests.support.processes import HeadlessNode, answers, free_ports, starting
 from tests.unit.net.test_listener import HUGE, LARGE, SLOW, TABLE, is_answered
 
 pytestmark = ON_LOOPBACK
@@ -46,7 +47,7 @@ def test_descriptor_exhaustion_is_reported_and_the_client_is_served_later() -> N
         listener.start()
         address = Address("127.0.0.1", listener.server_port)
         with connect_client(address):
-            until(lambda: listener.client_counts[0] == 1, "the caller held longest")
+            wait_until(lambda: listener.client_counts[0] == 1, "the caller held longest")
             scarce = listener.socket = Exhausted(listener.socket, times=3)
             assert is_answered(address, LARGE)
             assert scarce.times == 0
@@ -71,9 +72,9 @@ def test_lingering_clients_are_evicted_before_one_that_still_reads() -> None:
     few = ListenerSettings(max_callers=10, answer_timeout_s=30)
     with running_listener(lambda *_: answers.pop(), few) as address, ExitStack() as stack:
         reading = stack.enter_context(connect_client(address, b"#hello\n", receive_buffer=4096))
-        until(lambda: len(answers) == 40, "the first reply")
+        wait_until(lambda: len(answers) == 40, "the first reply")
         through = [stack.enter_context(connect_client(address)) for _ in range(40)]
-        until(lambda: not answers, "all callers")
+        wait_until(lambda: not answers, "all callers")
         assert [in_thread(read_to_end, sock) for sock in (reading, *through)] == [HUGE] + [LARGE] * 40
 
 

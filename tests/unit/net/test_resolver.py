@@ -14,7 +14,7 @@ from gevent.threadpool import ThreadPool
 from gossip.core.wire.address import Address
 from gossip.net import resolver
 from gossip.util.exhaustion import ThreadUnavailableError, exhausted_resource, run_in_thread
-from tests.support.peers import until
+from tests.support.polling import wait_until
 
 ONE, OTHER = Address("10.0.0.7", 1), Address("10.0.0.8", 1)
 
@@ -32,7 +32,7 @@ def test_hanging_lookup_delays_no_other_name(monkeypatch: pytest.MonkeyPatch) ->
     places = resolver.ResolverCache()
     assert places.resolve(["hangs:1", "there:1"]) == {"there:1": [ONE]}
     answers.set()
-    until(lambda: places.resolve(["hangs:1", "there:1"]) == {"hangs:1": [OTHER], "there:1": [ONE]})
+    wait_until(lambda: places.resolve(["hangs:1", "there:1"]) == {"hangs:1": [OTHER], "there:1": [ONE]})
 
 
 def test_last_result_is_served_until_there_is_a_new_one(monkeypatch: pytest.MonkeyPatch) -> None:

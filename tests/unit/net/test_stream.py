@@ -31,8 +31,8 @@ from tests.support.peers import (
     reset,
     sends,
     sends_forever,
-    until,
 )
+from tests.support.polling import wait_until
 from tests.support.tls import TlsParty, write_tls_files
 
 pytestmark = ON_LOOPBACK
@@ -104,12 +104,12 @@ def test_lines_go_both_ways_in_their_order_and_the_last_ones_arrive_before_the_e
         assert stream_args == [host, HELLO, frozenset({host}) if tls else None]
         for line in news:
             assert ours.stream.send(line + b"\n")
-        until(lambda: len(theirs.delivered) == len(news), "the news")
+        wait_until(lambda: len(theirs.delivered) == len(news), "the news")
         theirs.stream.send(b"#suspect 1\n\n#suspect 2\n")
         theirs.stream.close()
         assert theirs.stream.send(b"#too late\n")
-        until(ours.running.ready, "the end")
-        until(theirs.running.ready, "the end at the other side")
+        wait_until(ours.running.ready, "the end")
+        wait_until(theirs.running.ready, "the end at the other side")
     assert theirs.delivered == news
     assert ours.delivered == [WORD, b"#suspect 1", b"#suspect 2"]
     assert max(theirs.chunks) > 1  # one write for many lines
@@ -128,13 +128,13 @@ def test_a_line_that_spans_tls_records_stays_whole_if_a_record_arrives_in_pieces
         lambda *_: None, SLOW, on_stream=lambda accepted, *_: ends.append(End(accepted)), tls=tls
     ) as address:
         sender = connect(address, HELLO, time.monotonic() + WAIT_TIMEOUT_S, None, tls)
-        until(lambda: ends, "the stream")
+        wait_until(lambda: ends, "the stream")
     (end,) = ends
     sender.sendall(b"#the first line is complete\n#beginning")
-    until(lambda: end.delivered, "the first line")
+    wait_until(lambda: end.delivered, "the first line")
     record = sender.encrypt(b" and end\n")
     sender.sock.sendall(record[:10])
-    until(lambda: not select.select([end.stream._sock], [], [], 0)[0], "the read of the first piece")
+    wait_until(lambda: not select.select([end.stream._sock], [], [], 0)[0], "the read of the first piece")
     sender.sock.sendall(record[10:] + sender.close_notify())
     end.running.join(WAIT_TIMEOUT_S)
     sender.close()
@@ -143,9 +143,9 @@ def test_a_line_that_spans_tls_records_stays_whole_if_a_record_arrives_in_pieces
 
 def test_the_callback_may_close_its_stream() -> None:
     with streamed() as (ours, theirs, _):
-        until(lambda: ours.delivered, "the first word")
+        wait_until(lambda: ours.delivered, "the first word")
         theirs.running.kill()
-        until(ours.running.ready, "the end")
+        wait_until(ours.running.ready, "the end")
 
 
 # Peers that do not accept a stream.
@@ -168,7 +168,7 @@ def test_a_hello_that_comes_late_gets_the_table() -> None:
         running_listener(lambda _, line: clients.append(line) or TABLE, SLOW) as address,
         connect_client(address) as sock,
     ):
-        until(lambda: clients, "the accept")
+        wait_until(lambda: clients, "the accept")
         sock.sendall(HELLO + b"\n")
         assert in_thread(sock.recv, 1000) == TABLE
     assert clients == [b""]
@@ -228,9 +228,9 @@ def test_pause_of_this_process_does_not_count_as_peer_silence() -> None:
         FakePeer(sends(b"#word\n", pause_s, b"#more\n", keep_open=True)) as peer,
         dialled(peer, QUICK) as end,
     ):
-        until(lambda: end.delivered, "the first word")
+        wait_until(lambda: end.delivered, "the first word")
         time.sleep(pause_s)  # this blocks gevent too, as if the host had been suspended
-        until(lambda: len(end.delivered) == 2, "the second")
+        wait_until(lambda: len(end.delivered) == 2, "the second")
 
 
 def test_node_sends_one_heartbeat_per_second(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -244,7 +244,7 @@ def test_node_sends_one_heartbeat_per_second(monkeypatch: pytest.MonkeyPatch) ->
 
     began = time.monotonic()
     with FakePeer(behave) as peer, dialled(peer) as end:
-        until(lambda: len(delivered) == 3, "three heartbeats")
+        wait_until(lambda: len(delivered) == 3, "three heartbeats")
         assert end.stream.send(b"#end\n")
     assert (
         1.9 < delivered[2] - began < 3 * WAIT_TIMEOUT_S
@@ -278,7 +278,7 @@ def test_a_slow_reader_gets_everything_in_order() -> None:
 
     with FakePeer(behave) as peer, dialled(peer, replace(USUAL, queue_max_bytes=4 * 1024 * 1024)) as end:
         assert all(end.stream.send(line) for line in lines)
-        until(lambda: sum(map(len, received)) >= len(HELLO) + 1 + sum(map(len, lines)), "all lines")
+        wait_until(lambda: sum(map(len, received)) >= len(HELLO) + 1 + sum(map(len, lines)), "all lines")
     assert b"".join(received).replace(b"\n\n", b"\n") == HELLO + b"\n" + b"".join(lines)
 
 
@@ -292,7 +292,7 @@ def test_a_flood_is_passed_on_in_chunks_and_others_run_between_them() -> None:
 
     other = gevent.spawn(others)
     with FakePeer(sends(b"#word\n", b"#news\n" * 500_000, keep_open=True)) as peer, dialled(peer) as end:
-        until(lambda: len(end.delivered) == 500_001, "the flood")
+        wait_until(lambda: len(end.delivered) == 500_001, "the flood")
         assert max(end.chunks) * len(b"#news\n") <= 65_536
         assert len(turns) >= len(end.chunks) / 2
     other.kill()
@@ -303,7 +303,7 @@ def test_a_peer_that_floods_this_node_is_read_at_a_bounded_speed() -> None:
     with FakePeer(sends(WORD + b"\n", (line + b"\n") * 300, keep_open=True)) as peer:
         began = time.monotonic()
         with dialled(peer, replace(USUAL, read_bytes_a_second=100_000)) as end:
-            until(lambda: end.delivered.count(line) == 300, "all of it")
+            wait_until(lambda: end.delivered.count(line) == 300, "all of it")
             assert time.monotonic() - began > 1.0
 
 
@@ -314,10 +314,10 @@ def test_unverified_client_gets_a_small_read_budget() -> None:
             gevent.socket.create_connection(peer.address), QUICK, is_verified=lambda: bool(proven)
         )
         end = End(stream)
-        until(lambda: len(end.chunks) >= 3, "a few chunks")
+        wait_until(lambda: len(end.chunks) >= 3, "a few chunks")
         assert max(end.chunks) * len(b"#news\n") <= 1024 + len(WORD)
         proven.append(True)
-        until(lambda: len(end.delivered) > 10_000, "much more")
+        wait_until(lambda: len(end.delivered) > 10_000, "much more")
         stream.close()
         end.running.join(WAIT_TIMEOUT_S)
 
@@ -329,11 +329,11 @@ def test_busy_streams_are_polled_in_batches_and_return_to_watchers_when_idle() -
         FakePeer(sends(b"#word\n", *often, 0.5, b"#last\n", keep_open=True)) as peer,
         dialled(peer, quick) as end,
     ):
-        until(lambda: len(end.delivered) > 5000, "a quarter of them")  # half a second, so it has noticed
+        wait_until(lambda: len(end.delivered) > 5000, "a quarter of them")  # half a second, so it has noticed
         before, began = len(end.chunks), time.monotonic()
-        until(lambda: len(end.delivered) > 20_000, "all of them")
+        wait_until(lambda: len(end.delivered) > 20_000, "all of them")
         assert len(end.chunks) - before <= (time.monotonic() - began) / 0.02 + 2
-        until(lambda: end.delivered[-1] == b"#last", "the last one")
+        wait_until(lambda: end.delivered[-1] == b"#last", "the last one")
 
 
 @pytest.mark.parametrize("flood", [b"x" * 1025 + b"\n#more\n", b"x" * 5000])
@@ -358,7 +358,7 @@ def test_a_reset_ends_the_stream() -> None:
 
 def test_peer_that_keeps_sending_after_close_does_not_keep_the_stream() -> None:
     with FakePeer(sends_forever(b"#word\n" * 100)) as peer, dialled(peer) as end:
-        until(lambda: end.delivered, "the first word")
+        wait_until(lambda: end.delivered, "the first word")
         end.stream.close()
         delivered = len(end.delivered)
         end.running.join(WAIT_TIMEOUT_S)

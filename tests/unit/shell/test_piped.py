@@ -13,6 +13,7 @@ import pytest
 from gossip.commands.registry import LINE_MAX
 from gossip.shell.piped import run_piped_commands
 from tests.support.fake_node import FakeNodeApi
+from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S
 
 
@@ -100,9 +101,7 @@ def test_waiting_for_a_line_does_not_stop_other_greenlets(
         shell = gevent.spawn(run_piped_commands, FakeNodeApi(), read_end, output)
         for number in range(5):
             write_end.write(b"%d\n" % number)
-            with gevent.Timeout(DEADLINE_S):
-                while len(sink.read_bytes().splitlines()) <= number:
-                    gevent.sleep(0.001)
+            wait_until(lambda number=number: len(sink.read_bytes().splitlines()) > number)
         assert not shell.ready()
         write_end.close()
         shell.get(timeout=DEADLINE_S)

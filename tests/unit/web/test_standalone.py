@@ -11,7 +11,8 @@ from pathlib import Path
 
 from gossip.web.standalone import PrivatePage
 from tests.support import launch
-from tests.support.processes import GOSSIPD, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD
 
 
 def test_the_page_is_served_only_with_its_token() -> None:

@@ -29,7 +29,7 @@ from tests.support.log.collectors import (
 )
 from tests.support.log.otlp import attributes, decode, records
 from tests.support.log.web_collector import Reply, Request, StartCollector, web_collectors
-from tests.support.peers import until
+from tests.support.polling import wait_until
 
 each_encoding = pytest.mark.parametrize("encoding", [otlp.JSON, otlp.PROTOBUF])
 
@@ -131,7 +131,7 @@ def test_a_partly_refused_batch_is_counted_saved_and_not_resent(
         tmp_path, f"otlp+http://{collector.address}?type={encoding}", batch_max_events=5, batch_wait_s=60
     )
     log.emit_numbered(5)
-    until(lambda: log.router.shipper_views()[0].sent == 3, "the rest counted")
+    wait_until(lambda: log.router.shipper_views()[0].sent == 3, "the rest counted")
     (request,) = collector.requests
     assert request.path == "/v1/logs" and len(records(decode(request.body, encoding))) == 5
     (report,) = log.reports_named("batch_partly_refused")
@@ -145,7 +145,7 @@ def test_the_refusal_of_a_report_causes_no_further_report(
     collector = serve(lambda request: partial_success(request, 1, "no"))
     log = ship(tmp_path, f"otlp+http://{collector.address}")
     log.router.write(json.dumps({"event": "batch_partly_refused"}).encode() + b"\n")
-    until(lambda: log.router.shipper_views()[0].refused == 1, "the refusal")
+    wait_until(lambda: log.router.shipper_views()[0].refused == 1, "the refusal")
     assert log.reports == []
 
 
@@ -153,7 +153,7 @@ def test_a_warning_is_logged_once(ship: ShippingLogFactory, serve: StartCollecto
     collector = serve(lambda request: partial_success(request, 0, "nearly over quota"))
     log = ship(tmp_path, f"otlp+http://{collector.address}", batch_max_events=1)
     log.emit_numbered(3)
-    until(lambda: log.router.shipper_views()[0].sent == 3, "all sent")
+    wait_until(lambda: log.router.shipper_views()[0].sent == 3, "all sent")
     assert [(name, fields["reason"]) for name, fields in log.reports] == [
         ("collector_warned", "nearly over quota")
     ]
@@ -165,5 +165,5 @@ def test_an_error_in_protocol_buffers_is_readable(
     collector = serve(Reply(503, b"\x08\x0e\x12\x04busy", {"Content-Type": otlp.PROTOBUF}))
     log = ship(tmp_path, f"otlp+http://{collector.address}?type={otlp.PROTOBUF}")
     log.emit_numbered(1)
-    until(lambda: log.reports, "the failure")
+    wait_until(lambda: log.reports, "the failure")
     assert log.reports_named("shipping_failed")[0]["reason"] == "503 Service Unavailable: busy"

@@ -14,7 +14,7 @@ from gossip.log.router import open_log_router
 from gossip.log.ship.spool import load_offset
 from tests.support.log.collectors import ShippingLogFactory, event_numbers, shipping_logs, with_sinks
 from tests.support.log.failing_collector import FAULTS, FailingCollector, running_collector
-from tests.support.peers import until
+from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, HOST
 
 pytestmark = pytest.mark.filterwarnings("error::ResourceWarning")
@@ -33,7 +33,7 @@ def test_a_collector_that_fails_twice_gets_everything(
     with running_collector(fault, fault) as collector:
         one = ship(tmp_path, collector.url, batch_max_events=100, ship_timeout_s=3.0)
         one.emit_numbered(250)
-        until(lambda: one.router.shipper_views()[0].sent == 250, "all sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == 250, "all sent")
         (view,) = one.router.shipper_views()
         assert (view.lag_events, view.lag_bytes, view.lag_s) == (0, 0, 0.0)
         assert (view.retries, view.dropped, view.refused) == (2, 0, 0)
@@ -47,12 +47,12 @@ def test_a_collector_that_is_down_at_first_gets_everything_in_order(
     collector = FailingCollector()
     one = ship(tmp_path, collector.url)
     one.emit_numbered(1000)
-    until(lambda: one.router.shipper_views()[0].retries >= 2, "two failures")
+    wait_until(lambda: one.router.shipper_views()[0].retries >= 2, "two failures")
     view = one.router.shipper_views()[0]
     assert (view.sent, view.lag_events) == (0, 1000)
     assert view.lag_s > 0 and view.lag_bytes > 50_000
     collector.start()
-    until(lambda: one.router.shipper_views()[0].sent == 1000, "all sent")
+    wait_until(lambda: one.router.shipper_views()[0].sent == 1000, "all sent")
     collector.stop()
     assert collector.numbers() == list(range(1000))
     assert one.reports_named("shipping_failed")[0]["reason"] == "Connection refused"
@@ -62,15 +62,15 @@ def test_unshipped_events_are_shipped_after_a_restart(ship: ShippingLogFactory, 
     collector = FailingCollector()
     first = ship(tmp_path, collector.url)
     first.emit_numbered(300)
-    until(lambda: first.router.shipper_views()[0].lag_events == 300, "all in the spool")
+    wait_until(lambda: first.router.shipper_views()[0].lag_events == 300, "all in the spool")
     first.router.close(0.05)
     collector.start()
     second = ship(tmp_path, collector.url)
-    until(lambda: second.router.shipper_views()[0].sent == 300, "all sent")
+    wait_until(lambda: second.router.shipper_views()[0].sent == 300, "all sent")
     second.router.close(DEADLINE_S)
     third = ship(tmp_path, collector.url)
     third.emit_numbered(1)
-    until(lambda: third.router.shipper_views()[0].sent == 1, "one more")
+    wait_until(lambda: third.router.shipper_views()[0].sent == 1, "one more")
     collector.stop()
     assert collector.numbers() == [*range(300), 0]  # nothing of the first 300 again
 
@@ -80,14 +80,14 @@ def test_events_that_all_sinks_accepted_are_deleted(ship: ShippingLogFactory, tm
         one = ship(tmp_path, collector.url)
         for _ in range(2):
             one.emit_numbered(1000, text="x" * 100)
-            until(
+            wait_until(
                 lambda: (
                     one.router.shipper_views()[0].lag_events == 0
                     and one.router.shipper_views()[0].sent >= one.emitted
                 )
             )
         one.emit_numbered(1)
-        until(lambda: one.router.shipper_views()[0].sent == one.emitted, "all sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == one.emitted, "all sent")
         assert sum(path.stat().st_size for path in tmp_path.glob("events-*")) < 65_536
 
 
@@ -95,7 +95,7 @@ def offset_file_after_three(ship: ShippingLogFactory, folder: Path, url: str) ->
     """Ship three events, stop, and return the sink's offset file."""
     first = ship(folder, url)
     first.emit_numbered(3)
-    until(lambda: first.router.shipper_views()[0].sent == 3, "all sent")
+    wait_until(lambda: first.router.shipper_views()[0].sent == 3, "all sent")
     first.router.close(DEADLINE_S)
     (path,) = folder.glob("*.offset")
     return path
@@ -107,7 +107,7 @@ def test_an_offset_file_with_an_older_versions_name_is_used(ship: ShippingLogFac
         path.rename(path.with_name(f"with-a-secret-{path.name.rpartition('-')[2]}"))
         second = ship(tmp_path, collector.url)
         second.emit_numbered(1)
-        until(lambda: second.router.shipper_views()[0].sent == 1, "one more")
+        wait_until(lambda: second.router.shipper_views()[0].sent == 1, "one more")
     assert collector.numbers() == [0, 1, 2, 0]
 
 
@@ -118,7 +118,7 @@ def test_the_request_has_the_expected_format(ship: ShippingLogFactory, tmp_path:
         options = f"authorization={secret}&header=X-Scope-OrgID:team%20a"
         one = ship(tmp_path / "spool", f"{collector.url}#{options}")
         one.emit_numbered(3)
-        until(lambda: len(collector.accepted) == 3, "three events")
+        wait_until(lambda: len(collector.accepted) == 3, "three events")
     headers = collector.headers[0]
     assert (headers["path"], headers["Authorization"]) == ("/in?a=b", "Bearer abc")
     assert (headers["Content-Type"], headers["Content-Encoding"]) == ("application/x-ndjson", "gzip")
@@ -137,7 +137,7 @@ def test_a_secret_is_the_same_however_it_was_saved(
     secret.write_text(saved, "utf-8")
     with running_collector() as collector:
         ship(tmp_path / "spool", f"{collector.url}#authorization={secret}").emit_numbered(1)
-        until(lambda: len(collector.accepted) == 1, "the event")
+        wait_until(lambda: len(collector.accepted) == 1, "the event")
     assert collector.headers[0]["Authorization"] == "Basic x"
 
 
@@ -154,17 +154,17 @@ def test_an_unusable_authorization_file_is_reported(
     with running_collector() as collector:
         one = ship(tmp_path / "spool", f"{collector.url}#authorization={secret}")
         one.emit_numbered(1)
-        until(lambda: one.reports_named("shipping_failed"), "the failure")
+        wait_until(lambda: one.reports_named("shipping_failed"), "the failure")
         assert f"{secret}: {reason}" in str(one.reports_named("shipping_failed")[0]["reason"])
         secret.write_text("Basic x")
-        until(lambda: len(collector.accepted) == 1, "the event, once it can be used")
+        wait_until(lambda: len(collector.accepted) == 1, "the event, once it can be used")
 
 
 def test_a_refused_event_is_isolated_and_skipped(ship: ShippingLogFactory, tmp_path: Path) -> None:
     with running_collector(poison='"value":37}') as collector:
         one = ship(tmp_path, collector.url)
         one.emit_numbered(100, text="x")
-        until(lambda: one.router.shipper_views()[0].sent == 99, "all but one sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == 99, "all but one sent")
         (view,) = one.router.shipper_views()
     assert (view.sent, view.refused) == (99, 1)
     assert collector.numbers() == [number for number in range(100) if number != 37]
@@ -176,7 +176,7 @@ def test_a_collector_with_a_size_limit_gets_small_batches(ship: ShippingLogFacto
     with running_collector(max_lines=10) as collector:
         one = ship(tmp_path, collector.url)
         one.emit_numbered(200)
-        until(lambda: one.router.shipper_views()[0].sent == 200, "all sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == 200, "all sent")
         assert one.router.shipper_views()[0].refused == 0
     assert collector.numbers() == list(range(200))
 
@@ -187,7 +187,7 @@ def test_a_slow_collector_gets_all_events_in_smaller_batches(
     with running_collector(event_s=0.001) as collector:
         one = ship(tmp_path, collector.url, ship_timeout_s=0.4, batch_wait_s=1.0)
         one.emit_numbered(1500)
-        until(lambda: one.router.shipper_views()[0].sent == 1500, "all sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == 1500, "all sent")
     assert set(collector.numbers()) == set(range(1500))
     assert len(collector.accepted) < 4000
 
@@ -197,7 +197,7 @@ def test_retry_after_is_honoured(ship: ShippingLogFactory, tmp_path: Path) -> No
         one = ship(tmp_path, collector.url)
         began = time.monotonic()
         one.emit_numbered(1)
-        until(lambda: collector.accepted, "the second try")
+        wait_until(lambda: collector.accepted, "the second try")
     assert time.monotonic() - began > 0.8
 
 
@@ -214,7 +214,7 @@ def test_loki_refuses_an_event_without_holding_up_the_others(
         )
         one.emit_numbered(2, text="old")
         one.emit_numbered(3)
-        until(lambda: one.router.shipper_views()[0].sent == 3, "the others sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == 3, "the others sent")
     one.router.close(0.2)
     assert [name for name, _ in one.reports] == ["event_refused"] * 2
 
@@ -223,7 +223,7 @@ def test_a_wrong_path_costs_no_event(ship: ShippingLogFactory, tmp_path: Path) -
     with running_collector(*["404"] * 8) as collector:
         one = ship(tmp_path, collector.url, batch_max_events=1)
         one.emit_numbered(5)
-        until(lambda: one.router.shipper_views()[0].sent == 5, "all sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == 5, "all sent")
     assert collector.numbers() == list(range(5))
     assert (
         one.reports_named("shipping_failed")[0]["reason"]
@@ -244,7 +244,7 @@ def test_a_full_spool_drops_counts_and_reports_the_oldest_events(
     on_disk = sum(path.stat().st_size for path in tmp_path.glob("events-*"))
     assert on_disk <= 1_048_576 + 65_536 + 512 * 120
     collector.start()
-    until(lambda: one.router.shipper_views()[0].lag_events == 0, "the rest sent")
+    wait_until(lambda: one.router.shipper_views()[0].lag_events == 0, "the rest sent")
     (view,) = one.router.shipper_views()
     collector.stop()
     assert view.dropped > 1000 and view.sent == 20_000 - view.dropped
@@ -262,14 +262,14 @@ def test_an_unreadable_segment_does_not_block_the_others(ship: ShippingLogFactor
     one = ship(tmp_path, collector.url, collector_2.url, spool_max_bytes=1_048_576)
     for _ in range(3):
         one.emit_numbered(500, text="x" * 100)
-        until(lambda: one.router.shipper_views()[0].lag_events == one.emitted, "all in the spool")
+        wait_until(lambda: one.router.shipper_views()[0].lag_events == one.emitted, "all in the spool")
     _, bad, *_ = sorted(tmp_path.glob("events-*"))
     of_bad = event_numbers(bad.read_bytes().splitlines())
     bad.unlink()
     bad.mkdir()
     collector.start()
     collector_2.start()
-    until(lambda: all(each.lag_events == 0 for each in one.router.shipper_views()), "all others sent")
+    wait_until(lambda: all(each.lag_events == 0 for each in one.router.shipper_views()), "all others sent")
     collector.stop()
     collector_2.stop()
     others = [number for number in range(one.emitted) if number not in of_bad]
@@ -287,7 +287,7 @@ def test_events_are_refused_although_the_dead_letter_file_is_unusable(
         path = one.router._shippers[0]._refused_path
         path.mkdir()
         one.emit_numbered(9)
-        until(lambda: one.router.shipper_views()[0].sent == 8, "all but one sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == 8, "all but one sent")
     assert event_numbers(path.read_bytes().splitlines()) == [3]
     assert [told["path"] for told in one.reports_named("spool_damaged")] == [str(path)]
 
@@ -298,7 +298,7 @@ def test_a_slow_collector_delays_neither_another_nor_the_hub(
     with running_collector("silent") as slow, running_collector() as quick:
         one = ship(tmp_path, slow.url, quick.url)
         one.emit_numbered(100)
-        until(lambda: len(quick.accepted) == 100, "all at the quick collector")
+        wait_until(lambda: len(quick.accepted) == 100, "all at the quick collector")
         waiting, _ = one.router.shipper_views()
         assert (waiting.sent, waiting.retries) == (0, 0), "its first request has not timed out yet"
         slow.ended.set()
@@ -311,7 +311,7 @@ def test_a_damaged_offset_is_reported_and_everything_is_resent(
         path = offset_file_after_three(ship, tmp_path, collector.url)
         path.write_bytes(b"\xff" * 40)
         second = ship(tmp_path, collector.url)
-        until(lambda: second.router.shipper_views()[0].sent == 3, "all sent again")
+        wait_until(lambda: second.router.shipper_views()[0].sent == 3, "all sent again")
     assert second.reports == [("offset_damaged", {"sink": redact_secrets(collector.url), "path": str(path)})]
     assert collector.numbers() == [0, 1, 2] * 2
 
@@ -325,6 +325,6 @@ def test_a_crash_in_a_writer_is_reported(tmp_path: Path) -> None:
     outlet.start_shipping(lambda event: None, crashes.append)
     (writer,) = outlet._writers
     writer.greenlet.kill(ZeroDivisionError())
-    until(lambda: crashes, "the crash")
+    wait_until(lambda: crashes, "the crash")
     outlet.close(1)
     assert crashes == [writer.greenlet]

@@ -21,7 +21,7 @@ from gossip.core.events import Event
 from gossip.log.daemon_events import ShippingFailed
 from gossip.log.ship.spool import REFUSED_MAX_BYTES, REFUSED_SUFFIX, Spool
 from tests.support.log.collectors import ShippingLog, ShippingLogFactory, shipping_logs
-from tests.support.peers import until
+from tests.support.polling import wait_until
 from tests.support.processes import HOST
 
 pytestmark = pytest.mark.filterwarnings("error::ResourceWarning")
@@ -125,7 +125,7 @@ def test_poison_events_are_dead_lettered_and_all_others_arrive(
     with judging(refusing(status, *bad)) as collector:
         one = ship(tmp_path, collector.url)
         one.emit_numbered(40)
-        until(is_done(one), "everything decided")
+        wait_until(is_done(one), "everything decided")
         (view,) = one.router.shipper_views()
     taken = collector.numbers()
     assert set(taken) == set(range(40)) - set(bad)
@@ -144,12 +144,12 @@ def test_no_event_is_blamed_while_the_collector_accepts_none(
     with judging(lambda events: status) as collector:
         one = ship(tmp_path, collector.url, retry_max_s=0.01)
         one.emit_numbered(40)
-        until(lambda: one.router.shipper_views()[0].retries > 12, "many tries")
+        wait_until(lambda: one.router.shipper_views()[0].retries > 12, "many tries")
         (view,) = one.router.shipper_views()
         assert (view.sent, view.refused, view.lag_events) == (0, 0, 40)
         assert len(one.reports_named("shipping_failed")) == 1
         collector.judge = lambda events: 204
-        until(is_done(one), "all sent")
+        wait_until(is_done(one), "all sent")
     assert sorted(collector.numbers()) == list(range(40))
     assert not list(tmp_path.glob(f"*{REFUSED_SUFFIX}"))
 
@@ -185,13 +185,13 @@ def test_loki_gets_the_rest_although_many_events_became_too_old(
     with judging(loki.judge) as collector:
         one = ship(tmp_path, f"loki+{collector.url}", retry_max_s=0.01, batch_max_bytes=4096)
         one.emit_numbered(before)
-        until(is_done(one), "those before the outage")
+        wait_until(is_done(one), "those before the outage")
         collector.judge = lambda events: 503
         one.emit_numbered(110)
-        until(lambda: one.router.shipper_views()[0].lag_events == 110, "all in the spool")
+        wait_until(lambda: one.router.shipper_views()[0].lag_events == 110, "all in the spool")
         loki.oldest = 80
         collector.judge = loki.judge
-        until(is_done(one), "everything decided")
+        wait_until(is_done(one), "everything decided")
     assert loki.taken == {*range(before), *range(80, 110 + before)}
     assert dead_letters(tmp_path) == [*range(before, 80)]
 
@@ -203,7 +203,7 @@ def test_a_pair_of_servers_of_which_one_is_broken_gets_everything(
     with judging(lambda events: rng.choice((204, 502))) as collector:
         one = ship(tmp_path, collector.url, batch_max_events=1, retry_max_s=0.01)
         one.emit_numbered(60)
-        until(is_done(one), "all sent")
+        wait_until(is_done(one), "all sent")
     assert set(collector.numbers()) == set(range(60))
 
 
@@ -229,7 +229,7 @@ def test_no_event_is_blamed_for_the_failures_of_a_gateway(
         one = ship(tmp_path, kind + collector.url, batch_max_events=1, retry_max_s=0.01)
         one.emit_numbered(1, text="unlucky")
         one.emit_numbered(10)
-        until(is_done(one), "everything decided")
+        wait_until(is_done(one), "everything decided")
     assert one.router.shipper_views()[0].refused == 0
 
 
@@ -240,10 +240,10 @@ def test_a_connection_closed_as_it_is_reused_is_no_failure_and_suggests_no_tls(
     with judging(lambda events: next(statuses, 204)) as collector:
         one = ship(tmp_path, collector.url, batch_max_events=1)
         one.emit_numbered(2)
-        until(is_done(one), "both sent")
+        wait_until(is_done(one), "both sent")
         assert one.reports == []
         one.emit_numbered(1)
-        until(is_done(one), "the third sent")
+        wait_until(is_done(one), "the third sent")
     assert "TLS" not in str(one.reports_named("shipping_failed")[0]["reason"])
 
 
@@ -254,7 +254,7 @@ def test_a_collector_without_gzip_gets_everything_uncompressed(
         collector.reads_gzip = False
         one = ship(tmp_path, collector.url, batch_max_events=10)
         one.emit_numbered(30)
-        until(is_done(one), "all sent")
+        wait_until(is_done(one), "all sent")
     assert (collector.numbers(), one.reports) == (list(range(30)), [])
 
 
@@ -264,10 +264,10 @@ def test_a_lone_event_waits_until_a_control_event_confirms_it_is_at_fault(
     with judging(refusing(400, 0)) as collector:
         one = ship(tmp_path, collector.url)
         one.emit_numbered(1)
-        until(lambda: one.reports_named("shipping_failed"), "the failure")
+        wait_until(lambda: one.reports_named("shipping_failed"), "the failure")
         assert one.router.shipper_views()[0].refused == 0
         one.emit_numbered(1)
-        until(is_done(one), "both decided")
+        wait_until(is_done(one), "both decided")
     assert (collector.numbers(), dead_letters(tmp_path)) == ([1], [0])
     assert [name for name, _ in one.reports] == ["shipping_failed", "event_refused", "shipping_resumed"]
 
@@ -290,7 +290,7 @@ def test_refused_shipping_reports_do_not_cause_endless_reports(
         one.emit_numbered(1)
         tell_and_log(ShippingFailed("sink", "reason"))
         one.emit_numbered(30)
-        until(is_done(one), "everything decided")
+        wait_until(is_done(one), "everything decided")
         said = len(one.reports)
         gevent.sleep(0.2)
         assert len(one.reports) == said < 12

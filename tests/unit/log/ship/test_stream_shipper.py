@@ -17,7 +17,7 @@ from gevent.server import StreamServer
 
 from gossip.log.ship.shipper import ShipperView
 from tests.support.log.collectors import ShippingLog, ShippingLogFactory, event_numbers, shipping_logs
-from tests.support.peers import until
+from tests.support.polling import wait_until
 from tests.support.processes import HOST
 from tests.support.tls import named_ca
 
@@ -120,11 +120,11 @@ def test_a_load_balancer_without_a_collector_confirms_nothing(
     collector.handle = without_collector
     log = ship(tmp_path, collector.url(scheme), batch_max_events=7)
     log.emit_numbered(20)
-    until(lambda: view(log).retries >= 2, "two failures")
+    wait_until(lambda: view(log).retries >= 2, "two failures")
     assert (view(log).sent, view(log).lag_events) == (0, 20)
     assert [name for name, _ in log.reports] == ["shipping_failed"]
     collector.handle = collector.store
-    until(lambda: view(log).sent == 20, "all confirmed")
+    wait_until(lambda: view(log).sent == 20, "all confirmed")
     assert set(collector.numbers()) == set(range(20))
     assert [name for name, _ in log.reports] == ["shipping_failed", "shipping_resumed"]
 
@@ -142,7 +142,7 @@ def test_a_restart_that_looks_like_the_close_handshake_loses_nothing(
     collector.handle = restart_at_the_end
     log = ship(tmp_path, collector.url())
     log.emit_numbered(20)
-    until(lambda: view(log).sent == 20, "all confirmed")
+    wait_until(lambda: view(log).sent == 20, "all confirmed")
     assert set(collector.numbers()) == set(range(20))
 
 
@@ -155,7 +155,7 @@ def test_a_collector_that_returns_between_the_two_connections_loses_nothing(
     collector.handle = lambda sock: next(handlers, collector.store)(sock)
     log = ship(tmp_path, collector.url())
     log.emit_numbered(20)
-    until(lambda: view(log).sent == 20, "all confirmed")
+    wait_until(lambda: view(log).sent == 20, "all confirmed")
     assert set(collector.numbers()) == set(range(20))
 
 
@@ -178,8 +178,8 @@ def test_a_collector_with_room_for_one_connection_gets_each_event_once(
     log = ship(
         tmp_path / "spool", collector.url(scheme) + ("" if scheme == "tcp" else f"&ca={tmp_path}/ca.pem")
     )
-    until(lambda: log.emit_numbered(1) or view(log).sent > 0, "a confirmation while events keep coming")
-    until(lambda: view(log).sent == log.emitted, "all confirmed")
+    wait_until(lambda: log.emit_numbered(1) or view(log).sent > 0, "a confirmation while events keep coming")
+    wait_until(lambda: view(log).sent == log.emitted, "all confirmed")
     assert (collector.numbers(), log.reports) == (list(range(log.emitted)), [])
 
 
@@ -209,7 +209,7 @@ def test_events_wait_while_the_collector_refuses_the_certificate(
     address = f"{HOST}:{collector.server.server_port}"
     log = ship(tmp_path / "spool", f"syslog+tls://{address}?ca={tmp_path}/ca.pem&{option}")
     log.emit_numbered(3)
-    until(lambda: log.reports or view(log).sent, "the outcome")
+    wait_until(lambda: log.reports or view(log).sent, "the outcome")
     assert (view(log).sent, view(log).lag_events) == (0, 3)
     assert re.search("certificate required.*cert=FILE", str(log.reports[0][1]["reason"]))
 
@@ -224,7 +224,7 @@ def test_the_lag_never_ends_before_the_events_count_as_sent(
     while_saving = []
     monkeypatch.setattr("gossip.log.ship.shipper.save_offset", lambda *_: while_saving.append(view(log)))
     log.emit_numbered(3)
-    until(lambda: while_saving, "the confirmation")
+    wait_until(lambda: while_saving, "the confirmation")
     assert while_saving[0].sent + while_saving[0].lag_events == 3
 
 
@@ -233,7 +233,7 @@ def test_a_port_without_tls_is_named_as_the_cause(
 ) -> None:
     log = ship(tmp_path, collect().url("syslog+tls"), ship_timeout_s=0.3)
     log.emit_numbered(1)
-    until(lambda: log.reports, "the failure")
+    wait_until(lambda: log.reports, "the failure")
     assert "no answer to the TLS handshake" in str(log.reports[0][1]["reason"])
 
 
@@ -249,7 +249,7 @@ def test_a_clean_stop_confirms_only_what_a_collector_has_read(
     log.router.close(60)
     collector.handle = collector.store
     again = ship(tmp_path, collector.url())
-    until(lambda: view(again).lag_events == 0, "all confirmed")
+    wait_until(lambda: view(again).lag_events == 0, "all confirmed")
     assert collector.numbers() == [0, 1, 2]
 
 
@@ -260,11 +260,11 @@ def test_events_are_sent_before_earlier_ones_are_confirmed_and_again_after_a_res
     log = ship(tmp_path, collector.url(confirm_s=999))
     for count in (1, 2, 3):
         log.emit_numbered(1)
-        until(lambda count=count: len(collector.lines) == count, "the event")
+        wait_until(lambda count=count: len(collector.lines) == count, "the event")
     log.router.close(60)
     assert view(log).sent == 0
     again = ship(tmp_path, collector.url())
-    until(lambda: view(again).sent == 3, "all confirmed")
+    wait_until(lambda: view(again).sent == 3, "all confirmed")
     assert collector.numbers() == [0, 1, 2] * 2
 
 
@@ -277,10 +277,10 @@ def test_a_collector_that_serves_one_connection_at_a_time_gets_each_event_once(
     log = ship(
         tmp_path / "spool", collector.url(scheme) + ("" if scheme == "tcp" else f"&ca={tmp_path}/ca.pem")
     )
-    until(lambda: log.emit_numbered(1) or view(log).sent > 0, "a confirmation while events keep coming")
-    until(lambda: view(log).sent == log.emitted, "all confirmed")
+    wait_until(lambda: log.emit_numbered(1) or view(log).sent > 0, "a confirmation while events keep coming")
+    wait_until(lambda: view(log).sent == log.emitted, "all confirmed")
     assert collector.numbers() == list(range(log.emitted))
-    until(lambda: len(collector.handlers) == 0, "the idle connection closed")
+    wait_until(lambda: len(collector.handlers) == 0, "the idle connection closed")
 
 
 def test_a_slow_collector_gets_fewer_events_per_connection(
@@ -298,7 +298,7 @@ def test_a_slow_collector_gets_fewer_events_per_connection(
     collector.handle = finish_only_a_few
     log = ship(tmp_path, collector.url(confirm_s=0.02), ship_timeout_s=0.2, batch_max_events=4)
     log.emit_numbered(30)
-    until(lambda: view(log).sent == 30, "all confirmed")
+    wait_until(lambda: view(log).sent == 30, "all confirmed")
     assert set(collector.numbers()) == set(range(30))
     assert "confirm=sent" in str(log.reports_named("shipping_failed")[0]["reason"])
 
@@ -311,12 +311,12 @@ def test_a_gap_in_the_spool_after_unconfirmed_events_is_counted_once(
     log = ship(tmp_path, collector.url(), spool_max_bytes=2**20)
     for _ in range(3):
         log.emit_numbered(500, text="x" * 100)
-        until(lambda: view(log).lag_events == log.emitted, "all in the spool")
+        wait_until(lambda: view(log).lag_events == log.emitted, "all in the spool")
     _, removed, *_ = sorted(tmp_path.glob("events-*"))
     lost = event_numbers(removed.read_bytes().splitlines())
     removed.unlink()
     collector.handle = collector.store
-    until(lambda: view(log).sent + view(log).dropped >= log.emitted, "all settled")
+    wait_until(lambda: view(log).sent + view(log).dropped >= log.emitted, "all settled")
     assert (view(log).sent, view(log).dropped) == (log.emitted - len(lost), len(lost))
     assert set(collector.numbers()) == set(range(log.emitted)) - set(lost)
 
@@ -332,8 +332,8 @@ def test_an_unreachable_collector_gets_the_whole_backlog_at_once_when_it_is_back
         unreachable.setattr("gossip.log.ship.confirmed_stream.connect", lambda _: Flag().wait())
         log = ship(tmp_path, collector.url(confirm_s=999), ship_timeout_s=0.1)
         log.emit_numbered(20)
-        until(lambda: view(log).retries >= 3, "three timeouts")
-    until(lambda: len(collector.numbers()) == 20, "all events on the first connection")
+        wait_until(lambda: view(log).retries >= 3, "three timeouts")
+    wait_until(lambda: len(collector.numbers()) == 20, "all events on the first connection")
 
 
 def test_a_collector_that_has_paused_gets_the_next_backlog_on_one_connection(
@@ -348,11 +348,11 @@ def test_a_collector_that_has_paused_gets_the_next_backlog_on_one_connection(
     for pauses in (1, 2):
         collector.handle = lambda _: Flag().wait()
         log.emit_numbered(1)
-        until(lambda pauses=pauses: len(log.reports_named("shipping_failed")) >= pauses, "the timeout")
+        wait_until(lambda pauses=pauses: len(log.reports_named("shipping_failed")) >= pauses, "the timeout")
         sizes: list[int] = []
         collector.handle = lambda sock, sizes=sizes: sizes.append(len(sock.makefile("rb").readlines()))
         log.emit_numbered(300)
-        until(lambda: view(log).sent == log.emitted, "all confirmed")
+        wait_until(lambda: view(log).sent == log.emitted, "all confirmed")
         assert max(sizes) > 200  # gradual growth would reach about 100
 
 
@@ -371,7 +371,7 @@ def test_a_slow_collector_that_closes_promptly_gets_the_whole_backlog_only_once_
     collector.handle = finish_only_a_few
     log = ship(tmp_path, collector.url(confirm_s=0), ship_timeout_s=0.1)
     log.emit_numbered(120)
-    until(lambda: view(log).sent == 120, "all confirmed")
+    wait_until(lambda: view(log).sent == 120, "all confirmed")
     assert sum(size > 60 for size in sizes) <= 2
 
 
@@ -401,7 +401,7 @@ def test_every_tls_connection_ends_with_close_notify(
     address = f"{HOST}:{collector.server.server_port}"
     log = ship(tmp_path / "spool", f"syslog+tls://{address}?ca={tmp_path}/ca.pem&{option}")
     log.emit_numbered(3)
-    until(lambda: view(log).sent == 3, "all confirmed")
+    wait_until(lambda: view(log).sent == 3, "all confirmed")
     log.router.close(60)
-    until(lambda: len(collector.handlers) == 0, "all connections closed")
+    wait_until(lambda: len(collector.handlers) == 0, "all connections closed")
     assert set(endings) == {"close_notify"}

@@ -24,7 +24,8 @@ from gossip.log.ship.tcp import shutdown_and_drain
 from gossip.log.ship.transports import create_transport
 from gossip.net import dial
 from tests.support.log.collectors import ShippingLogFactory, event_numbers, shipping_logs
-from tests.support.peers import WAIT_TIMEOUT_S, until
+from tests.support.peers import WAIT_TIMEOUT_S
+from tests.support.polling import wait_until
 from tests.support.processes import HOST, free_ports
 
 pytestmark = [pytest.mark.filterwarnings("error::ResourceWarning"), pytest.mark.portable]
@@ -65,8 +66,7 @@ class Reader:
         mood = self.moods.pop(0) if self.moods else ""
         data = b""
         if mood:
-            while len(sock.recv(100, socket.MSG_PEEK)) < 100:
-                gevent.sleep(0.001)
+            wait_until(lambda: len(sock.recv(100, socket.MSG_PEEK)) == 100)
         if mood == "ends early":  # and reads no more, so that most of it is still on the other side
             sock.shutdown(socket.SHUT_WR)
             gevent.sleep(0.2)
@@ -90,7 +90,7 @@ def test_events_that_a_dead_collector_had_not_read_are_resent(
     with reader.running():
         one = ship(tmp_path, f"tcp://{HOST}:{reader.port}?confirm_s=0", batch_max_events=5000)
         one.emit_numbered(2000)
-        until(lambda: one.router.shipper_views()[0].sent == 2000, "all sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == 2000, "all sent")
     assert one.router.shipper_views()[0].retries == 2
     assert event_numbers(reader.data.splitlines()) == list(range(2000))
 
@@ -102,9 +102,9 @@ def test_without_the_close_handshake_one_connection_is_reused(
     with reader.running():
         one = ship(tmp_path, f"tcp://{HOST}:{reader.port}?confirm=sent", batch_max_events=10)
         one.emit_numbered(100)
-        until(lambda: one.router.shipper_views()[0].sent == 100, "all sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == 100, "all sent")
         one.router.close(1)
-        until(lambda: reader.data, "its end")
+        wait_until(lambda: reader.data, "its end")
     assert reader.connections == 1
     assert event_numbers(reader.data.splitlines()) == list(range(100))
 
@@ -118,7 +118,7 @@ def test_a_batch_is_not_accepted_if_the_collector_closes_early(
     with reader.running():
         one = ship(tmp_path, f"tcp://{HOST}:{reader.port}?confirm_s=0", batch_wait_s=1.0)
         one.emit_numbered(900, text="x" * 1000)
-        until(lambda: one.router.shipper_views()[0].sent == 900, "all sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == 900, "all sent")
     assert one.router.shipper_views()[0].retries == 1
     assert "before it had everything" in str(one.reports_named("shipping_failed")[0]["reason"])
     assert event_numbers(reader.data.splitlines()) == list(range(900))
@@ -145,7 +145,7 @@ def test_tls_is_checked_and_counted_messages_arrive(
     with reader.running():
         one = ship(tmp_path / "a", f"{url}&ca={certificate}&facility=local0", batch_max_events=10)
         one.emit_numbered(25)
-        until(lambda: one.router.shipper_views()[0].sent == 25, "all sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == 25, "all sent")
         messages, rest = [], reader.data
         while rest:
             length, _, rest = rest.partition(b" ")
@@ -155,7 +155,7 @@ def test_tls_is_checked_and_counted_messages_arrive(
         assert event_numbers([message[message.index(b"{") :] for message in messages]) == list(range(25))
         two = ship(tmp_path / "b", url)
         two.emit_numbered(1)
-        until(lambda: two.reports_named("shipping_failed"), "the failure")
+        wait_until(lambda: two.reports_named("shipping_failed"), "the failure")
         assert "certificate verify failed" in str(two.reports_named("shipping_failed")[0]["reason"])
         assert two.router.shipper_views()[0].sent == 0
 
@@ -172,10 +172,10 @@ def test_a_collector_may_ask_for_a_certificate(
     with reader.running():
         one = ship(tmp_path / "a", url)
         one.emit_numbered(1)
-        until(lambda: one.router.shipper_views()[0].sent == 1, "the event sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == 1, "the event sent")
         two = ship(tmp_path / "b", f"{url}&key={tmp_path / 'none'}")
         two.emit_numbered(1)
-        until(lambda: two.reports_named("shipping_failed"), "the failure")
+        wait_until(lambda: two.reports_named("shipping_failed"), "the failure")
     assert "No such file" in str(two.reports_named("shipping_failed")[0]["reason"])
 
 
@@ -218,7 +218,7 @@ def test_datagrams_are_sent_singly_and_an_oversized_one_is_refused(
         one.emit_numbered(2)
         one.emit_numbered(1, text="x" * 70_000)
         one.emit_numbered(1)
-        until(lambda: one.router.shipper_views()[0].sent == 3, "all but one sent")
+        wait_until(lambda: one.router.shipper_views()[0].sent == 3, "all but one sent")
         received = [sock.recv(65_536) for _ in range(3)]
     assert received[0].startswith(b"<30>1 ")
     assert event_numbers([message[message.index(b"{") :] for message in received]) == [0, 1, 3]
@@ -258,7 +258,7 @@ def test_datagrams_go_to_the_next_address_after_a_refusal(
         found = [(socket.AF_INET, socket.SOCK_DGRAM, 0, "", address) for address in addresses]
         monkeypatch.setattr(dial, "lookup_addresses", lambda *_: found)
         ship(tmp_path, "syslog+udp://collector:1").emit_numbered(3)
-        until(lambda: select.select([sock], [], [], 0)[0], "a datagram at the second address")
+        wait_until(lambda: select.select([sock], [], [], 0)[0], "a datagram at the second address")
 
 
 def test_other_greenlets_run_between_datagrams() -> None:
@@ -289,10 +289,10 @@ def test_a_hanging_lookup_uses_one_thread_however_often_it_is_retried(
     monkeypatch.setattr("gossip.net.resolver.lookup_host", hang)
     one = ship(tmp_path, "tcp://hangs.example:9", ship_timeout_s=0.02)
     one.emit_numbered(1)
-    until(lambda: one.router.shipper_views()[0].retries >= 3, "three failures")
+    wait_until(lambda: one.router.shipper_views()[0].retries >= 3, "three failures")
     assert looked_up == [("hangs.example", 9)]
     answered.set()
-    until(lambda: len(looked_up) > 1, "another look-up, now that the first has failed")
+    wait_until(lambda: len(looked_up) > 1, "another look-up, now that the first has failed")
 
 
 def test_a_reused_connection_follows_a_name_that_moves(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -305,7 +305,7 @@ def test_a_reused_connection_follows_a_name_that_moves(monkeypatch: pytest.Monke
             monkeypatch.setattr(dial, "lookup_addresses", lambda *_, found=found: found)
             transport.deliver([b"x"])
         transport.close()
-        until(lambda: (old.data, new.data) == (b"xx", b"x"), "all read")
+        wait_until(lambda: (old.data, new.data) == (b"xx", b"x"), "all read")
     assert old.connections == 1
 
 
@@ -318,7 +318,9 @@ def test_the_local_syslog_socket_may_appear_late_and_be_replaced(
         one = ship(tmp_path, f"syslog+unix://{path}?facility=local0")
         for number in range(2):
             one.emit_numbered(1)
-            until(lambda number=number: len(one.reports_named("shipping_failed")) > number, "the failure")
+            wait_until(
+                lambda number=number: len(one.reports_named("shipping_failed")) > number, "the failure"
+            )
             with gevent.socket.socket(socket.AF_UNIX, kind) as daemon, gevent.Timeout(WAIT_TIMEOUT_S):
                 daemon.bind(str(path))
                 if kind == socket.SOCK_STREAM:

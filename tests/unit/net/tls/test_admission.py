@@ -15,7 +15,8 @@ from gevent.monkey import get_original
 from gossip.core.wire.reply import RequestFailure
 from gossip.net.tls import admission
 from gossip.net.tls.admission import HANDSHAKES_MAX, HANDSHAKES_PER_ITERATION, HandshakeAdmission
-from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, until
+from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S
+from tests.support.polling import wait_until
 from tests.support.tls import TlsParty, running_tls_listener, with_short_handshake, write_tls_files
 
 pytestmark = ON_LOOPBACK
@@ -91,7 +92,7 @@ def test_stalled_clients_of_unknown_networks_leave_slots_for_members(monkeypatch
             Event().wait()
 
     crowd = [gevent.spawn(stall, f"10.9.{number // 250}.{number % 250}") for number in range(HANDSHAKES_MAX)]
-    until(lambda: len(stalled) >= 448, "the stalled handshakes")
+    wait_until(lambda: len(stalled) >= 448, "the stalled handshakes")
     assert admission_order(gate, [MEMBER]) == [MEMBER]
     assert len(stalled) == 448
     gevent.killall(crowd)

@@ -17,7 +17,8 @@ from gossip.net.tls import certificate_hosts
 from gossip.net.tls.certificates import verification_error
 from gossip.net.tls.identity import load_identity
 from tests.support.daemons import pull_once
-from tests.support.peers import ON_LOOPBACK, Behaviour, FakePeer, discard_until_closed, reset, until
+from tests.support.peers import ON_LOOPBACK, Behaviour, FakePeer, discard_until_closed, reset
+from tests.support.polling import wait_until
 from tests.support.tls import (
     HOST,
     INVALID_CERTIFICATES,
@@ -94,7 +95,7 @@ def test_peer_that_rejects_our_certificate_is_reported_as_rejecting(
     Path(both.ca).write_bytes(named_ca("Ours").cert_pem.bytes() + named_ca("Theirs").cert_pem.bytes())
     with running_tls_listener(theirs, lambda *_: TABLE) as address:
         result = TlsParty(both).pull(address)
-        until(theirs.refusals, "the refusal")
+        wait_until(theirs.refusals, "the refusal")
     assert isinstance(result, RequestFailure)
     assert result.reason == "tls_rejected"
     assert re.fullmatch(

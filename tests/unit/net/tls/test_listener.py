@@ -20,7 +20,8 @@ from gossip.net.tls.connection import TlsConnection
 from gossip.net.tls.errors import TLS_REQUIRED_LINE, TlsError
 from gossip.net.tls.files import TlsFileError
 from gossip.net.tls.identity import load_identity
-from tests.support.peers import ON_LOOPBACK, connect_client, in_thread, read_to_end, until
+from tests.support.peers import ON_LOOPBACK, connect_client, in_thread, read_to_end
+from tests.support.polling import wait_until
 from tests.support.tls import (
     HOST,
     INVALID_CERTIFICATES,
@@ -71,7 +72,7 @@ def test_client_with_an_invalid_certificate_is_refused(
     theirs, listening = write_tls_files(tmp_path / "n2", **issued), TlsParty(ours)
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         output = calls(address, theirs, ours)
-        until(listening.refusals, "the refusal")
+        wait_until(listening.refusals, "the refusal")
     (refused,) = listening.refusals()
     assert (refused.caller, refused.reason) == (HOST, reason)
     assert re.fullmatch(detail, refused.detail)
@@ -82,7 +83,7 @@ def test_client_without_a_certificate_is_refused(ours: TlsSettings) -> None:
     listening = TlsParty(ours)
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         assert "certificate required" in calls(address, None, ours)
-        until(listening.refusals, "the refusal")
+        wait_until(listening.refusals, "the refusal")
     (refused,) = listening.refusals()
     assert refused.reason == "tls_no_certificate"
     assert refused.detail == "the peer presented no certificate; its tls.cert must be set"
@@ -92,7 +93,7 @@ def test_client_with_a_server_only_certificate_is_refused(ours: TlsSettings, tmp
     listening, theirs = TlsParty(ours), write_server_only_files(tmp_path / "n2")
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         assert "alert" in calls(address, theirs, ours)
-        until(listening.refusals, "the refusal")
+        wait_until(listening.refusals, "the refusal")
     (refused,) = listening.refusals()
     assert refused.reason == "tls_wrong_purpose"
     assert re.fullmatch(r"its certificate .* extendedKeyUsage serverAuth and clientAuth, .*", refused.detail)
@@ -106,7 +107,7 @@ def test_client_that_rejects_our_certificate_is_reported_as_rejecting(
     listening, theirs = TlsParty(ours), write_tls_files(tmp_path / "n2", issuer="Theirs", trusts="Theirs")
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         result = TlsParty(theirs).pull(address)
-        until(listening.refusals, "the refusal")
+        wait_until(listening.refusals, "the refusal")
     assert isinstance(result, RequestFailure)
     assert result.reason == "tls_wrong_ca"
     (refused,) = listening.refusals()
@@ -127,7 +128,7 @@ def test_client_with_only_an_old_tls_version_is_refused(ours: TlsSettings) -> No
 
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         in_thread(dialogue, address)
-        until(listening.refusals, "the refusal")
+        wait_until(listening.refusals, "the refusal")
     (refused,) = listening.refusals()
     assert refused.reason == "tls_handshake"
     assert "unsupported protocol" in refused.detail
@@ -157,7 +158,7 @@ def test_client_without_tls_or_with_an_endless_handshake_is_refused_in_time(
 
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         received = in_thread(dialogue, address)
-        until(listening.refusals, "the refusal")
+        wait_until(listening.refusals, "the refusal")
         assert not isinstance(honest.pull(address), RequestFailure)
     (refused,) = listening.refusals()
     assert (refused.caller, refused.reason) == (HOST, reason)
@@ -202,7 +203,7 @@ def test_client_with_a_huge_certificate_is_refused(ours: TlsSettings, tmp_path: 
     theirs, listening = write_tls_files(tmp_path / "n2", *names), TlsParty(ours)
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         calls(address, theirs, ours)
-        until(listening.refusals, "the refusal")
+        wait_until(listening.refusals, "the refusal")
         assert not isinstance(TlsParty(ours).pull(address), RequestFailure)
     (refused,) = listening.refusals()
     assert (refused.reason, refused.detail) == ("tls_handshake", "over 65536 bytes of handshake")
@@ -215,7 +216,7 @@ def test_a_certificate_that_openssl_takes_and_the_parser_does_not_is_refused(
     reissue(theirs, b"\x82\x05abcde", b"\x87\x05abcde")  # the name becomes an IP of five bytes
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         calls(address, theirs, ours)
-        until(listening.refusals, "the refusal")
+        wait_until(listening.refusals, "the refusal")
     (refused,) = listening.refusals()
     assert refused.reason == "tls_bad_certificate"
     assert refused.detail.startswith("its certificate cannot be read: '<invalid")

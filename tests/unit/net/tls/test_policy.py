@@ -24,7 +24,8 @@ from gossip.net.tls import certificate_hosts
 from gossip.net.tls.errors import TLS_REQUIRED_LINE
 from gossip.net.tls.identity import load_identity
 from tests.support.daemons import pull_once, running_listener
-from tests.support.peers import ON_LOOPBACK, FakePeer, connect_client, in_thread, read_to_end, until
+from tests.support.peers import ON_LOOPBACK, FakePeer, connect_client, in_thread, read_to_end
+from tests.support.polling import wait_until
 from tests.support.tls import (
     HOST,
     LIMITS,
@@ -170,7 +171,7 @@ def test_garbage_after_the_first_line_ends_a_stream_without_a_crash(tmp_path: Pa
                 incoming.write(sock.recv(65_536))
         tls.write(b"#stream x\n")
         sock.sendall(outgoing.read() + b"\x17\x03\x03\x00\x20" + bytes(32))
-        until(lambda: bool(running), "the stream")
+        wait_until(lambda: bool(running), "the stream")
         assert running[0].get(timeout=60) is None
 
 

@@ -15,7 +15,8 @@ from gossip.net.client import connect
 from gossip.net.stream import PeerStream
 from gossip.net.tls.parsing import is_issued_by
 from gossip.net.tls.secret import derive_ca, issue_certificate
-from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, until
+from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S
+from tests.support.polling import wait_until
 from tests.support.tls import FUTURE, HOST, PAST, TlsParty, running_tls_listener
 
 pytestmark = ON_LOOPBACK
@@ -85,12 +86,12 @@ def test_a_stream_of_the_old_secret_ends_with_the_rotation(tmp_path, spelling, d
 
     with running_tls_listener(server, lambda *_: None, on_stream=keep_open) as address:
         keep_open(connect(address, b"#stream", monotonic() + 60, None, client.tls))
-        until(lambda: len(streams) == 2, "the stream")
+        wait_until(lambda: len(streams) == 2, "the stream")
 
     reload(OLD, NEW)
     reload(NEW, OLD)
     streams[0].send(b"#still connected\n")
-    until(lambda: received == [b"#still connected"], "a line while both secrets are trusted")
+    wait_until(lambda: received == [b"#still connected"], "a line while both secrets are trusted")
 
     reload(NEW)
     assert len(gevent.joinall(running, WAIT_TIMEOUT_S)) == 2

@@ -28,7 +28,8 @@ from gossip.net.stream import PeerStream
 from gossip.net.tls.connection import TlsConnection
 from gossip.net.tls.events import TlsCrlExpired, TlsCrlLoaded
 from gossip.net.tls.files import TlsFileError
-from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, until
+from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S
+from tests.support.polling import wait_until
 from tests.support.processes import free_ports
 from tests.support.tls import (
     FUTURE,
@@ -126,7 +127,7 @@ def test_reload_closes_only_the_streams_of_the_revoked_peer(
         client, server = (peer, node) if direction == "inbound" else (node, peer)
         with running_tls_listener(server, lambda *_: None, on_stream=keep_open) as address:
             keep_open(connect(address, b"#stream", monotonic() + 60, None, client.tls))
-            until(lambda: len(running) % 2 == 0, "the stream")
+            wait_until(lambda: len(running) % 2 == 0, "the stream")
     change = reload_tls(node.tls, Settings(tls=with_crl(ours, crl_of(serial_of(stolen)))))
     assert isinstance(change, SettingDifference) and change.setting == "tls.crl"
     assert len(gevent.joinall(running[:2], WAIT_TIMEOUT_S)) == 2

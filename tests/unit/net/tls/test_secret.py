@@ -33,7 +33,8 @@ from gossip.net.tls.certificates import parse_secret_name
 from gossip.net.tls.files import TlsFileError
 from gossip.net.tls.parsing import parse_certificate
 from gossip.net.tls.secret import derive_ca, issue_pass
-from tests.support.peers import ON_LOOPBACK, until
+from tests.support.peers import ON_LOOPBACK
+from tests.support.polling import wait_until
 from tests.support.tls import HOST, TlsParty, running_tls_listener, write_tls_files
 
 pytestmark = ON_LOOPBACK
@@ -55,7 +56,7 @@ def pulled(caller: TlsParty, listening: TlsParty, *, refuses: bool = False) -> R
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         result = caller.pull(address)
         if refuses:
-            until(listening.refusals, "the refusal")
+            wait_until(listening.refusals, "the refusal")
         return result
 
 
@@ -146,7 +147,7 @@ def test_removing_an_old_secret_ends_only_the_streams_that_use_it(tmp_path: Path
             listening, lambda *_: None, on_stream=lambda ours, *_: keep(ours)
         ) as address:
             keep(connect(address, b"#stream", monotonic() + 60, None, caller.tls))
-            until(lambda: len(runners[-1]) == 2, "the stream")
+            wait_until(lambda: len(runners[-1]) == 2, "the stream")
     Path(changing.tls.settings.secret[0]).write_text(format_secrets([NEW]))
     assert changing.tls.reload(changing.tls.settings) is None
     by_old, by_new = runners

@@ -17,7 +17,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.config_helpers import refused_in_one_line
-from tests.support.processes import DEADLINE_S, ROOT, environment, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, ROOT, environment
 from tools.soak.runner import describe_difference, parse_options
 from tools.soak.verdict import ResourceLevel, SoakNodeReport, SoakVerdict
 
