@@ -2,10 +2,11 @@
 
 import threading
 
+from gossip.agent.daemon import _now
 from gossip.core import events as ev
 from gossip.core.effects import CancelRequest, Output
 from tests.support.peers import ON_LOOPBACK, FakePeer, discard_until_closed, free_addresses
-from tests.support.polling import wait_until
+from tests.support.polling import DEADLINE_S, wait_until
 
 pytestmark = ON_LOOPBACK
 
@@ -19,7 +20,9 @@ def test_a_cancelled_request_is_closed_and_has_no_result(start):
 
     (address,) = free_addresses(1)
     with FakePeer(wait_for_close) as peer:
-        node = start(address, peer.address, interval_s=3600.0, pull_timeout_s=60.0)
+        # The peer is no seed, because a node would send its seed another request.
+        node = start(address, interval_s=3600.0, pull_timeout_s=DEADLINE_S)
+        node.daemon._execute(node.daemon._node.connect(peer.address, _now()))
         wait_until(lambda: peer.client_ips, "the request")
         node.daemon._execute(Output([CancelRequest(peer.address)]))
         wait_until(closed.is_set, "the end of the connection")
