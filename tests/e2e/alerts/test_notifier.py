@@ -31,7 +31,7 @@ from tests.compat.released_version import Released, Version030, Version051, Vers
 from tests.support import launch
 from tests.support.alerts import webhook_receiver
 from tests.support.alerts.scripted_http import scripted_servers
-from tests.support.fake_node import tombstone_view
+from tests.support.fake_node import FakeNodeApi, tombstone_view
 from tests.support.polling import wait_until
 from tests.support.processes import (
     DEADLINE_S,
@@ -155,21 +155,22 @@ def test_a_running_node_logs_why_the_receiver_refused_an_alert(spawn: Spawn) -> 
     assert not node.events("people_told") and SECRET not in node.log() and "Traceback" not in node.log()
 
 
-class FakeNode:
+class NotifyingNode(FakeNodeApi):
     """A node that has just started, with a member table that tests can change."""
 
-    address = OWN
-
     def __init__(self) -> None:
+        super().__init__()
+        self.address = OWN
+        self.blocked = []
         self.started = {OWN: time.time(), WEB: time.time()}
-        self.dead: set[Address] = set()
-        self.drained: set[Address] = set()
+        self.dead_members: set[Address] = set()
+        self.drained_members: set[Address] = set()
         self.failing: tuple[FailingCheck, ...] = ()
         self.other_receiver: set[Address] = set()  # members with a different receiver
         self.claims: list[str] = []
 
     def members(self) -> list[MemberView]:
-        alive = [address for address in self.started if address not in self.dead]
+        alive = [address for address in self.started if address not in self.dead_members]
         return [self.view(address) for address in alive]
 
     def view(self, address: Address) -> MemberView:
@@ -181,24 +182,18 @@ class FakeNode:
             started=started,
             notifies=True,
             failing=self.failing if address == WEB else (),
-            drained="" if address in self.drained else None,
+            drained="" if address in self.drained_members else None,
         )
 
     def alert_senders(self, fingerprint: str) -> list[Address]:
         return [address for address in self.started if address not in self.other_receiver]
-
-    def blacklist(self) -> list[MemberView]:
-        return []
-
-    def emit(self, event: ev.Event) -> None:
-        pass
 
     def send_to_notifiers(self, name: str, text: str) -> None:
         self.claims.append(name)
 
     def explain(self, address: Address) -> MemberReport:
         last = self.view(address)
-        row = tombstone_view(address, "timeout", 0, 1, last=last) if address in self.dead else last
+        row = tombstone_view(address, "timeout", 0, 1, last=last) if address in self.dead_members else last
         return MemberReport(address, row, (), time.time())
 
 
@@ -221,15 +216,15 @@ class RecordingOutbox:
         return calls
 
 
-def make_notifier() -> tuple[FakeNode, Notifier, RecordingOutbox]:
-    node = FakeNode()
+def make_notifier() -> tuple[NotifyingNode, Notifier, RecordingOutbox]:
+    node = NotifyingNode()
     notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
     return node, notifier, RecordingOutbox(notifier)
 
 
 def failing_after(*events: ev.Event) -> list[list[str]]:
     """Return the checks with an active incident after each of `events`."""
-    notifier = Notifier(FakeNode(), pytest.fail, 1024)  # type: ignore[arg-type]
+    notifier = Notifier(NotifyingNode(), pytest.fail, 1024)  # type: ignore[arg-type]
     notifier.configure(["exec:true"])
     found = []
     for event in events:
@@ -270,14 +265,14 @@ def test_additional_unnamed_failures_are_recorded() -> None:
 
 def test_a_banned_member_is_an_incident() -> None:
     node, notifier, recorder = make_notifier()
-    node.dead = {WEB}
+    node.dead_members = {WEB}
     notifier.handle_event(ev.MemberBlacklisted(WEB, "misbehaving", 1.0))
     assert recorder.take() == [("record_failure", WEB)]
 
 
 def test_a_graceful_leave_or_a_drained_death_is_no_incident() -> None:
     node, notifier, recorder = make_notifier()
-    node.dead = node.drained = {WEB}
+    node.dead_members = node.drained_members = {WEB}
     notifier.handle_event(ev.MemberBlacklisted(WEB, "left", 1.0))
     notifier.handle_event(ev.MemberBlacklisted(WEB, "timeout", 1.0))
     assert recorder.take() == [("record_leave", WEB), ("suspend", WEB)]
@@ -288,12 +283,12 @@ def test_a_graceful_leave_or_a_drained_death_is_no_incident() -> None:
 def test_a_host_missing_at_startup_is_reported_unless_a_sender_stayed_up(
     was_there: bool, has_same_receiver: bool
 ) -> None:
-    node = FakeNode()
+    node = NotifyingNode()
     node.other_receiver = set() if has_same_receiver else {OTHER}
     notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
     notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
-    node.dead = {WEB}
+    node.dead_members = {WEB}
     node.started[OTHER] = time.time() - 1000 * was_there
     notifier.handle_event(ev.MemberBlacklisted(WEB, "timeout", 1.0))
     notifier._finish_startup()
@@ -310,7 +305,7 @@ def test_a_host_missing_at_startup_is_reported_unless_a_sender_stayed_up(
 
 @pytest.mark.parametrize(("away_s", "services"), [(5, ["web"]), (500, [])])
 def test_incidents_survive_a_short_restart_but_not_a_long_absence(away_s: float, services: list[str]) -> None:
-    node = FakeNode()
+    node = NotifyingNode()
     before = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
     before.configure(["exec:true"])
     before.handle_event(ev.MemberUnhealthy(WEB, "web fails", 1, failing={"web": ""}))
@@ -333,7 +328,7 @@ def test_the_saved_state_of_version_0_3_0_is_restored() -> None:
     death |= dict.fromkeys(("began", "since", "noticed"), time.time()) | {"sent": {"lost": claims}}
     (fingerprint,) = fingerprint_receivers(("exec:true",)).split(",")
     notifier = Notifier(
-        FakeNode(), pytest.fail, 1024, {"at": time.time(), "incidents": {fingerprint: [death]}}
+        NotifyingNode(), pytest.fail, 1024, {"at": time.time(), "incidents": {fingerprint: [death]}}
     )  # type: ignore[arg-type]
     notifier.configure(["exec:true"])
     ((saved,),) = notifier.snapshot()["incidents"].values()
@@ -344,7 +339,7 @@ def test_the_saved_state_of_version_0_3_0_is_restored() -> None:
 def test_a_recovery_is_reported_for_a_tombstone_without_saved_incidents(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    node = FakeNode()
+    node = NotifyingNode()
     dead = tombstone_view(WEB, "timeout", 100.0, 1.0, 3, node.view(WEB))
     monkeypatch.setattr(node, "blacklist", lambda: [dead])
     notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
@@ -370,7 +365,7 @@ def test_a_stopping_node_broadcasts_the_claim_for_its_alert_in_flight(
         is_delivered.wait()
 
     monkeypatch.setattr(notifier_module, "send_alert", slowly)
-    node = FakeNode()
+    node = NotifyingNode()
     notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
     notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
@@ -392,7 +387,10 @@ def test_no_alert_is_attempted_before_retry_after_has_passed(
 ) -> None:
     tries = []
     node = Mock(
-        address=OWN, members=FakeNode().members, alert_senders=FakeNode().alert_senders, blacklist=list
+        address=OWN,
+        members=NotifyingNode().members,
+        alert_senders=NotifyingNode().alert_senders,
+        blacklist=list,
     )
 
     def refuse(*_: object) -> None:

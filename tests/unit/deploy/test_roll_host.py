@@ -19,7 +19,7 @@ OWN = {**ROW, "address": "10.0.0.1:5001", "name": "web-1", "is_own": True}
 PEER = {**ROW, "address": "10.0.0.2:5001", "name": "web-2", "is_own": False}
 
 
-class FakeNode:
+class FakeConnection:
     """A `NodeConnection` to a node without health checks. Its pulls fail if `failure` is set."""
 
     boot_id = ""
@@ -44,12 +44,12 @@ class FakeNode:
 
 
 @pytest.fixture
-def node() -> FakeNode:
-    return FakeNode()
+def node() -> FakeConnection:
+    return FakeConnection()
 
 
 @pytest.fixture
-def update(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> HostUpdate:
+def update(node: FakeConnection, monkeypatch: pytest.MonkeyPatch) -> HostUpdate:
     """An update of `node` that runs no command and never waits."""
     args = parse_arguments(build_parser(), ["web-1", "--settle-s=0", "--health-timeout-s=0", "--", "true"])
     view = {"address": PEER["address"], "rows": [OWN, PEER]}
@@ -64,7 +64,7 @@ def update(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> HostUpdate:
 
 @pytest.mark.parametrize("difference", [{"started": 2000}, {"name": "db-1"}])
 def test_a_node_of_another_cluster_at_the_same_address_is_refused(
-    update: HostUpdate, node: FakeNode, difference: dict[str, Any]
+    update: HostUpdate, node: FakeConnection, difference: dict[str, Any]
 ) -> None:
     update.connect()
     node.own |= difference
@@ -74,7 +74,7 @@ def test_a_node_of_another_cluster_at_the_same_address_is_refused(
 
 @pytest.mark.parametrize("change", [{"failure": "timeout"}, {"peers": [{**PEER, "status": "dead"}]}])
 def test_a_host_that_the_command_cuts_off_is_not_updated(
-    update: HostUpdate, node: FakeNode, change: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+    update: HostUpdate, node: FakeConnection, change: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(update, "_run_user_command", lambda: vars(node).update(change))
     with pytest.raises(DeployError, match="cannot reach any other member"):
@@ -82,7 +82,7 @@ def test_a_host_that_the_command_cuts_off_is_not_updated(
     assert not update.is_updated
 
 
-def test_a_host_that_never_had_a_peer_is_updated(update: HostUpdate, node: FakeNode) -> None:
+def test_a_host_that_never_had_a_peer_is_updated(update: HostUpdate, node: FakeConnection) -> None:
     node.peers = []
     update.update(0)
     assert update.is_updated

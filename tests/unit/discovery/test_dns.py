@@ -32,6 +32,7 @@ from gossip.discovery.dns import DnsServer, DnsZone
 from tests.support.config_helpers import error_of
 from tests.support.cost import count_calls
 from tests.support.daemons import StartDaemon
+from tests.support.fake_node import FakeNodeApi
 from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, free_addresses, in_thread
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, free_ports
@@ -44,11 +45,13 @@ def member(address: str, name: str = "", **tags: str) -> MemberView:
     return MemberView(str(Address.parse(address)), 0, 1, 0.0, 0.0, name=name, tags=tags)
 
 
-class FakeNode:
+class NodeWithMembers(FakeNodeApi):
     """A fake node that knows these members, of which it is the first."""
 
     def __init__(self, *members: MemberView) -> None:
+        super().__init__()
         self.known, self.version, self.looks = list(members), 1, 0
+        self.blocked = []
 
     def status(self) -> NodeStatus:
         return NodeStatus(self.known[0].entry, 1, len(self.known), {}, None, "verify", self.version)
@@ -56,9 +59,6 @@ class FakeNode:
     def members(self) -> list[MemberView]:
         self.looks += 1
         return self.known
-
-    def blacklist(self) -> list[MemberView]:
-        return []
 
 
 SMALL = (
@@ -71,7 +71,7 @@ SMALL = (
 
 
 def zone_of(*members: MemberView, domain: str = "gossip") -> DnsZone:
-    return DnsZone(domain, FakeNode(*(members or SMALL)), lambda: None)
+    return DnsZone(domain, NodeWithMembers(*(members or SMALL)), lambda: None)
 
 
 def ask(
@@ -188,7 +188,7 @@ def test_recursion_desired_is_echoed_and_recursion_is_never_offered(flag: int) -
 
 def test_joining_node_returns_servfail() -> None:
     problem: list[str | None] = ["it still joins"]
-    zone = DnsZone("gossip", FakeNode(*SMALL), lambda: problem[0])
+    zone = DnsZone("gossip", NodeWithMembers(*SMALL), lambda: problem[0])
     assert ask(zone, "nope.role.gossip").rcode() == ask(zone, "web.role.gossip").rcode() == Rcode.SERVFAIL
     assert ask(zone, "example.org").rcode() == Rcode.REFUSED
     problem[0] = None
@@ -200,7 +200,7 @@ def test_index_is_rebuilt_only_after_membership_changes(
 ) -> None:
     now = [100.0]
     monkeypatch.setattr(discovery, "monotonic", lambda: now[0])
-    node = FakeNode(*SMALL)
+    node = NodeWithMembers(*SMALL)
     zone = DnsZone("gossip", node, lambda: None)
     assert [len(ask(zone, "web.role.gossip").answer) for _ in range(9)] == [2] * 9
     assert node.looks == 1
@@ -233,7 +233,7 @@ def test_records_are_shuffled() -> None:
 
 def test_the_number_of_addresses_and_the_ttl_follow_the_settings() -> None:
     settings = DnsSettings()
-    zone = DnsZone("gossip", FakeNode(*SMALL), lambda: None, lambda: settings)
+    zone = DnsZone("gossip", NodeWithMembers(*SMALL), lambda: None, lambda: settings)
     assert [each.ttl for each in ask(zone, "web.role.gossip").answer] == [0, 0]
     settings = DnsSettings(max_addresses=1, ttl_s=7)
     zone.rebuild_index()

@@ -32,7 +32,7 @@ def look(*live: str, dead: Sequence[str] = (), incomplete: str | None = None) ->
     return {"is": "picture", "id": 1, "incomplete": incomplete, "picture": {"address": OWN, "rows": rows}}
 
 
-class ScriptedNode:
+class ScriptedConnection:
     """A fake control connection that returns a sequence of `look` replies and then ends."""
 
     address = OWN
@@ -85,7 +85,7 @@ class Bench:
 
     def show(self, *looks: Look) -> list[str]:
         """Return the file's content after each `look` reply."""
-        node: Any = ScriptedNode(looks, self.text)
+        node: Any = ScriptedConnection(looks, self.text)
         with pytest.raises(EndOfScript):
             self.follower.follow(node)
         return node.seen[1:]
@@ -148,7 +148,7 @@ def test_isolated_node_with_tombstones_is_trusted(bench: Bench) -> None:
 
 def test_a_burst_of_changes_is_one_write(bench: Bench) -> None:
     bench.args.wait_s = 0.001
-    node: Any = ScriptedNode([look(TWO)], bench.text, news=5)
+    node: Any = ScriptedConnection([look(TWO)], bench.text, news=5)
     assert bench.follower._fetch_when_quiet(node) == look(TWO)
     assert node._news == 0
 
@@ -221,7 +221,7 @@ def test_a_restart_runs_a_command_that_has_not_succeeded_yet(tmp_path, clock, ar
     for _ in range(2):
         bench = failing_bench(tmp_path, *args)
         with suppress(EndOfScript):
-            bench.follower.follow(ScriptedNode([look(TWO)], bench.text))
+            bench.follower.follow(ScriptedConnection([look(TWO)], bench.text))
         assert bench.count() == 2
     assert sorted(path.name for path in tmp_path.iterdir()) == ["fixed", "out", "runs", "t.j2"]
 
@@ -234,7 +234,7 @@ def test_without_a_place_for_the_marker_only_a_service_runs_the_command_at_start
     monkeypatch.setattr(os, "access", lambda path, mode: path != tmp_path)
     bench = Bench(tmp_path, *args)
     with suppress(EndOfScript):
-        bench.follower.follow(ScriptedNode([look(TWO), look(TWO)], bench.text))
+        bench.follower.follow(ScriptedConnection([look(TWO), look(TWO)], bench.text))
     assert bench.count() == runs
 
 
@@ -251,7 +251,7 @@ def test_the_former_address_of_a_moved_node_is_not_waited_for(bench):
     bench.show(look(TWO))
     moved = look(TWO)
     moved["picture"]["address"] = moved["picture"]["rows"][0]["address"] = THREE
-    node = ScriptedNode([moved], bench.text)
+    node = ScriptedConnection([moved], bench.text)
     node.address = THREE
     with pytest.raises(EndOfScript):
         bench.follower.follow(node)
@@ -271,7 +271,7 @@ def test_a_stop_waits_for_the_command(tmp_path: Path) -> None:
     bench.follower.stop()
     with pytest.raises(KeyboardInterrupt):  # the second Ctrl-C doesn't wait
         bench.follower.stop()
-    node: Any = ScriptedNode([look(TWO), look(TWO)], bench.text)
+    node: Any = ScriptedConnection([look(TWO), look(TWO)], bench.text)
     with pytest.raises(KeyboardInterrupt):
         bench.follower.follow(node)
     assert (bench.text(), bench.count()) == ("5001,5002", 1)
@@ -323,7 +323,7 @@ def test_a_mounted_file_is_written_in_place(tmp_path: Path) -> None:
 
 def test_a_file_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
     bench = Bench(tmp_path, "--output", str(tmp_path / "no" / "out"), "--once")
-    node: Any = ScriptedNode([look()], bench.text)
+    node: Any = ScriptedConnection([look()], bench.text)
     with pytest.raises(FollowError, match=r"no/out: cannot be written \(No such file or directory\)"):
         bench.follower.follow(node)
 
