@@ -27,8 +27,8 @@ from tests.support.log.collectors import (
     send_all,
     shipping_logs,
 )
-from tests.support.peers import until
-from tests.support.processes import HOST, free_ports, wait_until
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, free_ports
 
 EVENTS = {event["id"]: event for event in sample_events()}
 # Elasticsearch can't have a tag or check `app` beside `app.a` until somebody chooses another type for them.
@@ -191,7 +191,7 @@ def test_fluent_bit_writes_each_event_as_it_was(ship: ShippingLogFactory, tmp_pa
     collector = FluentBit(tmp_path)
     try:
         send_all(ship(tmp_path / "spool", collector.url), EVENTS.values())
-        until(lambda: collector.written() == len(EVENTS), "all written")
+        wait_until(lambda: collector.written() == len(EVENTS), "all written")
     finally:
         collector.stop()
     written = [json.loads(line) for line in collector.out.read_text("utf-8").splitlines()]

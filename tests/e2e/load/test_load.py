@@ -26,8 +26,9 @@ from gossip.core.wire.messages import BUCKETS, encode_pull
 from gossip.core.wire.record import sign_record
 from gossip.load.clients import CLIENT_KINDS, PULLING_CLIENTS
 from gossip.load.replies import EMPTY_DIGEST_PULL, ReplyChecker, next_pull_request
-from tests.support import fork_server, peers
+from tests.support import launch, peers
 from tests.support.core.harness import ED, secret_of
+from tests.support.polling import wait_until
 from tests.support.processes import (
     DEADLINE_S,
     GOSSIPD,
@@ -39,7 +40,6 @@ from tests.support.processes import (
     environment,
     free_ports,
     starting,
-    wait_until,
 )
 
 pytestmark = pytest.mark.slow
@@ -55,7 +55,7 @@ def start_load(*args: str, limit: int | None = None) -> subprocess.Popen[str]:
     prefix = [] if limit is None else ["sh", "-c", f'ulimit -n {limit}; exec "$@"', "sh"]
     processes = () if "--processes" in args else ("--processes", "1")
     command = [*prefix, *LOAD, *processes, *args]
-    return fork_server.start(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    return launch.start(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
 # A program that starts a benchmark cluster and freezes one of its nodes.
@@ -363,7 +363,7 @@ def test_the_target_may_be_the_name_of_a_local_node(spawn, tmp_path) -> None:
     node.wait_event("control_opened")
     command = [*LOAD, "--clients", "1", "--pulls", "4", "--json"]
     found, missing = (
-        fork_server.run([*command, name], env=environment(tmp_path)) for name in ("loaded-1", "loaded-2")
+        launch.run([*command, name], env=environment(tmp_path)) for name in ("loaded-1", "loaded-2")
     )
     assert json.loads(found.stdout)["target"] == node.address
     assert missing.returncode == 2 and "running: loaded-1" in missing.stderr

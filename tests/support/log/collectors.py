@@ -20,7 +20,7 @@ from gossip.core.settings import LogSettings, Settings
 from gossip.log.catalogue import CATALOGUE
 from gossip.log.logger import EventLog
 from gossip.log.router import LogRouter, open_log_router
-from tests.support.peers import until
+from tests.support.polling import wait_until
 from tests.support.processes import ROOT, free_ports
 
 RSYSLOGD = shutil.which("rsyslogd") or shutil.which("rsyslogd", path="/usr/sbin:/sbin")
@@ -140,7 +140,7 @@ class Rsyslogd:
     def wait_for_more(self, more: int) -> None:
         """Wait until it has written so many bytes more."""
         before = self.size()
-        until(lambda: self.size() >= before + more, f"{more} bytes more than {before}")
+        wait_until(lambda: self.size() >= before + more, f"{more} bytes more than {before}")
 
     def lines(self) -> list[bytes]:
         return self.out.read_bytes().splitlines()
@@ -203,5 +203,5 @@ def send_all(one: ShippingLog, events: Collection[Mapping[str, Any]]) -> None:
     """Ship these events as they are, and wait until the collector has them."""
     for line in as_lines(events):
         one.router.write(line)
-    until(lambda: one.router.shipper_views()[0].sent == len(events), "all sent")
+    wait_until(lambda: one.router.shipper_views()[0].sent == len(events), "all sent")
     assert one.reports_named("event_refused") == []

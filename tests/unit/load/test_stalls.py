@@ -13,7 +13,7 @@ from gossip.load import stalls
 from gossip.load.clients import LoadContext
 from gossip.load.stalls import StallMonitor
 from gossip.load.usage import ProcessUsage
-from tests.support.peers import until
+from tests.support.polling import wait_until
 
 block = get_original("time", "sleep")  # stops the whole event loop
 
@@ -38,7 +38,7 @@ def monitor(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., LoadConte
 
 def test_a_node_that_answers_nobody_has_stalled(monitor):
     tally = monitor(Event().wait).tally
-    until(lambda: tally.longest_stall_s, "the stall")
+    wait_until(lambda: tally.longest_stall_s, "the stall")
     assert tally.stall_activity == "asleep"
     assert tally.connections.total() == 1
 
@@ -46,14 +46,14 @@ def test_a_node_that_answers_nobody_has_stalled(monitor):
 def test_a_node_that_answers_a_new_connection_has_not_stalled(monitor):
     canaries = []
     tally = monitor(lambda: canaries.append(1)).tally
-    until(lambda: len(canaries) == 3, "three canaries")
+    wait_until(lambda: len(canaries) == 3, "three canaries")
     assert tally.longest_stall_s == 0
 
 
 def test_a_stopped_worker_does_not_blame_the_node(monitor):
     tally = monitor(Event().wait).tally
     block(0.6)
-    until(lambda: tally.longest_pause_s > 0.5, "the pause")
+    wait_until(lambda: tally.longest_pause_s > 0.5, "the pause")
     assert tally.longest_stall_s == 0
 
 
@@ -61,5 +61,5 @@ def test_a_long_queue_of_clients_does_not_blame_the_node(monitor):
     """Timers stay punctual meanwhile, because gevent polls for events between the clients."""
     tally = monitor(Event().wait).tally
     gevent.joinall([gevent.spawn(block, 0.0002) for _ in range(4000)])
-    until(lambda: tally.longest_pause_s > 0.5 or tally.longest_stall_s, "the verdict")
+    wait_until(lambda: tally.longest_pause_s > 0.5 or tally.longest_stall_s, "the verdict")
     assert tally.longest_stall_s == 0

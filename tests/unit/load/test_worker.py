@@ -16,7 +16,7 @@ from gossip.load.clients import PULLING_CLIENTS, LoadContext
 from gossip.load.options import parse_options
 from gossip.load.tally import BadReply, Tally
 from gossip.load.worker import PullSchedule, Worker, WorkerJob, interleave_kinds, is_hanging
-from tests.support.peers import until
+from tests.support.polling import wait_until
 
 block = get_original("time", "sleep")  # stops the whole event loop
 
@@ -69,7 +69,7 @@ def test_the_counts_add_up_during_a_run_and_after_an_interrupt(monkeypatch):
         running = Worker(WorkerJob(options, options.target, (0, 1), None))
         tally = running.load.tally
         run = gevent.spawn(running.run, PullSchedule(monotonic(), pulls=100, duration_s=None, rate=None))
-        until(lambda: tally.unfinished == 3 or run.ready(), "three hanging pulls")
+        wait_until(lambda: tally.unfinished == 3 or run.ready(), "three hanging pulls")
         parent.close()
         run.get()
     assert (tally.connections.total(), tally.pulls, tally.errors.total(), tally.unfinished) == (30, 24, 3, 3)
