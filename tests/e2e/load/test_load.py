@@ -130,7 +130,7 @@ def run_load(*args: str) -> tuple[int, dict[str, Any]]:
     return status, report
 
 
-class FakeNode:
+class TableServer:
     """A server in a thread that sends `answer(n)` to its nth client, one client at a time."""
 
     def __init__(self, answer: Callable[[int], bytes]) -> None:
@@ -237,7 +237,7 @@ def test_the_next_pull_carries_the_digests_of_the_last_reply() -> None:
 
 
 def test_occasional_truncation_is_detected() -> None:
-    with closing(FakeNode(lambda nth: TABLE[:40] if nth % 10 == 0 else TABLE)) as node:
+    with closing(TableServer(lambda nth: TABLE[:40] if nth % 10 == 0 else TABLE)) as node:
         status, report = run_load(node.address, "--clients", "20", "--pulls", "200", "--processes", "2")
     assert (status, report["pulls"], report["failed"]) == (1, 180, 20)
     assert report["errors"] == {"honest": {"truncated": 20}}
@@ -275,7 +275,7 @@ def test_a_changing_table_is_valid() -> None:
     def answer(nth: int) -> bytes:
         return b"#cluster prod\n127.0.0.1:5001,%d,3\n" % (10**9 + nth // 3) + TABLE
 
-    with closing(FakeNode(answer)) as node:
+    with closing(TableServer(answer)) as node:
         status, report = run_load(node.address, "--clients", "10", "--pulls", "200")
     assert (status, report["pulls"], report["errors"]) == (0, 200, {})
 
@@ -295,7 +295,7 @@ def test_an_open_loop_does_not_hide_a_stall() -> None:
             time.sleep(0.3)  # the stall: 60 pulls come due meanwhile, and there are 4 clients
         return TABLE
 
-    with closing(FakeNode(answer)) as node:
+    with closing(TableServer(answer)) as node:
         status, report = run_load(node.address, "--clients", "4", "--pulls", "200", "--rate", "200")
     assert (status, report["pulls"]) == (0, 200)
     assert report["latency_ms"]["max"] >= 300
@@ -310,7 +310,7 @@ def test_a_pause_of_the_node_is_named_and_visible_in_its_second() -> None:
             time.sleep(3.0)
         return TABLE
 
-    with closing(FakeNode(answer)) as node:
+    with closing(TableServer(answer)) as node:
         status, report = run_load(node.address, "--rate", "50", "--pulls", "200", "--processes", "2")
     seconds = report["per_second"]
     assert (status, sum(each["pulls"] for each in seconds)) == (0, 200)
@@ -347,7 +347,7 @@ def test_every_pull_that_was_due_has_one_outcome() -> None:
 
 
 def test_a_terminated_test_meets_no_limit() -> None:
-    with closing(FakeNode(lambda nth: TABLE)) as node:
+    with closing(TableServer(lambda nth: TABLE)) as node:
         load = start_load(node.address, "--clients", "1", "--duration-s", "600", "--expect", "failed<9")
         try:
             wait_until(lambda: node.callers > 10 or load.poll() is not None, "callers")
@@ -370,7 +370,7 @@ def test_the_target_may_be_the_name_of_a_local_node(spawn, tmp_path) -> None:
 
 
 def test_an_interrupt_prints_the_partial_summary() -> None:
-    with closing(FakeNode(lambda nth: TABLE)) as node:
+    with closing(TableServer(lambda nth: TABLE)) as node:
         load = start_load(node.address, "--clients", "5", "--duration-s", "600", "--json")
         try:
             wait_until(lambda: node.callers > 100 or load.poll() is not None, "callers")
@@ -426,7 +426,7 @@ def test_the_warm_up_is_not_counted() -> None:
         return TABLE
 
     args = ("--clients", "2", "--pulls", "20", "--rate", "200", "--warmup-s", "1.2", "--processes", "2")
-    with closing(FakeNode(answer)) as node:
+    with closing(TableServer(answer)) as node:
         status, report = run_load(node.address, *args)
         assert node.callers > 21  # the preflight pull and 20 are not all
     assert (status, report["pulls"], report["generator"]["processes"]) == (0, 20, 2)

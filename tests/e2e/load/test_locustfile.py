@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.load.test_load import TABLE, FakeNode
+from tests.e2e.load.test_load import TABLE, TableServer
 from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, ROOT
 
@@ -54,7 +54,7 @@ def measure(
 
 
 def test_a_failed_pull_has_a_reason_and_no_latency(tmp_path: Path) -> None:
-    with closing(FakeNode(lambda nth: TABLE[:40] if nth % 10 == 0 else TABLE)) as node:
+    with closing(TableServer(lambda nth: TABLE[:40] if nth % 10 == 0 else TABLE)) as node:
         args = ("--users", "5", "--csv", str(tmp_path / "run"))
         status, (results,) = measure(tmp_path, node.address, lambda: node.callers, *args)
     assert status == 1
