@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from gossip.api import NodeApi
 from gossip.commands import as_text
 from gossip.commands.completion import ArgumentCompleter
-from gossip.commands.tokens import Token, begins_comment, scan_tokens, unquote_word
-from gossip.config.arguments import suggest_option
+from gossip.commands.tokens import Token, begins_comment, find_unsupported_syntax, scan_tokens, unquote_word
+from gossip.config.arguments import looks_like_option, suggest_option
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import try_parse_address
 from gossip.util.program import program_command
@@ -274,6 +274,10 @@ def parse_line(line: str, *, is_unfinished: bool = False) -> ParsedLine:
         if token.is_operator and (role := _classify_operator(spec, typed, token)) != "literal":
             target = line[token.end : end].lstrip()
             problem = _describe_bad_redirection(spec, token.text, target, is_refused=role == "refused")
+            if not problem and token.text != "|":
+                problem = find_unsupported_syntax(
+                    typed[-1].text if token.is_attached else "", token.text, target
+                )
             redirection = ParsedLine(line[: token.start], operator=token.text, target=target, problem=problem)
             break
         if token.is_attached:
@@ -427,6 +431,8 @@ def _parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], di
         if not word.startswith("--") or (spec.arity == NONE and not spec.options):
             if suggestion := suggest_option(word, {*spec.options_by_name}):
                 raise UsageError(f"{as_text.escape_input(word)}: did you mean {suggestion}?")
+            if _is_meant_as_option(spec, args, word, rest[-1] if rest else ""):
+                raise _unknown_option_error(spec, word)
             args.append(word)
             continue
         if word == "--":
@@ -434,10 +440,7 @@ def _parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], di
             break
         name, equals, value = word[2:].partition("=")
         if name not in spec.options_by_name:
-            close = difflib.get_close_matches(name.lower()[:40], spec.options_by_name, 1)
-            available = ", ".join(f"--{other}" for other in spec.options_by_name)
-            hint = f"did you mean --{close[0]}?" if close else f"available options: {available or 'none'}"
-            raise UsageError(f"{spec.name} has no option {as_text.escape_input('--' + name)}; {hint}")
+            raise _unknown_option_error(spec, word)
         option = spec.options_by_name[name]
         if option.name in given and not option.repeatable:
             raise UsageError(f"--{option.name} is given twice")
@@ -449,6 +452,29 @@ def _parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], di
         given[option.name] = (*given.get(option.name, ()), chosen) if option.repeatable else chosen
     _check_argument_count(spec, args)
     return args, given
+
+
+def _is_meant_as_option(spec: Command, before: Sequence[str], word: str, following: str) -> bool:
+    """Return whether a word with a single dash, after the arguments `before`, is an attempt at an option.
+
+    Once a command's text can have begun, such a word belongs to it, as in `ask df -h`. The exception is
+    `-c FILE.toml`, unless it is for an `exec:` program: its user means another node than this one.
+    """
+    if spec.text_after is not None and before:
+        names_file = word.startswith("-c") and (following if word == "-c" else word).endswith(".toml")
+        return names_file and not any("exec:" in each for each in before)
+    return spec.arity != NONE and looks_like_option(word)
+
+
+def _unknown_option_error(spec: Command, word: str) -> UsageError:
+    """Return the error for an option that the command lacks, with a similar option or else all of them."""
+    option = word.partition("=")[0]
+    close = difflib.get_close_matches(option.lstrip("-").lower()[:40], spec.options_by_name, 1)
+    available = ", ".join(f"--{other}" for other in spec.options_by_name)
+    hint = f"did you mean --{close[0]}?" if close else f"available options: {available or 'none'}"
+    if spec.text_after is not None or (spec.arity != NONE and not word.startswith("--")):
+        hint += f"{' If' if close else '; if'} it is not an option, put -- before it"
+    return UsageError(f"{spec.name} has no option {as_text.escape_input(option)}; {hint}")
 
 
 def _check_option_value(option: CommandOption, value: str) -> str:

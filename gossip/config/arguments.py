@@ -8,6 +8,7 @@ import re
 import shlex
 import sys
 from collections.abc import Callable, Collection, Container, Iterable, Sequence
+from itertools import takewhile
 from typing import Any, NoReturn
 
 from gossip.core.redaction import redact_secrets
@@ -26,6 +27,12 @@ _OPTION_SYNONYMS = {  # similar programs' names for our options
     **dict.fromkeys(("encrypt", "password"), "--secret"),
 }
 _DASHES = "-\u2010\u2011\u2012\u2013\u2014\u2015\u2212"
+_OPTION = re.compile(rf"[{_DASHES}]+[A-Za-z][\w.-]*(?:=.*)?", re.DOTALL)
+
+
+def looks_like_option(word: str) -> bool:
+    """Return whether `word` has the form `-x` or `-name=value`, with any dashes. `-5` and `-a b` do not."""
+    return _OPTION.fullmatch(word) is not None
 
 
 def suggest_option(word: str, names: Container[str]) -> str:
@@ -107,7 +114,7 @@ def _format_set_option(key: str, value: str) -> str:
 def print_warnings(warnings: Iterable[str]) -> None:
     """Print warnings about arguments or settings to standard error."""
     for warning in warnings:
-        terminal.print_error(f"warning: {warning}", "warning")
+        terminal.print_error(f"warning: {printable(warning)}", "warning")
 
 
 class _StoreLast(argparse.Action):
@@ -184,7 +191,7 @@ class CommandLineParser(argparse.ArgumentParser):
         """Parse as argparse does, but first reject known options that are written with the wrong dashes."""
         words = sys.argv[1:] if args is None else list(args)
         names = {option.removeprefix("--") for option in self.option_strings}
-        for word in words:
+        for word in takewhile(lambda word: word != "--", words):
             if suggestion := suggest_option(word, names):
                 self.error(f"{word}: did you mean {suggestion}?")
         return super().parse_known_args(words, namespace)

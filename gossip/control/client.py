@@ -18,6 +18,7 @@ from contextlib import suppress
 from itertools import count
 from typing import Any
 
+from gossip.control.credentials import can_identify_peers, peer_uid
 from gossip.control.sockets import LINE_MAX_BYTES, SocketError, claim_reserved_slot, locate_node
 from gossip.core.text import printable
 
@@ -143,6 +144,12 @@ class ControlClient:
         self.directory = str(self.hello.get("folder", ""))
         self.target = target or self.address
         self.disconnected_error = SocketError(f"lost the connection to {self.address}")
+
+    def is_same_user(self) -> bool:
+        """Return whether the node runs as this process's user."""
+        if can_identify_peers():
+            return peer_uid(self._sock) == os.geteuid()
+        return os.geteuid() != 0  # the socket is then open only to its owner and to root
 
     @staticmethod
     def make_event() -> Any:

@@ -6,6 +6,8 @@ The exit statuses are those of `gossip.control.call`.
 from __future__ import annotations
 
 import argparse
+import json
+import os
 import shlex
 import signal
 import sys
@@ -13,7 +15,7 @@ from collections.abc import Sequence
 
 from gossip.config.arguments import CommandLineParser
 from gossip.control.call import EXIT_OK, NODE_ARGUMENT_HELP, report_socket_error
-from gossip.control.client import open_client
+from gossip.control.client import ControlClient, open_client
 from gossip.control.progress import progress_note
 from gossip.control.sockets import SocketError
 from gossip.util.program import program_command
@@ -24,7 +26,8 @@ _ATTACH_EPILOG = "quit and Ctrl-D leave the node running; stop shuts it down."
 def run_attach(argv: Sequence[str], history_file: str, keys: str = "emacs") -> int:
     """Open a shell on a running node in this terminal, and return the exit status.
 
-    `history_file` is "" for no persistent history, and `keys` is the setting `shell.keys`.
+    `history_file` is "" for no persistent history, and `keys` is the setting `shell.keys`. The node's own
+    [shell] settings override both.
     """
     parser = CommandLineParser(
         prog="gossipd.py attach", description="Open a shell on a running node.", epilog=_ATTACH_EPILOG
@@ -49,7 +52,22 @@ def run_watch(argv: Sequence[str], keys: str = "emacs") -> int:
     )
     parser.add_argument("--socket", metavar="NODE", help=NODE_ARGUMENT_HELP)
     args = parser.parse_args(argv)
-    return _open_shell(args.socket, "", keys, shlex.join(["watch", *args.wanted]))
+    return _open_shell(args.socket, "", keys, shlex.join(["watch", "--", *args.wanted]))
+
+
+def _adopt_shell_settings(client: ControlClient, history_file: str, keys: str) -> tuple[str, str]:
+    """Return the history file and the key bindings: the node's if it sets them, or else those given.
+
+    The shell rewrites the history file, so another user's node must not choose it. Raises SocketError.
+    """
+    outcome = client.request(do="run", line="set shell --changed --json")
+    rows = json.loads(outcome["lines"][0]) if outcome["ok"] else []
+    chosen = {row["setting"]: row["value"] for row in rows}
+    if not client.hello.get("keeps_history", True):
+        history_file = ""
+    elif "shell.history" in chosen and client.is_same_user():
+        history_file = os.path.join(client.directory, os.path.expanduser(chosen["shell.history"]))
+    return history_file, chosen.get("shell.keys", keys)
 
 
 def _open_shell(target: str | None, history_file: str, keys: str, only: str = "") -> int:
@@ -62,12 +80,12 @@ def _open_shell(target: str | None, history_file: str, keys: str, only: str = ""
     try:
         with progress_note(lambda: f"waiting for {target or 'the node'} to respond"):
             client = open_client(target)
+            history_file, keys = _adopt_shell_settings(client, history_file, keys)
     except SocketError as error:
         return report_socket_error(error)
     shell = RemoteShell(client)
     try:
-        history_file = history_file if client.hello.get("keeps_history", True) else ""
-        prompt = Prompt(shell, history_file=history_file, keys=keys)
+        prompt = Prompt(shell, history_file="" if only else history_file, keys=keys)
         sigterm_handler = gevent.signal_handler(signal.SIGTERM, prompt.close)
         try:
             shell.follow(prompt.notify)

@@ -439,7 +439,7 @@ class Prompt:
         waiting = f"waiting for {as_text.escape_input(parsed.target)}; press Ctrl-C to stop waiting"
         hint = None if self._is_piping else gevent.spawn_later(_PROGRESS_DELAY_S, self.notify, waiting)
         try:
-            problem = redirection.redirect_output(lines, parsed)
+            problem = redirection.redirect_output(lines, parsed, hosts_node=self._shell.is_local)
         finally:
             self._is_piping = False
             if hint is not None:

@@ -11,7 +11,7 @@ import stat
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 from functools import partial
 
 import gevent
@@ -24,30 +24,29 @@ from gossip.commands.registry import ParsedLine
 from gossip.core.text import describe_error, printable
 from gossip.log.destinations import VerbatimDestination
 from gossip.shell.blocking_io import call_in_thread
+from gossip.shell.foreground_job import start_foreground_job
 
 _FIFO_RETRY_S = 0.1
 _LISTING_TIMEOUT_S = 1.0  # Tab must feel immediate, even on a hung file system
-_NEEDS_QUOTES = re.compile(r"""[\s"'\\]|^[#>]""")
+_NEEDS_QUOTES = re.compile(r"""[\s"'\\$`|&;<>*?]|^[#(!]""")
 
 
-def redirect_output(lines: Sequence[str], redirection: ParsedLine) -> str:
+def redirect_output(lines: Sequence[str], redirection: ParsedLine, *, hosts_node: bool = False) -> str:
     """Pipe lines to a shell command or write them to a file. Return an error message, or "" on success.
 
     Blocks this greenlet, but no other, until the command exits or the file is written. KeyboardInterrupt
-    ends the wait. Status 1 is not an error, because `grep` uses it for no match.
+    ends the wait. Status 1 is not an error, because `grep` uses it for no match. If this process
+    `hosts_node`, the command runs as a job of its own. `redirection` must have no `problem`.
     """
     data = "".join(f"{line}\n" for line in lines).encode(errors="replace")
     if redirection.operator == "|":
         try:
             with cooked_mode(sys.stdin.fileno()):
-                status = _pipe_to_command(data, redirection.target)
+                status = _pipe_to_command(data, redirection.target, is_own_job=hosts_node)
         except (OSError, ValueError) as error:  # ValueError: a NUL in the command
             return f"{printable(redirection.target)}: can't be started ({describe_error(error)})"
-        return f"{redirection.target} exited with status {status}" if status > 1 else ""
-    try:
-        (path,) = shlex.split(redirection.target)
-    except ValueError:
-        return f"expected one file after {redirection.operator}, got {redirection.target}"
+        return f"{printable(redirection.target)} exited with status {status}" if status > 1 else ""
+    (path,) = shlex.split(redirection.target)
     mode = os.O_APPEND if redirection.operator == ">>" else os.O_TRUNC
     abandoned = Flag()
     try:
@@ -60,20 +59,21 @@ def redirect_output(lines: Sequence[str], redirection: ParsedLine) -> str:
     return ""
 
 
-def _pipe_to_command(data: bytes, command: str) -> int:
+def _pipe_to_command(data: bytes, command: str, *, is_own_job: bool) -> int:
     """Run a shell command with `data` as its input, and return its status. An interrupt kills the command."""
     # Unbuffered, because closing a buffered pipe would wait for a command that has stopped reading.
-    process = subprocess.Popen(["sh", "-c", command], stdin=subprocess.PIPE, bufsize=0)
-    assert process.stdin is not None
-    try:
-        with process.stdin as pipe, suppress(BrokenPipeError):
-            make_nonblocking(pipe.fileno())
-            while data:
-                data = data[nb_write(pipe.fileno(), data) :]
-        return process.wait()
-    except KeyboardInterrupt:
-        process.kill()
-        raise
+    start = partial(subprocess.Popen, ["sh", "-c", command], stdin=subprocess.PIPE, bufsize=0)
+    with start_foreground_job(start) if is_own_job else nullcontext(start()) as process:
+        assert process.stdin is not None
+        try:
+            with process.stdin as pipe, suppress(BrokenPipeError):
+                make_nonblocking(pipe.fileno())
+                while data:
+                    data = data[nb_write(pipe.fileno(), data) :]
+            return process.wait()
+        except KeyboardInterrupt:
+            process.kill()
+            raise
 
 
 def _write_file(path: str, mode: int, data: bytes, is_abandoned: Callable[[], bool]) -> bool:

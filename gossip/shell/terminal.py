@@ -60,8 +60,8 @@ def is_echoing() -> bool:
 def no_echo(*, may_suspend: bool) -> Iterator[None]:
     """Turn off echo for the block, because the next prompt displays keys that were typed ahead.
 
-    A dumb terminal keeps its echo. Unless `may_suspend` is set, Ctrl-Z is disabled too. Does nothing if
-    standard input is not a terminal.
+    A dumb terminal keeps its echo. Unless `may_suspend` is set, the keys that suspend or quit a process
+    are disabled too. Does nothing if standard input is not a terminal.
     """
     try:
         before = termios.tcgetattr(sys.stdin)
@@ -72,7 +72,8 @@ def no_echo(*, may_suspend: bool) -> Iterator[None]:
     if not is_dumb_terminal():
         modes[_LOCAL_MODES] &= ~(termios.ECHO | termios.ICANON)
     if not may_suspend:
-        modes[_CONTROL_KEYS][termios.VSUSP] = os.fpathconf(sys.stdin.fileno(), "PC_VDISABLE")
+        for key in (termios.VSUSP, termios.VQUIT):
+            modes[_CONTROL_KEYS][key] = os.fpathconf(sys.stdin.fileno(), "PC_VDISABLE")
 
     def on_continue(*_: object) -> None:
         """Set the modes again after `fg`, which leaves those of the login shell."""

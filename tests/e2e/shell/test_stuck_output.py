@@ -138,3 +138,17 @@ def test_a_demo_runs_and_stops_on_a_terminal_that_is_stopped_from_the_start(tmp_
         assert log.read_text().count('"node_stopped"') == 2
     finally:
         screen.close()
+
+
+@pytest.mark.parametrize("name", ["STOP", "TSTP", "QUIT"])
+def test_a_program_that_signals_its_job_does_not_reach_the_node(pair: Pair, name: str) -> None:
+    """Editors read Ctrl-Z themselves, and then signal their process group."""
+    pair.screen.type(
+        f"members | ulimit -c 0; trap : QUIT; kill -{name} 0; read a </dev/tty; echo got ${{#a}}\r"
+    )
+    pair.screen.wait(lambda: not pair.screen.is_child_in_foreground())
+    pair.screen.type("\x1a\x1ckey\r")  # Ctrl-Z and Ctrl-\ send no signal
+    pair.screen.wait_line("got 5")
+    pair.screen.wait(lambda: pair.screen.prompt() == "")
+    pair.check_gossip()
+    pair.check_graceful_stop()

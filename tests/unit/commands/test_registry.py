@@ -149,7 +149,10 @@ def test_command_output(fake_node: FakeNodeApi, line: str, lines: tuple[str, ...
         ("join", "expected join ADDRESS, got nothing after join"),
         ("join 1.2.3.4:5 6", "expected join ADDRESS, got 1.2.3.4:5 6 after join"),
         ("! x", "! takes no arguments, got x"),
-        ("drain --json", "drain has no option --json; available options: none"),
+        (
+            "drain --json",
+            "drain has no option --json; available options: none; if it is not an option, put -- before it",
+        ),
         ("retire --force web-1", "retire has no option --force; available options: --tag"),
         (
             "members | grep web",

@@ -18,9 +18,10 @@ REDIRECTABLE = [
 @pytest.mark.parametrize("gap", ["", " "])
 @pytest.mark.parametrize("operator", ["|", ">", ">>"])
 def test_a_redirection_is_never_an_argument(command, gap, operator):
-    line = f"{command}{gap}{operator}{gap}sort '#' > a # a comment"
+    target = "sort '#' > a" if operator == "|" else "'# > a'"
+    line = f"{command}{gap}{operator}{gap}{target} # a comment"
     parsed = parse_line(line)
-    assert (parsed.command, parsed.operator, parsed.target) == (command + gap, operator, "sort '#' > a")
+    assert (parsed.command, parsed.operator, parsed.target) == (command + gap, operator, target)
     assert (parsed.words, parsed.problem) == (parse_line(command).words, "")
     node = FakeNodeApi()
     assert "works only in a terminal" in run_command(node, line).lines[0]
