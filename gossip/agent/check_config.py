@@ -1,49 +1,51 @@
-"""`--check-config`: validate everything that a start would read or need, without starting or writing.
+"""Check loaded settings against this host, for `--check-config`, for a start and for `doctor`.
 
-Conditions that may change before the start are not checked: free ports, locks and name resolution.
-`gossipd doctor` covers ports and names. This module also finds the security problems that a node warns about
-at startup: world-readable keys, and a cluster that anybody can join.
+`requirements.py` finds the faults. `--check-config` fails on each of them. A start refuses those that the
+node cannot run with, and warns about the others. This module also finds the security problems that a node
+warns about at startup: world-readable keys, and a cluster that anybody can join.
 """
 
 from __future__ import annotations
 
 import os
 import shlex
-import shutil
 import stat
-from collections.abc import Callable, Iterator
-from contextlib import nullcontext, suppress
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
 
+from msgspec.structs import replace
+
+from gossip.agent.requirements import (
+    create_own_directories,
+    find_contradictions,
+    find_runtime_faults,
+    find_start_faults,
+)
 from gossip.agent.tls_setup import AddressNotCoveredError, find_binding_conflict, load_tls
-from gossip.config.checks import parse_check
 from gossip.config.files import ConfigPaths, as_path_list, list_config_files
-from gossip.config.hooks import parse_hook
 from gossip.config.loader import (
     DEFAULT_FILE,
     SETTINGS,
     ConfigError,
     LoadedConfig,
     Origin,
+    PartialConfigError,
     advertised_address,
     flatten_tables,
     get_setting_value,
     validate_setting,
 )
-from gossip.config.receivers import parse_receiver
 from gossip.config.setting_types import CHECKS_PREFIX
-from gossip.config.sinks import needs_spool, parse_sink
+from gossip.config.sinks import parse_sink
 from gossip.config.variables import has_reference
 from gossip.core.events import Event
 from gossip.core.redaction import format_setting, redact_setting
-from gossip.core.settings import Settings, diff_settings, resolve_checks
-from gossip.core.text import describe_error
-from gossip.log.catalogue import check_event_names
+from gossip.core.settings import Settings, as_check_table, diff_settings
+from gossip.core.wire.address import DEFAULT_PORT, Address
 from gossip.log.daemon_events import KeyExposed
 from gossip.net.tls.events import TlsCrlExpired
-from gossip.util.formatting import format_value
 from gossip.util.paths import expand_path
 from gossip.util.program import adapt_references
 from gossip.util.text_file import UnreadableError
@@ -112,6 +114,8 @@ def _holds_secret(key: str, value: object) -> bool:
 SECURE_CLUSTER_HINT = (
     "run `gossipd.py secret > cluster.secret` and start every node with --secret cluster.secret"
 )
+_CERTIFICATE_SETTINGS = ("tls.", "tags.", "node.name", "node.advertise")  # a certificate must match these
+_ANY_ADDRESS = Address("127.0.0.1", DEFAULT_PORT)
 _DISCOVERY_SETTINGS = ("http.listen", "dns.listen", "hooks.run")
 
 
@@ -121,24 +125,14 @@ def check_settings(
     """Check that the files, directories and programs in `settings` are usable; return the report's lines.
 
     The report lists non-default settings, with their origins in `loaded`, and security warnings. `file` names
-    the settings files, whose permissions are checked. Raises ConfigError if the start, a hook, a health check
-    or an alert program would fail.
+    the settings files, whose permissions are checked. Raises ConfigError, with all faults, if the start, a
+    hook, a health check, a sink or an alert program would fail.
     """
-    check_event_names(settings.log.leave_out, ConfigError)
     own = advertised_address(settings)
     tls_events: list[Event] = []
     is_waiting = loaded is not None and not loaded.has_address
-    with suppress(AddressNotCoveredError) if is_waiting else nullcontext():  # `own` may be a placeholder
-        load_tls(settings.tls, own, tls_events.append, check_binding=partial(find_binding_conflict, settings))
-    for requirement in _requirements(settings):
-        try:
-            problem = requirement.find_problem(requirement.target)
-        except (OSError, ValueError) as error:  # an inaccessible directory, or a NUL in the path
-            problem = f"cannot be used ({describe_error(error)})"
-        except RuntimeError as error:  # ~user doesn't exist
-            problem = str(error)
-        if problem:
-            raise ConfigError(f"{requirement.setting} = {format_value(requirement.value)}: {problem}")
+    if faults := _list_faults(settings, ["node.listen"] if is_waiting else [], tls_events.append):
+        raise ConfigError(*faults)
     headline = "OK: a node that has no address yet" if is_waiting else f"OK: a node known as {own}"
     report = [headline, *_describe_values(settings, loaded)]
     report += [
@@ -149,6 +143,58 @@ def check_settings(
     if is_open_to_all(settings):
         report.append(f"warning: {describe_open_cluster(settings)}; {adapt_references(SECURE_CLUSTER_HINT)}")
     return [*report, *(f"warning: {describe_exposed_key(key)}" for key in find_exposed_keys(settings, file))]
+
+
+def prepare_start(settings: Settings) -> list[str]:
+    """Check the settings as `check_settings` does, create the node's directories, and return warnings.
+
+    If the node cannot start, the error lists all faults: ConfigError if it could on no host, or else
+    StartFaultsError.
+    """
+    if any(find_contradictions(settings)):
+        raise ConfigError(*_list_faults(settings))
+    if any(find_start_faults(settings)):
+        raise StartFaultsError(*_list_faults(settings))
+    with suppress(OSError):  # whatever needs the directory reports that
+        create_own_directories(settings)
+    return [*find_runtime_faults(settings)]
+
+
+class StartFaultsError(ConfigError):
+    """A path on this host prevents the start. A later start may succeed, as after a mount."""
+
+    exit_status = 1
+
+
+def add_host_faults(error: PartialConfigError) -> ConfigError:
+    """Return an error with the problems of `error`, and the faults of the settings that are valid."""
+    checks = error.settings.checks
+    runnable = {name: check for name, check in checks.items() if "run" in as_check_table(check)}
+    # The address was chosen without the seeds, so it may not be the one that a certificate must cover.
+    faults = _list_faults(replace(error.settings, checks=runnable), error.invalid_keys, has_own_ip=False)
+    return ConfigError(*error.problems, *faults)
+
+
+def _list_faults(
+    settings: Settings,
+    unknown_keys: Collection[str] = (),
+    on_tls_event: Callable[[Event], None] = lambda event: None,
+    *,
+    has_own_ip: bool = True,
+) -> list[str]:
+    """Return a line for each fault. Skip the checks that depend on the placeholders in `unknown_keys`."""
+    faults = [*find_contradictions(settings, unknown_keys)]
+    if not any(key.startswith(_CERTIFICATE_SETTINGS) for key in unknown_keys):
+        has_own_ip = has_own_ip and "node.listen" not in unknown_keys
+        address = advertised_address(settings) if has_own_ip else _ANY_ADDRESS
+        try:
+            load_tls(
+                settings.tls, address, on_tls_event, check_binding=partial(find_binding_conflict, settings)
+            )
+        except ConfigError as error:
+            if has_own_ip or not isinstance(error, AddressNotCoveredError):
+                faults += error.problems
+    return [*faults, *find_start_faults(settings), *find_runtime_faults(settings)]
 
 
 def _describe_values(settings: Settings, loaded: LoadedConfig | None) -> Iterator[str]:
@@ -193,100 +239,3 @@ def describe_open_cluster(settings: Settings) -> str:
     if discovery := enabled_discovery_settings(settings):
         warning += f", and be published to other programs through {' and '.join(discovery)}"
     return warning
-
-
-class _Requirement(NamedTuple):
-    """A path or program (`target`) that a setting needs. `setting` and `value` are for the error message."""
-
-    setting: str
-    value: str
-    find_problem: Callable[[str], str]  # returns why the target cannot be used, or ""
-    target: str
-
-
-def _requirements(settings: Settings) -> Iterator[_Requirement]:
-    """Yield each file, directory, program and socket that the settings need."""
-    if (file := settings.log.file) not in ("", "-"):
-        yield _Requirement("log.file", file, _file_problem, file)
-    for sink in map(parse_sink, settings.log.sinks):
-        if sink.kind == "file":
-            yield _Requirement("log.sinks", sink.target, _file_problem, sink.target)
-        for option in ("ca", "cert", "key", "authorization"):
-            if file := sink.option(option):
-                yield _Requirement(f"log.sinks, option {option}", file, _key_problem, file)
-    if directory := settings.node.data_dir:
-        yield _Requirement("node.data_dir", directory, _directory_problem, directory)
-    if (directory := settings.log.spool_dir) and needs_spool(settings.log.sinks):
-        yield _Requirement("log.spool_dir", directory, _directory_problem, directory)
-    for text in settings.hooks.run:
-        yield _Requirement("hooks.run", text, _program_problem, parse_hook(text).program[0])
-    for receiver in map(parse_receiver, settings.notify.urls):
-        yield _Requirement("notify.urls", receiver.name, _program_problem, next(iter(receiver.program), ""))
-    for name, check in resolve_checks(settings.checks, settings.health).items():
-        spec = parse_check(check.run)
-        if spec.ca_file:
-            yield _Requirement(f"checks.{name}, option ca", spec.ca_file, _key_problem, spec.ca_file)
-        yield _Requirement(f"checks.{name}", check.run, _program_problem, next(iter(spec.program), ""))
-    if (socket := settings.control.socket) not in ("", "auto"):  # the node can run without the default one
-        yield _Requirement("control.socket", socket, _socket_problem, socket)
-
-
-def _file_mode(path: Path) -> int:
-    """Return a file's `st_mode`, or 0 if it does not exist; raise OSError if it cannot be examined.
-
-    From Python 3.14, `Path.exists()` no longer distinguishes these two cases.
-    """
-    try:
-        return path.stat().st_mode
-    except (FileNotFoundError, NotADirectoryError):
-        return 0
-
-
-def _why_unwritable(directory: Path) -> str:
-    """Return why no file can be created in a directory that is known to be missing or unwritable."""
-    return "this user cannot write to its directory" if directory.is_dir() else "its directory does not exist"
-
-
-def _file_problem(text: str) -> str:
-    """Return why the log file at this path could not be opened for writing, or ""."""
-    path = Path(text).expanduser()
-    mode = _file_mode(path)
-    if stat.S_ISDIR(mode):
-        return "is a directory; expected a file"
-    if os.access(path if mode else path.parent, os.W_OK):
-        return ""
-    return f"cannot be opened ({'this user cannot write to it' if mode else _why_unwritable(path.parent)})"
-
-
-def _key_problem(text: str) -> str:
-    """Return why the key or certificate at this path could not be read, or ""."""
-    path = Path(text).expanduser()
-    is_usable = path.is_file() and os.access(path, os.R_OK)
-    return "" if is_usable else "expected a file that this user may read"
-
-
-def _directory_problem(text: str) -> str:
-    """Return why the directory at this path could be neither written to nor created, or ""."""
-    path = Path(text).expanduser().absolute()
-    existing = next(directory for directory in (path, *path.parents) if _file_mode(directory))
-    if existing.is_dir() and os.access(existing, os.W_OK | os.X_OK):
-        return ""
-    which = "it" if existing == path else format_setting(str(existing))
-    why = f"this user cannot write to {which}" if existing.is_dir() else f"{which} is not a directory"
-    return f"cannot be used ({why})"
-
-
-def _program_problem(program: str) -> str:
-    """Return why `program` could not be run, or "". An empty name is not a problem."""
-    is_found = not program or shutil.which(program) is not None
-    return "" if is_found else f"found no program {format_value(program)} that this user may run"
-
-
-def _socket_problem(text: str) -> str:
-    """Return why the control socket could not be created at this path, or ""."""
-    path = Path(text).expanduser()
-    mode = _file_mode(path)
-    if mode and not stat.S_ISSOCK(mode):
-        return "is not a socket; choose another path"
-    may_listen = os.access(path.parent, os.W_OK | os.X_OK)
-    return "" if may_listen else f"cannot listen there ({_why_unwritable(path.parent)})"

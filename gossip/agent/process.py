@@ -29,6 +29,7 @@ from gossip.agent.check_config import (
     describe_exposed_key,
     find_exposed_keys,
     is_open_to_all,
+    prepare_start,
 )
 from gossip.agent.daemon import Daemon
 from gossip.agent.features import Feature
@@ -46,6 +47,7 @@ from gossip.config.files import ConfigPaths
 from gossip.config.loader import ConfigSource, advertised_address, with_values
 from gossip.core.events import Event
 from gossip.core.settings import Settings, parse_log_levels
+from gossip.core.text import printable
 from gossip.log.daemon_events import ConfigWarning, HubError, OpenToAll, ParentProgramExited
 from gossip.log.logger import EventLog, NodeLog, create_event_log
 from gossip.log.queued_stream import QueuedStream
@@ -76,8 +78,9 @@ def run_node(
     """Run one node until it stops, and return the exit status. See `run_daemons` for the options.
 
     `reread` loads the settings for a reload. If the node stops because its IP is outdated, the program starts
-    again in this process, and the call does not return.
+    again in this process, and the call does not return. Raises the errors of `prepare_start`.
     """
+    warnings = [printable(text) for text in (*warnings, *prepare_start(settings))]
     address_watch = AddressWatch(reread)
     get_tls = partial(
         load_tls, settings.tls, advertised_address(settings), lambda _: None, allow_invalid_dates=True

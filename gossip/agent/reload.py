@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager, ExitStack
 from gevent.lock import BoundedSemaphore
 from msgspec.structs import replace
 
+from gossip.agent.requirements import find_runtime_faults
 from gossip.api import ConfigChange
 from gossip.config import loader
 from gossip.config.lint import find_setting_warnings
@@ -26,6 +27,7 @@ from gossip.config.loader import (
 from gossip.core.adversary.controller import find_unmet_requirement
 from gossip.core.redaction import format_setting
 from gossip.core.settings import LiveSettings, Restart, SettingDifference, Settings, diff_settings
+from gossip.core.text import printable
 from gossip.core.views.models import NodeStatus
 from gossip.log.catalogue import find_shadowed_fields
 from gossip.log.daemon_events import ConfigWarning, ReloadRefused, SettingsReloaded
@@ -99,7 +101,7 @@ class ConfigReloader:
         """Apply one `section.key=value`, validated like the file. Errors are returned in the result, not
         raised.
         """
-        key = text.partition("=")[0].strip()
+        key = loader.find_owning_key(text.partition("=")[0].strip())
         if restart := _restart_rule(key):
             how = f" ({restart.instead} applies the change immediately)" if restart.instead else ""
             needs = (
@@ -113,6 +115,7 @@ class ConfigReloader:
         except ConfigError as error:
             return ConfigChange(problem=str(error), is_misuse=True)
         with self._lock:
+            value = loader.merge_value(get_setting_value(self.current, key), value)
             wanted = with_values(self.current, [(key, value)])
             try:
                 loader.check_relations(wanted, {key: f"set {key}={format_setting(value)}"})
@@ -120,9 +123,9 @@ class ConfigReloader:
                 return ConfigChange(problem=str(error))
             if problem := self.check_change(wanted):
                 return ConfigChange(problem=problem)
-            known = {*find_setting_warnings(self.current)}
+            known = {*_list_warnings(self.current)}
             result = self._apply(wanted)
-        return self._warn(result, [each for each in find_setting_warnings(wanted) if each not in known])
+        return self._warn(result, [each for each in _list_warnings(wanted) if each not in known])
 
     def reload(self) -> ConfigChange:
         """Read and apply the configuration again, undoing every `change`. Log and return the outcome."""
@@ -142,12 +145,13 @@ class ConfigReloader:
         needs_restart = tuple(each.setting for each in result.needs_restart)
         self._log.emit(SettingsReloaded(changed, needs_restart))
         about_files = self._reread.loaded.warnings if isinstance(self._reread, ConfigSource) else ()
-        return self._warn(result, [*about_files, *find_setting_warnings(wanted)])
+        return self._warn(result, [*about_files, *_list_warnings(wanted)])
 
     def _warn(self, result: ConfigChange, warnings: Sequence[str]) -> ConfigChange:
         """Log `warnings` and add them to `result`, unless the change was refused."""
         if result.problem:
             return result
+        warnings = [*map(printable, warnings)]
         for warning in warnings:
             self._log.emit(ConfigWarning(warning))
         return replace(result, warnings=tuple(warnings))
@@ -193,6 +197,11 @@ class ConfigReloader:
             if requirement := find_unmet_requirement(settings, strategy):
                 return f"while adversarial gossip is on ({strategy}): expected {requirement}"
         return None
+
+
+def _list_warnings(settings: Settings) -> list[str]:
+    """Return the warnings that a start with these settings would give about them."""
+    return [*find_setting_warnings(settings), *find_runtime_faults(settings)]
 
 
 def _restart_rule(key: str) -> Restart | None:

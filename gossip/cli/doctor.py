@@ -208,7 +208,11 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
     def ask(line: str) -> Any:
         return json.loads(node.request(do="run", line=line)["lines"][0])
 
-    values = {row["setting"]: row["value"] for row in ask("set --changed --json")}
+    values = {
+        row["setting"]: row["value"]
+        for row in ask("set --changed --json")
+        if not row["setting"].startswith(("checks.", "services."))  # only displayed forms, which do not parse
+    }
     for key in _REDACTED_URL_SETTINGS & values.keys():  # redacted URLs would be invalid or duplicates
         values[key] = [url.replace("…", f"x{nth}") for nth, url in enumerate(values[key])]
     status = ask("status --json")

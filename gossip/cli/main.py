@@ -62,15 +62,16 @@ def _dispatch(argv: Sequence[str], patch: Callable[[], None]) -> int:
 
 
 def _report_config_errors(run: Callable[[], int]) -> int:
-    """Return the exit status of `run`, or print its ConfigError and return 2."""
+    """Return the exit status of `run`, or print each problem of its ConfigError and return that status."""
     with defer_interrupt():
         from gossip.config.loader import ConfigError
 
     try:
         return run()
     except ConfigError as error:
-        print_error(error)
-        return 2
+        for problem in error.problems:
+            print_error(problem)
+        return error.exit_status
 
 
 def _normalize_argv(argv: Sequence[str]) -> Sequence[str]:

@@ -10,7 +10,7 @@ import argparse
 import json
 import os
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from gossip.cli.interrupts import defer_interrupt
 from gossip.config.arguments import CommandLineParser, print_warnings
@@ -39,7 +39,7 @@ _OPTION_BY_SETTING = {
 LOG_FILE_HELP = "write the log to this file as JSON lines; - is standard output"
 
 _USAGE = """\
-gossipd.py [options]
+gossipd.py [FILE.toml] [options]
        gossipd.py COMMAND [arguments]
        gossipd.py IP PORT STATE [options]"""
 
@@ -70,6 +70,30 @@ class _PrintVersion(argparse.Action):
     def __call__(self, parser: argparse.ArgumentParser, *_: object, **__: object) -> None:
         print_lines([f"gossipd {program.full_version()}"])
         parser.exit()
+
+
+class _StorePositionals(argparse.Action):
+    """Stores `IP PORT STATE`, and treats the path of a settings file as if `--config` preceded it."""
+
+    def __call__(
+        self,
+        parser: argparse.ArgumentParser,
+        namespace: argparse.Namespace,
+        values: Any,
+        option_string: str | None = None,
+    ) -> None:
+        namespace.seed = [word for word in values if not is_settings_path(word)]
+        if files := [word for word in values if is_settings_path(word)]:
+            namespace.config = [*(namespace.config or ()), *files]
+
+
+def is_settings_path(word: str) -> bool:
+    """Return whether an argument names settings: `*.toml`, or an existing file or directory.
+
+    A plain word is a mistyped command, and an IP an address, even if a file has that name.
+    """
+    is_path = "/" in word or ("." in word and any(map(str.isalpha, word)))
+    return word.endswith(".toml") or (is_path and os.path.exists(word))
 
 
 def is_legacy_invocation(argv: Sequence[str]) -> bool:
@@ -106,7 +130,7 @@ def parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
-    add("seed", nargs="*", metavar="IP PORT STATE", help=argparse.SUPPRESS)
+    add("seed", nargs="*", action=_StorePositionals, metavar="IP PORT STATE", help=argparse.SUPPRESS)
     add(
         "--listen",
         metavar="ADDR",
@@ -125,7 +149,7 @@ def parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--check-config", action="store_true", help="validate settings and files without starting the node")
     add("--version", action=_PrintVersion, nargs=0, help="print the version")
     add_common_options(parser)
-    if argv and argv[0][:1].isalpha() and not is_legacy_invocation(argv):
+    if argv and argv[0][:1].isalpha() and not (is_legacy_invocation(argv) or is_settings_path(argv[0])):
         _reject_unknown_command(parser, argv)
     args = parser.parse_args(argv)
     args.warnings = warnings
@@ -133,7 +157,8 @@ def parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
     if first.isalpha() and (first in SUBCOMMANDS or is_shell_command(first)):
         parser.error(f"{first} is a command, so it must come before any option")
     if len(args.seed) not in (0, 3):
-        parser.error(f"expected IP PORT STATE or none of them, found {' '.join(args.seed)!r}")
+        hint = "; for a settings file, use --config FILE" if len(args.seed) == 1 else ""
+        parser.error(f"expected IP PORT STATE or none of them, found {' '.join(args.seed)!r}{hint}")
     tags: dict[str, str] = {}
     for tag in args.tag or ():
         pair = split_key_value(tag)
@@ -173,7 +198,7 @@ def run_node(args: argparse.Namespace) -> int:
         from gossip.agent.check_config import check_settings
 
         report = check_settings(settings, args.config, source.loaded)
-        print_lines([*report, *(f"warning: {each}" for each in warnings)])
+        print_lines(map(printable, [*report, *(f"warning: {each}" for each in warnings)]))
         return 0
     with defer_interrupt():
         from gossip.agent import process
@@ -236,7 +261,12 @@ def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Se
     With `may_wait`, block until the interface or network in `node.listen` has an address.
     """
     from gossip.config.listen import ListenRule
-    from gossip.config.loader import AddressChooser, flatten_tables, load_reloadable_settings
+    from gossip.config.loader import (
+        AddressChooser,
+        PartialConfigError,
+        flatten_tables,
+        load_reloadable_settings,
+    )
 
     options: dict[str, tuple[str, object]] = {}
     if args.from_python is not None:
@@ -255,7 +285,12 @@ def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Se
             from gossip.agent.network_wait import wait_for_addresses
 
         choose_addresses = wait_for_addresses
-    return load_reloadable_settings(args.config, args.set, options, choose_addresses)
+    try:
+        return load_reloadable_settings(args.config, args.set, options, choose_addresses)
+    except PartialConfigError as error:
+        from gossip.agent.check_config import add_host_faults
+
+        raise add_host_faults(error) from None
 
 
 def settings_from_options(args: argparse.Namespace) -> dict[str, tuple[str, object]]:
@@ -272,6 +307,9 @@ def run_doctor(argv: Sequence[str]) -> int:
     with defer_interrupt():
         from gossip.cli import doctor
 
+    words = [word for word in argv if word != "--json"]
+    if len(words) == 1 and words[0].endswith(".toml") and not words[0].startswith("-"):  # not a node's name
+        argv = [f"--config={word}" if word in words else word for word in argv]
     return doctor.main(argv, _settings_from_argv)
 
 

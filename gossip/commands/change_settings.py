@@ -19,8 +19,14 @@ from gossip.commands.registry import (
     UsageError,
     command,
 )
-from gossip.config.loader import SETTINGS, list_settings
+from gossip.config.loader import find_owning_key, find_setting_type, list_settings
 from gossip.core.redaction import format_setting, redact_setting
+
+_HOW_TO_ADD = {
+    "tags": "no such tag; set tags.role db adds one",
+    "checks": "no such health check; set checks.web http://127.0.0.1:8080/ adds one",
+    "services": "no such service; set services.shop.port_tag http adds one",
+}
 
 
 @command(
@@ -42,8 +48,7 @@ def _set(node: NodeApi, args: list[str], *, changed: bool = False, json: bool = 
     key, _, value = (part.strip() for part in text.partition("="))
     if changed:
         raise UsageError("--changed only filters the list of settings, so it takes no new value")
-    is_tag = key.startswith("tags.")  # tag keys are free-form
-    if not is_tag and key not in SETTINGS:
+    if find_setting_type(find_owning_key(key)) is None:
         raise _unknown_setting_error(node, key)
     change = node.config.change(text)
     result = _settings_change_result(change, json) or CommandResult(
@@ -107,9 +112,10 @@ def _show_settings(node: NodeApi, name: str, changed: bool, json: bool) -> Comma
 
     `changed` keeps only those that differ from their defaults. Raise UsageError for an unknown name.
     """
+    name = find_owning_key(name)
     views = list_settings(node.config.current, name)
-    is_tag = name.partition(".")[0] == "tags"
-    if not views and not is_tag:
+    how_to_add = _HOW_TO_ADD.get(name.partition(".")[0], "")
+    if not views and not how_to_add:
         raise _unknown_setting_error(node, name)
     if changed:
         views = [view for view in views if view.value != view.default]
@@ -127,8 +133,7 @@ def _show_settings(node: NodeApi, name: str, changed: bool, json: bool) -> Comma
         ]
         return CommandResult((as_json.encode_line(rows),))
     if not views:
-        none = "no such tag; set tags.role db adds one" if is_tag else "all settings have their defaults"
-        return CommandResult((none,))
+        return CommandResult((how_to_add or "all settings have their defaults",))
     is_one = views[0].type.key == name
     return CommandResult(
         tuple(as_text.format_setting_details(views[0]) if is_one else as_text.format_settings_table(views))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from typing import Final, Literal
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, Literal
 from urllib.parse import unquote
 
 from msgspec import Struct
@@ -17,6 +17,7 @@ from gossip.core.views.selection import is_tag_in_scope
 from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck, build_health_failure, parse_health_tags
 from gossip.core.wire.record import MAX_TAGS_BYTES, add_metadata, fingerprint_receivers
 from gossip.util.formatting import abbreviate, format_value
+from gossip.util.password_redaction import redact_passwords
 
 _CHECK_EXPECTED: Final = "expected http://HOST/PATH, https://HOST/PATH, tcp://HOST:PORT or exec:PROGRAM"
 _URL_OPTIONS: Final = ("name", "ca", "verify", "method", "header")
@@ -71,6 +72,14 @@ def parse_check(text: str) -> CheckSpec:
             if url.port and not url.path.strip("/"):
                 return CheckSpec("tcp", url.netloc.rpartition("@")[2])
     raise ValueError(_CHECK_EXPECTED)
+
+
+def redact_check(check: str | Mapping[str, Any]) -> str | dict[str, Any]:
+    """Return a valid entry of [checks] without the passwords among its program's arguments."""
+    if not isinstance(check, str):
+        return {**check, "run": redact_check(check["run"])}
+    program = parse_check(check).program if check else ()
+    return redact_passwords(check, program) if program else check
 
 
 def _parse_options(kind: str, fragment: str) -> tuple[dict[str, str], list[str]]:

@@ -4,7 +4,8 @@
 A setting is identified by its key, `section.name`.
 
 Every value is validated, even if a later source overrides it, so that a ConfigError names the right source in
-that source's own syntax. Rules that involve several settings are checked last.
+that source's own syntax. Rules that involve several settings are checked last. Loading continues after an
+error, so that one run reports them all.
 """
 
 from __future__ import annotations
@@ -13,8 +14,8 @@ import difflib
 import os
 import re
 import tomllib
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from operator import attrgetter
 from pathlib import Path
 from types import MappingProxyType
@@ -22,6 +23,9 @@ from typing import Any, Final, NamedTuple, get_origin, get_type_hints
 
 from msgspec.structs import replace
 
+from gossip.config.checks import redact_check
+from gossip.config.errors import PROBLEMS_MAX, list_messages
+from gossip.config.errors import ConfigError as ConfigError
 from gossip.config.files import (
     ConfigPaths,
     Warn,
@@ -46,7 +50,7 @@ from gossip.config.setting_types import (
     setting_types_of,
 )
 from gossip.config.sinks import file_identity, needs_spool, sink_identity
-from gossip.config.variables import ACCESS_LISTS, Expansion, hide_secrets
+from gossip.config.variables import ACCESS_LISTS, Expansion, find_unexpanded_in_option, hide_secrets
 from gossip.core.adversary.controller import find_unmet_requirement
 from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings, as_check_table
 from gossip.core.text import normalize_text, printable
@@ -78,7 +82,7 @@ _CREDENTIAL = "cluster.secret"
 # A URL or a command may contain commas, so in their lists a comma separates only before the start of an item.
 _URL_LISTS: Final = ("log.sinks", "notify.urls")
 _COMMA_BEFORE_ITEM: Final = re.compile(
-    r",(?=\s*(?:-?\s*(?:,|$)|[~.]?/|\$\{?HOME|std(?:out|err)\b|(?:file|exec|syslog\+unix):|[\w+]+://))"
+    r",(?=\s*+(?:-?\s*(?:,|$)|[~.]?/|\$\{?HOME|std(?:out|err)\b|(?:file|exec|syslog\+unix):|[\w+]+://))"
 )
 # Validation does not split these settings at commas, so `_split_string` does when a file gives one string.
 _SPLIT_IN_FILES: Final = (_SECRET, "log.sinks", "log.fields")
@@ -104,10 +108,6 @@ _ORDERED_PAIRS: Final = (
 SettingsLoader = Callable[[], Settings]
 # Given the rule, `node.join` and a `Warn`, returns the addresses, or None if there are none yet.
 AddressChooser = Callable[[ListenRule, Sequence[str], Warn], Addresses | None]
-
-
-class ConfigError(Exception):
-    """A setting is invalid. The message is one line for the user."""
 
 
 class _RawValue(NamedTuple):
@@ -154,6 +154,18 @@ class LoadedConfig(NamedTuple):
     blank_files: frozenset[str]
 
 
+class PartialConfigError(ConfigError):
+    """All files could be read, but some values are invalid.
+
+    `settings` has the others, for further checks. `invalid_keys` are the settings that lack their value.
+    """
+
+    def __init__(self, problems: Sequence[str], settings: Settings, invalid_keys: Collection[str]) -> None:
+        super().__init__(*problems)
+        self.settings = settings
+        self.invalid_keys = invalid_keys
+
+
 def load_settings(
     file: ConfigPaths = None,
     sets: Sequence[str] = (),
@@ -181,16 +193,18 @@ def load_config(
     `ListenRule.find_addresses`, and makes `:5001` the default of `node.listen` for a node with a secret.
     """
     merged = _MergedValues()
-    blank_files = set()
-    for file, values in _from_files(as_path_list(paths), merged.warnings.append, earlier):
-        if not values:
-            blank_files.add(_absolute_path(file))
-        for given in values:
-            merged.add(given)
-    for given in [*(_parse_assignment(text, "--set") for text in sets), *_from_options(options)]:
-        merged.add(given)
-    for given in [] if merged.values.get(_SECRET) else _from_environment():
-        merged.add(given)
+    blank_files = _add_files(merged, as_path_list(paths), earlier)
+    for text in sets:
+        with merged.collect_errors(text.partition("=")[0].strip()):
+            merged.add_argument(_parse_assignment(text, "--set"))
+    for key, (origin, value) in options.items():
+        with merged.collect_errors(key):
+            merged.add_argument(_read_option(key, origin, value))
+    if not merged.values.get(_SECRET) and (secret := _find_secret_in_environment()):
+        with merged.collect_errors(_SECRET):
+            merged.add(_read_option(_SECRET, _SECRET_FILE, secret))
+    if merged.has_unread_file:  # any conflict could be due to its missing settings
+        raise ConfigError(*merged.errors)
     if merged.values.get(_SECRET):
         if merged.values.get("tls.mode", "off") == "off":
             merged.derive("tls.mode", "require", f"implied by {_SECRET}")
@@ -201,13 +215,20 @@ def load_config(
     rule = parse_listen_rule(node.listen, node.advertise)
     addresses = None
     if rule is not None:
-        addresses = (choose_addresses or ListenRule.find_addresses)(rule, node.join, merged.warnings.append)
+        if merged.errors:  # report them without waiting for the network or a name server
+            addresses = rule.find_addresses(())
+        else:
+            choose = choose_addresses or ListenRule.find_addresses
+            addresses = choose(rule, node.join, merged.warnings.append)
         listen, advertise = addresses or (f"127.0.0.1:{rule.port}", node.advertise)
         settings = with_values(settings, [("node.listen", listen), ("node.advertise", advertise)])
         merged.origins.setdefault("node.advertise", Origin(("detected",)))
         if addresses is None:
             merged.warnings.append(f"node.listen: {rule.describe_wait()}; a node waits for it at the start")
-    check_relations(settings, merged.where)
+    if errors := [*merged.errors, *_describe_conflicts(settings, merged.where, merged.invalid_keys)]:
+        is_address_unknown = rule is not None and addresses is None
+        unknown = {*merged.invalid_keys, *(["node.listen"] if is_address_unknown else [])}
+        raise PartialConfigError(errors, settings, unknown)
     warnings = [*dict.fromkeys(merged.warnings)]
     has_address = rule is None or addresses is not None
     return LoadedConfig(settings, merged.origins, warnings, rule, has_address, frozenset(blank_files))
@@ -216,7 +237,8 @@ def load_config(
 class _MergedValues:
     """The validated values of all sources so far, by key.
 
-    `where` has each key's error prefix, in the order in which the settings were last given.
+    `where` has each key's error prefix, in the order in which the settings were last given. `errors`
+    has the problems so far, and `invalid_keys` their settings.
     """
 
     def __init__(self) -> None:
@@ -224,6 +246,27 @@ class _MergedValues:
         self.where: dict[str, str] = {}
         self.origins: dict[str, Origin] = {}
         self.warnings: list[str] = []
+        self.errors: list[str] = []
+        self.invalid_keys: set[str] = set()
+        self.has_unread_file = False
+
+    @contextmanager
+    def collect_errors(self, key: str) -> Iterator[None]:
+        """Record a ConfigError about the setting `key`. Raises ConfigError only if there are too many."""
+        try:
+            yield
+        except ConfigError as error:
+            self.errors += error.problems
+            self.invalid_keys.add(find_owning_key(key))
+        if len(self.errors) > PROBLEMS_MAX:
+            raise ConfigError(*self.errors)
+
+    def add_argument(self, given: _RawValue) -> None:
+        """Add a value from the command line, where variables are not expanded. Raises ConfigError."""
+        self.add(given)
+        key = given.setting.key
+        for warning in find_unexpanded_in_option(key, given.value):
+            self.warnings.append(f"{given.origin}: {abbreviate(key)}: {warning}")
 
     def add(self, given: _RawValue) -> None:
         """Validate a value, and let it override the earlier one. Raises ConfigError."""
@@ -335,13 +378,23 @@ def validate_setting(key: str, value: object) -> Any:
 def format_assignment(key: str, value: object) -> str:
     """Return `key = value` for an error message, or only the key for [notify], whose texts hold secrets."""
     is_private = key.startswith(_PRIVATE_PREFIX) and not isinstance(value, int | float)
-    return key if is_private else f"{key} = {format_value(value)}"
+    return abbreviate(key) if is_private else f"{abbreviate(key)} = {format_value(value)}"
 
 
 def find_setting_type(key: str) -> SettingType | None:
     """Return the type of the setting `key`, or None if unknown. Any name in `OPEN_TABLES` is valid."""
     table, _, name = key.partition(".")
     return open_table_setting_type(key) if table in OPEN_TABLES and name else SETTINGS.get(key)
+
+
+def find_owning_key(key: str) -> str:
+    """Return the table that `key` is part of, as `checks.web` for `checks.web.every_s`, or else `key`."""
+    table = SETTINGS.get(".".join(key.split(".")[:2]))
+    if table is not None and get_origin(table.base) is Mapping:
+        return table.key
+    parent, _, last = key.rpartition(".")
+    is_part = any(parent.startswith(prefix) and last in keys for prefix, keys in _KEYS_BY_PREFIX.items())
+    return parent if is_part else key
 
 
 def get_setting_value(settings: Settings, key: str) -> Any:
@@ -359,11 +412,13 @@ class SettingRow(NamedTuple):
 
 
 def list_settings(settings: Settings, name: str = "") -> list[SettingRow]:
-    """Return a row for each setting in declaration order, followed by the tags.
+    """Return a row for each setting in declaration order, followed by the tags, checks and services.
 
-    A non-empty `name` selects one key or one section.
+    A non-empty `name` selects one key or one section. The passwords in the commands of checks are redacted.
     """
-    types = [*SETTINGS.values(), *(open_table_setting_type(TAGS_PREFIX + tag) for tag in settings.tags)]
+    settings = replace(settings, checks={key: redact_check(check) for key, check in settings.checks.items()})
+    entries = [f"{table}.{entry}" for table in OPEN_TABLES for entry in getattr(settings, table)]
+    types = [*SETTINGS.values(), *map(open_table_setting_type, entries)]
     defaults = Settings()
     wanted = [each for each in types if name in ("", each.key, each.key.partition(".")[0])]
     return [
@@ -399,16 +454,28 @@ def advertised_address(settings: Settings) -> Address:
 def check_relations(settings: Settings, where: Mapping[str, str]) -> None:
     """Raise ConfigError if the settings break a rule that involves several of them.
 
-    `where` maps each key that was given to its error prefix, in the order given. The error names the
+    `where` maps each key that was given to its error prefix, in the order given. Each problem names the
     conflicting setting that was given last.
     """
+    if problems := [*_describe_conflicts(settings, where)]:
+        raise ConfigError(*problems)
+
+
+def _describe_conflicts(
+    settings: Settings, where: Mapping[str, str], invalid_keys: Collection[str] = ()
+) -> Iterator[str]:
+    """Yield the problems for `check_relations`, except those that involve one of the `invalid_keys`."""
     for problems in _conflicts(settings):
-        blamed = [key for key in where if key in problems][-1]
-        raise ConfigError(f"{where[blamed]}: {problems[blamed]}")
+        if problems.keys().isdisjoint(invalid_keys):
+            blamed = [key for key in where if problems.get(key)][-1]
+            yield f"{where[blamed]}: {problems[blamed]}"
 
 
 def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
-    """Yield one mapping per broken rule: from each key involved to the message if that key is blamed."""
+    """Yield one mapping per broken rule: from each key involved to the message if that key is blamed.
+
+    A key with an empty message is never blamed.
+    """
     node = settings.node
     log = settings.log
     allow = settings.gossip.allow
@@ -430,16 +497,17 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
         elif service.get("certified") and not service.get("tags"):
             yield {SERVICES_PREFIX + name: "expected tags too, because certified applies only to them"}
     if WILDCARD.match(node.listen) and not node.advertise:
-        yield {"node.listen": "expected node.advertise too, the ip:port at which others reach this node"}
+        problem = "expected node.advertise too, the ip:port at which others reach this node"
+        yield {"node.listen": problem, "node.advertise": ""}
     networks = Networks(allow)
     for item in node.join if allow else ():  # names are skipped: their IPs may change
         address = try_parse_address(item)
         if address and item != (node.advertise or node.listen) and address.host not in networks:
             problem = f"expected {item}, in node.join, to be in gossip.allow, too"
-            yield {"node.join": problem, "gossip.allow": problem}
+            yield {"node.join": problem, "gossip.allow": problem, "node.listen": "", "node.advertise": ""}
     if needs_spool(log.sinks) and not (log.spool_dir or node.data_dir):
-        purpose = "to spool events until they are shipped"
-        yield {"log.sinks": f"expected log.spool_dir or node.data_dir too, {purpose}"}
+        problem = "expected log.spool_dir or node.data_dir too, to spool events until they are shipped"
+        yield {"log.sinks": problem, "log.spool_dir": "", "node.data_dir": ""}
     if settings.adversary.on and (refused := find_unmet_requirement(settings, settings.adversary.strategy)):
         own = (f"adversary.{name}" for name in AdversarySettings.__struct_fields__)
         yield dict.fromkeys([*own, "node.listen", "node.advertise"], f"expected {refused}")
@@ -459,54 +527,80 @@ def _absolute_path(path: str) -> str:
     return path
 
 
-def _from_files(
-    paths: Sequence[str], warn: Warn, earlier: LoadedConfig | None
-) -> Iterator[tuple[str, list[_RawValue]]]:
-    """Yield each file that `paths` name, or else the default file, with its values. Raises ConfigError.
+def _add_files(merged: _MergedValues, paths: Sequence[str], earlier: LoadedConfig | None) -> set[str]:
+    """Add the files that `paths` name, or else the default file. Return those that set nothing.
 
-    A reload, which has an `earlier` result, rejects a file that is not a regular one. It also rejects an
-    empty file, which a failed save may have left, unless that file set nothing before.
+    Raises ConfigError if the files cannot be listed; `merged` collects all other errors.
     """
     try:
-        files = list_config_files(paths, warn) if paths else [str(DEFAULT_FILE)]
+        files = list_config_files(paths, merged.warnings.append) if paths else [str(DEFAULT_FILE)]
     except UnreadableError as error:
         raise ConfigError(str(error)) from None
     if earlier is not None and not files:  # as with an empty file, the defaults would replace every setting
         directories = " or ".join(map(printable, paths))
         raise ConfigError(f"found no *.toml file in {directories}; to use only the defaults, add a file")
+    blank_files = set()
     for file in files:
         name = file
         if not paths:
             with suppress(ValueError, OSError):  # it is elsewhere, or the working directory was deleted
                 name = str(DEFAULT_FILE.relative_to(Path.cwd()))
         origin = printable(name) or '""'
-        may_be_empty = earlier is None or _absolute_path(file) in earlier.blank_files
-        if earlier is not None and is_special_file(file):
-            # A pipe is empty by now, and waiting for it would block the node.
-            raise ConfigError(f"{origin}: cannot be read again; expected a regular file")
         try:
-            tables = read_toml(file, VerbatimFloat, may_be_empty=may_be_empty)
+            options = flatten_tables(_read_file(file, earlier), origin)
+            if len(options) > _FILE_SETTINGS_MAX:
+                expected = f"expected at most {_FILE_SETTINGS_MAX:,} settings, tags and checks"
+                raise UnreadableError(f"{expected}, not {len(options):,}")
         except UnreadableError as error:
-            raise ConfigError(f"{origin}: {error}") from None
-        options = flatten_tables(tables, origin)
-        if len(options) > _FILE_SETTINGS_MAX:
-            expected = f"expected at most {_FILE_SETTINGS_MAX:,} settings, tags and checks"
-            raise ConfigError(f"{origin}: {expected}, not {len(options):,}")
-        yield file, [*map(_split_string, _expand_variables(_from_options(options), warn))]
+            merged.errors.append(f"{origin}: {error}")
+            merged.has_unread_file = True
+            continue
+        if not options:
+            blank_files.add(_absolute_path(file))
+        _add_file_values(merged, options)
+    return blank_files
 
 
-def _expand_variables(values: Iterable[_RawValue], warn: Warn) -> Iterator[_RawValue]:
-    """Yield the values of one file with their variables expanded. Raises ConfigError."""
+def _read_file(file: str, earlier: LoadedConfig | None) -> Mapping[str, object]:
+    """Return the tables of a settings file. Raises UnreadableError.
+
+    A reload, which has an `earlier` result, rejects a file that is not a regular one. It also rejects an
+    empty file, which a failed save may have left, unless that file set nothing before.
+    """
+    if earlier is not None and is_special_file(file):
+        # A pipe is empty by now, and waiting for it would block the node.
+        raise UnreadableError("cannot be read again; expected a regular file")
+    may_be_empty = earlier is None or _absolute_path(file) in earlier.blank_files
+    return read_toml(file, VerbatimFloat, may_be_empty=may_be_empty)
+
+
+def _add_file_values(merged: _MergedValues, options: Mapping[str, tuple[str, object]]) -> None:
+    """Add the values of one file, with their variables expanded."""
     room = SETTINGS_MAX
-    for given in values:
-        expansion = Expansion(given.setting.key, given.value, room)
-        room = expansion.room
-        where = f"{given.origin}: {given.setting.key}"
-        if expansion.error:
-            raise ConfigError(f"{where}: {expansion.error}")
-        for warning in dict.fromkeys([*expansion.problems, *expansion.warnings]):
-            warn(f"{where}: {warning}")
-        yield _apply_expansion(given, expansion)
+    for key, (origin, value) in options.items():
+        with merged.collect_errors(key):
+            given = _read_option(key, origin, value)
+            _check_length(given)
+            expansion = Expansion(key, value, room)
+            room = expansion.room
+            where = f"{origin}: {abbreviate(key)}"
+            if expansion.error:
+                raise ConfigError(f"{where}: {expansion.error}")
+            merged.warnings += [f"{where}: {each}" for each in (*expansion.problems, *expansion.warnings)]
+            given = _apply_expansion(given, expansion)
+            _check_length(given)
+            merged.add(_split_string(given))
+        if room < 0:  # every further variable would repeat that error
+            merged.has_unread_file = True
+            return
+
+
+def _check_length(given: _RawValue) -> None:
+    """Raise ConfigError if a string in the value is too long for patterns to be matched against it."""
+    try:
+        given.setting.check_length(given.value)
+    except ValueError as error:
+        raise ConfigError(f"{given.where}: {error}") from None
 
 
 def _apply_expansion(given: _RawValue, expansion: Expansion) -> _RawValue:
@@ -552,35 +646,33 @@ def flatten_tables(tables: Mapping[str, object], origin: str) -> dict[str, tuple
     for section, table in tables.items():
         if section in _SECTIONS and isinstance(table, dict):
             found |= {f"{section}.{normalize_text(name)}": (origin, value) for name, value in table.items()}
-        else:  # invalid; reported by `_from_options`
+        else:  # invalid; reported by `_read_option`
             found[section] = origin, table
     return found
 
 
-def _from_options(options: Mapping[str, tuple[str, object]]) -> Iterator[_RawValue]:
-    """Yield a raw value for each `key: (origin, value)`; raise ConfigError for an unknown key."""
-    for key, (origin, given) in options.items():
-        value = "null" if given is None else given  # only a Python program can pass None
-        is_python = origin == FROM_PYTHON_OPTION
-        where = f"{origin}: {format_assignment(key, value)}"
-        if is_python:
-            text = str(value) if isinstance(value, bool) else format_value(value)
-            where = format_python_argument(key, "" if key.startswith(_PRIVATE_PREFIX) else text)
-        if key in _SECTIONS:
-            raise ConfigError(f"{where}: expected {'a dict' if is_python else f'a section, as [{key}]'}")
-        name = abbreviate(key) if "." in key or not isinstance(value, dict) else f"[{abbreviate(key)}]"
-        setting = _require_setting_type(key, where if is_python else f"{origin}: {name}")
-        yield _RawValue(setting, value, where, origin)
+def _read_option(key: str, origin: str, given: object) -> _RawValue:
+    """Return the raw value that the source `origin` gives for `key`; raise ConfigError for an unknown key."""
+    value = "null" if given is None else given  # only a Python program can pass None
+    is_python = origin == FROM_PYTHON_OPTION
+    where = f"{origin}: {format_assignment(key, value)}"
+    if is_python:
+        text = str(value) if isinstance(value, bool) else format_value(value)
+        where = format_python_argument(key, "" if key.startswith(_PRIVATE_PREFIX) else text)
+    if key in _SECTIONS:
+        raise ConfigError(f"{where}: expected {'a dict' if is_python else f'a section, as [{key}]'}")
+    name = abbreviate(key) if "." in key or not isinstance(value, dict) else f"[{abbreviate(key)}]"
+    setting = _require_setting_type(key, where if is_python else f"{origin}: {name}")
+    return _RawValue(setting, value, where, origin)
 
 
-def _from_environment() -> Iterator[_RawValue]:
-    """Yield `tls.secret` from GOSSIPD_SECRET_FILE, or else from a systemd credential, if either exists."""
+def _find_secret_in_environment() -> str:
+    """Return the path in GOSSIPD_SECRET_FILE, or else that of a systemd credential, or else ""."""
     path = os.environ.get(_SECRET_FILE, "")
     credentials = os.environ.get("CREDENTIALS_DIRECTORY", "")
     if not path and credentials and os.path.isfile(os.path.join(credentials, _CREDENTIAL)):
-        path = os.path.join(credentials, _CREDENTIAL)
-    if path:
-        yield from _from_options({_SECRET: (_SECRET_FILE, path)})
+        return os.path.join(credentials, _CREDENTIAL)
+    return path
 
 
 def _parse_assignment(text: str, command: str) -> _RawValue:
@@ -593,17 +685,13 @@ def _parse_assignment(text: str, command: str) -> _RawValue:
     if not equals or not dot:
         same = f"; {_suggestion(section)}" if equals and find_keys_named(section) else ""
         raise ConfigError(f"{where}: expected section.key=value, such as gossip.interval_s=1.5{same}")
-    table_name, _, entry = name.partition(".")
-    table = SETTINGS.get(f"{section}.{table_name}")
-    if entry and table is not None and get_origin(table.base) is Mapping:  # log.fields.env=prod
-        return _RawValue(table, {entry: _parse_assigned_value(SettingType(key, str), raw)}, where, command)
-    parent, _, last = key.rpartition(".")
-    for prefix, keys in _KEYS_BY_PREFIX.items():
-        if parent.startswith(prefix) and last in keys:  # checks.cache.every_s=2
-            value = {last: _parse_assigned_value(keys[last], raw)}
-            return _RawValue(_require_setting_type(parent, where), value, where, command)
-    setting = _require_setting_type(key, where)
-    return _RawValue(setting, _parse_assigned_value(setting, raw), where, command)
+    setting = _require_setting_type(find_owning_key(key), where)
+    _check_length(_RawValue(setting, raw, where))
+    if setting.key == key:
+        return _RawValue(setting, _parse_assigned_value(setting, raw), where, command)
+    entry = key.removeprefix(f"{setting.key}.")  # log.fields.env=prod, or checks.cache.every_s=2
+    entry_type = _KEYS_BY_PREFIX.get(f"{section}.", {}).get(entry, SettingType(key, str))
+    return _RawValue(setting, {entry: _parse_assigned_value(entry_type, raw)}, where, command)
 
 
 def _parse_assigned_value(setting: SettingType, raw: str) -> object:
@@ -644,7 +732,7 @@ def _validate(given: _RawValue) -> object:
         name = setting.key.removeprefix(TAGS_PREFIX)
         is_below_tags = isinstance(error, TypeError) and name != setting.key and find_keys_named(name)
         hint = f"; {_suggestion(name)}" if is_below_tags else ""
-        raise ConfigError(f"{given.where}: {error}{hint}") from None
+        raise ConfigError(*(f"{given.where}: {each}{hint}" for each in list_messages(error))) from None
 
 
 def _require_setting_type(key: str, where: str) -> SettingType:

@@ -15,11 +15,12 @@ import re
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from importlib.util import find_spec
-from typing import Annotated, Any, Final, Literal, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, NamedTuple, get_args, get_origin, get_type_hints
 
 from msgspec import Struct
 
 from gossip.config.checks import parse_check
+from gossip.config.errors import ItemErrors
 from gossip.config.hooks import parse_hook
 from gossip.config.listen import normalize_listen, parse_listen_rule
 from gossip.config.log_fields import check_field_name
@@ -144,6 +145,7 @@ class SettingType(Struct, frozen=True):
 
         Raises TypeError or ValueError, whose message states the expected form.
         """
+        self.check_length(value)
         if self.key.startswith(CHECKS_PREFIX) and isinstance(value, Mapping):
             return _parse_keys(value, CHECK_KEYS, RUN_EXPECTED)
         if self.key.startswith(SERVICES_PREFIX):
@@ -157,8 +159,25 @@ class SettingType(Struct, frozen=True):
         token = normalize_text(value).lower() if isinstance(value, str) else value
         found = self._parse_choice(token) if self.bounds is None else self._parse_number(token, self.bounds)
         if found is None:
-            raise TypeError(f"expected {self.allowed}")
+            is_quantity = isinstance(token, str) and _parse_quantity(self.key, token) is not None
+            units = _units_of(self.key).hint if isinstance(token, str) and not is_quantity else ""
+            raise TypeError(f"expected {self.allowed}{units}")
         return found
+
+    def check_length(self, value: object) -> None:
+        """Raise ValueError if a string in an unparsed value is too long. Call this before matching patterns.
+
+        A list of addresses is exempt, because it may be one long string. Its items are checked when parsed.
+        """
+        pending = [] if self.rule.items_max == _ADDRESS_LIST_MAX else [value]
+        while pending:
+            item = pending.pop()
+            if isinstance(item, str):
+                _check_length(item)
+            elif isinstance(item, Mapping):
+                pending += [*item, *item.values()]
+            elif isinstance(item, list | tuple):
+                pending += item
 
     def _parse_number(self, token: object, bounds: Range) -> float | None:
         """Return the value as a number of the setting's type, or None if it is not one within `bounds`."""
@@ -185,7 +204,6 @@ class SettingType(Struct, frozen=True):
         if self.key.startswith((TAGS_PREFIX, "node.")) and not is_encodable(value):
             raise ValueError("isn't valid UTF-8")  # possible only in a command-line argument
         text = self.rule.normalize(value)
-        _check_length(text)
         if self.choices and text not in self.choices:
             raise ValueError(f"expected {format_choices(self.choices)}")
         if text or self.rule.is_required:
@@ -204,13 +222,15 @@ class SettingType(Struct, frozen=True):
         if len(value) > self.rule.items_max:
             raise ValueError(f"expected at most {self.rule.items_max:,} names, not {len(value):,}")
         table = {}
+        errors = ItemErrors()
         item_type = SettingType(self.key, str, rule=TextRule(coerced_types=_SCALAR_TYPES))
         for name, item in value.items():
             try:
                 self.rule.check(name)
                 table[self.rule.normalize_name(name)] = str(item_type.parse(item))
             except (TypeError, ValueError) as error:
-                raise ValueError(f"{format_value(name)}: {error}") from None
+                errors.add(format_value(name), error)
+        errors.raise_any()
         return table
 
     def _parse_list(self, value: object) -> Sequence[str]:
@@ -224,16 +244,15 @@ class SettingType(Struct, frozen=True):
             value = [] if normalize_text(value).lower() in _OFF and self.rule.off_is_empty else [value]
         if not isinstance(value, list | tuple) or not all(isinstance(item, str) for item in value):
             raise TypeError("expected a list of strings")
-        items = [
-            *filter(None, (self.rule.normalize(item) for text in value for item in self.rule.split(text)))
-        ]
-        items = items or list(value)
+        items = [item for text in value for item in self.rule.split(text)]
+        _check_length(max(items, key=len, default=""))
+        items = [*filter(None, map(self.rule.normalize, items))] or list(value)
         if len(items) > self.rule.items_max:
             raise ValueError(f"expected a list of at most {self.rule.items_max:,}, not {len(items):,}")
-        _check_length(max(items, key=len, default=""))
         what, identity = self.rule.unique_by or ("", lambda item: object())
         known: dict[object, str] = {}
         seen = redact_receiver if self.is_private else str
+        errors = ItemErrors()
         for item in items:
             try:
                 self.rule.check(item)
@@ -241,7 +260,8 @@ class SettingType(Struct, frozen=True):
                     raise ValueError(f"expected each {what} once; {format_value(seen(same))} is the same")
                 known[identity(item)] = item
             except ValueError as error:
-                raise ValueError(f"{format_value(seen(item))}: {error}") from None
+                errors.add(format_value(seen(item)), error)
+        errors.raise_any()
         return items
 
 
@@ -270,13 +290,16 @@ def _parse_keys(
     A required key may be missing, because another source may give it.
     """
     parsed = {}
+    errors = ItemErrors()
     for name, value in table.items():
         if name not in keys:
-            raise ValueError(f"unknown key {format_value(name)}; expected one of {', '.join(keys)}")
+            errors.messages.append(f"unknown key {format_value(name)}; expected one of {', '.join(keys)}")
+            continue
         try:
             parsed[name] = keys[name].parse(value)
         except (TypeError, ValueError) as error:
-            raise ValueError(f"{name}: {error}") from None
+            errors.add(name, error)
+    errors.raise_any()
     if not parsed:
         raise ValueError(if_empty)
     return parsed
@@ -298,7 +321,7 @@ def setting_types_of(section: Any, prefix: str = "", exclude: Container[str] = (
 def open_table_setting_type(key: str) -> SettingType:
     """Return the type of a key in [tags], [checks] or [services], whose names the user chooses."""
     if key.startswith(SERVICES_PREFIX):
-        return SettingType(key, str)
+        return SettingType(key, str, rule=TextRule(SERVICE_EXPECTED.removeprefix("expected ")))
     return SettingType(key, str, rule=_TAG if key.startswith(TAGS_PREFIX) else _CHECK)
 
 
@@ -319,9 +342,32 @@ _TIME_UNITS: Final = {
     **dict.fromkeys(("h", "hr", "hrs", "hour", "hours"), 3600),
     **dict.fromkeys(("d", "day", "days"), 86_400),
 }
-_SIZE_UNITS: Final = {"b": 1, "byte": 1, "bytes": 1, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30}
-_QUANTITY: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([a-z]+)\s*", re.ASCII)
+_SIZE_UNITS: Final = {
+    **dict.fromkeys(("b", "byte", "bytes"), 1),
+    "kb": 10**3,
+    "mb": 10**6,
+    "gb": 10**9,
+    **dict.fromkeys(("kib", "k"), 1 << 10),  # a single letter is binary, as in logrotate and systemd
+    **dict.fromkeys(("mib", "m"), 1 << 20),
+    **dict.fromkeys(("gib", "g"), 1 << 30),
+}
+_QUANTITY: Final = re.compile(r"(?<![0-9])([0-9]+(?:\.[0-9]+)?)\s*([a-z]+)\s*", re.ASCII)
 _NUMBER: Final = re.compile(r"[+-]?[0-9]+(?:\.[0-9]+)?(?:e[+-]?[0-9]+)?", re.ASCII)
+
+
+class _Units(NamedTuple):
+    """The units that a number may have, and the end of an error message that names them."""
+
+    factors: Mapping[str, float]
+    hint: str = ""
+
+
+def _units_of(key: str) -> _Units:
+    if key.endswith("_s"):
+        return _Units(_TIME_UNITS, "; the units are ms, s, min, h and d")
+    if "bytes" in key:
+        return _Units(_SIZE_UNITS, "; the units are B, kB, MB, GB, KiB, MiB and GiB")
+    return _Units({})
 
 
 def parse_seconds(text: str) -> float:
@@ -333,12 +379,9 @@ def parse_seconds(text: str) -> float:
 def _parse_quantity(key: str, token: str) -> float | None:
     """Parse a lower-case number with optional units, such as `1h 30m`; return None if it is invalid.
 
-    Time units are valid if `key` ends in `_s`, and size units if it ends in `bytes`. Whole numbers become
-    ints.
+    The setting's `key` determines the units. Whole numbers become ints.
     """
-    units: Mapping[str, float] = (
-        _TIME_UNITS if key.endswith("_s") else _SIZE_UNITS if key.endswith("bytes") else {}
-    )
+    units = _units_of(key).factors
     if _NUMBER.fullmatch(token):
         number = float(token)
     else:
@@ -346,6 +389,8 @@ def _parse_quantity(key: str, token: str) -> float | None:
         if not parts or _QUANTITY.sub("", token) or any(unit not in units for _, unit in parts):
             return None
         number = sum(float(number) * units[unit] for number, unit in parts)
+        if units is _SIZE_UNITS:
+            number = round(number, 0)  # 1.1 MB is inexact as a float
     return int(number) if number.is_integer() else number
 
 
@@ -481,8 +526,9 @@ def _check_secret(text: str) -> None:
 
 # Other settings.
 
-_BEFORE_SINK: Final = re.compile(r"[,;\s]+(?=std(?:out|err)\b|file:|[a-z+]+://)")
-_BEFORE_RECEIVER: Final = re.compile(r"[,;\s]+(?=(?:ntfy\+)?https?://|exec:)", re.IGNORECASE)
+_SEPARATORS: Final = r"(?<![,;\s])[,;\s]++"  # tried once per run, so that a long run takes linear time
+_BEFORE_SINK: Final = re.compile(_SEPARATORS + r"(?=std(?:out|err)\b|file:|[a-z+]+://)")
+_BEFORE_RECEIVER: Final = re.compile(_SEPARATORS + r"(?=(?:ntfy\+)?https?://|exec:)", re.IGNORECASE)
 # Long enough for any domain, and short enough to leave room for the names in it.
 _DOMAIN: Final = re.compile(
     r"(?=.{1,100}\Z)[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})*", re.ASCII | re.IGNORECASE
@@ -520,7 +566,7 @@ def _require(is_valid: Callable[[str], object], message: str) -> Callable[[str],
 
 _SCALAR_TYPES: Final = (VerbatimFloat, bool, int, float)
 _TAG: Final = TextRule(coerced_types=_SCALAR_TYPES)
-_CHECK: Final = TextRule(check=parse_check)
+_CHECK: Final = TextRule("an http://, https:// or tcp:// URL, exec:PROGRAM, or a table with run", parse_check)
 _PATH: Final = TextRule(check=_check_path, normalize=_normalize_path, coerced_types=(bool,))
 _TLS_PATH: Final = TextRule(normalize=_normalize_path, coerced_types=(bool,))
 _NETWORKS: Final = TextRule(
@@ -606,7 +652,7 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
         "MODULE=LEVEL, comma-separated",
         parse_module_level,
         _normalize_level,
-        split=lambda text: _SEPARATOR.split(re.sub(r"\s*=\s*", "=", text)),
+        split=lambda text: _SEPARATOR.split("=".join(map(str.strip, text.split("=")))),
         unique_by=("module", lambda text: text.partition("=")[0]),
     ),
     "log.leave_out": TextRule(normalize=lambda text: normalize_text(text).lower(), split=_SEPARATOR.split),

@@ -13,7 +13,7 @@ from typing import Final
 from gossip.core.redaction import redact_secrets
 from gossip.util.password_redaction import redact_passwords
 
-_OPERATOR: Final = r"\|\|?|&&?|;|[<>]{1,2}|\$\(|`"
+_OPERATOR: Final = r"\|\|?|&&?|;|[<>]{1,2}|\$\(|`|(?<=[\s=:/])\$(?=\{?[A-Za-z_])"
 # Quoted and escaped text is matched only so that it is skipped. So is the `&` in a URL's query, `?a=1&b=2`.
 _TOKEN: Final = re.compile(
     rf"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|(?P<in_url>(?<=[^\s&])&(?=[\w.-]+=))|(?P<operator>{_OPERATOR})""",
@@ -31,7 +31,9 @@ def find_shell_operator_warning(
     `prefix` is what precedes the command in its setting, such as `exec:`. The command is not repeated if it
     may contain a password, or if `redact` would change it.
     """
-    operator = next((token["operator"] for token in _TOKEN.finditer(command) if token["operator"]), "")
+    operator = next(
+        (token["operator"] for token in _TOKEN.finditer(command.lstrip()) if token["operator"]), ""
+    )
     if not operator:
         return ""
     script = _TOKEN.sub(lambda token: r"\&" if token["in_url"] else token[0], command).strip()

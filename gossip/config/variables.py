@@ -1,9 +1,11 @@
 """Expand environment variables in the string values of settings files.
 
 `${NAME}` is the variable's value. For an unset or empty variable, `${NAME:-default}` has a default, and
-`${NAME:?message}` is an error. `$${` is a literal `${`. No other `$` is special, and a variable's value is
-not expanded again. Expansion follows TOML parsing, so a value cannot inject other settings; `url_variables`
-does the same for the parts of a URL. Commands are left to the programs that they start.
+`${NAME:?message}` is an error. `$${` is a literal `${`. No other `$` is special, but `$NAME` causes a
+warning. A variable's value is not expanded again.
+
+Expansion follows TOML parsing, so a value cannot inject other settings; `url_variables` does the same for the
+parts of a URL. Commands are left to the programs that they start.
 """
 
 from __future__ import annotations
@@ -25,6 +27,9 @@ _REFERENCE: Final = re.compile(
     r"(?::-(?P<default>(?:\$\{[^{}]*\}|[^{}])*)|:\?(?P<message>[^{}]*))?\})?",
     re.ASCII,
 )
+_UNBRACED: Final = re.compile(r"(?<!\$)\$(?P<name>[A-Za-z_]\w{0,99})", re.ASCII)
+_HOME_IN_PATH: Final = re.compile(r"(?<![^\s,;:=/])\$HOME(?![^/])")  # `util.paths` expands it
+_PLAIN_TEXT_SETTINGS: Final = ("tags.", "services.", "node.name", "log.fields")
 _SECRET_NAME: Final = re.compile(
     r"(?!.*_(?:FILE|PATH|DIR|DIRECTORY)$).*(?:TOKEN|SECRET|PASS|KEY|AUTH|CREDENTIAL|WEBHOOK)", re.IGNORECASE
 )
@@ -40,6 +45,36 @@ _COMMAND: Final = re.compile(r"(?:^\W*|[,;\s])exec:", re.IGNORECASE)  # a comman
 def has_reference(text: str) -> bool:
     """Return whether `text` refers to a variable."""
     return any(found["name"] for found in _REFERENCE.finditer(text))
+
+
+def find_unexpanded_in_option(key: str, value: object) -> Iterator[str]:
+    """Yield a warning for each apparent variable in the value of a command-line option."""
+    items = value.values() if isinstance(value, Mapping) else value if isinstance(value, list) else [value]
+    for item in items if key != "hooks.run" else ():
+        text = item[: _find_command(key, item)].replace("${", "$") if isinstance(item, str) else ""
+        for name in _find_unbraced(key, text.replace("$HOME}", "$HOME")):
+            yield f"${name} is left as it is, because variables are expanded only in settings files"
+
+
+def _find_unbraced(key: str, text: str) -> Iterator[str]:
+    """Yield the name of each `$NAME` that is probably meant as a variable, unlike that in `pa$word`.
+
+    In a URL, an unset name is replaced by `NAME`, because it may be part of a password.
+    """
+    if not key.startswith(_PLAIN_TEXT_SETTINGS):
+        text = _HOME_IN_PATH.sub("~", text)
+    for found in _UNBRACED.finditer(text):
+        name = found["name"]
+        if name in os.environ:
+            yield name
+        elif name.isupper() or not text[found.start() - 1 : found.start()].isalnum():
+            yield "NAME" if key.startswith(_URL_SETTINGS) else name
+
+
+def _find_command(key: str, text: str) -> int:
+    """Return where an `exec:` command begins in a value of the setting `key`, or else the value's length."""
+    command = _COMMAND.search(text) if key.startswith(_COMMAND_SETTINGS) else None
+    return command.start() if command else len(text)
 
 
 def hide_secrets(secrets: Sequence[str]) -> None:
@@ -98,10 +133,11 @@ class Expansion:
         return self._expand_item(item, is_url=is_url)
 
     def _expand_item(self, item: object, *, is_url: bool) -> object:
-        if not isinstance(item, str) or "${" not in item:
+        if not isinstance(item, str) or "$" not in item:
             return item
-        command = _COMMAND.search(item) if self._key.startswith(_COMMAND_SETTINGS) else None
-        end = command.start() if command else len(item)
+        end = _find_command(self._key, item)
+        for name in _find_unbraced(self._key, item[:end]):
+            self.problems.append(f"${name} is left as it is; for a variable, write ${{{name}}}")
         pieces = list(self._resolve_references(item[:end]))
         if self.error:
             return item

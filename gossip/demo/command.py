@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from gossip.agent import process
 from gossip.agent.banner import join_command, web_ui_url
+from gossip.agent.check_config import prepare_start
 from gossip.agent.daemon import Daemon
 from gossip.config.loader import ConfigError, SettingsLoader, with_values
 from gossip.core import events as ev
@@ -69,6 +70,7 @@ def run_demo(
         demo.build,
         demo.format_banner,
         shell=True,
+        warnings=prepare_start(demo.node_settings[0]),
         narrate=demo.narrate,
         open_site=demo.open_site,
     )

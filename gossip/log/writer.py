@@ -26,7 +26,7 @@ from gossip.log.worker_thread import WorkerThread
 
 _BATCH_LINES = 512  # a round trip to the thread costs about 40 us, so lines are batched
 _RETRY_S = 1.0
-_STREAM_PATHS = {"/dev/stdout": 1, "/dev/stderr": 2}
+STREAM_PATHS = {"/dev/stdout": 1, "/dev/stderr": 2}
 
 
 class LineSink(Protocol):
@@ -199,7 +199,7 @@ def open_file_writer(
     /dev/stdout and /dev/stderr stand for the inherited descriptors. Linux cannot open them again if they are
     sockets, as under systemd, or another user's pipes, as in some containers.
     """
-    fd = _STREAM_PATHS.get(path)
+    fd = STREAM_PATHS.get(path)
     destination = LogFile(path, rotation) if fd is None else os.dup(fd)
     line_format = choose_line_format(log_format, fd)
     return LogWriter(destination, max_events, name=f"file:{path}", line_format=line_format)

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterable
 from typing import Any, Final, TextIO
 
-from gossip.core.text import describe_error, isolate_rtl
+from gossip.core.text import describe_error, isolate_rtl, printable
 from gossip.util.journal import PRIORITY_PREFIXES, is_journal
 from gossip.util.program import adapt_commands
 
@@ -71,8 +71,12 @@ def print_lines_to(stream: TextIO | None, lines: Iterable[str]) -> None:
 
 
 def print_error(text: object, level: str = "error") -> None:
-    """Print `gossipd: TEXT` on standard error. `level` is the priority in systemd's journal."""
-    print_note(f"gossipd: {adapt_commands(str(text))}", level)
+    """Print `gossipd: TEXT` on standard error, escaping all control characters but the newline.
+
+    `level` is the priority in systemd's journal.
+    """
+    lines = adapt_commands(str(text)).split("\n")
+    print_note("gossipd: " + "\n".join(map(printable, lines)), level)
 
 
 def print_note(line: str, level: str = "info") -> None:

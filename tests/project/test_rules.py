@@ -350,6 +350,7 @@ OPENS_OTHER_FILES = {
     "gossip.deploy.job": "comes with gossipd",
     "gossip.deploy.job_runner": "reads /proc, on a host that may not have gossipd's modules",
     "gossip.agent.snapshot_store": "a node's data directory",
+    "gossip.agent.requirements": "a script's first line, which must be read as the kernel reads it",
     "gossip.agent.machine": "the machine ID",
     "gossip.config.ipv6_addresses": "/proc",
     "gossip.net.name_service": "the C library's settings",

@@ -159,9 +159,14 @@ def _credentials(sink: Sink) -> dict[str, str]:
     if sink.user_and_password:
         headers["Authorization"] = basic_authorization(sink.user_and_password)
     elif path := sink.option("authorization"):
-        with name_file_in_errors(path):
-            headers["Authorization"] = _parse_authorization(read_text(path, _SECRET_MAX_BYTES).strip())
+        headers["Authorization"] = read_authorization(path)
     return headers
+
+
+def read_authorization(path: str) -> str:
+    """Return the Authorization value in the file that a sink's option names. Raises OSError."""
+    with name_file_in_errors(path):
+        return _parse_authorization(read_text(path, _SECRET_MAX_BYTES).strip())
 
 
 def _parse_authorization(text: str) -> str:

@@ -8,12 +8,21 @@ from pathlib import Path
 
 import pytest
 
-from gossip.agent.check_config import check_settings
+from gossip.agent.check_config import check_settings, prepare_start
 from gossip.cli.main import main
 from gossip.config.loader import ConfigError, load_settings
 from gossip.config.secret_file import format_secrets, generate_secret
 from tests.support import fork_server
-from tests.support.processes import GOSSIPD, HOST, HeadlessNode, free_ports, settings, starting, wait_until
+from tests.support.processes import (
+    GOSSIPD,
+    HOST,
+    HeadlessNode,
+    Process,
+    free_ports,
+    settings,
+    starting,
+    wait_until,
+)
 from tests.support.tls import NOW, write_tls_files
 
 Capture = pytest.CaptureFixture[str]
@@ -143,7 +152,7 @@ def test_an_alert_receiver_needs_its_program_and_its_arguments_are_redacted(tmp_
     for _ in range(2):
         found = problem(urls)  # long paths are abbreviated
         assert found.startswith('notify.urls = "exec:/') and found.endswith(wrong) and "--to" not in found
-        program.touch(0o600)
+        program.write_text("#!/bin/sh\n")
     program.chmod(0o700)
     assert checked(urls)[0].startswith("OK: ")
 
@@ -190,3 +199,78 @@ def test_does_not_disturb_a_running_node_or_start_another(tmp_path: Path) -> Non
         assert done.stdout.startswith(f"OK: a node known as {HOST}:{port}\n")
         assert [name for name in files_in(tmp_path) if not name.endswith(".tmp")] == before
         assert node.stop() == 0
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_shared"),
+    [
+        ("node.listen=127.0.0.1:5001", "http.listen=:5001", True),
+        ("http.listen=0.0.0.0:8080", "dns.listen=:8080", True),
+        ("http.listen=[::]:8080", "dns.listen=:8080", True),
+        ("http.listen=0.0.0.0:8080", "dns.listen=[::1]:8080", False),
+        ("node.listen=127.0.0.2:5001", "http.listen=:5001", False),
+    ],
+)
+def test_two_servers_cannot_share_a_port(first: str, second: str, is_shared: bool) -> None:
+    assert ("uses this port too" in problem(first, second)) if is_shared else checked(first, second)
+
+
+@pytest.mark.parametrize(
+    ("content", "setting", "fault"),
+    [
+        ("text", "checks.a=https://h/#ca={}", "holds no usable certificate"),
+        ("text", "log.sinks=syslog+tls://h:1?ca={}", "holds no usable certificate"),
+        ("text", "log.sinks=syslog+tls://h:1?cert={}", "expected a certificate and its private key"),
+        ("a\nb", "log.sinks=http://h/#authorization={}", "expected one line"),
+        ("#!/bin/sh\r\n", "checks.a=exec:{}", "Windows line ends"),
+        ("exit 0\n", "notify.urls=exec:{}", "does not begin with #!"),
+        ("#!/nowhere/sh\n", "hooks.run={}", 'interpreter "/nowhere/sh"'),
+        ("#!/usr/bin/env no-such-shell\n", "hooks.run={}", 'interpreter "no-such-shell"'),
+    ],
+)
+def test_a_start_warns_about_each_unusable_file_that_the_check_reports(
+    content: str, setting: str, fault: str, tmp_path: Path
+) -> None:
+    file = tmp_path / "file"
+    file.write_bytes(content.encode())
+    file.chmod(0o700)
+    sets = [setting.format(file), f"node.data_dir={tmp_path}"]
+    assert fault in problem(*sets)
+    assert prepare_start(load_settings(sets=sets)) == [problem(*sets)]
+
+
+def test_files_may_be_in_a_new_data_directory(tmp_path: Path) -> None:
+    data = tmp_path / "new" / "data"
+    own = settings(
+        node__data_dir=data, control__socket=data / "s", log__sinks=f"file:{data}/logs/events.jsonl"
+    )
+    command = [*GOSSIPD, "--listen", f"{HOST}:{free_ports(1)[0]}", "--log-file", f"{tmp_path}/new/log", *own]
+    assert fork_server.run([*command, "--check-config"]).returncode == 0
+    assert files_in(tmp_path) == []
+    with starting(tmp_path) as start:
+        node = start(Process, *command[len(GOSSIPD) :])
+        node.type(b"quit\n")
+        assert node.wait_exit() == 0
+    assert "listener_started" in (data / "logs" / "events.jsonl").read_text()
+    assert data.stat().st_mode & 0o777 == 0o700
+
+
+@pytest.mark.parametrize(
+    ("first", "status"),
+    [("node.state = 77", 2), ('http.listen = ":5001"', 2), ('control.socket = "/no/s"', 1)],
+)
+def test_a_start_and_the_check_list_the_same_errors(first: str, status: int, tmp_path: Path) -> None:
+    file = tmp_path / "node.toml"
+    file.write_text(
+        f'{first}\nlog.file = "/no/log"\nchecks."a\\u001b[2J" = "exec:/no/x"\ntls.mode = "require"'
+    )
+    check = fork_server.run([*GOSSIPD, str(file), "--check-config"])
+    start = fork_server.run([*GOSSIPD, str(file), "--no-shell"])
+    assert (check.returncode, start.returncode) == (2, status)
+    assert check.stderr == start.stderr
+    assert len(check.stderr.splitlines()) == 4 and "checks.a\\x1b[2J" in check.stderr
+
+
+def test_the_report_escapes_names(capsys: Capture) -> None:
+    _, out, _ = run(["--tag", "a\x1b[2J\nOK=$B", "--set", "checks.b\x07=exec:true ; x"], capsys)
+    assert all(map(str.isprintable, out.splitlines())) and "tags.a\\x1b[2J\\nOK = $B" in out

@@ -18,7 +18,7 @@ import pytest
 
 from gossip.cli.main import main
 from gossip.core.adversary.attacks import STRATEGIES
-from gossip.util.formatting import format_choices
+from gossip.util.formatting import format_choices, format_value
 from gossip.util.program import full_version
 from gossip.util.subcommands import CLI_SUBCOMMANDS
 from tests.support import fork_server
@@ -73,7 +73,9 @@ REFUSED = {
     "127.0.0.1 5001 3 --listen 127.0.0.1:1": f"give either IP PORT STATE or --listen and --state{LISTS}",
     "--config /no/such": "/no/such: cannot be read (No such file or directory); expected a TOML file",
     "--set gossip.interval=1": "--set gossip.interval=1: unknown setting; did you mean gossip.interval_s?",
-    "--set gossip.interval_s=x": "--set gossip.interval_s=x: expected a number from 0.02 to 3600",
+    "--set gossip.interval_s=x": (
+        "--set gossip.interval_s=x: expected a number from 0.02 to 3600; the units are ms, s, min, h and d"
+    ),
     "--set gossip.interval_s=0": "--set gossip.interval_s=0: expected a number from 0.02 to 3600",
     "--set node.cluster=a!": (
         "--set node.cluster=a!: expected at most 64 letters, digits, '.', '_' and '-', or nothing"
@@ -242,7 +244,10 @@ def test_an_address_of_another_host_is_a_one_line_error(tmp_path: Path) -> None:
 def test_an_unopenable_log_file_is_a_one_line_error(tmp_path: Path) -> None:
     path = str(tmp_path / "no" / "log")
     ended = _run(tmp_path, "--log-file", path)
-    assert ended.stderr == f"gossipd: log.file = '{path}': cannot be opened (No such file or directory)\n"
+    assert (
+        ended.stderr
+        == f"gossipd: log.file = {format_value(path)}: cannot be opened (its directory does not exist)\n"
+    )
     assert (ended.returncode, ended.stdout) == (1, "")
 
 
@@ -271,10 +276,8 @@ def test_an_unusable_data_dir_is_a_one_line_error(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     folder = str(tmp_path / "file" / "Übung")
     ended = _run(tmp_path, "--listen", f"{HOST}:{free_ports(1)[0]}", "--set", f"node.data_dir={folder}")
-    expected = "expected a directory that this user can write to"
-    assert ended.stderr == (
-        f"gossipd: node.data_dir = '{folder}': cannot be used (Not a directory); {expected}\n"
-    )
+    why = f"{tmp_path}/file is not a directory"
+    assert ended.stderr == f"gossipd: node.data_dir = {format_value(folder)}: cannot be used ({why})\n"
     assert (ended.returncode, ended.stdout) == (1, "")
 
 

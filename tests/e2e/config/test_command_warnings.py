@@ -13,8 +13,8 @@ def test_a_node_warns_at_start_up_on_set_and_on_reload(spawn, tmp_path):
     file.write_text('[checks.db]\nrun = "exec:true && false"\n')
     node = spawn(Node, free_ports(1)[0], "--config", str(file))
     assert node.wait_event("config_warning")[0]["reason"].endswith(f"exec:{FORM}")
-    (warning,) = [line for line in node.ask("set notify.urls exec:cat;true") if line.startswith("warning")]
-    assert warning.endswith("exec:sh -c 'cat;true'")
+    (warning,) = [line for line in node.ask("set notify.urls exec:cat -;true") if line.startswith("warning")]
+    assert warning.endswith("exec:sh -c 'cat -;true'")
     file.write_text('[hooks]\nrun = ["user=true && false"]\n')
     assert node.ask("reload")[-1].endswith(f"user={FORM}")
 

@@ -287,7 +287,7 @@ def test_a_running_node_is_judged_by_its_members(
     monkeypatch.chdir(".")  # restored afterwards: doctor changes to the node's directory
     first, second, lost, nowhere = free_ports(4)
     relative_hook = settings(hooks__run='["member-failed=./here"]')
-    prepare = ["sh", "-c", 'echo >here; chmod +x here; exec "$@"', "sh"]
+    prepare = ["sh", "-c", 'echo "#!/bin/sh" >here; chmod +x here; exec "$@"', "sh"]
     receiver = socket.create_server((HOST, 0))
     request.addfinalizer(receiver.close)
     hooks = f"http://{HOST}:{receiver.getsockname()[1]}/hooks"

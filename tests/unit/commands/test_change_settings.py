@@ -287,3 +287,27 @@ def test_no_secret_in_a_setting_is_shown(fake_node: FakeNodeApi) -> None:
         outcome = run_command(fake_node, line)
         shown = "".join(map(str, outcome.lines))
         assert "SECRET" not in shown and "https://h/?key=" in shown
+
+
+def test_set_adds_changes_shows_and_removes_checks_and_services(fake_node: FakeNodeApi) -> None:
+    for line in ("checks.web tcp://h:1", "checks.web.every_s=2", "services.shop.port_tag http"):
+        assert run_command(fake_node, f"set {line}").ok
+    assert fake_node.config.current.checks == {"web": {"run": "tcp://h:1", "every_s": 2}}
+    rows = json.loads(run_command(fake_node, "set --changed --json").lines[0])
+    assert [row["setting"] for row in rows] == ["checks.web", "services.shop"]
+    for name in ("checks", "checks.web", "checks.web.every_s"):
+        assert "tcp://h:1" in "".join(run_command(fake_node, f"set {name}").lines)
+    assert "expected the key run" in run_command(fake_node, "set checks.db.every_s 2").lines[0]
+    assert run_command(fake_node, 'set checks.web ""').ok
+    assert run_command(fake_node, "set checks.web").lines[0].startswith("no such health check")
+
+
+def test_set_warns_about_a_missing_program_and_does_not_show_its_password(fake_node: FakeNodeApi) -> None:
+    warning = run_command(fake_node, "set checks.db exec:/nowhere/redis-cli -a hunter22 ping").lines[-1]
+    shown = run_command(fake_node, "set checks.db --json").lines[0]
+    assert "found no program" in warning and "redis-cli" in shown
+    assert "hunter22" not in warning + shown
+
+
+def test_one_name_of_a_table_needs_the_restart_that_the_table_needs(fake_node: FakeNodeApi) -> None:
+    assert "log.fields needs a restart" in run_command(fake_node, "set log.fields.env=prod").lines[0]

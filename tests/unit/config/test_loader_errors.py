@@ -29,7 +29,7 @@ def file(tmp_path: Path) -> Path:
         ("[gossip]\ninterval_s = true", "gossip.interval_s = true: expected a number from 0.02 to 3600"),
         ('[gossip]\ninterval_s = "3x"', 'gossip.interval_s = "3x": expected a number from 0.02 to 3600'),
         ('[gossip]\ninterval_s = "3,5"', 'gossip.interval_s = "3,5": expected a number from 0.02 to 3600'),
-        ('[pull]\nmax_bytes = "64 MB"', 'pull.max_bytes = "64 MB": expected a whole number from 1024 to'),
+        ('[pull]\nmax_bytes = "64 Mi"', 'pull.max_bytes = "64 Mi": expected a whole number from 1024 to'),
         ("[node]\nstate = 10", "node.state = 10: expected a whole number from 0 to 9"),
         ("[node]\nstate = -1", "node.state = -1: expected a whole number from 0 to 9"),
         ("[node]\nstate = true", "node.state = true: expected a whole number from 0 to 9"),

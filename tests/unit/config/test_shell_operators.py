@@ -26,6 +26,7 @@ def warnings_for(*assignments):
         ("cat < /dev/null", "<", ""),
         ("echo a &", "&", "a\n"),
         ("echo $(echo a)", "$(", "a\n"),
+        ("echo a ${UNSET_IN_TEST}", "$", "a\n"),
         ("echo `echo a`", "`", "a\n"),
         ("echo h/x=1&b=2 | cat", "|", "h/x=1&b=2\n"),
         ("sh -c 'echo a' && echo b", "&&", "a\nb\n"),

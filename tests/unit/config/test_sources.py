@@ -88,7 +88,10 @@ def test_a_relative_path_means_the_same_in_a_file_and_on_the_command_line() -> N
         ("${HOSTNAME}", socket.gethostname(), ""),
         ("${UNSET:-a}${EMPTY:-c}${ZONE:-d}${UNSET:-}", "acb", ""),
         ("${UNSET:-${ZONE}}", "b", ""),
-        ("$${ZONE} $ZONE $$ $", "${ZONE} $ZONE $$ $", ""),
+        ("$${ZONE} pa$word $1 $$ $", "${ZONE} pa$word $1 $$ $", ""),
+        ("a-$ZONE", "a-$ZONE", "$ZONE is left as it is; for a variable, write ${ZONE}"),
+        ("a$UNSET", "a$UNSET", "write ${UNSET}"),
+        ("$HOME/a", "$HOME/a", "write ${HOME}"),
         ("${UNSET}", "${UNSET}", "UNSET is not set"),
         ("a${EMPTY}", "a", "EMPTY is empty"),
         ("${ZONE:?x}${literal:ZONE}${literal:UNSET:-c}", "bbc", ""),
@@ -99,6 +102,44 @@ def test_variables_are_expanded(written: str, value: str, warning: str) -> None:
     loaded = load_config(write("a.toml", f'tags.a = "{written}"\nlog.fields.b = "{written}"'))
     assert (loaded.settings.tags["a"], loaded.settings.log.fields["b"]) == (value, value)
     assert [warning in each for each in loaded.warnings] == ([True, True] if warning else [])
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ('node.data_dir = "$STATE_DIRECTORY"', "write ${STATE_DIRECTORY}"),
+        ('checks.a = "http://u:$SESAME@h/"', "$NAME is left as it is"),  # it may be the password itself
+        ('node.data_dir = "$HOME/data"\nlog.sinks = ["file:$HOME/log"]', ""),
+        ("checks.a = \"exec:sh -c 'test $ZONE'\"", ""),
+    ],
+)
+def test_a_variable_without_braces_warns_unless_something_expands_it(text: str, warning: str) -> None:
+    warnings = load_config(write("a.toml", text)).warnings
+    assert [warning in each for each in warnings] == ([True] if warning else [])
+
+
+@pytest.mark.parametrize(("value", "count"), [("$ZONE", 1), ("${ZONE}/a", 1), ("${HOME}/a", 0)])
+def test_a_variable_in_an_option_warns(value: str, count: int) -> None:
+    warnings = load_config(os.devnull, [f"node.data_dir={value}"]).warnings
+    assert ["only in settings files" in each for each in warnings] == [True] * count
+
+
+@pytest.mark.parametrize(
+    "args",
+    [
+        ["a.toml", "--check-config"],
+        ["--check-config", "a.toml"],
+        ["--check-config", "conf.d"],
+        ["--check-config", "-c", "b.toml", "a.toml"],
+        ["b.toml", "-c", "a.toml", "--check-config"],
+        ["a.toml", "127.0.0.1", "5001", "0", "--check-config"],
+    ],
+)
+def test_a_settings_file_needs_no_option(args: list[str], capsys: Capture) -> None:
+    for name, node in {"a.toml": "wanted", "conf.d/a.toml": "wanted", "b.toml": "overridden"}.items():
+        write(name, f'node.name = "{node}"')
+    assert main(args) == 0
+    assert "node.name = wanted" in capsys.readouterr().out
 
 
 def test_variables_give_numbers_switches_and_lists(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -246,7 +287,7 @@ def test_the_variables_of_a_file_share_its_size_limit(monkeypatch):
     monkeypatch.setenv("BIG", "x" * 100_000)
     text = "\n".join(f'tags.{name} = "{"${BIG}" * 30}"' for name in "ab")
     error = error_of(write("a.toml", text))
-    assert error == "a.toml: tags.b: the variables of this file expand to more than 4 MiB"
+    assert error.endswith("a.toml: tags.b: the variables of this file expand to more than 4 MiB")
 
 
 def test_too_many_settings_are_refused_before_they_are_validated():
