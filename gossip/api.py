@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Literal, Protocol
 from msgspec import Struct
 
 from gossip.core.events import Event, PullFailed, PullFinished
+from gossip.core.host import HostId
 from gossip.core.settings import SettingDifference, Settings
 from gossip.core.views.inspection import TableInspection
 from gossip.core.views.models import ConvergenceView, MemberReport, MemberView, NodeStatus
@@ -88,7 +89,10 @@ class NodeApi(Protocol):
         """Return all members: this node first, then the others by address."""
 
     def blacklist(self) -> Sequence[MemberView]:
-        """Return the tombstones (dead, departed, misbehaving and blocked nodes), by address."""
+        """Return the tombstones (dead, departed, misbehaving and blocked nodes), by address.
+
+        They include displaced hosts, so use `MemberView.host_id` as a key.
+        """
 
     def absent(self) -> Iterable[MemberView]:
         """Return the members that left gracefully and are expected back, the most recent departure first."""
@@ -96,8 +100,8 @@ class NodeApi(Protocol):
     def convergence(self) -> ConvergenceView | None:
         """Return how far the latest state change has spread, or None before the first change."""
 
-    def explain(self, address: Address) -> MemberReport:
-        """Return everything that the node knows about `address`, and how it learned that."""
+    def explain(self, host: HostId) -> MemberReport:
+        """Return everything that the node knows about `host`, and how it learned that."""
 
     def own_problems(self) -> Sequence[Problem]:
         """Return the problems of the node itself. Never blocks. `commands.problems` adds those of hosts."""
@@ -151,8 +155,8 @@ class NodeApi(Protocol):
     def unblock(self, address: Address) -> bool:
         """Remove the tombstone of `address`, whatever its status. Return False if there was none."""
 
-    def retire(self, address: Address) -> None:
-        """Remove the tombstone of `address` on this node. Unlike `unblock`, do not probe the address."""
+    def retire(self, host: HostId) -> None:
+        """Remove the tombstone of `host` on this node. Unlike `unblock`, do not probe the address."""
 
     def watch(self, watcher: Callable[[Event], None]) -> Callable[[], None]:
         """Call `watcher`, which must not block, with every event. Return a function that unsubscribes it."""

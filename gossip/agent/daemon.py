@@ -40,6 +40,7 @@ from gossip.core.adversarial_node import AdversarialNode
 from gossip.core.adversary import controller
 from gossip.core.effects import Instant, Output, ReplyStep, SendRequest, Timer
 from gossip.core.events import ClientRefused, Event, PullFailed, PullFinished, QueryReceived
+from gossip.core.host import HostId
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.text import format_significant
@@ -486,15 +487,15 @@ class Daemon:
     def unblock(self, address: Address) -> bool:
         return bool(self._execute(self._node.unblock(address, _now())).events)
 
-    def retire(self, address: Address) -> None:
-        self._execute(self._node.retire(address, _now()))
+    def retire(self, host: HostId) -> None:
+        self._execute(self._node.retire(host, _now()))
 
-    def explain(self, address: Address) -> MemberReport:
-        """Return the core's report on `address`, together with its member history."""
+    def explain(self, host: HostId) -> MemberReport:
+        """Return the core's report on `host`, together with its member history."""
         return replace(
-            self._node.views.explain(address, _now()),
-            history=tuple(self.history.entries_for(address)),
-            healthy_since=self.history.healthy_since(address),
+            self._node.views.explain(host, _now()),
+            history=tuple(self.history.entries_for(host)),
+            healthy_since=self.history.healthy_since(host),
         )
 
     def read_table(self, address: Address) -> TableReadResult:

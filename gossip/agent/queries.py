@@ -8,9 +8,10 @@ from time import monotonic
 from gevent.pool import Pool
 
 from gossip.api import QueryResponse, RunningNode
+from gossip.core.host import DisplacedHost, HostId, parse_host_id
 from gossip.core.user_messages import RETIRE_FORGOTTEN, RETIRE_UNKNOWN
 from gossip.core.views.models import MemberView
-from gossip.core.wire.address import Address, is_in_networks, try_parse_address
+from gossip.core.wire.address import Address, AddressError, is_in_networks
 from gossip.net.queries import QueryError
 
 _CONCURRENT_QUERIES_MAX = 256
@@ -49,15 +50,16 @@ def query_members(
 def handle_retire(node: RunningNode, sender: Address, text: str, has_secret: bool) -> bytes:
     """Remove the tombstones of the decommissioned hosts in `text`, and return the answer.
 
-    `text` has addresses, separated by spaces. The request is honoured if `sender` is this node, has proved
+    `text` has `HostId`s, separated by spaces. The request is honoured if `sender` is this node, has proved
     that it has the cluster secret (`has_secret`), or is listed in `hooks.accept_from`. Raise QueryError if it
     is not, or if a host is neither dead nor has left; the other hosts are still forgotten. If all addresses
     are unknown, that is reported to any sender.
     """
-    addresses = [address for address in map(try_parse_address, text.split(" ")) if address is not None]
-    if len(addresses) <= text.count(" "):
-        raise QueryError("expected addresses, separated by spaces")
-    rows = [row for address in addresses if (row := node.explain(address).row) is not None]
+    try:
+        hosts = [*map(parse_host_id, text.split(" "))]
+    except AddressError:
+        raise QueryError("expected addresses, separated by spaces") from None
+    rows = [row for host in hosts if (row := _find_row(node, host)) is not None]
     if not rows:
         return RETIRE_UNKNOWN.encode()
     is_trusted = has_secret or sender == node.address
@@ -67,11 +69,20 @@ def handle_retire(node: RunningNode, sender: Address, text: str, has_secret: boo
     not_retired = []
     for row in rows:
         if row.tombstone_status in ("dead", "left"):
-            node.retire(row.entry.address)
+            node.retire(row.host_id)
         else:
             not_retired.append(row)
     if not not_retired:
         return RETIRE_FORGOTTEN.encode()
-    host = "it" if len(addresses) == 1 else not_retired[0].address
+    host = "it" if len(hosts) == 1 else not_retired[0].address
     status = not_retired[0].tombstone_status
     raise QueryError(f"keeps {host}, because it is {status} there" if status else f"still reaches {host}")
+
+
+def _find_row(node: RunningNode, host: HostId) -> MemberView | None:
+    """Return the view of a host. This node may not know yet that the host has lost its address."""
+    row = node.explain(host).row
+    if row is None and isinstance(host, DisplacedHost):
+        holder = node.explain(host.address).row
+        return holder if holder is not None and (holder.name or "") == host.name else None
+    return row

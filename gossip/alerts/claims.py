@@ -17,8 +17,8 @@ from functools import lru_cache
 from hashlib import blake2b
 from typing import Final, Literal, NamedTuple, get_args
 
+from gossip.core.host import HostId
 from gossip.core.user_messages import MAX_TEXT_BYTES
-from gossip.core.wire.address import Address
 
 AlertKind = Literal["lost", "again", "back"]
 
@@ -37,7 +37,7 @@ class DeliveryClaim(NamedTuple):
 
 
 @lru_cache(maxsize=16_384)
-def incident_fingerprint(member: Address, service: str = "") -> str:
+def incident_fingerprint(member: HostId, service: str = "") -> str:
     """Return six hex digits that identify a member's death, or its failing `service`, on all nodes."""
     return blake2b(f"{member} {service}".encode("utf-8", "replace"), digest_size=3).hexdigest()
 

@@ -16,8 +16,8 @@ from math import inf
 
 from gossip.alerts.incidents import IncidentTracker
 from gossip.core.effects import Instant
+from gossip.core.host import HostId
 from gossip.core.views.models import MemberView
-from gossip.core.wire.address import Address
 
 
 def derive_departure_fingerprint(receiver: str) -> str:
@@ -33,7 +33,7 @@ def filter_overdue(absent: Iterable[MemberView], after_s: float) -> list[MemberV
 def update_departures(
     incidents: IncidentTracker,
     absent: Sequence[MemberView],
-    find_row: Callable[[Address], MemberView | None],
+    find_row: Callable[[HostId], MemberView | None],
     after_s: float,
     now: Instant,
     *,
@@ -45,9 +45,9 @@ def update_departures(
     retired, blocked or forgotten, or that returned only briefly, is suspended. `find_row` returns the view of
     a member or tombstone.
     """
-    overdue = {view.entry.address: view for view in filter_overdue(absent, after_s)}
-    waiting = {view.entry.address: view for view in absent if view.entry.address not in overdue}
-    for member in {each.member for each in incidents} - overdue.keys():
+    overdue = {view.host_id: view for view in filter_overdue(absent, after_s)}
+    waiting = {view.host_id: view for view in absent if view.host_id not in overdue}
+    for member in {each.host for each in incidents} - overdue.keys():
         row = None if member in waiting else find_row(member)
         if row is not None and row.tombstone_status in (None, "left"):
             incidents.record_recovery(member, now)
@@ -57,6 +57,7 @@ def update_departures(
         incidents.record_failure(
             member,
             now,
+            name=view.name or "",
             since_s=view.gone_s or 0.0,
             is_at_startup=is_at_startup,
             is_stable=True,

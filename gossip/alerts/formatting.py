@@ -14,9 +14,9 @@ from typing import Final, NamedTuple
 from gossip.alerts.incidents import Incident
 from gossip.alerts.scheduler import PendingAlert
 from gossip.config.receivers import ALERT_TEXT_MAX_BYTES
+from gossip.core.host import HostId, address_of
 from gossip.core.text import escape_invisible, format_count, printable
 from gossip.core.views.models import MemberView
-from gossip.core.wire.address import Address
 from gossip.presentation import member_text, outage, outage_text
 from gossip.presentation.outage import HostProblem, Outage
 
@@ -67,48 +67,44 @@ def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:
     """
     is_back = alert.kind == "back"
     # A dead host may have returned at another address, or been replaced by a host of the same name.
-    rows = {view.entry.address: view for view in (*context.tombstones, *context.members)}
-    concerned = {each.member for each in alert.incidents}
-    others = [view for view in context.members if view.entry.address not in concerned]
+    rows = {view.host_id: view for view in (*context.tombstones, *context.members)}
+    concerned = {each.host for each in alert.incidents}
+    others = [view for view in context.members if view.host_id not in concerned]
     replacements = {view.name or "": view for view in others if is_back}
-    absent = {each.member for each in alert.incidents if each.is_departure and not is_back}
+    absent = {each.host for each in alert.incidents if each.is_departure and not is_back}
     views = {
-        address: view
-        if view.tombstone_status != "left" or address in absent
-        else replacements.get(view.name or "")
-        for address, view in rows.items()
+        host: view if view.tombstone_status != "left" or host in absent else replacements.get(view.name or "")
+        for host, view in rows.items()
     }
     # A host that left may have just returned, before its incident was updated.
     known = [
         (each, view)
         for each in alert.incidents
-        if (view := views.get(each.member)) and (each.member not in absent or view.tombstone_status == "left")
+        if (view := views.get(each.host)) and (each.host not in absent or view.tombstone_status == "left")
     ]
     since = min((each.since for each, _ in known), default=context.wall)
     problems = [_host_problem(each, view, alert, context) for each, view in known]
     # In a partition, each side saw the other as lost, so neither side was simply down.
     is_minority = all(each.is_minority for each, _ in known) if is_back else alert.is_minority
-    reported = {(each.host.address, each.service) for each in problems}
+    reported = {(each.host.host_id, each.service) for each in problems}
     if alert.kind == "lost":  # describe the whole outage, even if a part was already reported
         seen = outage.find_problems(others, context.tombstones, context.wall, context.history_of)
         problems += [
             each
             for each in seen
-            if (each.host.address, each.service) not in reported and each.service not in each.host.excused
+            if (each.host.host_id, each.service) not in reported and each.service not in each.host.excused
         ]
     outages = outage.group_outages(
         problems, others, context.tombstones, context.wall, is_isolated=is_minority
     )
     outages = [
-        each for each in outages if any((view.address, each.service) in reported for view in each.hosts)
+        each for each in outages if any((view.host_id, each.service) in reported for view in each.hosts)
     ]
     if is_back:
         text = _describe_recoveries(outages, [each for each, _ in known])
     else:
         current = [
-            row
-            for row in rows.values()
-            if row.tombstone_status in (None, "dead") or row.entry.address in concerned
+            row for row in rows.values() if row.tombstone_status in (None, "dead") or row.host_id in concerned
         ]
         text = _describe_failures(outages, () if is_minority else current)
     if alert.kind == "again":
@@ -136,7 +132,7 @@ def _host_problem(
         return HostProblem(view, incident.since, incident.service, False)
     if incident.is_departure:
         return HostProblem(view, incident.since)
-    history = [*context.history_of(incident.member)]
+    history = [*context.history_of(incident.host)]
     flapping_since = outage.find_check_flapping_start(history, incident.service, context.wall)
     if incident.service:
         # A check that passes at the moment is in a failure alert only because it is flapping.
@@ -153,7 +149,7 @@ def _payload_row(incident: Incident, view: MemberView, context: AlertContext) ->
         reason = member_text.get_failure_reasons(view).get(incident.service, "")
     else:
         reason = member_text.describe_condition(view).note
-    affects = outage.find_check_scope(view, context.history_of(incident.member), incident.service)
+    affects = outage.find_check_scope(view, context.history_of(incident.host), incident.service)
     return {
         "address": view.address,
         "name": view.name or "",
@@ -163,7 +159,7 @@ def _payload_row(incident: Incident, view: MemberView, context: AlertContext) ->
     }
 
 
-def _describe_suppressed(suppressed: Mapping[Address, int], rows: Mapping[Address, MemberView]) -> str:
+def _describe_suppressed(suppressed: Mapping[HostId, int], rows: Mapping[HostId, MemberView]) -> str:
     """Return a sentence on the failures that the alert budget held back, given their number per member."""
     total = sum(suppressed.values())
     names = [_display_name(member, rows) for member in suppressed]
@@ -234,10 +230,10 @@ def _fit_sentences(
 
 def _describe_failures(outages: Sequence[Outage], hosts: Sequence[MemberView]) -> str:
     """Describe the outages, the roles of the affected hosts, and how many of `hosts` still fill them."""
-    known: set[str] = set()
+    known: set[HostId] = set()
 
     def describe(each: Outage) -> str:
-        lost = {view.address for view in each.hosts}
+        lost = {view.host_id for view in each.hosts}
         is_first_mention = not lost <= known
         known.update(lost)
         return outage_text.format_outage(each, escape_for_chat, identify_host=is_first_mention)
@@ -250,6 +246,8 @@ def _describe_failures(outages: Sequence[Outage], hosts: Sequence[MemberView]) -
     )
 
 
-def _display_name(address: Address, rows: Mapping[Address, MemberView]) -> str:
+def _display_name(host: HostId, rows: Mapping[HostId, MemberView]) -> str:
     """Return a member's escaped name, or its address if it is not in `rows`."""
-    return outage_text.format_host_name(rows[address], escape_for_chat) if address in rows else str(address)
+    return (
+        outage_text.format_host_name(rows[host], escape_for_chat) if host in rows else str(address_of(host))
+    )

@@ -22,10 +22,12 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gossip.alerts.claims import AlertKind, DeliveryClaim, incident_fingerprint
+from gossip.core import events as ev
 from gossip.core.backoff import backoff_s
 from gossip.core.bounded_dict import evict_oldest, put_bounded
 from gossip.core.detection.flapping import FLAP_THRESHOLD, STABLE_S
 from gossip.core.effects import Instant
+from gossip.core.host import DisplacedHost, HostId, address_of
 from gossip.core.wire.address import Address
 
 _RESOLVE_S: Final = 20.0  # the hold-down after a first failure
@@ -76,6 +78,8 @@ class Incident(Struct, eq=False):
         left_at: When the incident was suspended, if it is suspended now.
         deliveries: The alerts sent about this incident, by kind.
         is_departure: The member did not die, but left gracefully and is overdue; see `departures`.
+        name: The host's name, or "" if it has none. None if an older version saved the incident.
+        is_displaced: Another host has taken the address `member`.
     """
 
     # The encoded names are part of the snapshot format.
@@ -97,11 +101,17 @@ class Incident(Struct, eq=False):
     left_at: float | None = field(default=None, name="left")
     deliveries: dict[AlertKind, Delivery] = field(default_factory=dict, name="sent")
     is_departure: bool = field(default=False, name="is_departure")
+    name: str | None = field(default=None, name="name")
+    is_displaced: bool = field(default=False, name="is_displaced")
+
+    @property
+    def host(self) -> HostId:
+        return DisplacedHost(self.member, self.name or "") if self.is_displaced else self.member
 
     @property
     def fingerprint(self) -> str:
         """The identifier of this incident in delivery claims."""
-        return incident_fingerprint(self.member, self.service)
+        return incident_fingerprint(self.host, self.service)
 
     @property
     def fails_often(self) -> bool:
@@ -212,7 +222,7 @@ class IncidentTracker:
     """
 
     def __init__(self) -> None:
-        self._by_member: dict[Address, dict[str, Incident]] = {}  # by member and service
+        self._by_member: dict[HostId, dict[str, Incident]] = {}  # by member and service
         self.isolated_at = -inf  # when this node last may have been in a minority
         self._absence = inf, inf  # the interval in which peers knew more than this node
         # Each claim with its effective time (for matching incidents), its send time and its sender.
@@ -226,17 +236,18 @@ class IncidentTracker:
         """Add the incidents of a `snapshot`, converting their times to the monotonic clock."""
         for each in saved:
             by_s = min(now.mono - now.wall, now.mono - each.detected_at)  # the clock may have been set back
-            self._by_member.setdefault(each.member, {})[each.service] = each.shift_times(by_s)
+            self._by_member.setdefault(each.host, {})[each.service] = each.shift_times(by_s)
 
     def __iter__(self) -> Iterator[Incident]:
         return (each for services in self._by_member.values() for each in services.values())
 
     def record_failure(
         self,
-        member: Address,
+        member: HostId,
         now: Instant,
         service: str = "",
         *,
+        name: str | None = None,
         since_s: float = 0.0,
         is_silent: bool = False,
         is_at_startup: bool = False,
@@ -258,7 +269,7 @@ class IncidentTracker:
                 other.recovered_at = now.mono  # a host has recovered only once all its checks pass
         if existing is None or "back" in existing.deliveries or (is_additional and existing.deliveries):
             new = Incident(
-                member=member,
+                member=address_of(member),
                 service=service,
                 is_silent=is_silent,
                 began_at=now.mono - since_s,
@@ -266,6 +277,7 @@ class IncidentTracker:
                 detected_at=now.mono,
                 is_at_startup=is_at_startup,
                 is_departure=is_departure,
+                is_displaced=isinstance(member, DisplacedHost),
             )
             if existing is not None:
                 if not is_additional:
@@ -285,18 +297,19 @@ class IncidentTracker:
                 # The earlier failure was too short to report.
                 existing.began_at = now.mono
                 existing.since = now.wall - since_s
+        services[service].name = name
         services[service].is_stable = is_stable
         services[service].resume(now.mono)
         if not service:
             self.update_checks(member, now, failing=(), undecided=None)
 
-    def record_suspicion(self, member: Address, now: Instant) -> None:
+    def record_suspicion(self, member: HostId, now: Instant) -> None:
         """Record that a member is suspect. If it had recovered from a death, that incident stays open."""
         death = self._by_member.get(member, {}).get("")
         if death is not None and death.recovered_at is not None and death.suspected_at is None:
             death.suspected_at = now.mono
 
-    def record_recovery(self, member: Address, now: Instant, service: str = "") -> None:
+    def record_recovery(self, member: HostId, now: Instant, service: str = "") -> None:
         """Record that a member is alive, or that its check `service` passes.
 
         If this ends a suspicion of `_GAP_S` or more during the hold-down, the gap counts as another failure,
@@ -317,7 +330,7 @@ class IncidentTracker:
         incident.suspected_at = None
 
     def update_checks(
-        self, member: Address, now: Instant, failing: Collection[str], undecided: Collection[str] | None
+        self, member: HostId, now: Instant, failing: Collection[str], undecided: Collection[str] | None
     ) -> None:
         """Bring the existing incidents of a member's checks up to date. Opens no incident.
 
@@ -339,22 +352,48 @@ class IncidentTracker:
             else:
                 self.record_recovery(member, now, service)
 
-    def suspend(self, member: Address, now: Instant) -> None:
+    def suspend(self, member: HostId, now: Instant) -> None:
         """Suspend a member's incidents, until `record_recovery` or `update_checks` shows their outcome."""
         for each in self._by_member.get(member, {}).values():
             each.suspend(now.mono)
 
-    def record_leave(self, member: Address, now: Instant) -> None:
+    def record_leave(self, member: HostId, now: Instant) -> None:
         """Record that a member left gracefully, which suspends its incidents.
 
-        A dead member counts as recovered instead: it has returned at another address, or another host has
-        taken its name.
+        A dead member counts as recovered instead: it has returned at another address.
         """
         for each in self._by_member.get(member, {}).values():
             if each.service or each.recovered_at is not None:
                 each.suspend(now.mono)
             else:
                 self.record_recovery(member, now)
+
+    def follow_hosts(self, event: ev.Event) -> None:
+        """If an event shows another host at an address, move the former host's incidents out of its way.
+
+        Incidents outlast a tombstone that was retired or has expired, and then only they know the name.
+        """
+        if isinstance(event, ev.MemberDisplaced):
+            self._displace(event.host)
+        elif isinstance(event, ev.MemberAdded):
+            names = [each.name for each in self._by_member.get(event.member, {}).values()]
+            if names and names[-1] is not None and (event.name or "") not in names:
+                self._displace(DisplacedHost(event.member, names[-1]))
+
+    def _displace(self, host: DisplacedHost) -> None:
+        """Keep a host's incidents, and the claims about them, apart from the next host at its address."""
+        incidents = self._by_member.pop(host.address, {})
+        services = {"", *incidents}
+        renamed = {
+            incident_fingerprint(host.address, each): incident_fingerprint(host, each) for each in services
+        }
+        for index, (effective_at, sent_at, sender, claim) in enumerate([*self.claims]):
+            fingerprints = frozenset(renamed.get(each, each) for each in claim.fingerprints)
+            self.claims[index] = effective_at, sent_at, sender, claim._replace(fingerprints=fingerprints)
+        for incident in incidents.values():
+            incident.name = host.name
+            incident.is_displaced = True
+        self._by_member.setdefault(host, {}).update(incidents)
 
     def record_claim(self, sender: Address, claim: DeliveryClaim, now: Instant) -> None:
         """Store a peer's delivery claim. The scheduler decides later whether to trust it."""
@@ -387,7 +426,7 @@ class IncidentTracker:
         if kind == "back":
             return self._absence[0] <= (incident.recovered_at or inf) < self._absence[1]
         # Were both the sender and the member partitioned from this node when the check failed?
-        deaths = [self._by_member.get(each, {}).get("") for each in (sender, incident.member)]
+        deaths = [self._by_member.get(each, {}).get("") for each in (sender, incident.host)]
         until = min(-inf if each is None else each.recovered_at or -inf for each in deaths)
         return kind == "lost" and bool(incident.service) and incident.began_at < until
 
@@ -403,11 +442,11 @@ class IncidentTracker:
         if len(witnesses) > 1:  # a single witness may be malicious
             self._absence = since, now.mono
         for incident in [*self]:
-            starts = [start for other, start in witnesses.items() if other != incident.member]
+            starts = [start for other, start in witnesses.items() if other != incident.host]
             if incident.detected_at < since or not starts:
                 continue
             if incident.recovered_at is not None:
-                del self._by_member[incident.member][incident.service]
+                del self._by_member[incident.host][incident.service]
             if incident.is_departure:
                 continue
             is_confirmed = min(starts) < incident.since
@@ -427,5 +466,5 @@ class IncidentTracker:
             else:
                 keep_until = inf if incident.left_at is None else incident.left_at + _SUSPENSION_MAX_S
             if now > keep_until:
-                del self._by_member[incident.member][incident.service]
+                del self._by_member[incident.host][incident.service]
         self._by_member = {member: services for member, services in self._by_member.items() if services}

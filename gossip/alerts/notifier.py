@@ -1,4 +1,4 @@
-"""Connect a running node to alerting: turn its events into incidents, and send the alerts that are due.
+"""Connect a running node to alerting: pass its events to the `recorder`, and send the alerts that are due.
 
 Each receiver in `notify.urls` has an outbox with its own `AlertScheduler` and greenlet, so that a slow
 receiver does not delay the others, and a second outbox for `departures`. The decisions are made in
@@ -9,11 +9,11 @@ a restart does not repeat alerts.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain, repeat
 from math import inf
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Protocol
 
 import gevent
 from gevent import Greenlet
@@ -27,33 +27,22 @@ from gossip.alerts.claims import AlertKind, DeliveryClaim
 from gossip.alerts.delivery import MaybeDelivered, NotDelivered, send_alert
 from gossip.alerts.departures import derive_departure_fingerprint, filter_overdue, update_departures
 from gossip.alerts.formatting import AlertContext, AlertMessage, compose_alert
-from gossip.alerts.incidents import Delivery, Incident
+from gossip.alerts.incidents import Delivery, Incident, IncidentTracker
+from gossip.alerts.recorder import HostSource, IncidentRecorder
 from gossip.alerts.scheduler import CLAIM_REPLAY_S, HEAL_S, SEND_S, AlertScheduler, PendingAlert, SenderView
 from gossip.config.receivers import ReceiverSpec, parse_receiver
 from gossip.core import events as ev
 from gossip.core.effects import Instant
-from gossip.core.membership.tombstones import LEFT
 from gossip.core.user_messages import INTERNAL_NAME_PREFIX
-from gossip.core.views.models import MemberReport, MemberView, filter_former_members
+from gossip.core.views.models import MemberView, filter_former_members
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import FINGERPRINT_SEPARATOR, fingerprint_receivers
-from gossip.presentation import member_text
-from gossip.presentation.outage import NO_RESPONSE_REASONS, find_check_flapping_start
+from gossip.presentation.outage import NO_RESPONSE_REASONS
 
 _STALL_S = 2.0  # waking this late means that the process was stalled
 _PAUSE_S = 0.1
-_RECONCILE_DELAY_S = 1.0  # after a member joins, because many may join at once
-_DAY_S = 86_400.0
+_RECONCILE_DELAY_S = 1.0  # many members may change at once
 _STARTUP_S = 20.0  # how long a starting node needs to learn what happened while it was down
-# Besides a join, these events can change what becomes of a departure's incident.
-_MAY_END_ABSENCE = (
-    ev.MemberDescribed,
-    ev.MemberBlacklisted,
-    ev.MemberBlocked,
-    ev.MemberUnblocked,
-    ev.MemberExcluded,
-    ev.MemberForgotten,
-)
 
 
 class _SavedState(Struct):
@@ -68,6 +57,18 @@ class _SavedState(Struct):
     incidents: dict[str, list[Incident]] = {}
     spent: dict[str, list[tuple[Address, bool, Address, int, float]]] = {}
     checks: dict[str, list[str]] = {}
+    displaced: dict[str, list[Incident]] = {}
+
+    def put_incidents(self, fingerprint: str, incidents: Sequence[Incident]) -> None:
+        """Store an outbox's incidents. Older versions must not find those of displaced hosts."""
+        self.incidents[fingerprint] = [each for each in incidents if not each.is_displaced]
+        self.displaced[fingerprint] = [each for each in incidents if each.is_displaced]
+
+    def pop_incidents(self, fingerprint: str) -> list[Incident] | None:
+        """Remove and return an outbox's incidents, or None if the outbox is new."""
+        if fingerprint not in self.incidents:
+            return None
+        return self.incidents.pop(fingerprint) + self.displaced.pop(fingerprint, [])
 
     def put_charges(self, fingerprint: str, charges: Sequence[BudgetCharge]) -> None:
         """Store an outbox's budget charges."""
@@ -80,16 +81,14 @@ class _SavedState(Struct):
         return [BudgetCharge(*each, next(checks)) for each in self.spent.pop(fingerprint, ())]
 
 
-class AlertingNode(Protocol):
+class AlertingNode(HostSource, Protocol):
     """The part of a running node that the notifier uses."""
 
     @property
     def address(self) -> Address: ...
-    def members(self) -> Sequence[MemberView]: ...
     def alert_senders(self, fingerprint: str) -> Sequence[Address]: ...
     def blacklist(self) -> Sequence[MemberView]: ...
     def absent(self) -> Iterable[MemberView]: ...
-    def explain(self, address: Address) -> MemberReport: ...
     def send_to_notifiers(self, name: str, text: str) -> None: ...
     def emit(self, event: ev.Event) -> None: ...
 
@@ -109,11 +108,8 @@ class Notifier:
         self._open_files = open_files
         members = node.members()
         self._started = _now()
-        self._known_before = {view.entry.address for view in members}
         self._startup_ends = self._started.wall + _startup_remaining_s(members)
-        self._failing: dict[Address, Mapping[str, int]] = {
-            view.entry.address: _read_checks(view).failing for view in members
-        }
+        self._recorder = IncidentRecorder(node, self._list_trackers, self._startup_ends)
         # Both are keyed by the receiver's fingerprint.
         self._outboxes: dict[str, _Outbox] = {}
         self._departure_outboxes: dict[str, _Outbox] = {}
@@ -129,6 +125,9 @@ class Notifier:
     @property
     def _all_outboxes(self) -> list[_Outbox]:
         return [*self._outboxes.values(), *self._departure_outboxes.values()]
+
+    def _list_trackers(self) -> list[IncidentTracker]:
+        return [outbox.scheduler.incidents for outbox in self._outboxes.values()]
 
     def configure(self, urls: Sequence[str], left_after_s: float = 0.0) -> None:
         """Start and stop outboxes to match the [notify] settings. Unchanged receivers keep their state."""
@@ -154,7 +153,7 @@ class Notifier:
             if receiver not in outboxes:
                 outbox = _Outbox(self._node, receiver, url, self._open_files, is_departure=is_departure)
                 outboxes[receiver] = outbox
-                known = self._saved.incidents.pop(outbox.fingerprint, None)
+                known = self._saved.pop_incidents(outbox.fingerprint)
                 if known is None:
                     known = self._incidents_from_tombstones(is_departure=is_departure)
                 outbox.scheduler.restore(known, self._saved.pop_charges(outbox.fingerprint), _now())
@@ -171,7 +170,7 @@ class Notifier:
             rows = filter_overdue(self._node.absent(), self._left_after_s)
         else:
             former = filter_former_members(self._node.blacklist())
-            rows = [row for row in former if row.tombstone_status == "dead"]
+            rows = [row for row in former if row.tombstone_status == "dead" and not row.unconfirmed]
         dead = []
         for row in rows:
             since = now - (row.gone_s or 0.0)
@@ -187,6 +186,8 @@ class Notifier:
                 detected_at=since,
                 deliveries=deliveries,
                 is_departure=is_departure,
+                name=row.name or "",
+                is_displaced=row.displaced,
             )
             dead.append(incident)
         return dead
@@ -196,7 +197,8 @@ class Notifier:
         now = _now()
         state = _SavedState()
         for outbox in self._all_outboxes:
-            state.incidents[outbox.fingerprint], charges = outbox.scheduler.snapshot(now)
+            incidents, charges = outbox.scheduler.snapshot(now)
+            state.put_incidents(outbox.fingerprint, incidents)
             state.put_charges(outbox.fingerprint, charges)
         informed_until = self._saved.at if now.wall < self._startup_ends else 0.0
         return {**to_builtins(state), "at": informed_until or now.wall}
@@ -225,38 +227,17 @@ class Notifier:
     def handle_event(self, event: ev.Event) -> None:
         """Update the incidents from one of the node's events. Does not block."""
         now = _now()
-        match event:
-            case ev.AlertNoticeReceived(sender, name, text):
-                parsed = claims.parse_claim(name.removeprefix(INTERNAL_NAME_PREFIX), text)
-                for outbox in self._all_outboxes:
-                    if parsed is not None and parsed[0] == outbox.fingerprint:
-                        outbox.scheduler.incidents.record_claim(sender, parsed[1], now)
-                        outbox.wakeup.set()
-            case ev.MemberBlacklisted(member, reason):
-                self._handle_death(member, reason, now)
-            case ev.MemberSuspected(member):
-                self._update_schedulers(lambda scheduler: scheduler.incidents.record_suspicion(member, now))
-            case (
-                ev.MemberAdded(member)
-                | ev.MemberRejoined(member)
-                | ev.SuspicionCleared(member)
-                | ev.MemberUnreachable(member)
-            ):
-                self._update_schedulers(lambda scheduler: scheduler.incidents.record_recovery(member, now))
-                if isinstance(event, ev.MemberAdded | ev.MemberRejoined):
-                    self._schedule_reconcile()
-            case ev.MemberUnhealthy(member):
-                self._handle_health_change(member, _read_checks(event), now)
-            case ev.MemberHealthy(member):
-                self._handle_health_change(member, _CheckStates({}, ()), now)
-            case (
-                ev.MemberBlocked(member)
-                | ev.MemberUnblocked(member)
-                | ev.MemberExcluded(member)
-                | ev.MemberForgotten(member)
-            ):
-                self._suspend(member, now)
-        if self._departure_outboxes and isinstance(event, _MAY_END_ABSENCE):
+        if isinstance(event, ev.AlertNoticeReceived):
+            parsed = claims.parse_claim(event.name.removeprefix(INTERNAL_NAME_PREFIX), event.text)
+            for outbox in self._all_outboxes:
+                if parsed is not None and parsed[0] == outbox.fingerprint:
+                    outbox.scheduler.incidents.record_claim(event.sender, parsed[1], now)
+                    outbox.wakeup.set()
+        elif self._recorder.handle_event(event, now):
+            for outbox in self._outboxes.values():
+                outbox.wakeup.set()
+            for outbox in self._departure_outboxes.values():
+                outbox.scheduler.incidents.follow_hosts(event)
             self._schedule_reconcile()
 
     def _finish_startup(self) -> None:
@@ -276,22 +257,8 @@ class Notifier:
         """Update the incidents for changes without an event: a host was replaced, or has returned."""
         if not self._outboxes:
             return
-        now = _now()
-        by_name = {view.name: view for view in self._node.members() if view.name}
+        self._recorder.reconcile(_now())
         for outbox in self._outboxes.values():
-            incidents = outbox.scheduler.incidents
-            unsettled = [each for each in incidents if each.recovered_at is None or each.left_at is not None]
-            dead = {each.member for each in unsettled if not each.service and each.recovered_at is None}
-            for member in dict.fromkeys(each.member for each in unsettled):
-                row = self._node.explain(member).row
-                if row is not None and row.tombstone_status is None:
-                    incidents.update_checks(member, now, *_read_checks(row))
-                elif row is not None and row.tombstone_status == "left":
-                    if member in dead:
-                        incidents.record_leave(member, now)
-                    if row.name in by_name:  # the successor's failures are incidents of its own
-                        undecided = _read_checks(by_name[row.name]).silence().undecided
-                        incidents.update_checks(member, now, (), undecided)
             outbox.wakeup.set()
         self._reconcile_departures()
 
@@ -314,96 +281,6 @@ class Notifier:
             outbox.wakeup.set()
         if next_in_s < inf:
             self._departure_timer = gevent.spawn_later(next_in_s, self._schedule_reconcile)
-
-    def _suspend(self, member: Address, now: Instant) -> None:
-        """Suspend the incidents of a member that is out of sight by an operator's choice, or by age."""
-        self._failing.pop(member, None)
-        self._update_schedulers(lambda scheduler: scheduler.incidents.suspend(member, now))
-
-    def _handle_death(self, member: Address, reason: str, now: Instant) -> None:
-        """Record a member's removal as a leave or a death. Drained and unverified members cause no alert."""
-        row = self._node.explain(member).row
-        # A dead member has the status "left" if another host has taken its name.
-        if reason == LEFT or (row is not None and row.tombstone_status == "left"):
-            self._update_schedulers(lambda scheduler: scheduler.incidents.record_leave(member, now))
-            self._schedule_reconcile()
-            return
-        if row is None or row.tombstone_status is None or row.state is None:
-            return
-        if row.drained is not None:
-            self._suspend(member, now)
-            return
-        self._failing.pop(member, None)
-        is_silent = reason in NO_RESPONSE_REASONS
-        is_stable = row.unsteady_s is None
-        is_at_startup = now.wall < self._startup_ends and member in self._known_before
-        for outbox in self._outboxes.values():
-            outbox.scheduler.incidents.record_failure(
-                member, now, is_silent=is_silent, is_at_startup=is_at_startup, is_stable=is_stable
-            )
-            outbox.wakeup.set()
-
-    def _handle_health_change(self, member: Address, checks: _CheckStates, now: Instant) -> None:
-        """Open and close incidents so that they match a member's `checks`.
-
-        New unnamed failures open an incident only if no named check began to fail at the same time.
-        """
-        before = self._failing.get(member, {})
-        report = self._node.explain(member)
-        self._failing[member] = checks.failing
-        since = (
-            {each.name: each.since for each in member_text.list_failing_checks(report.row)}
-            if report.row is not None
-            else {}
-        )
-        new = [name for name, number in checks.failing.items() if number > before.get(name, 0)]
-        for outbox in self._outboxes.values():
-            for service in [name for name in new if name != member_text.UNNAMED_SERVICE] or new:
-                since_s = max(0.0, min(_DAY_S, now.wall - since.get(service, now.wall)))
-                is_stable = find_check_flapping_start(report.history, service, now.wall) is None
-                is_additional = service in before
-                outbox.scheduler.incidents.record_failure(
-                    member, now, service, since_s=since_s, is_stable=is_stable, is_additional=is_additional
-                )
-            outbox.scheduler.incidents.update_checks(member, now, *checks)
-            outbox.wakeup.set()
-        self._schedule_reconcile()  # the member may be the successor of a host with incidents
-
-    def _update_schedulers(self, update: Callable[[AlertScheduler], None]) -> None:
-        """Apply `update` to the scheduler for failures of every receiver, and wake the outbox."""
-        for outbox in self._outboxes.values():
-            update(outbox.scheduler)
-            outbox.wakeup.set()
-
-
-class _CheckStates(NamedTuple):
-    """A member's checks that do not pass, as `IncidentTracker.update_checks` takes them.
-
-    `failing` maps each name to 1, and a placeholder name to the number of unnamed failing checks.
-    """
-
-    failing: Mapping[str, int]
-    undecided: Collection[str] | None
-
-    def silence(self) -> _CheckStates:
-        """Return these states with the failing checks as undecided, so that they cause no alert."""
-        if self.undecided is None or member_text.UNNAMED_SERVICE in self.failing:
-            return _CheckStates({}, None)
-        return _CheckStates({}, {*self.failing, *self.undecided})
-
-
-def _read_checks(source: MemberView | ev.MemberUnhealthy) -> _CheckStates:
-    """Return the states of a member's checks. Starting checks are undecided, as are a drained host's."""
-    if isinstance(source, MemberView):
-        failing = {each.name: 1 for each in source.failing if each.name not in source.excused}
-        starting = {each.name for each in source.starting}
-    else:
-        failing = dict.fromkeys(source.failing, 1)
-        starting = {*source.starting}
-    if source.more_failing:
-        failing[member_text.UNNAMED_SERVICE] = source.more_failing
-    checks = _CheckStates(failing, None if "" in starting else starting)  # "" stands for omitted names
-    return checks if source.drained is None else checks.silence()
 
 
 def _startup_remaining_s(members: Sequence[MemberView]) -> float:

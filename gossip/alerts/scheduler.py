@@ -41,6 +41,7 @@ from gossip.alerts.budget import AlertBudget, BudgetCharge
 from gossip.alerts.claims import AlertKind, DeliveryClaim, incident_fingerprint
 from gossip.alerts.incidents import Delivery, Incident, IncidentTracker
 from gossip.core.effects import Instant
+from gossip.core.host import HostId
 from gossip.core.wire.address import Address
 
 _GROUP_WAIT_S: Final = 4.0
@@ -98,7 +99,7 @@ class PendingAlert(NamedTuple):
     start: float = 0.0
     wait_s: float = 0.0
     refreshed_at: float = 0.0
-    suppressed: Mapping[Address, int] = {}
+    suppressed: Mapping[HostId, int] = {}
 
 
 class AlertScheduler:
@@ -111,7 +112,7 @@ class AlertScheduler:
         self._own = own
         self.incidents = IncidentTracker()
         self._budget = AlertBudget()
-        self._suppressed: dict[str, Address] = {}  # incident fingerprint -> member
+        self._suppressed: dict[str, HostId] = {}  # incident fingerprint -> member
         # All senders seen since the first turn, so that ranks stay stable.
         self._senders: set[Address] = set()
         self._sent_at: dict[AlertKind, float] = {}
@@ -288,7 +289,7 @@ class AlertScheduler:
                 new.append(incident)
             elif len(self._suppressed) < _SUPPRESSED_MAX:
                 incident.is_suppressed = True
-                self._suppressed[incident.fingerprint] = incident.member
+                self._suppressed[incident.fingerprint] = incident.host
         return new
 
     def _next_reminder(self, now: float, view: SenderView) -> PendingAlert | None:
@@ -365,7 +366,7 @@ class AlertScheduler:
         """
         kind = alert.kind
         turn, _ = _turn_at(now - alert.start)
-        lost = {each.member for each in self.incidents}
+        lost = {each.host for each in self.incidents}
         by_fingerprint = {each.fingerprint: each for each in alert.incidents}
         for effective_at, sent_at, sender, claim in self.incidents.claims:
             if claim.kind != kind:

@@ -182,8 +182,8 @@ class MemberLeft(_Base):
 class MemberDead(_Base):
     """A member failed without leaving. `reason` is this node's evidence, such as `refused`.
 
-    The reason is `restarted` if a new process already runs at the address. A MemberJoined then follows at
-    once.
+    The reason is `restarted` if a new process already runs at the address, and `address_taken` if that
+    process is on another host. A MemberJoined then follows at once.
     """
 
     member: Member

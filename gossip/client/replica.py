@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 
 _LEFT_STATUSES = ("left", "blocked", "unknown")
+_REPLACEMENTS = {"key_changed": "restarted", "member_displaced": "address_taken"}  # by the node's event
 
 
 class Replica:
@@ -106,8 +107,8 @@ class Replica:
                 self._rows_since_request[row["address"]] = row
             if not self.is_frozen:
                 changes: dict[str, Member | None] = {}
-                has_new_key = event is not None and event["event"] == "key_changed"
-                self._publish(changes, [*self._diff_row(row, changes, has_new_key)])
+                replaced_as = _REPLACEMENTS.get(event["event"], "") if event is not None else ""
+                self._publish(changes, [*self._diff_row(row, changes, replaced_as)])
         if event is not None and event["event"] == "user_event_heard":
             self.emit(UserEvent(event["name"], event["text"], event["sender"]))
 
@@ -119,12 +120,12 @@ class Replica:
             self._publish({self.address: now}, [MemberUpdated(now, before)])
 
     def _diff_row(
-        self, row: ControlMessage, changes: dict[str, Member | None], is_replaced: bool = False
+        self, row: ControlMessage, changes: dict[str, Member | None], replaced_as: str = ""
     ) -> Iterator[Event]:
         """Compare a row with the snapshot: yield the resulting events, and add the update to `changes`.
 
-        `is_replaced` means that another node now has the address, which yields MemberDead and then
-        MemberJoined.
+        If another process now has the address, `replaced_as` is the reason for the MemberDead that precedes
+        its MemberJoined.
         """
         address = row["address"]
         before = self.snapshot.members.get(address)
@@ -136,11 +137,13 @@ class Replica:
                 else:
                     yield MemberDead(replace(before, health="dead"), row["blacklisted"] or "")
             return
+        if before is None and row.get("unconfirmed"):  # only the node's snapshot knows of it
+            return
         now = member_from_row(row)
         if before is None or _compared_fields(before) != _compared_fields(now):
             changes[address] = now
-        if before is not None and (is_replaced or self._has_restarted(before, now)):
-            yield MemberDead(replace(before, health="dead"), "restarted")
+        if before is not None and (replaced_as or self._has_restarted(before, now)):
+            yield MemberDead(replace(before, health="dead"), replaced_as or "restarted")
             before = None
         if before is None:
             yield MemberJoined(now)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import difflib
+from collections.abc import Sequence
 from contextlib import suppress
 
 from gossip.api import NodeApi
 from gossip.commands import as_text
-from gossip.commands.completion import addresses_by_name
+from gossip.commands.completion import hosts_by_name
 from gossip.commands.registry import UsageError
+from gossip.core.host import DisplacedHost, HostId, address_of, parse_host_id
 from gossip.core.text import normalize_text, split_key_value
 from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, AddressError, parse_user_address
@@ -24,8 +26,19 @@ def parse_address_argument(text: str) -> Address:
 
 
 def resolve_node(node: NodeApi, text: str, *, prefer_tombstone: bool = False) -> Address:
-    """Resolve an address, port, name or IP to the address of one node, without using DNS.
+    """Resolve `text` as `resolve_host` does, to a node's current address. Raise UsageError if it has none."""
+    host = resolve_host(node, text, prefer_tombstone=prefer_tombstone)
+    if isinstance(host, DisplacedHost):
+        raise UsageError(
+            f"{as_text.escape_input(text)} is gone, and another host has its address {host.address}"
+        )
+    return host
 
+
+def resolve_host(node: NodeApi, text: str, *, prefer_tombstone: bool = False) -> HostId:
+    """Resolve an address, port, name or IP to one host, without using DNS.
+
+    An address stands for its present holder. A displaced host is found by its name, or by `ADDRESS/NAME`.
     A full address is accepted even if the node is unknown, and so is an IP that no known node has. If a
     member and a tombstone share a name, the member wins unless `prefer_tombstone` is set. Raise UsageError if
     the text matches several nodes or none.
@@ -33,18 +46,16 @@ def resolve_node(node: NodeApi, text: str, *, prefer_tombstone: bool = False) ->
     text = normalize_text(text)
     if ":" in text:
         with suppress(AddressError):  # a node's name may contain a colon
-            return parse_user_address(text)
+            return parse_host_id(text) if "/" in text else parse_user_address(text)
     members = node.members()
     rows = node.blacklist()
     tombstones = filter_former_members(rows)
-    names = (
-        addresses_by_name(members, tombstones) if prefer_tombstone else addresses_by_name(tombstones, members)
-    )
+    names = hosts_by_name(members, tombstones) if prefer_tombstone else hosts_by_name(tombstones, members)
     port = text.removeprefix(":")
     is_port = port.isascii() and port.isdigit()
-    everyone = [view.entry.address for view in in_slices([*members, *tombstones])]
-    with_blacklisted = [*everyone[: len(members)], *(row.entry.address for row in rows)]
-    matches_by_criterion = {
+    everyone = [view.entry.address for view in in_slices([*members, *tombstones]) if not view.displaced]
+    with_blacklisted = [*everyone[: len(members)], *(row.entry.address for row in rows if not row.displaced)]
+    matches_by_criterion: dict[str, Sequence[HostId]] = {
         f"have port {port}": [one for one in with_blacklisted if str(one.port) == port],
         f"are named {as_text.escape_input(text)}": names.get(text, []),
         f"have the IP {as_text.escape_input(text)}": [one for one in everyone if one.host == text],
@@ -55,7 +66,7 @@ def resolve_node(node: NodeApi, text: str, *, prefer_tombstone: bool = False) ->
     if len(matches) == 1:
         return matches[0]
     if matches:
-        choices = as_text.escape_text(", ".join(map(str, matches)))
+        choices = as_text.escape_text(", ".join(str(address_of(each)) for each in matches))
         raise UsageError(f"{len(matches)} nodes {criterion}: expected one of {choices}")
     if not is_port:
         with suppress(AddressError):  # an IP without a port

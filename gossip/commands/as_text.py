@@ -18,6 +18,7 @@ from msgspec.structs import astuple
 from gossip.api import JoinReport
 from gossip.config.loader import SettingRow
 from gossip.core import events
+from gossip.core.host import HostId
 from gossip.core.membership.tombstones import TOMBSTONE_STATUSES, TombstoneStatus
 from gossip.core.redaction import format_setting
 from gossip.core.settings import SettingDifference
@@ -148,17 +149,18 @@ def format_member_table(
     columns = {name: column for name, column in columns.items() if {*column} - {"", "-"}}
     yield_if_due()
     foldable = _find_long_departed(members) if may_fold else {}
-    kinds = (foldable.get(member.address) or member_line_kind(member) for member in members)
+    kinds = (foldable.get(member.host_id) or member_line_kind(member) for member in members)
     return format_table(tuple(columns), zip(*columns.values(), strict=True), kinds)
 
 
-def _find_long_departed(members: Sequence[MemberView]) -> dict[str, str]:
-    """Return the line kinds of the dead and departed members that a terminal need not show, by address."""
-    kinds: dict[str, str] = {}
+def _find_long_departed(members: Sequence[MemberView]) -> dict[HostId, str]:
+    """Return the line kinds of the dead and departed members that a terminal need not show."""
+    kinds: dict[HostId, str] = {}
     for status, kind, fresh_s in (("dead", DEAD_EARLIER, _FRESH_DEATH_S), ("left", LEFT_EARLIER, 0.0)):
-        ages = [(member.gone_s or 0.0, member.address) for member in members if member.status == status]
-        recent = {address for age_s, address in nsmallest(_RECENT_DEPARTURES, ages) if age_s < _RECENT_S}
-        kinds |= {address: kind for age_s, address in ages if age_s >= fresh_s and address not in recent}
+        ages = {member.host_id: member.gone_s or 0.0 for member in members if member.status == status}
+        latest = nsmallest(_RECENT_DEPARTURES, ages, key=ages.__getitem__)
+        recent = {host for host in latest if ages[host] < _RECENT_S}
+        kinds |= {host: kind for host, age_s in ages.items() if age_s >= fresh_s and host not in recent}
     return kinds
 
 

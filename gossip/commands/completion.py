@@ -13,10 +13,10 @@ from msgspec import Struct
 from gossip.api import NodeApi
 from gossip.commands import as_text
 from gossip.config.loader import find_setting_type, list_settings
+from gossip.core.host import HostId
 from gossip.core.redaction import format_setting
 from gossip.core.text import format_count
 from gossip.core.views.models import MemberView, filter_former_members
-from gossip.core.wire.address import Address
 from gossip.util.slices import in_slices
 
 
@@ -65,13 +65,13 @@ def complete_service(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
     return [Suggestion(each.name, as_text.escape_text(str(each))) for each in node.status().policy.services]
 
 
-def addresses_by_name(*groups: Sequence[MemberView]) -> dict[str, list[Address]]:
-    """Map each node name to the addresses that have it. For a name in several groups, the last group wins."""
-    by_name: dict[str, list[Address]] = {}
+def hosts_by_name(*groups: Sequence[MemberView]) -> dict[str, list[HostId]]:
+    """Map each node name to the hosts that have it. For a name in several groups, the last group wins."""
+    by_name: dict[str, list[HostId]] = {}
     for group in groups:
-        in_group: dict[str, list[Address]] = {}
+        in_group: dict[str, list[HostId]] = {}
         for view in in_slices(group):
-            in_group.setdefault(view.name or "", []).append(view.entry.address)
+            in_group.setdefault(view.name or "", []).append(view.host_id)
         by_name |= in_group
     by_name.pop("", None)
     return by_name
@@ -100,9 +100,7 @@ def _suggest_nodes(
     """
     members = node.members()
     tombstones = filter_former_members(node.blacklist())
-    by_name = (
-        addresses_by_name(members, tombstones) if prefer_tombstone else addresses_by_name(tombstones, members)
-    )
+    by_name = hosts_by_name(members, tombstones) if prefer_tombstone else hosts_by_name(tombstones, members)
     suggestions = []
     for view in views:
         name = view.name or ""
@@ -112,7 +110,7 @@ def _suggest_nodes(
         is_typable = (
             name.isprintable() and ":" not in name and not name.isdigit() and name[:1] not in ("", "-", "+")
         )
-        if is_typable and by_name[name] == [view.entry.address]:
+        if is_typable and by_name[name] == [view.host_id]:
             suggestions.append(Suggestion(name, f"{text}, {description}", address=text))
         else:
             suggestions.append(
@@ -125,7 +123,7 @@ def _describe_node(view: MemberView) -> str:
     """Describe a member or tombstone in a few words for the completion menu."""
     if view.tombstone_status is not None:
         since = f"{as_text.format_duration(view.gone_s)} ago"
-        if view.retry_in_s is None:
+        if view.tombstone_status == "blocked":
             return f"blocked manually {since}"
         return f"{as_text.format_status_reason(view.status, view.blacklisted or '')}, {since}"
     state = f"state {view.state}"

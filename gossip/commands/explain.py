@@ -62,7 +62,7 @@ def outage_condition(node: NodeApi, report: MemberReport) -> Condition | None:
     """
     if report.row is None or report.row.tombstone_status is None:
         return None
-    return outage.infer_conditions(read_cluster_state(node, report.wall).outages).get(report.address)
+    return outage.infer_conditions(read_cluster_state(node, report.wall).outages).get(report.row.host_id)
 
 
 def format_report(report: MemberReport, condition: Condition | None = None) -> list[str]:
@@ -153,10 +153,11 @@ def format_provenance(report: MemberReport) -> list[str]:
         head = StyledLine(_format_member_summary(row, report.wall), member_line_kind(row))
     else:
         what = f"blocked manually {_format_ago(row.gone_s)}"
-        if row.retry_in_s is not None:
+        if row.tombstone_status != "blocked":
             why = "" if row.blacklisted == row.status else f": {escape_text(row.blacklisted or '')}"
             ended = as_text.format_status_age(row.status, row.gone_s)
-            what = f"{ended}{why}; next retry in {format_duration(row.retry_in_s)}"
+            retry = "" if row.displaced else f"; next retry in {format_duration(row.retry_in_s)}"
+            what = f"{ended}{why}{retry}"
         was = format_name_and_tags(row.name or "", row.tags)
         head = StyledLine(f"{report.address}: {was and f'{was}; '}{what}", member_line_kind(row))
     rows = [_provenance_row(report, record) for record in report.provenance]

@@ -78,6 +78,8 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
             return f"{label_of(event.sender)} sent query {event.name}{_text_suffix(event.text)}"
         case events.MemberBlacklisted(reason="left"):
             return f"{_member_label(event.member, event.name)} has left"
+        case events.MemberBlacklisted(reason=events.ADDRESS_TAKEN):
+            return f"{_member_label(event.member, event.name)} is dead: another host has its address"
         case events.MemberBlacklisted():
             what = "banned" if event.reason == "misbehaving" else "dead"
             cause = member_text.format_failure_cause(event.reason)

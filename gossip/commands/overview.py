@@ -20,7 +20,8 @@ class NodeOverview(msgspec.Struct, frozen=True):
     """A node's view of the cluster at one moment. The control socket sends it as `picture`.
 
     `rows` holds the local node, then the other members, then the tombstones. `members` and `blacklisted` are
-    counts, and `convergence` tracks the latest state change in the cluster.
+    counts, and `convergence` tracks the latest state change in the cluster. Clients index `rows` by address,
+    so the hosts that have lost theirs are in `displaced`.
     """
 
     address: str
@@ -33,6 +34,7 @@ class NodeOverview(msgspec.Struct, frozen=True):
     rows: tuple[MemberView, ...]
     convergence: ConvergenceView | None
     tombstone_counts: dict[TombstoneStatus, int] = msgspec.field(default_factory=dict, name="gone")
+    displaced: tuple[MemberView, ...] = ()
 
 
 def build_overview(node: NodeApi) -> NodeOverview:
@@ -40,7 +42,7 @@ def build_overview(node: NodeApi) -> NodeOverview:
     status = node.status()
     members = node.members()
     tombstones = node.blacklist()
-    rows = *in_slices(members), *in_slices(tombstones)
+    rows = *in_slices(members), *(view for view in in_slices(tombstones) if not view.displaced)
     return NodeOverview(
         address=str(status.own.address),
         state=status.own.state,
@@ -52,6 +54,7 @@ def build_overview(node: NodeApi) -> NodeOverview:
         rows=rows,
         convergence=node.convergence(),
         tombstone_counts={**status.tombstones},
+        displaced=tuple(view for view in tombstones if view.displaced),
     )
 
 

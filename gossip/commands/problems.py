@@ -45,6 +45,7 @@ _CONDITIONS: Final[Mapping[str, tuple[ProblemKind, str]]] = {
     "starting": ("member_starting", "wait until the health checks pass"),
     "drained": ("member_drained", "when the work is done, run `{program} undrain` on the host"),
     "blocked": ("member_blocked", "to admit it again, run `{program} unblock ADDRESS`"),
+    "missing": ("member_dead", "if a host will not return, run `{program} retire NAME`"),
 }
 
 
@@ -124,7 +125,7 @@ def _describe_outage(outage: Outage, own: MemberView) -> Problem:
     summary = outage_text.format_outage(outage)
     if outage.service and any(view.is_own for view in outage.hosts):
         kind = "check_failing"
-        if own.address not in outage.scopes:  # otherwise the sentence gives the scope
+        if own.host_id not in outage.scopes:  # otherwise the sentence gives the scope
             summary += " This host is out of service."
     reasons = {view.blacklisted or "" for view in outage.hosts}
     reason = reasons.pop() if kind == "member_dead" and len(reasons) == 1 else ""

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from gossip.api import NodeApi, QueryResponse
 from gossip.commands import completion
-from gossip.commands.arguments import parse_tag_argument, resolve_node
+from gossip.commands.arguments import parse_tag_argument, resolve_host
 from gossip.commands.as_text import BAD, StyledLine, escape_input, format_unsaved_warning
 from gossip.commands.query_text import format_query_failures
 from gossip.commands.registry import (
@@ -19,6 +19,7 @@ from gossip.commands.registry import (
     command,
 )
 from gossip.commands.selection import has_tag, matches_pattern
+from gossip.core.host import DisplacedHost, HostId, address_of
 from gossip.core.text import format_count, normalize_text
 from gossip.core.user_messages import MAX_TEXT_BYTES, RETIRE_QUERY, RETIRE_UNKNOWN
 from gossip.core.views.models import MemberView, filter_former_members
@@ -59,26 +60,31 @@ def _retire(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> Comma
     texts = [*map(normalize_text, args)]
     tags = [*tag, *(text for text in texts if "=" in text and text not in names)]
     patterns = [text for text in texts if text not in tags and text not in names and {*text} & {*"*?"}]
-    named = {_resolve_departed(node, text): text for text in texts if text not in (*tags, *patterns)}
+    named = {
+        host: text
+        for text in texts
+        if text not in (*tags, *patterns)
+        for host in _resolve_departed(node, text)
+    }
     if len(named) == 1 and not tags and not patterns:
-        ((address, text),) = named.items()
-        return _retire_everywhere(node, [address], _format_label(address, text))
+        ((host, text),) = named.items()
+        return _retire_everywhere(node, [host], _format_label(address_of(host), text))
 
     wanted_tags = [*map(parse_tag_argument, tags)]
     matching = [
         view
         for view in known
-        if (view.entry.address in named or _matches_any(view, patterns) or not (named or patterns))
+        if (view.host_id in named or _matches_any(view, patterns) or not (named or patterns))
         and all(has_tag(view, key, value) for key, value in wanted_tags)
     ]
-    departed = [view.entry.address for view in matching if view.status in ("dead", "left")]
+    departed = [view.host_id for view in matching if view.status in ("dead", "left")]
     skipped = format_count(len(matching) - len(departed), "host that is", "hosts that are")
     notes = [f"skipped {skipped} alive or banned"] if len(matching) > len(departed) else []
-    addresses = list(dict.fromkeys([*departed, *([] if tags else named)]))  # only other nodes may know it
-    if not addresses:
+    hosts = list(dict.fromkeys([*departed, *([] if tags else named)]))  # only other nodes may know it
+    if not hosts:
         wanted = " ".join(map(escape_input, [*args, *tag]))
         raise CommandError("; ".join([f"no dead or departed host matches {wanted}", *notes]))
-    return _retire_everywhere(node, addresses, format_count(len(addresses), "host", "hosts"), notes)
+    return _retire_everywhere(node, hosts, format_count(len(hosts), "host", "hosts"), notes)
 
 
 def _matches_any(view: MemberView, patterns: Sequence[str]) -> bool:
@@ -87,15 +93,20 @@ def _matches_any(view: MemberView, patterns: Sequence[str]) -> bool:
     return any(matches_pattern(text, pattern) for text in texts for pattern in patterns)
 
 
-def _resolve_departed(node: NodeApi, text: str) -> Address:
-    """Resolve `text` to one address. Raise CommandError if that is this node or a current member."""
-    address = resolve_node(node, text, prefer_tombstone=True)
-    if address == node.status().own.address:
-        raise CommandError(f"{address} is this node; it can't retire itself")
-    row = node.explain(address).row
-    if row is not None and row.tombstone_status is None:
-        raise CommandError(f"{_format_label(address, text)} is still alive: stop it first")
-    return address
+def _resolve_departed(node: NodeApi, text: str) -> list[HostId]:
+    """Resolve a name to one host, and an address to all that had it. Raise CommandError if all are alive."""
+    host = resolve_host(node, text, prefer_tombstone=True)
+    row = node.explain(host).row
+    is_name = row is not None and row.name == text
+    earlier = () if is_name else node.blacklist()
+    displaced = [view.host_id for view in earlier if view.displaced and view.entry.address == host]
+    if row is None or row.tombstone_status is not None:
+        return [*displaced, host]
+    if displaced:
+        return displaced
+    if row.is_own:
+        raise CommandError(f"{host} is this node; it can't retire itself")
+    raise CommandError(f"{_format_label(row.entry.address, text)} is still alive: stop it first")
 
 
 def _format_label(address: Address, text: str) -> str:
@@ -104,12 +115,13 @@ def _format_label(address: Address, text: str) -> str:
 
 
 def _retire_everywhere(
-    node: NodeApi, addresses: Sequence[Address], label: str, notes: Sequence[str] = ()
+    node: NodeApi, hosts: Sequence[HostId], label: str, notes: Sequence[str] = ()
 ) -> CommandResult:
-    """Query all members to forget `addresses`, and report the outcome. Raise CommandError if none can."""
+    """Query all members to forget `hosts`, and report the outcome. Raise CommandError if none can."""
     relevant: set[Address] = set()  # the members that knew one of the hosts, or failed
     failed: dict[Address, QueryResponse] = {}
-    for batch in _split_into_batches(addresses):
+    # Releases up to 0.8.0 refuse displaced hosts, so those come last.
+    for batch in _split_into_batches(sorted(hosts, key=lambda host: isinstance(host, DisplacedHost))):
         for response in _query(node, batch):
             # Releases up to 0.6.0 refuse a list, and take one address per query.
             is_retried = response.problem and len(batch) > 1 and response.member not in failed
@@ -127,14 +139,14 @@ def _retire_everywhere(
     return CommandResult(lines, ok=not failed, unsaved=unsaved)
 
 
-def _split_into_batches(addresses: Sequence[Address]) -> Iterator[list[str]]:
-    """Yield lists of addresses that each fit into one query. Members limit the rate of queries."""
+def _split_into_batches(hosts: Sequence[HostId]) -> Iterator[list[str]]:
+    """Yield lists of hosts that each fit into one query. Members limit the rate of queries."""
     batch: list[str] = []
-    for address in map(str, addresses):
-        if len(" ".join([*batch, address])) > MAX_TEXT_BYTES:
+    for host in map(str, hosts):
+        if len(" ".join([*batch, host]).encode()) > MAX_TEXT_BYTES:
             yield batch
             batch = []
-        batch.append(address)
+        batch.append(host)
     yield batch
 
 

@@ -67,10 +67,10 @@ def list_hosts(members: Sequence[MemberView], tombstones: Sequence[MemberView]) 
 def report_service(service: Service, hosts: Sequence[MemberView], policy: Policy) -> ServiceReport:
     """Report one service, given the result of `list_hosts`. May yield."""
     instances = list_instances(service, in_slices(hosts))
-    listed = {(each.member.address, each.port_tag) for each in select_instances(service, instances, policy)}
+    listed = {(each.member.host_id, each.port_tag) for each in select_instances(service, instances, policy)}
     healthy = sum(each.is_healthy for each in instances)
     rows = [
-        _report_instance(service, each, is_listed=(each.member.address, each.port_tag) in listed)
+        _report_instance(service, each, is_listed=(each.member.host_id, each.port_tag) in listed)
         for each in in_slices(instances)
     ]
     summary = f"{healthy} of {len(rows)} healthy" if rows else "no member matches"

@@ -9,7 +9,7 @@ from typing import Any
 
 from gossip.api import NodeApi
 from gossip.commands import as_json, as_text, completion, explain
-from gossip.commands.arguments import parse_tag_argument, resolve_node
+from gossip.commands.arguments import parse_tag_argument, resolve_host, resolve_node
 from gossip.commands.problems import read_alerting_state
 from gossip.commands.registry import (
     ANY,
@@ -181,7 +181,7 @@ def _members(
 )
 def _explain(node: NodeApi, args: list[str], *, records: bool = False, json: bool = False) -> CommandResult:
     """Run `explain`: report a node's condition and history or, with `records`, its provenance log."""
-    report = node.explain(resolve_node(node, args[0]))
+    report = node.explain(resolve_host(node, args[0]))
     condition = explain.outage_condition(node, report)
     if json:
         return CommandResult((as_json.encode_line(explain.report_fields(report, condition)),))
@@ -203,11 +203,11 @@ def _history(node: NodeApi, args: list[str], *, all: bool = False, json: bool = 
     everyone = [*node.members(), *filter_former_members(node.blacklist())]
     entries = list(node.history)
     for text in map(normalize_text, args):
-        named = {view.entry.address for view in select_members(everyone, text)}
+        named = {view.host_id for view in select_members(everyone, text)}
         entries = [
             each
             for each in entries
-            if each.member in named or text == each.kind or text in member_text.format_history_entry(each)
+            if each.host_id in named or text == each.kind or text in member_text.format_history_entry(each)
         ]
     if json:
         rows = [
@@ -329,7 +329,7 @@ def _blacklist(
     json: bool = False,
 ) -> CommandResult:
     """Run `blacklist`: list the tombstones and blocked addresses, with the time of their next retry."""
-    rows = [row for row in node.blacklist() if row.retry_in_s is None or not blocked]
+    rows = [row for row in node.blacklist() if not row.displaced and (row.retry_in_s is None or not blocked)]
     if sort:
         rows.sort(key=_BLACKLIST_KEYS[sort])
     if reverse:

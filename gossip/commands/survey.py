@@ -52,7 +52,7 @@ def survey_members(node: NodeApi) -> LivenessSurvey:
         {
             view.entry.address: view.name or ""
             for view in filter_former_members(node.blacklist())
-            if view.tombstone_status != "left"
+            if view.tombstone_status != "left" and not view.displaced
         },
         {address: listed for address, listed in tables.items() if listed is not None},
         [address for address, listed in tables.items() if listed is None],

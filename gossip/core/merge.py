@@ -114,13 +114,13 @@ class RecordMerger:
 
     def merge_reply_lines(self, peer: Address, decoded: DecodedReply, merged: Merged, now: Instant) -> None:
         """Merge the lines of a reply that are about other nodes, and strike the peer for a forgery."""
-        subjects = {peer}  # an honest peer sends one record per member
+        seen = set()  # an honest peer sends one record per member, and a leave record of its predecessor
         for line in decoded.messages:
             record = parse_record(line)
             if record is None:
                 self._merge_event_or_suspicion(line, peer, merged, now)
-            elif record.address not in subjects:
-                subjects.add(record.address)
+            elif record.address != peer and (record.address, record.is_leaving) not in seen:
+                seen.add((record.address, record.is_leaving))
                 self._merge_record(record, peer, merged, now)
         for entry in decoded.entries:
             if entry.address == self._table.local_record.address:
@@ -162,6 +162,11 @@ class RecordMerger:
         """
         may_be_ahead = record.address in self._table and self._settings.current.gossip.trust == "verify"
         if self.is_from_future(record, now) and not may_be_ahead:
+            return
+        if (leaver := self._membership.displaced.find_leaver(record)) is not None:
+            if self._vet(record, leaver, source, merged, now):
+                merged.records.append(record)
+                merged.events += self._membership.displaced.handle_leave_record(record)
             return
         match self._membership.lookup(record.address):
             case Tombstone() as tombstone:
@@ -229,6 +234,7 @@ class RecordMerger:
         self, record: Record, tombstone: Tombstone, source: Address, merged: Merged, now: Instant
     ) -> None:
         """Follow up on a former member that `source` takes for a member, and so may be able to reach."""
+        merged.events += self._membership.change_state(record.address, Evidence.LISTED, now)
         if not tombstone.is_lost:  # it has left and returned, and this node's retry after that failed
             if merged.is_round_pull:
                 self._hearsay.queue_probe(record, source, ProbeReason.RETRY, now, tombstone.early_retry_from)

@@ -46,6 +46,7 @@ from gossip.core.effects import (
     Timer,
 )
 from gossip.core.events import RequestPurpose
+from gossip.core.host import HostId
 from gossip.core.liveness import LivenessExchange
 from gossip.core.membership.bindings import NO_DIGEST
 from gossip.core.membership.descriptions import health_events
@@ -116,6 +117,7 @@ class Node:
         self._rng = rng
         self._next_round_at = now.mono
         self._wake_at = inf
+        self._has_had_reply = False
         self._saved_version: int | None = -1  # None while a SaveSnapshot effect is outstanding
 
         self._local = LocalNode(live, address, signatures, now, saved.identity if saved else None, binding)
@@ -263,6 +265,7 @@ class Node:
         self._liveness.ask_members(witnesses, out, now)  # before the round's pull, whose reply has no clock
         self.table.legacy.rotate()
         self.membership.queue_due_retries(now, self._requests)
+        self.membership.queue_restored_probes(now, self._requests)
         self._requests.begin_round(now)
         if self._join_schedule.begin_round(now.mono):
             out.effects.append(ResolveJoinNames())
@@ -340,6 +343,9 @@ class Node:
         request = self._requests.require(peer)
         self._self_check.observe_traffic(now.mono)
         out = self._replies.handle_reply(peer, reply, now)
+        if not self._has_had_reply:  # the network works, so there is no need to wait for the first round
+            self._has_had_reply = True
+            self.membership.queue_restored_probes(now, self._requests)
         for line in reply.data.splitlines() if request.payload.startswith(ASK) else ():
             ack = parse_ack(line)
             if ack is not None and ack.address == peer:
@@ -660,9 +666,9 @@ class Node:
         """Remove an address's tombstone and probe it. Emit no event if it had no tombstone."""
         return self._finish(Output(events=self.membership.unblock(address, now)), now)
 
-    def retire(self, address: Address, now: Instant) -> Output:
-        """Remove an address's tombstone without probing it. Emit no event if it had no tombstone."""
-        return self._finish(Output(events=self.membership.retire(address, now)), now)
+    def retire(self, host: HostId, now: Instant) -> Output:
+        """Remove a host's tombstone without probing it. Emit no event if it had no tombstone."""
+        return self._finish(Output(events=self.membership.retire(host, now)), now)
 
     def apply_settings(self, settings: Settings, now: Instant) -> Output:
         """Switch to new settings. Budgets change with the next round.
@@ -721,7 +727,7 @@ class Node:
         """
         self._requests.launch(out, now, self.anti_entropy.build_admission_pull)
         self.anti_entropy.resume_truncated_pull(out, now)
-        if any(isinstance(event, ev.MemberBlacklisted) for event in out.events):
+        if any(isinstance(event, ev.MemberBlacklisted | ev.MemberMissing) for event in out.events):
             # A partition event goes first, because it explains the deaths that follow.
             has_streams = self.membership.hears_a_neighbour()
             out.events[:0] = self._self_check.check_partition(now.mono, has_streams=has_streams)
@@ -771,4 +777,5 @@ class Node:
     @property
     def _version(self) -> int:
         """A number that changes whenever the state to persist does."""
-        return self.table.version + self.membership.tombstones.version + self.messages.version
+        parts = self.table, self.membership.tombstones, self.membership.displaced, self.messages
+        return sum(part.version for part in parts)

@@ -11,7 +11,7 @@ from math import inf
 from msgspec import Struct, field
 
 from gossip.core.events import FIRST_HAND, Novelty, format_relayed_source
-from gossip.core.states import MemberState, PeerProtocol
+from gossip.core.states import DIED, MemberState, PeerProtocol
 from gossip.core.uptime import UptimeBound
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
@@ -72,6 +72,7 @@ class Member(Struct):
     source: str  # how the node was discovered
     suspicion: Suspicion = field(default_factory=lambda: NO_SUSPICION)
     via: Address | None = None  # the peer that relayed the latest update; None if first-hand
+    is_listed: bool = False  # a peer has reported it as a suspect or dead; this matters while it is RESTORED
     contacted_at: float | None = None
     last_rtt_s: float | None = None  # the duration of the last request that it answered
     uptime: UptimeBound | None = None  # None until it has reported its uptime first-hand
@@ -127,7 +128,7 @@ class Tombstone(Struct):
     @property
     def has_died(self) -> bool:
         """Whether the node was a member until this node found it dead."""
-        return self.state in (MemberState.DEAD, MemberState.REPLACED)
+        return self.state in DIED
 
     @property
     def is_lost(self) -> bool:

@@ -101,7 +101,7 @@ class NotAdmitted(Struct, frozen=True):
 class Contradicting(Struct, frozen=True):
     """The peer's record contradicts the certificate that it has presented. It is banned."""
 
-    entry: Entry
+    record: Record
 
 
 class Invalid(Struct, frozen=True):
@@ -190,8 +190,8 @@ class ReplyHandler:
                 self._remove_leaver(reply, record, out)
             case NotAdmitted(reason, entry, record):
                 self._refuse_admission(reply, reason, entry, record, out)
-            case Contradicting(entry):
-                self._ban_contradictor(reply, entry, out)
+            case Contradicting(record):
+                self._ban_contradictor(reply, record, out)
             case Invalid(reason, detail):
                 self._refuse_reply(reply, reason, detail, out)
             case OtherCluster(name):
@@ -279,7 +279,7 @@ class ReplyHandler:
             is_alive = SAME in decoded.messages or decoded.mostly_rejected or _names_itself(peer, decoded)
             if not is_alive or member is None:
                 return Invalid("no_own_entry")
-            return self._check_binding(reply, member.entry, member.record) or Answered(None, None)
+            return self._check_binding(reply, member.record) or Answered(None, None)
         if record is None and member is not None and member.line in decoded.seen:
             record = member.record  # a native peer's record line was truncated or dropped
 
@@ -291,12 +291,14 @@ class ReplyHandler:
             if lists_only_strangers(self._membership, peer, decoded.seen, rules):
                 return Invalid(ADDRESS_REUSED)
         is_leaving = record is not None and record.is_leaving
-        if member is None and (problem := LEFT if is_leaving else self._membership.admission_problem(peer)):
+        if is_leaving and (member is None or self._membership.is_other_host(peer, record)):
+            return NotAdmitted(LEFT, entry, record)
+        if member is None and (problem := self._membership.admission_problem(peer)):
             return NotAdmitted(problem, entry, record)
         accepted = Leaving(record) if record is not None and is_leaving else Answered(entry, record)
-        return self._check_binding(reply, entry, record) or accepted
+        return self._check_binding(reply, record) or accepted
 
-    def _check_binding(self, reply: _Reply, entry: Entry, record: Record | None) -> Outcome | None:
+    def _check_binding(self, reply: _Reply, record: Record | None) -> Outcome | None:
         """Return the outcome if the peer's own description contradicts the reply's certificate, or None."""
         binding = reply.raw.binding
         if record is None:  # it claims nothing, and the record may just have been cut off
@@ -305,7 +307,7 @@ class ReplyHandler:
             not bindings.may_accept(each, binding) and self._local.verify(each.line, each.key)
             for each in bindings.find_withheld_records(record, reply.request.probes)
         )
-        return Contradicting(entry) if is_contradicted else None
+        return Contradicting(record) if is_contradicted else None
 
     def _is_obsolete(self, peer: Address, request: OpenRequest) -> bool:
         """Return whether the peer got a tombstone during the request.
@@ -387,6 +389,9 @@ class ReplyHandler:
         has_new_key = self._has_new_key(peer, record)
         dials_on_return = record is not None and self._dials_on_return(reply, has_new_key=has_new_key)
         joins_another_group = self._joins_another_group(reply)
+        if entry is not None and self._membership.is_other_host(peer, record):
+            reply.merged.events += self._membership.displace(peer, record, now)
+            self._hearsay.throttle_key_changes(peer, now)
         member = self._table.get(peer)
         if member is not None:
             reply.merged.events += self._membership.handle_probe_success(member, now)
@@ -462,7 +467,7 @@ class ReplyHandler:
         self._observe_convergence(reply)
         self._close_reply(reply, out, answered=False, against=LEFT)
 
-    def _ban_contradictor(self, reply: _Reply, entry: Entry, out: Output) -> None:
+    def _ban_contradictor(self, reply: _Reply, record: Record, out: Output) -> None:
         """Ban the peer and notify the neighbours, or count a failed retry if it is banned already.
 
         Nothing in the reply is merged. The tombstone keeps the last accepted record if the binding permits.
@@ -473,12 +478,17 @@ class ReplyHandler:
         binding = reply.raw.binding
         reason = bindings.CONTRADICTS_CERTIFICATE
         detail = f"its record contradicts its certificate, which binds {binding}"
+        certified = record._replace(name=binding.name) if binding and binding.name else record
+        if membership.is_other_host(peer, certified):  # the ban must not erase the former host
+            merged.events += membership.displace(peer, certified, reply.now)
         if membership.state_of(peer) is MemberState.BANNED:
             merged.events += membership.handle_probe_failure(peer, reason, reply.now)
         else:
             last = membership.last_record_of(peer)
             is_kept = last is not None and bindings.may_accept(last, binding)
-            details = Details(entry=last.entry, record=last) if last and is_kept else Details(entry=entry)
+            details = (
+                Details(entry=last.entry, record=last) if last and is_kept else Details(entry=record.entry)
+            )
             merged.events.append(ev.RecordRejected(peer, detail))
             merged.events += membership.change_state(peer, Evidence.CONTRADICTION, reply.now, details)
             merged.messages.append(encode_binding_report(peer, bindings.NO_DIGEST))

@@ -41,6 +41,7 @@ class PersistedTombstone(Struct):
     record: Record | None = field(name="word")
     successor: Address | None = None
     binding: Binding | None = None
+    is_missing: bool = False
 
 
 class PersistedMember(Struct, frozen=True):
@@ -73,6 +74,7 @@ class Snapshot(Struct, frozen=True):
     history: tuple[HistoryEntry, ...] = ()
     alert_state: Mapping[str, Any] = field(default_factory=dict, name="reported")  # the notifier's state
     origin: Origin | None = None  # None up to version 0.8.0; read it with `origin_of`
+    displaced: tuple[PersistedTombstone, ...] = ()  # apart from `tombstones`, which has one item per address
 
 
 def origin_of(snapshot: Snapshot) -> Origin:
@@ -112,21 +114,24 @@ def take_snapshot(
         tombstones=tuple(_to_persisted_tombstone(each, to_wall) for each in membership.tombstones),
         messages=tuple(messages.lines),
         origin=Origin(name=local_node.record.name),
+        displaced=tuple(_to_persisted_tombstone(each, to_wall) for each in membership.displaced),
     )
 
 
 def _to_persisted_tombstone(tombstone: Tombstone, to_wall: float) -> PersistedTombstone:
     """Return a tombstone as it is stored. Adding `to_wall` to a monotonic time gives the Unix time."""
+    retry_at = tombstone.retry_at if tombstone.retry_at < inf else tombstone.since  # JSON has no infinity
     return PersistedTombstone(
         address=tombstone.address,
         reason=tombstone.reason,
         since=tombstone.since + to_wall,
-        retry_at=None if tombstone.state is MemberState.BLOCKED else tombstone.retry_at + to_wall,
+        retry_at=None if tombstone.state is MemberState.BLOCKED else retry_at + to_wall,
         retries=tombstone.retries,
         entry=tombstone.entry,
         record=_to_persisted_record(tombstone.record),
         successor=tombstone.successor,
         binding=tombstone.binding,
+        is_missing=tombstone.state is MemberState.MISSING,
     )
 
 
@@ -160,6 +165,8 @@ def _read_state(persisted: PersistedTombstone) -> MemberState:
             return state
     if persisted.successor is not None:
         return MemberState.REPLACED
+    if persisted.is_missing:
+        return MemberState.MISSING
     return MemberState.FAILED if persisted.entry is None else MemberState.DEAD
 
 
@@ -194,13 +201,16 @@ def restore_snapshot(membership: Membership, snapshot: Snapshot, now: Instant, l
         if address != local_node.record.address:
             max_delay_s = membership.tombstones.max_retry_delay_s(persisted.retries)
             membership.tombstones.add(_from_persisted_tombstone(persisted, max_delay_s, now))
+    for persisted in snapshot.displaced:
+        if persisted.record is not None:
+            membership.displaced.add(_from_persisted_tombstone(persisted, 0.0, now))
     # Records signed for a former cluster name would look forged to peers.
     first = next((member.record for member in snapshot.members if member.record is not None), None)
     is_same_cluster = first is not None and local_node.verify(first.line, first.key)
     for address, member in members.items():
         if address != local_node.record.address and address not in tombstones:
             record = _from_persisted_record(member.record) if is_same_cluster else None
-            membership.table.add(member.entry, record, member.source).binding = member.binding
+            membership.restore_member(member.entry, record, member.source).binding = member.binding
             if record is not None:
                 # Register the name; any conflict was reported before.
                 membership.descriptions.report_name_conflict(record)

@@ -2,9 +2,10 @@
 
                          candidates              members                    tombstones
 
-    UNKNOWN -- report -> CANDIDATE  -- reply ->  ALIVE        -- removal ->  DEAD, REPLACED, FAILED,
-                         REJECTED                SUSPECT      <- return ---  LEFT, BANNED, BLOCKED
-                                                 UNREACHABLE
+    UNKNOWN -- report -> CANDIDATE  -- reply ->  ALIVE        -- removal ->  DEAD, MISSING, REPLACED,
+                         REJECTED                SUSPECT      <- return ---  FAILED, LEFT, BANNED,
+                                                 UNREACHABLE                 BLOCKED
+                                    snapshot ->  RESTORED
 
 ALIVE, SUSPECT and DEAD are SWIM's states. Most others exist because a node takes no peer's word about a third
 node. An address that peers report is only a candidate until it replies. A missed heartbeat or a peer's
@@ -13,8 +14,8 @@ each node has its own view, and states are never gossiped.
 
 `TRANSITIONS` is the whole machine, and evidence for which it has no row changes nothing. A row that leads
 back to the same state only emits its event. Only `Membership.change_state` (`membership/lifecycle.py`)
-applies a row. A node that restarts from its snapshot begins with its members ALIVE, and its tombstones as
-they were. `VerdictTerms` says when a suspicion times out, and `PeerProtocol` what a member understands.
+applies a row. A node that restarts from its snapshot begins with its members RESTORED, and its tombstones
+as they were. `VerdictTerms` says when a suspicion times out, and `PeerProtocol` what a member understands.
 
 Flapping and health are not states; they describe a member in any state. Nor is the digit that users call a
 node's "state", which is `entry.state`.
@@ -37,12 +38,14 @@ class MemberState(StrEnum):
     CANDIDATE = auto()  # it may be a node, and a probe will tell
     REJECTED = auto()  # that probe failed, so reports of it are ignored for a while
 
+    RESTORED = auto()  # it is from the snapshot, and has not shown that it is alive since
     ALIVE = auto()
     SUSPECT = auto()  # its last probe failed, and it has given no proof of life since
     UNREACHABLE = auto()  # it gives proofs of life, but this node's own probes fail
 
     DEAD = auto()
-    REPLACED = auto()  # dead, and a younger member has its name; users see "left"
+    MISSING = auto()  # it never got beyond RESTORED, and no peer lists it; users see "dead", without an alert
+    REPLACED = auto()  # dead, and the same host is a member elsewhere; users see "left"
     FAILED = auto()  # it never was a member, and the operator's `join` failed; users see "dead"
     LEFT = auto()
     BANNED = auto()  # until it answers a retry; users see "misbehaving"
@@ -73,11 +76,14 @@ class Evidence(StrEnum):
     REPEATED_PROOF = auto()  # after an ack or a refutation, the recheck fails too, and another follows
     PROBE_FAILURE = auto()  # a request fails, or the reply does not qualify it as a member
     SUSPICION_TIMEOUT = auto()  # two probes have failed, and the time that `VerdictTerms` gives has come
+    NO_TRACE = auto()  # the same for a RESTORED member that no peer has listed
+    LISTED = auto()  # a peer lists the address, as a member, a suspect or dead
     CONNECT_FAILURE = auto()  # the operator's `join` command (`Node.connect`) fails; not a pull from a seed
     LEAVE_RECORD = auto()  # first-hand from a member, or relayed and signed with its trusted key
     STRIKES = auto()  # it has sent too many forgeries or false reports (`membership/reputation.py`)
     CONTRADICTION = auto()  # its own record contradicts its certificate (`membership/bindings.py`)
-    NAME_TAKEN = auto()  # a member with its name started after its death
+    HOST_RETURNED = auto()  # a member is the same host (`host.py`), and started after the death
+    ADDRESS_TAKEN = auto()  # another host replies at the address; `membership/displaced.py` keeps the old one
     BLOCK = auto()  # this and the next two are commands of the operator
     UNBLOCK = auto()
     RETIRE = auto()
@@ -88,10 +94,12 @@ class Evidence(StrEnum):
 UNKNOWN = MemberState.UNKNOWN
 CANDIDATE = MemberState.CANDIDATE
 REJECTED = MemberState.REJECTED
+RESTORED = MemberState.RESTORED
 ALIVE = MemberState.ALIVE
 SUSPECT = MemberState.SUSPECT
 UNREACHABLE = MemberState.UNREACHABLE
 DEAD = MemberState.DEAD
+MISSING = MemberState.MISSING
 REPLACED = MemberState.REPLACED
 FAILED = MemberState.FAILED
 LEFT = MemberState.LEFT
@@ -99,8 +107,9 @@ BANNED = MemberState.BANNED
 BLOCKED = MemberState.BLOCKED
 
 CANDIDATES = frozenset({CANDIDATE, REJECTED})
-MEMBERS = frozenset({ALIVE, SUSPECT, UNREACHABLE})
-TOMBSTONES = frozenset({DEAD, REPLACED, FAILED, LEFT, BANNED, BLOCKED})
+MEMBERS = frozenset({RESTORED, ALIVE, SUSPECT, UNREACHABLE})
+DIED = frozenset({DEAD, MISSING, REPLACED})
+TOMBSTONES = DIED | {FAILED, LEFT, BANNED, BLOCKED}
 _UNLISTED = CANDIDATES | {UNKNOWN}
 _RETRIED = TOMBSTONES - {BLOCKED}
 
@@ -122,6 +131,12 @@ TRANSITIONS = (
     Transition(CANDIDATES, Evidence.EXPIRY, UNKNOWN, None),
     Transition(_UNLISTED, Evidence.REPLY, ALIVE, ev.MemberAdded),
     Transition(_UNLISTED, Evidence.CONNECT_FAILURE, FAILED, ev.MemberBlacklisted),
+    # After a restart.
+    Transition({RESTORED}, Evidence.REPLY, ALIVE, ev.MemberConfirmed),
+    Transition({RESTORED}, Evidence.ACK, ALIVE, ev.MemberConfirmed),
+    Transition({RESTORED}, Evidence.PROBE_FAILURE, RESTORED, ev.MemberSuspected),
+    Transition({RESTORED}, Evidence.NO_TRACE, MISSING, ev.MemberMissing),
+    Transition({MISSING}, Evidence.LISTED, DEAD, ev.MemberBlacklisted),
     # Failure detection.
     Transition({ALIVE, SUSPECT}, Evidence.PROBE_FAILURE, SUSPECT, ev.MemberSuspected),
     Transition({SUSPECT, UNREACHABLE}, Evidence.REPLY, ALIVE, ev.SuspicionCleared),
@@ -130,16 +145,17 @@ TRANSITIONS = (
     Transition({ALIVE, SUSPECT}, Evidence.REPEATED_PROOF, UNREACHABLE, ev.MemberUnreachable),
     # Removal.
     Transition(MEMBERS, Evidence.SUSPICION_TIMEOUT, DEAD, ev.MemberBlacklisted),
-    Transition(MEMBERS | {DEAD, REPLACED}, Evidence.LEAVE_RECORD, LEFT, ev.MemberBlacklisted),
+    Transition(MEMBERS | DIED, Evidence.LEAVE_RECORD, LEFT, ev.MemberBlacklisted),
     Transition(MEMBERS, Evidence.STRIKES, BANNED, ev.MemberBlacklisted),
     Transition(
         _UNLISTED | MEMBERS | _RETRIED - {BANNED}, Evidence.CONTRADICTION, BANNED, ev.MemberBlacklisted
     ),
+    Transition(MEMBERS | DIED | {LEFT, BANNED}, Evidence.ADDRESS_TAKEN, UNKNOWN, ev.MemberDisplaced),
     # Tombstones.
     Transition(_RETRIED, Evidence.REPLY, ALIVE, ev.MemberRejoined),
-    Transition({DEAD, REPLACED}, Evidence.HELLO, ALIVE, ev.MemberRejoined),
-    Transition({DEAD, REPLACED, LEFT}, Evidence.ACK, ALIVE, ev.MemberRejoined),  # LEFT: after a newer record
-    Transition({DEAD}, Evidence.NAME_TAKEN, REPLACED, None),
+    Transition(DIED, Evidence.HELLO, ALIVE, ev.MemberRejoined),
+    Transition(DIED | {LEFT}, Evidence.ACK, ALIVE, ev.MemberRejoined),  # LEFT: after a newer record
+    Transition({DEAD, MISSING}, Evidence.HOST_RETURNED, REPLACED, None),
     Transition(_RETRIED, Evidence.EXPIRY, UNKNOWN, ev.MemberForgotten),
     # The operator.
     Transition(_UNLISTED | MEMBERS | _RETRIED, Evidence.BLOCK, BLOCKED, ev.MemberBlocked),

@@ -7,8 +7,8 @@ Membership hooks fire when a member differs from what was last reported, so seve
 change run a hook once. A death is deferred while this node is partitioned or the member is flapping, because
 it may be false or brief. Health hooks work in the same way.
 
-Members are identified by address, but Serf's handlers identify them by name. So when a member departs while
-another has its name, as after a replacement, the join of the remaining member is reported again.
+Handlers identify members by name, as Serf's do, or by IP. So when a host departs while a live member has its
+name or its address, the join of that member is reported afterwards, if necessary again.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from gevent.queue import Queue
 from gossip.commands import as_json
 from gossip.config.hooks import HEALTH_EVENTS, MEMBER_EVENTS, parse_hook
 from gossip.core import events as ev
+from gossip.core.host import DisplacedHost, HostId
 from gossip.core.membership.tombstones import LEFT
 from gossip.core.settings import LiveSettings
 from gossip.core.text import printable
@@ -188,18 +189,18 @@ class Hooks:
         for view in members:
             self._put_member(view)
         # The members that were last reported as not healthy, including those that have departed since.
-        self._problems = {
+        self._problems: dict[HostId, _Health] = {
             address: health
             for address, view in self._members.items()
             if (health := _read_health(view)) != _Health()
         }
-        self._tombstones = {view.entry.address: view for view in tombstones}
+        self._tombstones = {view.host_id: view for view in tombstones if not view.unconfirmed}
         self._runners = [
             _HookRunner(text, settings, emit, on_exhaustion, open_files)
             for text in settings.current.hooks.run
         ]
         self._is_partitioned = False
-        self._flapping: set[Address] = set()
+        self._flapping: set[HostId] = set()
         self._deferred_deaths: dict[Address, str] = {}  # the reason for each deferred death
         self._ltime = 0
         for runner in self._runners:
@@ -215,6 +216,15 @@ class Hooks:
         match event:
             case ev.UserEventReceived(sender, name, text):
                 self._dispatch_message("user", sender, name, text)
+            case ev.MemberDisplaced():
+                self._displace(event.host)
+            case ev.DisplacedHostSettled(outcome="expired") if event.host in self._tombstones:
+                self._report_departure("member-reap", event.host)
+                self._forget(event.host)
+            case ev.DisplacedHostSettled(outcome="retired"):
+                self._forget(event.host)
+            case ev.MemberBlacklisted(reason=ev.ADDRESS_TAKEN):
+                self._report_departure("member-failed", event.host, event.reason)
             case ev.MemberBlacklisted(address, reason):
                 departure = "member-leave" if reason == LEFT else "member-failed"
                 self._deferred_deaths.pop(address, None)
@@ -241,7 +251,7 @@ class Hooks:
             case ev.MemberForgotten(address):
                 self._report_deferred_death(address)
                 if address in self._tombstones:
-                    self._report_departure("member-reap", self._tombstones[address])
+                    self._report_departure("member-reap", address)
                 self._forget(address)
             case ev.MemberUnblocked(address):
                 self._report_deferred_death(address)
@@ -280,6 +290,18 @@ class Hooks:
             raise QueryError(problems[0])
         return b""
 
+    def _displace(self, host: DisplacedHost) -> None:
+        """Keep what was reported about a host apart from the next host at its address."""
+        address = host.address
+        self._flapping.discard(address)
+        view = self._pop_member(address) if address in self._members else self._tombstones.pop(address, None)
+        if view is not None:
+            self._tombstones[host] = view
+        if address in self._problems:
+            self._problems[host] = self._problems.pop(address)
+        if address in self._deferred_deaths:
+            self._report_departure("member-failed", host, self._deferred_deaths.pop(address))
+
     def _report_deferred_death(self, address: Address) -> None:
         """Run the hooks for a death that was deferred during a partition or flapping, if there is one."""
         if address in self._deferred_deaths:
@@ -297,7 +319,7 @@ class Hooks:
             return  # it was never a member, or the event with the reason is still to come
         if current is None:
             self._tombstones[address] = self._pop_member(address)
-            self._report_departure(departure, self._tombstones[address], reason)
+            self._report_departure(departure, address, reason)
             return
         if before is None or _member_fields(current) != _member_fields(before):
             self._put_member(current)
@@ -305,17 +327,21 @@ class Hooks:
             self._dispatch("member-join" if before is None else "member-update", current)
         self._report_health(address, is_join=before is None)
 
-    def _report_departure(self, event: str, member: MemberView, reason: str = "") -> None:
-        """Queue the hooks for a departure, and then for the join of a live member with the same name, if any.
+    def _report_departure(self, event: str, host: HostId, reason: str = "") -> None:
+        """Queue the hooks for a departure, and then for the join of live members with its name or address.
 
-        That join waits for all hooks of the departure, because different hooks may handle the two events.
+        Those joins wait for all hooks of the departure, because different hooks may handle the two events.
         """
+        member = self._tombstones.get(host)
+        if member is None:  # its join was never reported
+            return
         departed = self._dispatch(event, member, reason=reason)
-        for address in reversed(self._by_name.get(member.name or "", ())):
-            if self._find_member(address) is not None:
-                self._dispatch("member-join", self._members[address], after=departed)
+        namesakes = [each for each in self._by_name.get(member.name or "", ()) if self._find_member(each)]
+        for address in dict.fromkeys([*namesakes[-1:], member.entry.address]):
+            if (current := self._find_member(address)) is not None:
+                self._put_member(current)
+                self._dispatch("member-join", current, after=departed)
                 self._report_health(address, is_join=True, after=departed)
-                return
 
     def _report_health(
         self, address: Address, *, is_join: bool = False, after: Sequence[AsyncResult[_HookResult]] = ()
@@ -357,10 +383,13 @@ class Hooks:
                 del self._by_name[member.name]
         return member
 
-    def _forget(self, address: Address) -> None:
-        """Drop what is known about a departed member."""
-        if self._tombstones.pop(address, None) is not None:
-            self._problems.pop(address, None)
+    def _forget(self, host: HostId) -> None:
+        """Drop what is known about a departed member. One that was missing has had no departure reported."""
+        if isinstance(host, Address) and host in self._members:
+            self._pop_member(host)
+        self._flapping.discard(host)
+        self._tombstones.pop(host, None)
+        self._problems.pop(host, None)
 
     def _dispatch_message(
         self, event: str, sender: Address, name: str, text: str

@@ -5,7 +5,7 @@ Each `why_...` method returns a one-line reason, or None if there is no problem:
     why_unhealthy          liveness, for /healthz and the systemd watchdog
     why_not_ready          readiness, for /readyz: the first critical problem of `find_readiness_problems`
     why_incomplete         whether the member list is complete, for the control socket
-    why_not_discoverable   the same but stricter, for DNS and /sd
+    why_not_discoverable   the same for DNS and /sd, whose clients cannot wait for long
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from gossip.commands.as_text import format_clock_skew
 from gossip.core.events import Event, JoinFailed, JoinRecovered, PullFailed, PullFinished, StreamOpened
 from gossip.core.settings import LiveSettings
 from gossip.core.text import format_count
+from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, is_loopback
 from gossip.net.server import parse_listen_address
 from gossip.net.tls.errors import TlsReason
@@ -176,34 +177,48 @@ class NodeHealth:
     def why_incomplete(self) -> str | None:
         """Return why the member list may still be incomplete, or None.
 
-        Service discovery clients drop members that are missing from the list. A joining node learns one
-        member first and then probes the others. A malicious peer can invent candidates forever, so the wait
-        ends after a few rounds. Losing all peers later does not make the list incomplete again.
+        Service discovery clients drop members that are missing from the list, and use those that are on it.
+        So the node first probes the members in its snapshot, and those that its first peer reports. If no
+        peer replies, a node that remembers its cluster takes itself for the last survivor. Losing all peers
+        later does not make the list incomplete again.
         """
-        if not (self._has_other_seeds or self._node.stopping.is_set()):
+        status = self._node.status()
+        if self._node.stopping.is_set():
+            return _STOPPING
+        if status.restored:
+            members = format_count(status.restored, "member", "members")
+            return f"the node is still probing {members} from its snapshot"
+        if not self._has_other_seeds:
             return None
-        if self._joined_round is None or self._node.stopping.is_set():
-            return self._why_not_joined()
-        return self._why_syncing(self._joined_round)
+        if self._joined_round is not None:
+            return self._why_syncing(self._joined_round)
+        is_survivor = self._has_waited_for_peers and filter_former_members(self._node.blacklist())
+        return None if is_survivor else self._why_not_joined()
 
     def why_not_discoverable(self) -> str | None:
         """Return why the member list should not be served for service discovery yet, or None.
 
-        This extends `why_incomplete` to a node without seeds. It may be the cluster's restarted seed, which
-        knows no members until they contact it, so it waits for them for up to `_REDISCOVERY_S`.
+        Unlike in `why_incomplete`, every node waits `_REDISCOVERY_S` for a first peer, and no longer. One
+        without seeds may be the cluster's restarted seed, which knows no members until they contact it.
         """
         status = self._node.status()
-        is_new = status.round * self._interval_s < _REDISCOVERY_S
-        if self._has_other_seeds or not is_new or self._node.stopping.is_set():
+        if self._node.stopping.is_set() or status.restored:
             return self.why_incomplete()
         if self._joined_round is not None:
             return self._why_syncing(self._joined_round)
+        if self._has_waited_for_peers:
+            return None
         alone = f"the node knows no other member yet; waiting up to {_REDISCOVERY_S:g} s for one to connect"
-        return alone if status.members < 2 else None
+        return self.why_incomplete() or (alone if status.members < 2 else None)
+
+    @property
+    def _has_waited_for_peers(self) -> bool:
+        """Whether every seed has been tried, and any peer that has lost this node has retried it."""
+        return self._node.status().round * self._interval_s >= _REDISCOVERY_S
 
     def _why_syncing(self, joined_round: int) -> str | None:
         """Return a reason until the node has first run out of probes, or `_SYNC_ROUNDS` have passed since
-        joining.
+        joining. A malicious peer can invent candidates forever.
         """
         if not self._is_synced:
             stats = self._node.stats()

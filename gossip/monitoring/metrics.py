@@ -159,6 +159,7 @@ _EVENT_COUNTERS: tuple[tuple[type[ev.Event], str, str], ...] = (
     (ev.RetryFailed, "retries_failed", "Retries of former members that failed."),
     (ev.MemberRejoined, "forgiven", "Former members that answered a retry and rejoined."),
     (ev.MemberForgotten, "forgotten", "Former members whose tombstones expired."),
+    (ev.MemberDisplaced, "displacements", "Current or former members whose address another host took."),
     (ev.MemberExcluded, "exclusions", "Nodes forgotten because a change of `gossip.allow` excludes them."),
     (ev.MemberBlocked, "blocks", "Addresses that the user blocked."),
     (ev.MemberUnblocked, "unblocks", "Addresses that the user removed from the blacklist."),

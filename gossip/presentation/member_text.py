@@ -50,6 +50,7 @@ LABELS_BY_SEVERITY: Final = (
     *PROBLEM_LABELS,
     "starting",
     "drained",
+    "missing",
     "distrusted",
     "out of reach",
     "in doubt",
@@ -86,6 +87,7 @@ _CAUSES: Final = {
     "unreachable": "no route to host",
     "reset": "connection reset",
     "address_reused": "address reused by another cluster",
+    "address_taken": "another host has its address",
 }
 _MEANINGS: Final = {
     "refused": "Connections are refused: the host is up, but gossipd is not running.",
@@ -93,6 +95,7 @@ _MEANINGS: Final = {
     "unreachable": "There is no route to the host: the host or its network is down.",
     "reset": "Connections are accepted and then reset: another program may be listening on the port.",
     "address_reused": "A node of another cluster now answers at its address.",
+    "address_taken": "It did not leave gracefully, and another host now answers at its address.",
 }
 _UNREACHABLE = "Other members can reach it, but this node cannot: check for a firewall or a broken link."
 _CONTRADICTS = "It claims a name or tags that its certificate forbids, so the host may be compromised."
@@ -101,6 +104,9 @@ _DISTRUSTED = (
     "It sent false information: it is malicious or has a wrong clock. Its reports on others are ignored."
 )
 _SUSPECT = "It is not responding to probes: within seconds it will recover or be declared dead."
+_MISSING = (
+    "It has not answered since this node started, and no other member lists it: it may have been retired."
+)
 _FLAPPING = "It keeps dying or pausing: check for a crash loop, a faulty link or overload."
 _HISTORY_TEMPLATES: Final = {
     "started": "started",
@@ -170,6 +176,8 @@ def describe_condition(view: MemberView) -> Condition:
         return Condition(
             "drained", note, end_sentence(": ".join(filter(None, ["An operator drained it", view.drained])))
         )
+    if view.tombstone_status is not None and view.unconfirmed:
+        return Condition("missing", "known only from this node's snapshot", _MISSING)
     if view.tombstone_status is not None:
         return describe_tombstone(view.tombstone_status, view.blacklisted or "")
     is_failing = any(not (check.is_advisory or check.name in view.excused) for check in view.failing)

@@ -18,9 +18,9 @@ from ipaddress import ip_network
 from typing import Final, Literal, NamedTuple
 
 from gossip.core.detection.flapping import STABLE_S, find_flapping_start
+from gossip.core.host import HostId
 from gossip.core.views.history import HistoryEntry
 from gossip.core.views.models import MemberView
-from gossip.core.wire.address import Address
 from gossip.presentation import member_text
 from gossip.presentation.member_text import Condition
 
@@ -32,7 +32,7 @@ _WORKLOAD_TAGS = ("role", "version")  # these describe a host's job, not its loc
 _MAY_RUN: Final = "The hosts may still be running."
 
 HostViews = Sequence[MemberView]
-HistoryLookup = Callable[[Address], Iterable[HistoryEntry]]  # returns a host's history, oldest first
+HistoryLookup = Callable[[HostId], Iterable[HistoryEntry]]  # returns a host's history, oldest first
 OutageKind = Literal["dead", "stopped", "cut off", "silent", "unsteady", "shut out", "failing", "left"]
 
 
@@ -67,7 +67,7 @@ class Outage(NamedTuple):
         ambiguous_names: Names that several hosts have or had.
         is_flapping: Whether all the affected hosts or checks are flapping.
         wall: When the outage was computed, in Unix seconds.
-        scopes: By address, what the check affects on each host where that is not the whole host.
+        scopes: By host, what the check affects on each host where that is not the whole host.
     """
 
     kind: OutageKind
@@ -81,7 +81,7 @@ class Outage(NamedTuple):
     ambiguous_names: Collection[str] = ()
     is_flapping: bool = False
     wall: float = 0.0
-    scopes: Mapping[str, tuple[str, ...]] = {}
+    scopes: Mapping[HostId, tuple[str, ...]] = {}
 
     @property
     def affects(self) -> tuple[str, ...] | None:
@@ -112,12 +112,12 @@ def group_outages(
     problems = sorted(problems, key=lambda each: (each.since, each.host.entry.address.sort_key))
     if not problems:
         return []
-    lost_now = {each.host.address for each in problems}
-    known = {view.address: view for view in (*alive, *tombstones, *(each.host for each in problems))}
+    lost_now = {each.host.host_id for each in problems}
+    known = {view.host_id: view for view in (*alive, *tombstones, *(each.host for each in problems))}
     total_hosts = sum(
-        view.status not in ("left", "blocked") or address in lost_now for address, view in known.items()
+        view.status not in ("left", "blocked") or host in lost_now for host, view in known.items()
     )
-    ambiguous_names = find_ambiguous_names((view.name, address) for address, view in known.items())
+    ambiguous_names = find_ambiguous_names((view.name, view.address) for view in known.values())
     lost: list[list[HostProblem]] = []
     services: dict[str, list[HostProblem]] = {}
     for each in problems:
@@ -134,9 +134,9 @@ def group_outages(
         hosts.sort(
             key=lambda view: view.entry.address.sort_key
         )  # so that all nodes list them in the same order
-        affected = {view.address for view in hosts}
+        affected = {view.host_id for view in hosts}
         survivors = [
-            view for address, view in known.items() if address not in affected and not view.tombstone_status
+            view for host, view in known.items() if host not in affected and not view.tombstone_status
         ]
         outage = Outage(
             kind="dead",  # refined below
@@ -149,7 +149,7 @@ def group_outages(
             ambiguous_names=ambiguous_names,
             is_flapping=all(each.is_flapping for each in group),
             wall=wall,
-            scopes={each.host.address: each.affects for each in group if each.affects is not None},
+            scopes={each.host.host_id: each.affects for each in group if each.affects is not None},
         )
         reasons = [
             member_text.get_failure_reasons(view).get(first.service) for view in hosts if first.service
@@ -216,14 +216,14 @@ def detect_outages(
 def find_problems(
     alive: HostViews, tombstones: HostViews, wall: float, get_history: HistoryLookup
 ) -> list[HostProblem]:
-    """Return the problems of all hosts, except those that were drained or blocked or have left."""
+    """Return the problems of all hosts, except those that are drained, blocked or missing, or have left."""
     found = []
     for view in (*tombstones, *alive):
-        if view.drained is not None or view.tombstone_status in ("left", "blocked"):
+        if view.drained is not None or view.unconfirmed or view.tombstone_status in ("left", "blocked"):
             continue
         if not view.tombstone_status:
             for check in member_text.list_failing_checks(view):
-                began = find_check_flapping_start(get_history(view.entry.address), check.name, wall)
+                began = find_check_flapping_start(get_history(view.host_id), check.name, wall)
                 since = began or min(wall, check.since)
                 is_flapping = began is not None
                 found.append(HostProblem(view, since, check.name, is_flapping, check.affects))
@@ -297,14 +297,14 @@ def find_failure_domains(
         for domain in _candidate_domains(view):
             counts.pop(domain, None)
     found: dict[str, list[MemberView]] = {}
-    placed: set[str] = set()
+    placed: set[HostId] = set()
     for domain, _ in sorted(counts.items(), key=lambda share: -share[1]):
         in_domain = [
-            view for view in affected if domain in _candidate_domains(view) and view.address not in placed
+            view for view in affected if domain in _candidate_domains(view) and view.host_id not in placed
         ]
         if len(in_domain) > 1:
             found[domain] = in_domain
-            placed |= {view.address for view in in_domain}
+            placed |= {view.host_id for view in in_domain}
     return found
 
 
@@ -327,26 +327,24 @@ def _format_network(host: str, bits: int) -> str:
     return f"network {ip_network((host, bits), strict=False)}"
 
 
-def infer_conditions(outages: Iterable[Outage]) -> dict[Address, Condition]:
+def infer_conditions(outages: Iterable[Outage]) -> dict[HostId, Condition]:
     """Return a more specific `Condition` for each unresponsive host that an outage explains.
 
     The condition is "silent" if this node may be the partitioned one, and "cut off" if the host's whole
     failure domain is unresponsive.
     """
-    known: dict[Address, Condition] = {}
+    known: dict[HostId, Condition] = {}
     for outage in outages:
         if outage.kind == "silent":
             condition = Condition(
                 "silent", "no response", "The node that reports this may itself be partitioned."
             )
-            known |= dict.fromkeys(
-                (view.entry.address for view in filter_unresponsive(outage.hosts)), condition
-            )
+            known |= dict.fromkeys((view.host_id for view in filter_unresponsive(outage.hosts)), condition)
         if outage.kind not in ("dead", "cut off"):
             continue
         for domain, in_domain in outage.failure_domains.items():
             if len(filter_unresponsive(in_domain)) == len(in_domain):
                 advice = f"No host in {domain} responds: check its power and network."
                 condition = Condition("cut off", f"no response from all of {domain}", f"{advice} {_MAY_RUN}")
-                known |= dict.fromkeys((view.entry.address for view in in_domain), condition)
+                known |= dict.fromkeys((view.host_id for view in in_domain), condition)
     return known

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
+from gossip.core.host import HostId
 from gossip.core.text import format_count, printable
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import Policy, Query, Tier, find_tier, is_tag_in_scope
@@ -125,9 +126,9 @@ def list_names(names: Sequence[str], max_bytes: int = _MAX_LIST_BYTES) -> str:
 
 def count_unnamed_checks(outages: Collection[Outage]) -> int:
     """Count failing checks that no outage covers, because their names did not fit in a record."""
-    hosts = {view.address: view for each in outages if each.service for view in each.hosts}
+    hosts = {view.host_id: view for each in outages if each.service for view in each.hosts}
     covered = {
-        view.address for each in outages if each.service == member_text.UNNAMED_SERVICE for view in each.hosts
+        view.host_id for each in outages if each.service == member_text.UNNAMED_SERVICE for view in each.hosts
     }
     return sum(view.more_failing for address, view in hosts.items() if address not in covered)
 
@@ -170,8 +171,8 @@ def _format_survivors(outage: Outage, escape: Escaper) -> tuple[str, bool]:
 
 def format_affected(outage: Outage, escape: Escaper = printable) -> str:
     """Summarise an outage for a title: its failure domains, then the affected hosts outside them."""
-    placed = {view.address for there in outage.failure_domains.values() for view in there}
-    rest = [view for view in outage.hosts if view.address not in placed]
+    placed = {view.host_id for there in outage.failure_domains.values() for view in there}
+    rest = [view for view in outage.hosts if view.host_id not in placed]
     return abbreviate_names(
         [
             *map(escape, outage.failure_domains),
@@ -228,14 +229,14 @@ def format_remaining_capacity(
     The loss of a whole host affects its `role` tag, and a check with a scope only the services in that scope.
     An outage of gossipd alone affects nothing, since the host may still be doing its job.
     """
-    lost: dict[str, list[tuple[str, ...] | None]] = {}  # the scopes of each host's outages
+    lost: dict[HostId, list[tuple[str, ...] | None]] = {}  # the scopes of each host's outages
     for each in outages:
         for view in each.hosts if each.kind != "stopped" else ():
-            lost.setdefault(view.address, []).append(each.scopes.get(view.address))
+            lost.setdefault(view.host_id, []).append(each.scopes.get(view.host_id))
     services = {
         service
         for view in hosts
-        for scope in lost.get(view.address, ())
+        for scope in lost.get(view.host_id, ())
         for service in ([f"role={view.tags.get('role', '')}"] if scope is None else scope)
         if _provides(view, service)
     }
@@ -243,7 +244,7 @@ def format_remaining_capacity(
     remaining = []
     for service in sorted(services):
         providers = [view for view in hosts if _provides(view, service)]
-        working = sum(_is_serving(view, service, lost.get(view.address, ())) for view in providers)
+        working = sum(_is_serving(view, service, lost.get(view.host_id, ())) for view in providers)
         label = escape(service.removeprefix("role="))
         if working:
             remaining.append(f"{label} {working}/{len(providers)}")

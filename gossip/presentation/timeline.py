@@ -33,7 +33,7 @@ class TimelineLine(Struct, frozen=True):
         number: The id of the line's first history entry.
         at: Its time in Unix seconds.
         who, what: The subject and the predicate of the sentence.
-        about: The addresses of the hosts concerned.
+        about: The `HostId` of each host concerned.
         kind: The `HistoryKind` of the entries, or "undrained" for the end of a drain.
     """
 
@@ -51,7 +51,7 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
     `hosts` are all currently known hosts. They are used to name the failure domain of hosts that died or
     returned together.
     """
-    by_address = {view.address: view for view in hosts}
+    by_id = {str(view.host_id): view for view in hosts}
     past_names = [(each.name, str(each.member)) for each in history.values()]
     ambiguous_names = find_ambiguous_names([*past_names, *((view.name, view.address) for view in hosts)])
     groups: list[list[tuple[int, HistoryEntry]]] = []
@@ -63,10 +63,10 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
     lines = []
     for (number, first), *others in groups:
         entries = [first, *(each for _, each in others)]
-        named: dict[str, str] = {}  # by address
+        named: dict[str, str] = {}  # by `HostId`
         for each in entries:
             address = str(each.member)
-            named[address] = (
+            named[str(each.host_id)] = (
                 f"{each.name} ({address})" if each.name in ambiguous_names else each.name or address
             )
         is_many = len(named) > 1
@@ -76,10 +76,10 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
             if len(named) <= _MAX_NAMED_PER_LINE
             else f"{len(named)} hosts"
         )
-        if is_many and first.kind in ("dead", "back") and named.keys() <= by_address.keys():
-            lost = [by_address[address] for address in named]
+        if is_many and first.kind in ("dead", "back") and named.keys() <= by_id.keys():
+            lost = [by_id[host] for host in named]
             domain = find_covering_domain(
-                find_failure_domains(lost, [view for view in hosts if view.address not in named]), lost
+                find_failure_domains(lost, [view for view in hosts if str(view.host_id) not in named]), lost
             )
             is_silent = {each.detail for each in entries} <= {*NO_RESPONSE_REASONS}
             partitioned = f"is unresponsive: no response from {len(named)} hosts"

@@ -97,7 +97,7 @@ class WatchState(Struct):
         rows = filter_and_sort_rows(overview, self)
         if rows:
             self.index = min(max(self._selected_index(rows) + by, 0), len(rows) - 1)
-            self.selected = rows[self.index].address
+            self.selected = _format_key(rows[self.index])
 
     def sort_next(self) -> None:
         """Switch to the next sort key in `SORTS`, wrapping around."""
@@ -111,14 +111,19 @@ class WatchState(Struct):
     def scroll_to_selection(self, rows: Sequence[MemberView]) -> None:
         """Find the selected address in `rows`, and scroll so that it is visible."""
         self.index = self._selected_index(rows)
-        self.selected = rows[self.index].address if rows else ""
+        self.selected = _format_key(rows[self.index]) if rows else ""
         last_top = max(0, len(rows) - self.height)
         self.top = min(max(self.top, self.index - self.height + 1), self.index, last_top)
 
     def _selected_index(self, rows: Sequence[MemberView]) -> int:
         """Return the index of the selected address or, if it is not in `rows`, its last valid index."""
-        indices = (index for index, row in enumerate(rows) if row.address == self.selected)
+        indices = (index for index, row in enumerate(rows) if _format_key(row) == self.selected)
         return next(indices, min(self.index, max(0, len(rows) - 1)))
+
+
+def _format_key(row: MemberView) -> str:
+    """Return the text that identifies a row, here and as an argument of `explain`."""
+    return str(row.host_id) if row.displaced else row.address
 
 
 def filter_and_sort_rows(overview: NodeOverview, view: WatchState) -> list[MemberView]:
@@ -127,7 +132,8 @@ def filter_and_sort_rows(overview: NodeOverview, view: WatchState) -> list[Membe
     The filter `=7` selects a state. Any other matches part of the address, name or tags, or the start of the
     health column.
     """
-    rows = [row for row in overview.rows if row.blacklisted is not None or not view.only_blacklisted]
+    everyone = *overview.rows, *overview.displaced
+    rows = [row for row in everyone if row.blacklisted is not None or not view.only_blacklisted]
     wanted = view.filter.strip()
     if wanted.startswith("="):
         rows = [row for row in rows if str(row.state) == wanted[1:] or wanted == "="]
@@ -310,7 +316,7 @@ def _column_widths(rows: Sequence[MemberView], width: int, view: WatchState) -> 
 
 def _render_row(row: MemberView, view: WatchState, widths: Mapping[str, int], width: int) -> ScreenLine:
     """Render one member's row, styled by its health and marked if it is selected."""
-    is_selected = row.address == view.selected
+    is_selected = _format_key(row) == view.selected
     cells = {
         "name": row.name or ("" if "address" in widths else row.address),
         "address": row.address,
@@ -332,7 +338,7 @@ def _health_text(row: MemberView, *, is_long: bool) -> str:
     """Return a row's health, unescaped. `is_long` adds the reason for a tombstone."""
     if row.blacklisted is None:
         return "own" if row.is_own else "suspect" if row.failures else as_text.format_live_health(row)
-    if row.retry_in_s is None:
+    if row.tombstone_status == "blocked":
         return "blocked manually"
     why = "" if row.blacklisted == row.status or not is_long else f": {row.blacklisted}"
     return f"{as_text.format_status_age(row.status, row.gone_s)}{why}"

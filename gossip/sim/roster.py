@@ -62,10 +62,13 @@ class Roster:
             # One millisecond earlier, so that the node's first record is the one that its peers hold.
             records.append((record, Identity(secret, time_ms - 1)))
         known = tuple(PersistedMember(record.entry, record, "join", UNBOUND) for record, _ in records)
-        return [
+        nodes = [
             self._add_node(record.address, Snapshot(record.address, identity, known, ()), clock)
             for (record, identity), clock in zip(records, clocks, strict=True)
         ]
+        for sim_node in nodes:
+            sim_node.node.membership.assume_alive()
+        return nodes
 
     def add_newcomer(self) -> SimNode:
         """Start an additional honest node that has to join. It is not added to `addresses`."""

@@ -187,18 +187,17 @@ class ClusterFeed:
 
 
 def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[str, HostRow]:
-    """Return a row for each member and tombstone, by address, except those that left and are not overdue."""
+    """Return a row for each member and tombstone, by `HostId`, except those that left and are not overdue."""
     in_outage = outage.infer_conditions(now.outages)
     hosts = dict[str, HostRow]()
     policy = node.status().policy
     for view in in_slices(_list_hosts(now)):
-        address = view.entry.address
-        condition = in_outage.get(address) or member_text.describe_condition(view)
-        key = str(address)
-        since = member_text.find_condition_start(view, node.history.healthy_since(address), wall)
+        condition = in_outage.get(view.host_id) or member_text.describe_condition(view)
+        key = str(view.host_id)
+        since = member_text.find_condition_start(view, node.history.healthy_since(view.host_id), wall)
         hosts[key] = HostRow(
             address=key,
-            name=view.name or key,
+            name=view.name or view.address,
             tags=view.tags,
             state=view.entry.state,
             health=condition.label,

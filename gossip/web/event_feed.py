@@ -164,6 +164,7 @@ def _encode_picture(node: RunningNode) -> bytes:
     rows = [
         (view.address, view.state, view.timestamp, view.status, view.name or "", view.tags, _health_of(view))
         for view in in_slices(seen)
+        if not view.displaced  # the ring shows addresses
     ]
     strategy = status.strategy if node.is_up else None
     runs = {"runs": node.is_up, "strategy": strategy, "trust": status.trust}

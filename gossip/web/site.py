@@ -18,7 +18,7 @@ from gevent.lock import Semaphore
 
 from gossip.api import RunningNode
 from gossip.commands.survey import survey_members
-from gossip.core.wire.address import Address
+from gossip.core.host import parse_host_id
 from gossip.core.wire.legacy_table import escape_bytes
 from gossip.monitoring.http_pages import HttpResponse
 from gossip.presentation.disagreement_text import describe_survey
@@ -137,10 +137,10 @@ class WebSite:
         if node is None:
             raise RequestRefused("404 Not Found", "no such member")
         try:
-            address = Address.parse(subject)
+            host = parse_host_id(subject)
         except ValueError:
             raise RequestRefused("400 Bad Request", "expected an address") from None
-        report = node.explain(address)
+        report = node.explain(host)
         if resource == "story":
             return json_page(describe_host(node, report))
         if report.row is None:
@@ -148,7 +148,7 @@ class WebSite:
         if report.row.tombstone_status is not None:
             return json_page({"lines": [], "gone": report.row.tombstone_status})
         with self._read_lock:
-            reading = node.read_table(address)
+            reading = node.read_table(report.address)
         verdicts = () if reading.inspection is None else reading.inspection.verdicts
         rows = [(escape_bytes(verdict.line), str(verdict.finding)) for verdict in verdicts[:_LINES_MAX]]
         return json_page({"failure": reading.failure, "lines": rows, "more": len(verdicts) - len(rows)})

@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from gossip.core.states import CANDIDATES, MEMBERS, TOMBSTONES, TRANSITIONS, Evidence, MemberState
+from gossip.core.states import CANDIDATES, DIED, MEMBERS, TOMBSTONES, TRANSITIONS, Evidence, MemberState
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "internals" / "ARCHITECTURE.md").read_text()
 SECTION = PAGE.partition("## Member states")[2].partition("\n## ")[0]
@@ -11,10 +11,12 @@ DRAWING = SECTION.partition("```mermaid")[2].partition("```")[0]
 GROUPS = {
     "candidates": CANDIDATES,
     "members": MEMBERS,
+    "died": DIED,
     "tombstones": TOMBSTONES,
     "retried": TOMBSTONES - {MemberState.BLOCKED},
 }
-OPERATOR_EVIDENCE = {
+UNDRAWN_EVIDENCE = {
+    Evidence.ADDRESS_TAKEN,
     Evidence.CONNECT_FAILURE,
     Evidence.BLOCK,
     Evidence.UNBLOCK,
@@ -36,9 +38,7 @@ def test_the_drawing_has_every_change_of_state_that_needs_no_operator():
     drawn = {transition for arrow in arrows for transition in expand(*arrow)}
     assert drawn <= ROWS.keys()
     omitted = {row for row in ROWS if row[1] is Evidence.CONTRADICTION and row[0] not in MEMBERS}
-    assert drawn | omitted >= {
-        row for row in ROWS if row[1] not in OPERATOR_EVIDENCE and row[0] is not row[2]
-    }
+    assert drawn | omitted >= {row for row in ROWS if row[1] not in UNDRAWN_EVIDENCE and row[0] is not row[2]}
 
 
 def test_the_groups_have_their_states():

@@ -61,7 +61,8 @@ FOUNDATION = {
     "redaction": "text",
     "wire": "text redaction",
     "settings": "",
-    "events": "wire settings",
+    "host": "wire",
+    "events": "wire settings host",
     "effects": "wire events",
     "states": "events",
     "uptime": "wire",
@@ -218,10 +219,14 @@ def test_only_the_daemon_and_the_simulator_import_the_node() -> None:
 
 
 def test_only_the_lifecycle_changes_the_state_of_an_address() -> None:
-    """The snapshot sets the initial states."""
+    """The snapshot sets the initial states, and displaced hosts have no address."""
     changes_state = re.compile(r"\.state = |\b_?(table|tombstones|candidates)\.(add|remove)\(")
     found = {module_name(path) for path in CORE if changes_state.search(path.read_text())}
-    assert found == {"gossip.core.membership.lifecycle", "gossip.core.snapshot"}
+    assert found == {
+        "gossip.core.membership.lifecycle",
+        "gossip.core.membership.displaced",
+        "gossip.core.snapshot",
+    }
 
 
 def test_the_core_is_pure() -> None:

@@ -94,6 +94,8 @@ def patch():
     gossipd.patch()
     from tools.bench.fleet import record_stalls
     record_stalls(file)
+    from gossip.core.membership.lifecycle import Membership
+    Membership.restore_member = lambda self, *member: self.table.add(*member)  # no probe could confirm them
 file = sys.argv.pop(1)
 sys.exit(main(sys.argv[1:], patch))
 """

@@ -63,7 +63,9 @@ def _make_node(address: Address, members: Sequence[PersistedMember]) -> Node:
     """Return a core Node that is restored from a snapshot with these members, and opens no streams."""
     snapshot = Snapshot(address, Identity(Ed25519().new_secret(), 1000 * _NOW), tuple(members), ())
     settings = Settings(streams=StreamSettings(dialled=0))  # so that it pulls at once
-    return Node(settings, address, Random(1), Ed25519(), Instant(_NOW, 0.0), snapshot)
+    node = Node(settings, address, Random(1), Ed25519(), Instant(_NOW, 0.0), snapshot)
+    node.membership.assume_alive()
+    return node
 
 
 def _time_legacy_pull(node: Node, changed: int, number: int) -> float:

@@ -95,6 +95,12 @@ class FlapDetector:
         missing = 1 if self.flapping_since(member) is not None else FLAP_THRESHOLD
         return max(self.observe_transition(member, now) for _ in range(missing))
 
+    def forget(self, member: Address) -> None:
+        """Drop the history of an address, so that the next host there does not inherit it."""
+        self.version += self.flapping_since(member) is not None
+        self._histories.pop(member, None)
+        self._streaks.pop(member, None)
+
     def expire(self, now: float) -> list[tuple[Address, float]]:
         """Return each member that stops flapping now, with how long it flapped. Drop old histories."""
         self._streaks = {

@@ -196,7 +196,7 @@ class AntiEntropy:
             return table.header + SAME + b"\n" + last_line
         dead = membership.tombstones.latest_dead(_MAX_SUSPECTS_PER_REPLY)
         suspects = [*membership.detector.suspects(), *dead][:_MAX_SUSPECTS_PER_REPLY]
-        leave_records = membership.tombstones.latest_leave_records(_MAX_LEAVE_RECORDS_PER_REPLY)
+        leave_records = membership.latest_leave_records(_MAX_LEAVE_RECORDS_PER_REPLY)
         pieces = [table.encode_local_record(), *table.encode_buckets(differing)]
         pieces += [record.line + b"\n" for record in leave_records if bucket_of(record.address) in differing]
         pieces += [encode_suspect(suspect) + b"\n" for suspect in suspects]

@@ -181,6 +181,8 @@ class HearsayVerifier:
             is_not_hearsay = any(probe.source is None for probe in probes)
             is_listed = any(probe.is_listed for probe in probes)
             return is_not_hearsay or membership.candidates.may_probe(subject, mono, is_listed=is_listed)
+        if member.state is MemberState.RESTORED:
+            return True
         for probe in probes:
             record = probe.record
             if record is not None and member.record is None and record.entry.supersedes(member.entry):

@@ -10,7 +10,9 @@ are retried at once. Methods return the events that they cause.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
+from heapq import merge
+from itertools import islice
 from math import inf
 from random import Random
 
@@ -22,8 +24,10 @@ from gossip.core.detection.congestion import BUSY_REASONS
 from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.detection.flapping import FlapDetector
 from gossip.core.effects import Instant
+from gossip.core.host import DisplacedHost, HostId, is_same_host
 from gossip.core.membership.candidates import Candidates
 from gossip.core.membership.descriptions import DescriptionEvents, record_name
+from gossip.core.membership.displaced import DisplacedHosts
 from gossip.core.membership.peer_selection import PeerSelector
 from gossip.core.membership.probe_queue import PendingProbe, ProbeQueue, ProbeReason
 from gossip.core.membership.table import MemberTable
@@ -32,6 +36,7 @@ from gossip.core.peers import Candidate, Member, Peer, Tombstone
 from gossip.core.settings import LiveSettings
 from gossip.core.states import (
     CANDIDATES,
+    DIED,
     MEMBERS,
     TOMBSTONES,
     Evidence,
@@ -89,6 +94,8 @@ class Membership:
         )
         self.candidates = Candidates(settings, self.table)
         self.tombstones = Tombstones(settings, rng)
+        self.displaced = DisplacedHosts(settings)
+        self.restored: dict[Address, None] = {}  # the members that are RESTORED
         self.detector = FailureDetector(settings, rng)
         self.flapping = FlapDetector()
         self.descriptions = DescriptionEvents(settings, self.table)
@@ -114,6 +121,8 @@ class Membership:
         if transition is None:
             return []
         state = transition.after
+        if state is not MemberState.RESTORED:
+            self.restored.pop(address, None)
         consequences: list[ev.Event] = []
         is_flap = state is MemberState.DEAD and self._isolated_at < self.detector.suspected_since(address)
         if before is not None and _stays_in_place(before.state, state):
@@ -143,6 +152,7 @@ class Membership:
                 self.candidates.remove(address)
         if state not in MEMBERS | TOMBSTONES:
             self.detector.timeouts.forget(address)
+            self.flapping.forget(address)
         # A waiting probe would cut a new tombstone's back-off short, or revive a forgotten address.
         if state in TOMBSTONES or (state not in MEMBERS and isinstance(before, Member | Tombstone)):
             self.probe_queue.discard(address)
@@ -156,7 +166,7 @@ class Membership:
         member = self.table.add(details.entry, record, details.source)
         member.contacted_at = now.mono if has_replied else None
         self.pull_order.add(member.address)
-        self._link_successors(record, now)
+        self._link_successors([*self.tombstones.lost(), *self.displaced], [member], now)
         if not isinstance(before, Tombstone):
             return self.descriptions.compare(None, record, ev.FIRST_HAND)
         member.binding = before.binding
@@ -197,9 +207,80 @@ class Membership:
         tombstone.last_probe_at = now.mono
         tombstone.record_at_removal = record
         self.tombstones.schedule_retry(tombstone, now.mono, self._cycle_s)
-        self._link_successors(record, now)
+        namesakes = map(self.table.get, self.table.find_by_name(record_name(record) or ""))
+        self._link_successors([tombstone], [*filter(None, namesakes)], now)
         tombstone.is_flap = is_flap
         return self._count_flap(address, now) if is_flap else []
+
+    def restore_member(self, entry: Entry, record: Record | None, source: str) -> Member:
+        """Add a member from the snapshot, without events. `queue_restored_probes` will probe it."""
+        member = self.table.add(entry, record, source)
+        member.state = MemberState.RESTORED
+        self.restored[entry.address] = None
+        return member
+
+    def assume_alive(self) -> None:
+        """Make all RESTORED members ALIVE without a probe, for a simulation that begins in a steady state."""
+        for address in self.restored:
+            self.table.members[address].state = MemberState.ALIVE
+        self.restored.clear()
+
+    # Hosts and their addresses.
+
+    def is_other_host(self, address: Address, record: Record | None) -> bool:
+        """Return whether the node that presents `record` first-hand is not the host known at `address`.
+
+        With hearsay, anybody may have replaced a live member's record, so a difference means nothing.
+        """
+        known = self.lookup(address)
+        if known is None or known.record is None:
+            return False
+        is_doubtful = isinstance(known, Member) and self._settings.current.gossip.trust == "hearsay"
+        return not is_doubtful and not is_same_host(known.record, record)
+
+    def displace(self, address: Address, by: Record | None, now: Instant) -> list[ev.Event]:
+        """Free an address for the host `by`, if `is_other_host`. A live member there has evidently died."""
+        known = self.lookup(address)
+        assert known is not None
+        events = self.change_state(address, Evidence.ADDRESS_TAKEN, now, Details(record=by))
+        if isinstance(known, Tombstone):
+            tombstone = known
+            if tombstone.is_banned:  # the ban was on the address, and the new host has answered its retry
+                tombstone.state = MemberState.DEAD
+                tombstone.reason = ev.ADDRESS_TAKEN
+        else:
+            state = MemberState.MISSING if _has_left_no_trace(known) else MemberState.DEAD
+            tombstone = Tombstone(
+                address, state, known.protocol, ev.ADDRESS_TAKEN, now.mono, known.entry, known.record
+            )
+            tombstone.binding = known.binding
+            if state is MemberState.DEAD:
+                events.append(ev.MemberBlacklisted(address, ev.ADDRESS_TAKEN, 0.0, record_name(known.record)))
+        self.displaced.add(tombstone)
+        self._link_successors([tombstone], self.table.members.values(), now)
+        return events
+
+    def _link_successors(
+        self, tombstones: Iterable[Tombstone], members: Collection[Member], now: Instant
+    ) -> None:
+        """Mark each dead host as REPLACED that has returned as one of `members`.
+
+        A member that was running elsewhere before the death merely shares the name.
+        """
+        for tombstone in tombstones:
+            if tombstone.record is None or not tombstone.has_died or tombstone.successor is not None:
+                continue
+            died_at = now.wall - now.mono + tombstone.since - _MAX_DETECTION_S
+            for member in members:
+                if member.record is None or not is_same_host(tombstone.record, member.record):
+                    continue
+                if member.address == tombstone.address or (member.record.started_at or 0) > died_at:
+                    tombstone.successor = member.address
+                    if self.tombstones.get(tombstone.address) is tombstone:
+                        self.change_state(tombstone.address, Evidence.HOST_RETURNED, now)
+                    else:
+                        self.displaced.mark_replaced(tombstone)
+                    break
 
     # Evidence from probes and acks.
 
@@ -212,7 +293,10 @@ class Membership:
     def handle_peer_suspicion(self, address: Address, source: Address, now: Instant) -> list[ev.Event]:
         """Schedule a probe of a member that `source` suspects, subject to the detector's limits."""
         member = self.table.get(address)
-        if member is None or member.protocol is PeerProtocol.LEGACY:
+        if member is None:
+            return self.change_state(address, Evidence.LISTED, now)
+        member.is_listed = True
+        if member.protocol is PeerProtocol.LEGACY:
             return []
         is_accepted = self.detector.handle_accusation(member, source, now.mono)
         return [ev.SuspicionReceived(address, source)] if is_accepted else []
@@ -246,6 +330,8 @@ class Membership:
                 )
                 if self._is_isolated():
                     self._isolated_at = now.mono
+                if evidence is Evidence.SUSPICION_TIMEOUT and _has_left_no_trace(member):
+                    evidence = Evidence.NO_TRACE
                 details = Details(reason=reason)
                 return [] if evidence is None else self.change_state(address, evidence, now, details)
             case Tombstone() as tombstone:
@@ -334,11 +420,13 @@ class Membership:
             self.queue_probe(PendingProbe(address, None, ProbeReason.CANDIDATE, now.mono, record=record))
         return events
 
-    def retire(self, address: Address, now: Instant) -> list[ev.Event]:
-        """Remove any tombstone of the address, without a probe. Return no event if it had none."""
-        events = self.change_state(address, Evidence.RETIRE, now)
+    def retire(self, host: HostId, now: Instant) -> list[ev.Event]:
+        """Remove any tombstone of the host, without a probe. Return no event if it had none."""
+        if isinstance(host, DisplacedHost):
+            return self.displaced.remove(host, "retired")
+        events = self.change_state(host, Evidence.RETIRE, now)
         if events:
-            self.clear_backoff(address)
+            self.clear_backoff(host)
         return events
 
     def exclude_disallowed(self, now: Instant) -> list[ev.Event]:
@@ -353,6 +441,7 @@ class Membership:
         self.probe_queue.expire(now.mono)
         self._expire_all(self.candidates.expire(now.mono, self.probe_queue), now)
         forgotten = self._expire_all(self.tombstones.find_expired(now.mono), now)
+        forgotten += self.displaced.expire(now.mono)
         self.reused_addresses = {node for node in self.reused_addresses if self.lookup(node) is not None}
         settled = self.flapping.expire(now.mono)
         return forgotten + [ev.MemberStable(each, round(s, 3), self.name_of(each)) for each, s in settled]
@@ -389,6 +478,16 @@ class Membership:
         for address in self.tombstones.due_retries(now.mono):
             if address not in busy:
                 self.queue_probe(PendingProbe(address, None, ProbeReason.RETRY, now.mono))
+
+    def queue_restored_probes(self, now: Instant, busy: Container[Address]) -> None:
+        """Queue a probe of each RESTORED member that has none. The queue may not have room for all at once.
+
+        The order is random, because a whole cluster may have restarted with much the same snapshot.
+        """
+        for address in self._rng.sample([*self.restored], len(self.restored)):
+            if address not in busy and address not in self.detector and address not in self.probe_queue:
+                record = self.table.record_of(address)
+                self.queue_probe(PendingProbe(address, None, ProbeReason.RETRY, now.mono, record=record))
 
     def _retry_soon(self, lost: Sequence[Address], now: Instant) -> None:
         """Queue early retries of lost members, spread over a period that grows with their number."""
@@ -461,10 +560,29 @@ class Membership:
         tombstone = self.tombstones.get(node)
         return self.detector.suspected_since(node) if tombstone is None else tombstone.last_probe_at
 
-    def last_record_of(self, node: Address) -> Record | None:
+    def find_tombstone(self, host: HostId) -> Tombstone | None:
+        if isinstance(host, DisplacedHost):
+            return self.displaced.by_host.get(host)
+        return self.tombstones.get(host)
+
+    def iter_latest_tombstones(self) -> Iterator[Tombstone]:
+        """Yield all tombstones, including those of displaced hosts, roughly the latest first."""
+        latest = reversed(self.tombstones), reversed(self.displaced)
+        return merge(*latest, key=lambda tombstone: tombstone.since, reverse=True)
+
+    def latest_leave_records(self, limit: int) -> list[Record]:
+        """Return up to `limit` leave records, latest first.
+
+        Records from the snapshot are left out, because they may be signed for a former cluster name.
+        """
+        records = (tombstone.record_at_removal for tombstone in self.iter_latest_tombstones())
+        return list(islice((record for record in records if record and record.is_leaving), limit))
+
+    def last_record_of(self, host: HostId) -> Record | None:
         """Return the last accepted record of a member, a former member or this node, or None."""
-        known = self.lookup(node)
-        return known.record if known is not None else self.table.record_of(node)
+        live = None if isinstance(host, DisplacedHost) else self.table.record_of(host)
+        tombstone = None if live else self.find_tombstone(host)
+        return live if tombstone is None else tombstone.record
 
     def name_of(self, node: Address) -> str | None:
         """Return the name in a node's last accepted record, or None."""
@@ -526,20 +644,6 @@ class Membership:
         """The round interval times the cluster size: the time to pull from every node once."""
         return (len(self.table) + 1) * self._settings.current.gossip.interval_s
 
-    def _link_successors(self, record: Record | None, now: Instant) -> None:
-        """Mark lost nodes with the record's name as replaced by a member that started after they died."""
-        if record is None or not record.name:
-            return
-        for tombstone in self.tombstones.lost():
-            if record_name(tombstone.record) != record.name:
-                continue
-            died_at = now.wall - now.mono + tombstone.since - _MAX_DETECTION_S
-            for member in filter(None, map(self.table.get, self.table.find_by_name(record.name))):
-                if member.record is not None and (member.record.started_at or 0) > died_at:
-                    tombstone.successor = member.address
-                    self.change_state(tombstone.address, Evidence.NAME_TAKEN, now)
-                    break
-
     def _count_refutation(self, member: Member, now: Instant) -> list[ev.Event]:
         """Return MemberFlapping if a member keeps refuting. On an overloaded host, all members may do so."""
         if self.detector.lag.allowance_s:
@@ -554,10 +658,15 @@ class Membership:
         return [ev.MemberFlapping(member, changes, self.name_of(member))] if changes else []
 
 
+def _has_left_no_trace(member: Member) -> bool:
+    """Return whether only the snapshot knows of a member. It may have been retired long ago."""
+    return member.state is MemberState.RESTORED and not member.is_listed
+
+
 def _stays_in_place(before: MemberState, after: MemberState) -> bool:
     """Return whether an address keeps its object. Otherwise it gets a new one, with new timers."""
     is_still_member = before in MEMBERS and after in MEMBERS
-    is_still_dead = after is MemberState.REPLACED
+    is_still_dead = before in DIED and after in DIED
     return after is before or is_still_member or is_still_dead
 
 
@@ -585,4 +694,8 @@ def _build_event(
             return ev.MemberUnreachable(address, details.relay or address)
         case ev.MemberBlacklisted, _, Tombstone(reason=reason, retry_at=retry_at, record=record):
             return ev.MemberBlacklisted(address, reason, round(retry_at - now.mono, 3), record_name(record))
+        case ev.MemberMissing, _, Tombstone(reason=reason, record=record):
+            return ev.MemberMissing(address, reason, record_name(record))
+        case ev.MemberDisplaced, Member(record=record) | Tombstone(record=record), _:
+            return ev.MemberDisplaced(address, record_name(record) or "", record_name(details.record) or "")
     return kind(address)  # all other events have no further field

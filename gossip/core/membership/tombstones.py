@@ -31,7 +31,6 @@ from gossip.core.peers import Tombstone
 from gossip.core.settings import LiveSettings
 from gossip.core.states import MemberState
 from gossip.core.wire.address import Address
-from gossip.core.wire.record import Record
 
 LEFT = "left"  # the reason in events, for a node that sent a leave record
 TombstoneStatus = Literal["dead", "left", "misbehaving", "blocked"]
@@ -39,6 +38,7 @@ TOMBSTONE_STATUSES: tuple[TombstoneStatus, ...] = get_args(TombstoneStatus)
 # What users see. For the last three, this is also the tombstone's reason.
 STATUS_BY_STATE: Mapping[MemberState, TombstoneStatus] = {
     MemberState.DEAD: "dead",
+    MemberState.MISSING: "dead",
     MemberState.FAILED: "dead",
     MemberState.REPLACED: "left",
     MemberState.LEFT: "left",
@@ -75,6 +75,9 @@ class Tombstones:
 
     def __iter__(self) -> Iterator[Tombstone]:
         return iter(self._by_address.values())
+
+    def __reversed__(self) -> Iterator[Tombstone]:
+        return reversed(self._by_address.values())
 
     def get(self, address: Address) -> Tombstone | None:
         return self._by_address.get(address)
@@ -161,14 +164,6 @@ class Tombstones:
         """Return up to `limit` former members that died, rather than left or were banned, latest first."""
         dead = (tombstone.address for tombstone in reversed(self._by_address.values()) if tombstone.has_died)
         return list(islice(dead, limit))
-
-    def latest_leave_records(self, limit: int) -> list[Record]:
-        """Return up to `limit` leave records, latest first.
-
-        Records from the snapshot are left out, because they may be signed for a former cluster name.
-        """
-        records = (tombstone.record_at_removal for tombstone in reversed(self._by_address.values()))
-        return list(islice((record for record in records if record and record.is_leaving), limit))
 
     def due_retries(self, mono: float) -> list[Address]:
         """Return the addresses whose retry is due, and advance `next_due` past them."""

@@ -19,6 +19,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.core import events as ev
+from gossip.core.host import DisplacedHost, HostId, address_of
 from gossip.core.text import printable
 from gossip.core.views.member_log import MemberLog
 from gossip.core.wire.address import Address
@@ -52,6 +53,7 @@ class HistoryEntry(Struct, frozen=True):
         failing, more_failing, drained, affects: Why the host is unhealthy, as in `MemberUnhealthy`.
         is_renamed: Whether `detail` begins with the member's new name.
         undrained: Whether a drain ended with this "ill" or "well" entry.
+        displaced_as: The last name of the member, if another host has taken its address since.
     """
 
     at: float
@@ -66,6 +68,11 @@ class HistoryEntry(Struct, frozen=True):
     is_renamed: bool = False
     affects: Mapping[str, tuple[str, ...]] = {}
     undrained: bool = False
+    displaced_as: str | None = None
+
+    @property
+    def host_id(self) -> HostId:
+        return self.member if self.displaced_as is None else DisplacedHost(self.member, self.displaced_as)
 
 
 class History:
@@ -83,7 +90,7 @@ class History:
     def __init__(
         self,
         own: Address,
-        get_record: Callable[[Address], Record | None],
+        get_record: Callable[[HostId], Record | None],
         started_at: float,
         restored: Iterable[HistoryEntry] = (),
         members: Iterable[Address] = (),
@@ -94,9 +101,9 @@ class History:
         self._get_record = get_record
         self._was_member = was_member
         self._started_at = self._last_discovery_at = started_at
-        self._log: MemberLog[HistoryEntry] = MemberLog()
+        self._log: MemberLog[HostId, HistoryEntry] = MemberLog()
         self._process_starts: dict[Address, int] = {}  # as each member reports it
-        self._healthy_since: dict[Address, float] = {}
+        self._healthy_since: dict[HostId, float] = {}
         for entry in restored:
             if entry.kind == "ill" and not (entry.failing or entry.more_failing) and entry.drained is None:
                 health = parse_health_summary(0, entry.detail)  # older snapshots have only the text
@@ -115,31 +122,44 @@ class History:
         """Return all entries, oldest first, by an id that is stable while this process runs."""
         return self._log.entries
 
-    def entries_for(self, member: Address) -> list[HistoryEntry]:
+    def entries_for(self, member: HostId) -> list[HistoryEntry]:
         """Return one member's entries, oldest first."""
         return list(self._log.entries_for(member).values())
 
-    def healthy_since(self, member: Address) -> float | None:
+    def healthy_since(self, member: HostId) -> float | None:
         """Return when a member last joined, rejoined or recovered; None if that is not known."""
         return self._healthy_since.get(member)
 
     def append(
-        self, kind: HistoryKind, member: Address, at: float, detail: str = "", after_s: float | None = None
+        self, kind: HistoryKind, member: HostId, at: float, detail: str = "", after_s: float | None = None
     ) -> None:
         """Add an entry under the member's current name. It may be merged with the previous entry."""
-        self._add(HistoryEntry(at, kind, member, self._get_name(member), detail, after_s))
+        entry = HistoryEntry(at, kind, address_of(member), self._get_name(member), detail, after_s)
+        self._add(replace(entry, displaced_as=member.name) if isinstance(member, DisplacedHost) else entry)
 
     def handle_event(self, event: ev.Event, at: float) -> None:
         """Add the entry, if any, for an event that occurred at the Unix time `at`."""
         match event:
             case ev.PullFinished() | ev.PullFailed():  # by far the most frequent events
                 return
-            case ev.MemberSuspected() | ev.SuspicionCleared() | ev.MemberCertified():
+            case (
+                ev.MemberSuspected()
+                | ev.SuspicionCleared()
+                | ev.MemberCertified()
+                | ev.MemberConfirmed()
+                | ev.MemberMissing()
+                | ev.DisplacedHostSettled()
+            ):
                 self.version += 1
+            case ev.MemberDisplaced():
+                self._displace(event.host)
             case ev.MemberForgotten(member) | ev.MemberExcluded(member):
                 self._forget(member)
                 self.version += 1
             case ev.MemberAdded(member):
+                earlier = self.entries_for(member)  # of a host that was retired or has expired
+                if earlier and earlier[-1].name not in ("", event.name):
+                    self._displace(DisplacedHost(member, earlier[-1].name))
                 self._detect_restart(member)
                 self.version += 1
                 if not self._predates_this_node(member, at):
@@ -177,10 +197,10 @@ class History:
         match event:
             case ev.MemberBlacklisted(member, "misbehaving"):
                 self.append("misbehaving", member, at)
-            case ev.MemberBlacklisted(member, reason) if reason == "left" or self._is_drained(member):
-                self.append("left", member, at)
+            case ev.MemberBlacklisted(_, reason) if reason == "left" or self._is_drained(event.host):
+                self.append("left", event.host, at)
             case ev.MemberBlacklisted(member, reason) if self._was_member(member):
-                self.append("dead", member, at, reason)
+                self.append("dead", event.host, at, reason)
             case ev.MemberRejoined(member, _, after_s):
                 self._detect_restart(member)
                 if member in self._log.by_member:
@@ -232,12 +252,20 @@ class History:
             case _:
                 pass
 
+    def _displace(self, host: DisplacedHost) -> None:
+        """Keep the entries of a host apart from those of the next host at its address."""
+        for entry_id, entry in list(self._log.entries_for(host.address).items()):
+            self._log.replace(host.address, entry_id, replace(entry, displaced_as=host.name))
+        self._log.move_member(host.address, host)
+        self._forget(host.address)
+        self.version += 1
+
     def _forget(self, member: Address) -> None:
         """Drop the state of a node that is neither a member nor a tombstone any more."""
         self._healthy_since.pop(member, None)
         self._process_starts.pop(member, None)
 
-    def _get_name(self, member: Address) -> str:
+    def _get_name(self, member: HostId) -> str:
         """Return a member's name from its record, or else from its last entry, or ""."""
         record = self._get_record(member)
         if record is None and member in self._log.by_member:  # it has just been forgotten
@@ -249,7 +277,7 @@ class History:
         kinds = [each.kind for each in self.entries_for(member) if each.kind in ("ill", "well")]
         return kinds[-1:] == ["ill"]
 
-    def _is_drained(self, member: Address) -> bool:
+    def _is_drained(self, member: HostId) -> bool:
         """Return whether a member was drained, in which case its death is logged as a leave."""
         record = self._get_record(member)
         return (
@@ -281,13 +309,13 @@ class History:
 
     def _add(self, new: HistoryEntry) -> None:
         """Store an entry, merging it with the member's previous one, and enforce the size and age limits."""
-        if earlier := self._log.entries_for(new.member):
+        if earlier := self._log.entries_for(new.host_id):
             entry_id = max(earlier)
             last = earlier[entry_id]
             if last.kind == "left" and new.kind == "back":
                 # It left and came back at once, so it was restarted: show one line, not two.
                 new = HistoryEntry(new.at, "restarted", new.member, name=new.name, after_s=new.after_s)
-                self._log.remove(new.member, entry_id)
+                self._log.remove(new.host_id, entry_id)
             elif (
                 new.kind == "restarted"
                 and last.kind in get_args(_ArrivalKind)
@@ -297,33 +325,32 @@ class History:
                     return  # its return is already logged; the new record came a moment later
             elif last.kind == new.kind == "ill" and _failure_signature(last) == _failure_signature(new):
                 # Only a check's output changed. Some checks print a different number each time.
-                self._log.replace(new.member, entry_id, replace(new, at=last.at, undrained=last.undrained))
+                self._log.replace(new.host_id, entry_id, replace(new, at=last.at, undrained=last.undrained))
                 self.version += 1
                 return
             elif last.kind == new.kind and new.kind in _COALESCED_KINDS:
-                self._log.remove(new.member, entry_id)
-        is_forgotten = new.kind == "steady" and new.member not in self._healthy_since  # while it was flapping
-        if new.kind in get_args(_ArrivalKind) and not is_forgotten:
+                self._log.remove(new.host_id, entry_id)
+        if new.kind in get_args(_ArrivalKind) and new.displaced_as is None:
             self._healthy_since[new.member] = new.at
-        self._log.append(new.member, new)
+        self._log.append(new.host_id, new)
         self.version += 1
         self._enforce_limits(new)
 
     def _enforce_limits(self, new: HistoryEntry) -> None:
         """Drop entries that exceed the size and age limits now that `new` was added."""
-        if len(self._log.entries_for(new.member)) > _MAX_ENTRIES_PER_MEMBER:
-            self._drop_most_frequent(self._log.entries_for(new.member))
+        if len(self._log.entries_for(new.host_id)) > _MAX_ENTRIES_PER_MEMBER:
+            self._drop_most_frequent(self._log.entries_for(new.host_id))
         if len(self._log.entries) > MAX_HISTORY_ENTRIES:
             self._drop_most_frequent(max(self._log.by_member.values(), key=len))
         expired = takewhile(lambda item: item[1].at < new.at - DAY_S, self._log.entries.items())
         for entry_id, entry in list(expired):
-            self._log.remove(entry.member, entry_id)
+            self._log.remove(entry.host_id, entry_id)
 
     def _drop_most_frequent(self, entries: Mapping[int, HistoryEntry]) -> None:
         """Drop the oldest of these entries of the most frequent kind, so rare kinds survive."""
         ((most_frequent, _),) = Counter(entry.kind for entry in entries.values()).most_common(1)
         entry_id = next(entry_id for entry_id, entry in entries.items() if entry.kind == most_frequent)
-        self._log.remove(entries[entry_id].member, entry_id)
+        self._log.remove(entries[entry_id].host_id, entry_id)
 
 
 def _failure_signature(each: HistoryEntry) -> tuple[object, ...]:

@@ -8,18 +8,17 @@ from __future__ import annotations
 from collections.abc import Container, Mapping
 from typing import Generic, TypeVar
 
-from gossip.core.wire.address import Address
-
+_Key = TypeVar("_Key")  # identifies a member
 _Entry = TypeVar("_Entry")
 
 
-class MemberLog(Generic[_Entry]):
+class MemberLog(Generic[_Key, _Entry]):
     """Entries under increasing ids. The mappings that it returns are live views, oldest entry first."""
 
     def __init__(self) -> None:
         self._last_id = 0
         self._entries: dict[int, _Entry] = {}
-        self._by_member: dict[Address, dict[int, _Entry]] = {}
+        self._by_member: dict[_Key, dict[int, _Entry]] = {}
 
     @property
     def entries(self) -> Mapping[int, _Entry]:
@@ -27,34 +26,40 @@ class MemberLog(Generic[_Entry]):
         return self._entries
 
     @property
-    def by_member(self) -> Mapping[Address, Mapping[int, _Entry]]:
+    def by_member(self) -> Mapping[_Key, Mapping[int, _Entry]]:
         """The entries of each member that has any."""
         return self._by_member
 
-    def entries_for(self, member: Address) -> Mapping[int, _Entry]:
+    def entries_for(self, member: _Key) -> Mapping[int, _Entry]:
         """Return one member's entries, by id."""
         return self._by_member.get(member, {})
 
-    def append(self, member: Address, entry: _Entry) -> None:
+    def append(self, member: _Key, entry: _Entry) -> None:
         """Add `entry` as the newest."""
         self._last_id += 1
         entry_id = self._last_id
         self._entries[entry_id] = entry
         self._by_member.setdefault(member, {})[entry_id] = entry
 
-    def replace(self, member: Address, entry_id: int, entry: _Entry) -> None:
+    def replace(self, member: _Key, entry_id: int, entry: _Entry) -> None:
         """Replace an entry, keeping its id and its place."""
         self._entries[entry_id] = entry
         self._by_member[member][entry_id] = entry
 
-    def remove(self, member: Address, entry_id: int) -> None:
+    def move_member(self, member: _Key, target: _Key) -> None:
+        """Hand all entries of a member over to `target`, keeping their ids."""
+        entries = self._by_member.pop(target, {}) | self._by_member.pop(member, {})
+        if entries:
+            self._by_member[target] = dict(sorted(entries.items()))
+
+    def remove(self, member: _Key, entry_id: int) -> None:
         """Remove one entry."""
         del self._entries[entry_id]
         del self._by_member[member][entry_id]
         if not self._by_member[member]:
             del self._by_member[member]
 
-    def evict_member(self, preferred: Container[Address]) -> None:
+    def evict_member(self, preferred: Container[_Key]) -> None:
         """Remove all entries of the oldest member that is not in `preferred`, or else of the oldest one.
 
         Members that are passed over become the newest, so that repeated calls do not scan them again.
@@ -66,7 +71,7 @@ class MemberLog(Generic[_Entry]):
             self._by_member[oldest] = self._by_member.pop(oldest)
         self.remove_member(next(iter(self._by_member)))
 
-    def remove_member(self, member: Address) -> None:
+    def remove_member(self, member: _Key) -> None:
         """Remove all entries of a member, if it has any."""
         for entry_id in self._by_member.pop(member, ()):
             del self._entries[entry_id]

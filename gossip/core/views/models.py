@@ -14,6 +14,7 @@ from typing import Any, Literal, cast
 
 from msgspec import UNSET, Struct, UnsetType, to_builtins
 
+from gossip.core.host import DisplacedHost, HostId
 from gossip.core.membership.tombstones import TombstoneStatus
 from gossip.core.views.history import HistoryEntry
 from gossip.core.views.provenance import ProvenanceEntry
@@ -63,6 +64,8 @@ class MemberView(Struct, frozen=True, dict=True):
     drained: str | None = None  # the reason for draining it, possibly ""; None if not drained
     starting: tuple[FailingCheck, ...] = ()  # its health checks that have not passed since it started
     excused: tuple[str, ...] = ()  # the names in `failing` that cause no alert yet, because they are starting
+    unconfirmed: bool = False  # whether only this node's snapshot knows of it
+    displaced: bool = False  # whether another host has its address now, so that two rows may share `address`
     discovery: Mapping[str, bool] | None = None  # the node's `Policy`; only in its own row
     services: Mapping[str, Mapping[str, Any]] | UnsetType = UNSET  # its [services], if any; only there too
     certified: Binding | UnsetType = UNSET  # what its certificate binds, if anything
@@ -71,6 +74,12 @@ class MemberView(Struct, frozen=True, dict=True):
     def entry(self) -> Entry:
         """The address, timestamp and state as an `Entry`, with 0 for unknown values."""
         return Entry(Address.parse(self.address), self.timestamp or 0, self.state or 0)
+
+    @property
+    def host_id(self) -> HostId:
+        """The key that tells this row from all others."""
+        address = self.entry.address
+        return DisplacedHost(address, self.name or "") if self.displaced else address
 
     @cached_property
     def availability(self) -> Availability:
@@ -123,13 +132,15 @@ class NodeStatus(Struct, frozen=True):
     clock_ahead_s: float | None = None  # the skew, if peers reject its records because of it
     is_bootstrap: bool = False  # whether the names in `node.join` lead only to this node
     unhealthy_reason: str | None = None  # why this host should not be used
-    failed_candidates: int = 0  # tombstones of nodes that were never members
+    failed_candidates: int = 0  # tombstones of nodes that were never members, or are MISSING
+    displaced: int = 0  # how many of `tombstones` have lost their address, and so are not on the blacklist
+    restored: int = 0  # members from the snapshot that have neither answered nor been given up
     policy: Policy = Policy()  # of its service discovery
 
     @property
     def blacklisted(self) -> int:
         """The number of tombstones, including those of nodes that were never members."""
-        return sum(self.tombstones.values()) + self.failed_candidates
+        return sum(self.tombstones.values()) + self.failed_candidates - self.displaced
 
 
 class ConvergenceView(Struct, frozen=True):

@@ -13,8 +13,11 @@ from typing import TYPE_CHECKING, Any
 from msgspec import UNSET
 
 from gossip.core.effects import Instant
+from gossip.core.events import ADDRESS_TAKEN
+from gossip.core.host import DisplacedHost, HostId, address_of, list_identifiers
 from gossip.core.membership.bindings import CONTRADICTS_CERTIFICATE
 from gossip.core.membership.tombstones import STATUS_BY_STATE
+from gossip.core.peers import Tombstone
 from gossip.core.states import MemberState
 from gossip.core.views.models import (
     ConvergenceView,
@@ -46,6 +49,7 @@ if TYPE_CHECKING:
 
 MAX_DEAD_IN_METRICS = 100  # each dead member named in the metrics is a time series
 MAX_OUT_OF_SERVICE_IN_METRICS = 100
+_UNCOUNTED = (MemberState.FAILED, MemberState.MISSING)  # they may not belong to the cluster
 
 
 class NodeViews:
@@ -92,21 +96,25 @@ class NodeViews:
         membership = self._membership
         self_check = self._self_check
         own = self._membership.table.local_record
-        listed = [each.state for each in membership.tombstones if each.state is not MemberState.FAILED]
+        listed = [each.state for each in membership.tombstones if each.state not in _UNCOUNTED]
+        displaced = [each.state for each in membership.displaced if each.state not in _UNCOUNTED]
+        versions = membership.table.version + membership.detector.version + membership.flapping.version
         return NodeStatus(
             own=own.entry,
             round=self._requests.rounds,
             members=len(membership.table) + 1,
-            tombstones=Counter(STATUS_BY_STATE[state] for state in listed),
+            tombstones=Counter(STATUS_BY_STATE[state] for state in (*listed, *displaced)),
             strategy=self.get_strategy(),
             trust=self._settings.current.gossip.trust,
-            version=membership.table.version + membership.detector.version + membership.flapping.version,
+            version=versions + membership.displaced.version - len(membership.restored),
             is_reachable=self_check.is_reachable,
             is_partitioned=self_check.is_partitioned,
             clock_ahead_s=self_check.clock_ahead_s,
             is_bootstrap=self._join_schedule.leads_to_itself,
             unhealthy_reason=None if own.health_failure is None else own.health_failure.why,
             failed_candidates=len(membership.tombstones) - len(listed),
+            displaced=len(displaced),
+            restored=len(membership.restored),
             policy=self._policy,
         )
 
@@ -165,7 +173,10 @@ class NodeViews:
         recheck = member.suspicion.recheck if member.state is MemberState.UNREACHABLE else None
         unreachable_since = None if recheck is None else recheck.since
         flapping_since = membership.flapping.flapping_since(address)
-        is_suspect = member.state is MemberState.SUSPECT
+        is_restored = member.state is MemberState.RESTORED
+        is_suspect = member.state is MemberState.SUSPECT or (
+            is_restored and member.suspicion.failed_probes > 0
+        )
         is_healthy = _is_in_service(member.record) or keep_unhealthy
         return _build_view(
             member.entry,
@@ -182,7 +193,8 @@ class NodeViews:
             contradicts=self._reputation.has_contradicted(address, now.mono),
             unreachable_s=_elapsed_s(unreachable_since, now),
             unsteady_s=_elapsed_s(flapping_since, now),
-            usable=unreachable_since is None and flapping_since is None and is_healthy,
+            usable=unreachable_since is None and flapping_since is None and is_healthy and not is_restored,
+            unconfirmed=is_restored,
             certified=(member.record and member.binding) or UNSET,
             **_record_fields(member.record),
         )
@@ -199,33 +211,41 @@ class NodeViews:
         return [table.local_record.address, *sorted(senders, key=lambda address: address.sort_key)]
 
     def tombstones(self, now: Instant) -> list[MemberView]:
-        """Return all tombstones, sorted by address."""
+        """Return all tombstones, including those of displaced hosts, sorted by address."""
         return list(self.iter_tombstones(now))
 
     def iter_tombstones(self, now: Instant) -> Iterator[MemberView]:
         """Yield what `tombstones` returns, skipping those that are removed in the meantime."""
-        addresses = [tombstone.address for tombstone in self._membership.tombstones]
-        for address in sorted(addresses, key=lambda address: address.sort_key):
-            view = self.tombstone(address, now)
+        hosts: list[HostId] = [*self._membership.displaced.by_host]
+        hosts += [tombstone.address for tombstone in self._membership.tombstones]
+        for host in sorted(hosts, key=lambda host: address_of(host).sort_key):
+            view = self.tombstone(host, now)
             if view is not None:
                 yield view
 
-    def tombstone(self, address: Address, now: Instant) -> MemberView | None:
-        """Return the view of an address's tombstone, or None if it has none."""
-        tombstone = self._membership.tombstones.get(address)
-        if tombstone is None:
-            return None
+    def tombstone(self, host: HostId, now: Instant) -> MemberView | None:
+        """Return the view of a host's tombstone, or None if it has none."""
+        tombstone = self._membership.find_tombstone(host)
+        return None if tombstone is None else self._build_tombstone_view(tombstone, now)
+
+    def _build_tombstone_view(self, tombstone: Tombstone, now: Instant) -> MemberView:
+        address = tombstone.address
+        is_displaced = self._membership.tombstones.get(address) is not tombstone
+        flapping_since = None if is_displaced else self._membership.flapping.flapping_since(address)
         is_explained = tombstone.is_lost or tombstone.last_failure == CONTRADICTS_CERTIFICATE
         reason = (is_explained and tombstone.last_failure) or tombstone.reason
-        retry_in_s = (
-            None if tombstone.state is MemberState.BLOCKED else max(0.0, tombstone.retry_at - now.mono)
-        )
+        if is_displaced and tombstone.has_died:
+            reason = ADDRESS_TAKEN
+        is_retried = tombstone.state is not MemberState.BLOCKED and not is_displaced
+        retry_in_s = max(0.0, tombstone.retry_at - now.mono) if is_retried else None
         fields: dict[str, Any] = {
             "blacklisted": reason if tombstone.successor is None else f"replaced by {tombstone.successor}",
             "retry_in_s": round_seconds(retry_in_s),
             "retries": tombstone.retries,
             "status": STATUS_BY_STATE[tombstone.state],
             "gone_s": _elapsed_s(tombstone.since, now),
+            "unconfirmed": tombstone.state is MemberState.MISSING,
+            "displaced": is_displaced,
         }
         if tombstone.entry is None:
             return MemberView(str(address), **fields)
@@ -238,7 +258,7 @@ class NodeViews:
             name=named.name or None if named else None,
             certified=(tombstone.record and tombstone.binding) or UNSET,
             tags=tombstone.record.tags if tombstone.record else {},
-            unsteady_s=_elapsed_s(self._membership.flapping.flapping_since(address), now),
+            unsteady_s=_elapsed_s(flapping_since, now),
             drained=None if health is None else health.drained,  # a drained host's death raises no alert
             ill_since=None if health is None or health.drained is None else health.since,
             starting=health.starting if health and health.is_only_starting else (),  # for service discovery
@@ -247,32 +267,30 @@ class NodeViews:
 
     def recently_dead(self, now: Instant) -> list[MemberView]:
         """Return up to `MAX_DEAD_IN_METRICS` dead members, the most recent death first."""
-        listed = reversed(list(self._membership.tombstones))
-        dead = (each.address for each in listed if each.state is MemberState.DEAD)
-        views = (self.tombstone(address, now) for address in islice(dead, MAX_DEAD_IN_METRICS))
-        return [view for view in views if view is not None]
+        dead = (each for each in self._membership.iter_latest_tombstones() if each.state is MemberState.DEAD)
+        return [self._build_tombstone_view(each, now) for each in islice(dead, MAX_DEAD_IN_METRICS)]
 
     def iter_absent(self, now: Instant) -> Iterator[MemberView]:
         """Yield the members that left gracefully and are expected back, the most recent departure first.
 
         A member is not expected if it was drained, or if it was replaced: a live member, or one that died or
-        left later, has its name or its key.
+        left later, is the same host.
         """
         table = self._membership.table
-        tombstones = list(self._membership.tombstones)
+        tombstones = list(self._membership.iter_latest_tombstones())
         if not any(each.state is MemberState.LEFT for each in tombstones):
             return
         live = (table.local_record, *(member.record for member in table.members.values()))
-        taken = {identity for record in live if record for identity in (record.name, record.key)}
-        for tombstone in reversed(tombstones):
-            if (record := tombstone.record) is None:
+        taken = {identifier for record in live if record for identifier in list_identifiers(record)}
+        for tombstone in tombstones:
+            if tombstone.record is None:
                 continue
-            identities = {record.name or record.key, record.key}
-            if tombstone.state is MemberState.LEFT and taken.isdisjoint(identities):
-                view = self.tombstone(tombstone.address, now)
-                if view is not None and view.drained is None:
+            identifiers = list_identifiers(tombstone.record)
+            if tombstone.state is MemberState.LEFT and taken.isdisjoint(identifiers):
+                view = self._build_tombstone_view(tombstone, now)
+                if view.drained is None:
                     yield view
-            taken |= identities
+            taken.update(identifiers)
 
     def out_of_service(self, now: Instant) -> OutOfService:
         """Count the unhealthy, starting and drained members, and list a bounded number of them.
@@ -305,10 +323,16 @@ class NodeViews:
         """Return how far the latest state change has spread, or None if none is tracked."""
         return self._convergence.build_view(now)
 
-    def explain(self, address: Address, now: Instant) -> MemberReport:
-        """Return the view and provenance of an address. The caller adds the history."""
-        row = self.member(address, now) or self.tombstone(address, now)
-        return MemberReport(address, row, tuple(self._provenance.entries_for(address)), now.wall)
+    def find(self, host: HostId, now: Instant) -> MemberView | None:
+        """Return the view of a current or former member, or None."""
+        live = None if isinstance(host, DisplacedHost) else self.member(host, now)
+        return live or self.tombstone(host, now)
+
+    def explain(self, host: HostId, now: Instant) -> MemberReport:
+        """Return the view of a host, and the provenance of its address. The caller adds the history."""
+        address = address_of(host)
+        provenance = tuple(self._provenance.entries_for(address))
+        return MemberReport(address, self.find(host, now), provenance, now.wall)
 
 
 def _build_view(entry: Entry, now: Instant, since: float, **fields: Any) -> MemberView:

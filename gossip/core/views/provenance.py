@@ -48,7 +48,7 @@ class Provenance:
     """
 
     def __init__(self, history: int, size_max: int) -> None:
-        self._log: MemberLog[ProvenanceEntry] = MemberLog()
+        self._log: MemberLog[Address, ProvenanceEntry] = MemberLog()
         self._forgotten: dict[Address, None] = {}  # oldest first
         self.set_limits(history, size_max)
 
@@ -126,6 +126,8 @@ _CONDUCT_TEMPLATES: Mapping[type[ev.Event], _Text] = {  # these outlast routine 
     ev.StrikeGiven: _Text("strike given", detail="{0.reason}, strike {0.strikes}"),
     ev.PeerDistrusted: _Text("hints not trusted", detail="for {0.for_s:g} s"),
     ev.MemberBlacklisted: _Text("blacklisted", detail="{0.reason}"),
+    ev.MemberDisplaced: _Text("taken by another host", detail="{0.by}"),
+    ev.MemberMissing: _Text("missing since the start", detail="{0.reason}"),
     ev.MemberRejoined: _Text("a member again", detail="state {0.state}"),
     ev.MemberBlocked: _Text("blocked by hand"),
     ev.MemberUnblocked: _Text("unblocked by hand"),

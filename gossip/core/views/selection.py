@@ -30,7 +30,7 @@ class Tier(IntEnum):
     UNHEALTHY = 3  # including a member that is still starting after `health.startup_s`
     DEPARTED = 4  # it left within `DEPARTED_S`, and was not drained
     DRAINED = 5
-    EXCLUDED = 6  # never returned: starting, dead, banned or long gone
+    EXCLUDED = 6  # never returned: starting, unconfirmed, dead, banned or long gone
 
 
 class Service(NamedTuple):
@@ -232,6 +232,8 @@ def read_certified_tags(row: Mapping[str, Any]) -> Mapping[str, str]:
 def find_departure_left_s(row: Mapping[str, Any]) -> float:
     """Return for how much longer a row belongs to `Tier.DEPARTED`, or 0 if it does not."""
     has_left = row["status"] == row.get("blacklisted") == "left"  # and no other member has replaced it
+    if row.get("displaced"):  # its address leads to another host
+        return 0.0
     if not has_left or row.get("drained") is not None or row.get("starting") or row.get("gone_s") is None:
         return 0.0
     return max(0.0, DEPARTED_S - float(row["gone_s"]))
@@ -241,6 +243,8 @@ def read_availability(row: Mapping[str, Any]) -> Availability:
     """Return the availability of a member or tombstone."""
     if row["status"] not in ("ok", "suspect"):
         return Availability(Tier.DEPARTED if find_departure_left_s(row) else Tier.EXCLUDED)
+    if row.get("unconfirmed"):
+        return Availability(Tier.EXCLUDED)
     is_usable = row.get("usable", True)
     if is_usable and not (row.get("ill") and "discovery" in row):  # `keep_ill` of an older node shows here
         return AVAILABLE

@@ -37,7 +37,8 @@ class Catalog:
     ) -> None:
         self._policy = find_policy(members)
         self.own = next(view for view in members if view.is_own)
-        self.hosts = list_hosts(members, tombstones)
+        # Clients identify a node by its address, which for a displaced host is another's.
+        self.hosts = list_hosts(members, [view for view in tombstones if not view.displaced])
         self._by_address = {view.address: view for view in self.hosts}
         self._name_counts = Counter([*self._by_address, *(view.name for view in self.hosts)])
         self._consul_tags = {name: ServiceSettings(**table).consul_tags for name, table in services.items()}

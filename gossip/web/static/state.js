@@ -415,6 +415,7 @@ const HANDLERS = {
     state.setBelief(node, line.member, { status: isRemoved ? "unreachable" : "ok" });
   },
   member_forgiven: (state, node, line) => state.setBelief(node, line.member, { state: line.state, status: "ok" }),
+  member_missing: (state, node, line) => state.setBelief(node, line.member, { status: "dead" }),
   member_forgotten: (state, node, line) => state.forget(node, line.member),
   member_excluded: (state, node, line) => state.forget(node, line.member),
   member_blocked: (state, node, line) => state.setBelief(node, line.member, { status: "blocked" }),

@@ -172,3 +172,29 @@ def test_retire_with_a_pattern_removes_several_tombstones_everywhere(start: Star
     lines = run_command(nodes[0].daemon, "retire 127.*").lines
     assert lines == ("2 of 2 nodes forgot 2 hosts", "skipped 2 hosts that are alive or banned")
     assert not any(node.blacklisted() for node in nodes)
+
+
+def test_retire_tells_the_hosts_at_one_address_apart(start: StartDaemon) -> None:
+    asker, other, shared = free_addresses(3)
+    nodes = [start(asker, cluster="shop"), start(other, asker, cluster="shop")]
+    nodes[1].daemon.config.change('hooks.accept_from=["127.0.0.0/8"]')
+    for name in ("db 1", "db-2", "db-3", "web"):
+        holder = start(shared, asker, cluster="shop", name=name)
+        until(
+            lambda name=name: all(name in {row.name for row in each.daemon.members()} for each in nodes), name
+        )
+        if name != "web":
+            holder.vanish()
+
+    def former_names() -> list[list[str | None]]:
+        return [[row.name for row in each.daemon.blacklist()] for each in nodes]
+
+    daemon = nodes[0].daemon
+    assert run_command(daemon, "explain db-2").lines[0].startswith(f"db-2 ({shared}) has been dead")
+    assert "another host has its address" in run_command(daemon, "block db-2").lines[0]
+    assert not run_command(daemon, "retire web").ok
+    assert run_command(daemon, "retire 'db 1'").lines == (f"2 of 2 nodes forgot db 1 ({shared})",)
+    assert former_names() == [["db-2", "db-3"]] * 2
+    assert run_command(daemon, f"retire {shared}").lines == ("2 of 2 nodes forgot 2 hosts",)
+    assert former_names() == [[], []]
+    assert all(shared in each.states() for each in nodes)

@@ -121,13 +121,19 @@ class NodeMachine(RuleBasedStateMachine):
     def carry_out(self, out: Output) -> None:
         for event in out.events:
             match event:
-                case ev.MemberAdded() | ev.MemberRejoined() | ev.SuspicionCleared():
+                case ev.MemberAdded() | ev.MemberRejoined() | ev.SuspicionCleared() | ev.MemberConfirmed():
                     self.told[event.member] = "ok"
                 case ev.MemberSuspected():
                     self.told[event.member] = "suspect"
                 case ev.MemberUnreachable():
                     self.told[event.member] = "unreachable"
-                case ev.MemberBlacklisted() | ev.MemberBlocked() | ev.MemberExcluded():
+                case (
+                    ev.MemberBlacklisted()
+                    | ev.MemberBlocked()
+                    | ev.MemberExcluded()
+                    | ev.MemberMissing()
+                    | ev.MemberDisplaced()
+                ):
                     self.told.pop(event.member, None)
         for effect in out.effects:
             match effect:

@@ -29,7 +29,7 @@ def fake_node() -> FakeNodeApi:
     made.others += [
         MemberView(str(ILL), 7, 1_630_281_200, 49.0, 30.0, None, "caller", failures=2, status="suspect")
     ]
-    made.blocked += [tombstone_view(BLOCKED, "blocked", 4.0, None, 0)]
+    made.blocked += [tombstone_view(BLOCKED, "blocked", 4.0, None, 0, status="blocked")]
     return made
 
 

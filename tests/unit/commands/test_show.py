@@ -154,6 +154,8 @@ def test_json_fields_of_a_member_and_of_a_tombstone(fake_node: FakeNodeApi) -> N
         "drained": None,
         "starting": [],
         "excused": [],
+        "unconfirmed": False,
+        "displaced": False,
         "discovery": None,
     }
     assert (lost["status"], lost["blacklisted"], lost["gone_s"]) == ("unreachable", "timeout", 4.0)

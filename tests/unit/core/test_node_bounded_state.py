@@ -82,7 +82,6 @@ def test_the_history_forgets_a_retired_member():
         ev.MemberAdded(A, 0, WALL, "caller"),
         ev.MemberBlacklisted(A, "timeout", 1.0),
         ev.MemberUnblocked(A),
-        ev.MemberStable(A, 1.0),
     ):
         history.handle_event(event, WALL + 1000)
     assert history.healthy_since(A) is None

@@ -5,8 +5,9 @@ from msgspec.structs import replace
 
 from gossip.core.events import RequestPurpose
 from gossip.core.membership.lifecycle import Membership
-from gossip.core.states import TRANSITIONS, Evidence, MemberState, find_transition
+from gossip.core.states import MEMBERS, TRANSITIONS, Evidence, MemberState, find_transition
 from gossip.core.wire.binding import Binding
+from gossip.core.wire.messages import encode_suspect
 from gossip.core.wire.record import sign_record
 from gossip.core.wire.reply import RawReply, ReplyEnd
 from tests.support.core.harness import ED, TIMED_OUT, A, B, C, NodeHarness, secret_of
@@ -19,11 +20,18 @@ class Subject:
 
     def __init__(self):
         self.world = NodeHarness(blacklist={"strikes_to_blacklist": 1})
+        self.changes = []  # of A: the state before, the evidence, the state after, and the events
+        self.connect()
+
+    def connect(self):
         self.node = self.world.node
         self.world.admit(B)
         self.stream = self.world.open_outbound(B)
-        self.changes = []  # of A: the state before, the evidence, the state after, and the events
         self.node.membership.change_state = self.record_change
+
+    def restart(self):
+        self.world.node = self.world.new_node(saved=self.node.snapshot(self.world.now))
+        self.connect()
 
     def record_change(self, address, evidence, *args):
         before = self.state
@@ -57,7 +65,7 @@ class Subject:
     def ack(self):
         if self.state is MemberState.LEFT:  # it has restarted
             self.report()
-        if A in self.node.membership.tombstones:
+        if A in self.node.membership.tombstones or self.state is MemberState.RESTORED:
             self.probe_failure()  # draws a nonce
         self.world.receive(self.stream, self.world.ack(A))
 
@@ -83,7 +91,17 @@ class Subject:
         self.open_request()
         self.world.fail(A, TIMED_OUT)
 
+    def listed(self):
+        self.world.receive(self.stream, encode_suspect(A))
+
+    def no_trace(self):
+        self.probe_failure()
+        self.world.mono += 60.0
+        self.probe_failure()
+
     def suspicion_timeout(self):
+        if self.state is MemberState.RESTORED:
+            self.listed()
         if self.state is MemberState.ALIVE:  # only a legacy peer can die of its first failure
             self.configure("blacklist", failures_to_blacklist=1)
             self.world.connect_and_reply(A, self.world.entry(A, age_s=0))
@@ -107,7 +125,15 @@ class Subject:
         reply = RawReply(self.world.record(A, age_s=0).line + b"\n", ReplyEnd.CLOSED, binding=Binding("db"))
         self.node.handle_reply(A, reply, self.world.now)
 
-    def name_taken(self):
+    def address_taken(self):
+        if A in self.node._requests:  # after a probe, a new key would first need the peer's whole table
+            self.node.abandon_request(A, self.world.now)
+        self.open_request()
+        self.world.reply(
+            A, sign_record(A, int(1000 * self.world.now.wall), 0, "db", {}, "", secret_of(C), ED)
+        )
+
+    def host_returned(self):
         wall = int(self.world.now.wall)
         record = sign_record(C, 1000 * wall, 0, "web", {}, "", secret_of(C), ED, started_at=wall)
         self.world.connect_and_reply(C, record)
@@ -139,11 +165,13 @@ PATHS = {
     MemberState.UNKNOWN: "",
     MemberState.CANDIDATE: "report",
     MemberState.REJECTED: "report probe_failure",
+    MemberState.RESTORED: "reply restart",
+    MemberState.MISSING: "reply restart no_trace",
     MemberState.ALIVE: "reply",
     MemberState.SUSPECT: "reply probe_failure",
     MemberState.UNREACHABLE: "reply probe_failure repeated_proof",
     MemberState.DEAD: "reply probe_failure suspicion_timeout",
-    MemberState.REPLACED: "reply probe_failure suspicion_timeout name_taken",
+    MemberState.REPLACED: "reply probe_failure suspicion_timeout host_returned",
     MemberState.FAILED: "connect_failure",
     MemberState.LEFT: "reply leave_record",
     MemberState.BANNED: "reply strikes",
@@ -194,5 +222,5 @@ def test_an_address_has_at_most_one_object(state):
 def test_a_restart_keeps_tombstones_and_forgets_candidates_and_suspicions(state):
     world = subject_in(state).world
     restarted = world.new_node(saved=world.node.snapshot(world.now))
-    forgotten = {"candidate": "unknown", "rejected": "unknown", "suspect": "alive", "unreachable": "alive"}
+    forgotten = {"candidate": "unknown", "rejected": "unknown"} | dict.fromkeys(MEMBERS, "restored")
     assert restarted.membership.state_of(A) == forgotten.get(state, state)

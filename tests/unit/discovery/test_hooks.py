@@ -572,3 +572,50 @@ def test_the_repeated_join_waits_for_a_separate_failure_hook(node):
     (node.folder / "go").touch()
     node.wait(3)
     assert node.read().splitlines() == [f"member-failed {WEB}", f"member-join {OTHER}"]
+
+
+# Hosts that lose their address, and hosts that only the snapshot knows.
+
+_RECORD = 'echo "$GOSSIPD_EVENT $GOSSIPD_MEMBER_NAME" >> out'
+
+
+def test_a_replacement_at_the_same_address_is_a_failure_and_then_a_join(node: HookedNode) -> None:
+    node.set(WEB, name="old")
+    slow = node.script(f"sleep 0.1; {_RECORD}", "slow")
+    node.run(f"member-failed,member-reap={slow}", f"member-join,member-update={node.script(_RECORD)}")
+    node.set(WEB, name="new")
+    node.take(ev.MemberDisplaced(WEB, "old", "new"))
+    node.take(ev.MemberBlacklisted(WEB, ev.ADDRESS_TAKEN, 0.0, "old"))
+    node.take(ev.MemberAdded(WEB, 0, 1, "first-hand", "new"))
+    node.wait(2)
+    node.take(ev.DisplacedHostSettled(WEB, "old", "expired"))
+    node.wait(4)
+    assert node.read().splitlines() == [
+        "member-failed old",
+        "member-join new",
+        "member-reap old",
+        "member-join new",
+    ]
+
+
+def test_a_newcomer_ends_the_deferral_for_a_flapping_predecessor(node: HookedNode) -> None:
+    node.set(WEB, name="old")
+    node.run(node.script(_RECORD))
+    node.take(ev.MemberFlapping(WEB, 3))
+    node.lose(WEB)
+    node.set(WEB, name="new")
+    node.take(ev.MemberDisplaced(WEB, "old", "new"))
+    node.take(ev.MemberAdded(WEB, 0, 1, "first-hand", "new"))
+    node.wait(2)
+    assert node.read().splitlines() == ["member-failed old", "member-join new"]
+
+
+def test_a_missing_member_runs_no_hook(node: HookedNode) -> None:
+    node.set(WEB, name="old")
+    node.run(node.script(_RECORD))
+    del node.members[WEB]
+    node.take(ev.MemberMissing(WEB, "timeout", "old"))
+    node.take(ev.MemberForgotten(WEB))
+    node.join(WEB, "new")
+    node.wait(1)
+    assert node.read() == "member-join new\n"

@@ -223,3 +223,28 @@ def test_a_node_whose_seeds_lead_only_to_itself_has_a_complete_list() -> None:
     assert (health.why_incomplete(), health.why_not_discoverable()) == (None, None)
     node.round = 1
     assert health.why_not_discoverable() is not None
+
+
+def test_discovery_waits_until_every_saved_member_is_settled(monkeypatch: pytest.MonkeyPatch) -> None:
+    node = FakeNodeApi()
+    health = NodeHealth(node, settings_with_seeds())
+    status = replace(node.status(), restored=2, round=1000)
+    monkeypatch.setattr(node, "status", lambda: status)
+    why = "the node is still probing 2 members from its snapshot"
+    assert (health.why_incomplete(), health.why_not_discoverable()) == (why, why)
+    status = replace(status, restored=0)
+    assert (health.why_incomplete(), health.why_not_discoverable()) == (None, None)
+
+
+@pytest.mark.parametrize("remembers_a_member", [False, True])
+def test_the_wait_for_a_first_peer_ends(remembers_a_member: bool) -> None:
+    node = FakeNodeApi()
+    node.blocked = [replace(node.others[0], status="dead")] if remembers_a_member else []
+    node.others = []
+    node.round = 9
+    health = NodeHealth(node, settings_with_seeds(str(PEER)))
+    assert health.why_not_discoverable() and health.why_incomplete()
+    node.round = 10
+    assert health.why_not_discoverable() is None
+    assert (health.why_incomplete() is None) is remembers_a_member
+    assert health.why_not_ready()

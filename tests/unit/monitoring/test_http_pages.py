@@ -183,6 +183,7 @@ def test_invalid_target_filter_is_rejected_with_advice(query: str, problem: str)
 
 def test_no_targets_are_listed_before_all_members_are_known() -> None:
     site = Site(settings_with_seeds(str(PEER)))
+    site.node.round = 1
     page = site.get("/sd")
     assert page.status == "503 Service Unavailable"
     assert page.body == str(site.health.why_not_ready()).encode() + b"\n"

@@ -75,6 +75,10 @@ def test_a_member_that_is_gone_after_a_restart_causes_a_warning_only_if_it_died(
     world.run(1.0)
     if has_left:
         world.apply_output(world.receive(stream, world.record(A, age_s=0, leaving=True)))
+    else:
+        world.apply_output(
+            world.node.handle_stream_lines(world.open_outbound(B), [encode_suspect(A)], world.now)
+        )
     world.run(60.0)
     assert logged(world, "warning") == ([] if has_left else ["member_blacklisted"])
 

@@ -1,0 +1,87 @@
+"""The tombstones of hosts that have lost their address to another host (`core/host.py`).
+
+Such a host cannot be retried, and its tombstone has no part in the protocol. It only keeps the host visible
+until the host returns anywhere, is retired or expires. Times are monotonic seconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from gossip.core import events as ev
+from gossip.core.host import DisplacedHost
+from gossip.core.peers import Tombstone
+from gossip.core.settings import LiveSettings
+from gossip.core.states import MemberState
+from gossip.core.wire.record import Record
+
+
+class DisplacedHosts:
+    """Store the tombstones of displaced hosts, in the order of displacement. Each has a record."""
+
+    def __init__(self, settings: LiveSettings) -> None:
+        self._settings = settings
+        self._by_host: dict[DisplacedHost, Tombstone] = {}
+        self.version = 0  # increases with every change
+
+    def __len__(self) -> int:
+        return len(self._by_host)
+
+    def __iter__(self) -> Iterator[Tombstone]:
+        return iter(self._by_host.values())
+
+    def __reversed__(self) -> Iterator[Tombstone]:
+        return reversed(self._by_host.values())
+
+    @property
+    def by_host(self) -> Mapping[DisplacedHost, Tombstone]:
+        return self._by_host
+
+    def add(self, tombstone: Tombstone) -> None:
+        """Store a tombstone, in place of any earlier one of the same host at the same address."""
+        assert tombstone.record is not None
+        host = DisplacedHost(tombstone.address, tombstone.record.name)
+        self._by_host.pop(host, None)
+        self._by_host[host] = tombstone
+        self.version += 1
+
+    def mark_replaced(self, tombstone: Tombstone) -> None:
+        """Note that the host of a stored tombstone has returned."""
+        tombstone.state = MemberState.REPLACED
+        self.version += 1
+
+    def find_leaver(self, record: Record) -> Tombstone | None:
+        """Return the host that counts as dead, but has left if `record` is genuine; or else None."""
+        tombstone = self._by_host.get(DisplacedHost(record.address, record.name))
+        if not record.is_leaving or tombstone is None or tombstone.record is None or not tombstone.has_died:
+            return None
+        is_newer = tombstone.record.key == record.key and record.supersedes(tombstone.record)
+        return tombstone if is_newer else None
+
+    def handle_leave_record(self, record: Record) -> list[ev.Event]:
+        """Apply a verified record for which `find_leaver` has found a host."""
+        tombstone = self._by_host[DisplacedHost(record.address, record.name)]
+        tombstone.state = MemberState.LEFT
+        tombstone.reason = "left"
+        tombstone.record = tombstone.record_at_removal = record
+        tombstone.successor = None
+        self.version += 1
+        return [ev.DisplacedHostSettled(record.address, record.name, "left")]
+
+    def remove(self, host: DisplacedHost, outcome: ev.DisplacedOutcome) -> list[ev.Event]:
+        """Forget a host. Return no event if it was unknown."""
+        if self._by_host.pop(host, None) is None:
+            return []
+        self.version += 1
+        return [ev.DisplacedHostSettled(host.address, host.name, outcome)]
+
+    def expire(self, mono: float) -> list[ev.Event]:
+        """Forget hosts as other tombstones are: after `forget_after_s`, and beyond `max_members`."""
+        settings = self._settings.current
+        surplus = len(self) - settings.gossip.max_members
+        expired = [
+            host
+            for position, (host, tombstone) in enumerate(self._by_host.items())
+            if position < surplus or mono - tombstone.since >= settings.blacklist.forget_after_s
+        ]
+        return [event for host in expired for event in self.remove(host, "expired")]

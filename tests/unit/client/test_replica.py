@@ -1,0 +1,33 @@
+"""The library's events when a member's address changes hands, or only the node's snapshot knows a member."""
+
+from msgspec import to_builtins
+
+from gossip.client.events import Events
+from gossip.client.members import MemberDead, MemberJoined
+from gossip.client.replica import Replica
+from gossip.core.views.models import MemberView
+
+
+def apply(replica, event, **fields):
+    """Apply an event about one address, and return the library's events."""
+    events = Events()
+    replica.subscribe(events)
+    row = to_builtins(MemberView("10.0.0.2:5001", 0, 1, 0.0, **fields))
+    replica.apply_event({"lost": 0, "event": {"event": event}, "member": row})
+    return list(iter(lambda: events.take(0), None))
+
+
+def test_another_host_at_the_address_is_a_death_and_a_join():
+    replica = Replica("10.0.0.1:5001")
+    apply(replica, "member_added", name="old")
+    dead, joined = apply(replica, "member_displaced", name="new")
+    assert (type(dead), dead.member.name, dead.reason) == (MemberDead, "old", "address_taken")
+    assert (type(joined), joined.member.name) == (MemberJoined, "new")
+    assert apply(replica, "member_blacklisted", name="new") == []
+
+
+def test_a_member_from_the_snapshot_joins_only_when_it_is_confirmed():
+    replica = Replica("10.0.0.1:5001")
+    assert apply(replica, "member_suspected", status="suspect", unconfirmed=True) == []
+    assert replica.snapshot.members == {}
+    assert [type(event) for event in apply(replica, "member_confirmed")] == [MemberJoined]
