@@ -1,9 +1,10 @@
 """Search for invariant violations by randomised simulation: `python -m tools.search`.
 
-Each seed is played by two searches. The attack search generates a small cluster and a sequence of steps:
+Each seed is played by three searches. The attack search generates a small cluster and a sequence of steps:
 crashes, restarts, changes, broken links and fuzzed messages (see `search_cluster.py`). The honest search
-generates a cluster of up to 200 nodes with accidents but no attacks (see `search_honest/`). If a run violates
-an invariant, the search shrinks it, and prints the remaining steps with a command that reproduces them.
+generates a cluster of up to 200 nodes with accidents but no attacks (see `search_honest/`). The search among
+hosts reuses addresses and clones data directories (see `search_hosts.py`). If a run violates an invariant,
+the search shrinks it, and prints the remaining steps with a command that reproduces them.
 
 With `--clusters`, each seed instead generates a random `Scenario` with faults, settings and known attacks.
 """
@@ -33,6 +34,7 @@ from gossip.util.terminal import print_lines, print_note
 from tools.search_cluster import ATTACK_STEPS, STEP_HANDLERS, SearchCluster, SearchStep
 from tools.search_honest.generate import INCIDENTS, MAX_NODES, MIN_NODES, generate_plan
 from tools.search_honest.runner import HonestSearch
+from tools.search_hosts import describe_finding, play_steps, search_hosts
 from tools.search_shrink import remove_steps
 
 _STEPS = 60
@@ -130,7 +132,7 @@ def _parse_arguments(argv: Sequence[str]) -> Namespace:
     trace = "replay an honest cluster with the events of these nodes (default: those of its first violation)"
     add("--seed", type=int, default=1, metavar="N", help="the first seed (default 1)")
     add("--seeds", type=int, default=0, metavar="N", help="how many (default: until Ctrl-C)")
-    add("--only", choices=("attacks", "honest"), help="run only one of the two searches")
+    add("--only", choices=("attacks", "honest", "hosts"), help="run only one of the searches")
     add("--steps", type=_parse_numbers, metavar="N,N", help="only these steps of the first seed")
     add("--nodes", type=_parse_sizes, default=range(0), metavar="N-N", help="honest clusters of these sizes")
     add("--faults", type=_parse_incidents, default=(), metavar="KIND,KIND", help=faults)
@@ -144,7 +146,7 @@ def _parse_arguments(argv: Sequence[str]) -> Namespace:
     workers.add_arguments(parser)
     args = parser.parse_args(argv)
     if args.nodes or args.faults or args.trace is not None:
-        if args.only == "attacks" or args.clusters:
+        if args.only not in (None, "honest") or args.clusters:
             parser.error("--nodes, --faults and --trace apply only to the honest search")
         args.only = "honest"
     if args.trace:
@@ -162,12 +164,16 @@ def main(argv: Sequence[str]) -> int:
         lines, is_broken = honest.replay(args.seed, args.steps, args.trace)
         print_lines(lines)
         return int(is_broken)
+    if args.only == "hosts" and args.steps is not None:
+        finding = play_steps(args.seed, args.steps)
+        print_lines([describe_finding(args.seed, finding) if finding else "no promise was broken"])
+        return int(finding is not None)
     if args.steps is not None:
         steps = [step for step in generate_steps(args.seed) if step.number in args.steps]
         found = find_violation(args.seed, steps)
         print_lines([found.text if found is not None else "no promise was broken"])
         return 0 if found is None else 1
-    searches = {"attacks": _search_seed, "honest": honest.search}
+    searches = {"attacks": _search_seed, "honest": honest.search, "hosts": search_hosts}
     chosen = [search for name, search in searches.items() if args.only in (None, name)]
     play = _check_cluster_and_search if args.clusters else partial(_run_searches, chosen)
     seeds = islice(count(args.seed), args.seeds or None)
