@@ -52,23 +52,24 @@ def run_preflight(options: LoadOptions, target: Address, interrupted: Event) -> 
     requests = [gevent.spawn(_attempt, load, b"")]
     try:
         silent = wait_for(requests[0], _WAIT_S)
-        is_slow = silent is None or silent.error == "timeout"
+        has_hung = silent is None or silent.error == "timeout"
         silent_s = _WAIT_S if silent is None else silent.duration_s
-        asked = None
-        if options.credentials is None and (
-            is_slow or ("honest" in options.mix and silent_s >= _HELLO_WAIT_MIN_S)
-        ):
+        was_slow = "honest" in options.mix and silent_s >= _HELLO_WAIT_MIN_S
+        waits_for_hello = False
+        if options.credentials is None and (has_hung or was_slow):
             requests.append(gevent.spawn(_attempt, load, ASK))
-            asked = wait_for(requests[1], _WAIT_S)
-        if asked is not None and asked.error == TlsReason.REQUIRED:
-            raise _explain(target, asked.error)
-        waits = asked is not None and not asked.error and silent_s > _HELLO_WAIT_FACTOR * asked.duration_s
+            if asked := wait_for(requests[1], _WAIT_S):
+                if asked.error == TlsReason.REQUIRED:
+                    raise _explain(target, asked.error)
+                waits_for_hello = not asked.error and silent_s > _HELLO_WAIT_FACTOR * asked.duration_s
         silent = wait_for(requests[0], 0 if is_short and has_pulls else None)
     finally:
         gevent.killall(requests)
-    if silent is not None and silent.error and not (waits and is_slow):
+    if silent is None:
+        return Baseline(None, waits_for_hello)
+    if silent.error and not (waits_for_hello and silent.error == "timeout"):  # the report explains that
         raise _explain(target, silent.error)
-    return Baseline(None if silent is None else silent.duration_s, waits_for_hello=waits)
+    return Baseline(silent.duration_s, waits_for_hello)
 
 
 def _attempt(load: LoadContext, request: bytes) -> _Attempt:
