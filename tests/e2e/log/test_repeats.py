@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 from pathlib import Path
 
+from gossip.net.stream import REFUSAL_PREFIX
 from tests.support.processes import HOST, HeadlessNode, free_ports, settings, starting
 
 CALLS = 40
@@ -20,7 +21,7 @@ def ask_for_a_stream(hello: bytes, port: int) -> None:
             sock.connect((HOST, port))
             sock.sendall(hello + b"\n")
             try:
-                if not sock.recv(65_536):
+                if sock.recv(65_536).startswith(REFUSAL_PREFIX):
                     return
             except ConnectionResetError:
                 pass  # the table went unread
