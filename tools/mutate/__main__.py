@@ -1,8 +1,8 @@
 """Run mutmut, and report the mutation score and the survivors that `equivalent.txt` does not explain.
 
-`[tool.mutmut]` in pyproject.toml selects the modules and the tests. mutmut numbers the mutants of a function,
-so every edit renumbers them. The report and `equivalent.txt` therefore describe a mutant by its function and
-the changed text, as in `git diff --word-diff`:
+setup.cfg selects the modules and the tests. mutmut numbers the mutants of a function, so every edit
+renumbers them. The report and `equivalent.txt` therefore describe a mutant by its function and the changed
+text, as in `git diff --word-diff`:
 
     gossip.core.wire.signing.decode_base64: return urlsafe_b64decode(text + b'=' * (-len(text) % [-4-]{+5+}))
 """
