@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 import shutil
 import signal
 import subprocess
@@ -13,7 +14,7 @@ from typing import TYPE_CHECKING
 import pytest
 from gevent import get_hub
 
-from tests.support import isolation
+from tests.support import isolation, strict_skips
 from tests.support.control_socket import ControlFactory, control_sockets
 from tests.support.daemons import StartDaemon, running_daemons
 from tests.support.hypothesis_profiles import load_profiles
@@ -40,7 +41,9 @@ _CHROMIUM_FLAGS = (
 )
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
+    if os.environ.get("FAIL_ON_SKIP"):
+        config.pluginmanager.register(strict_skips)
     # `make test &` and `nohup make test` ignore these signals, and nodes would inherit that.
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)

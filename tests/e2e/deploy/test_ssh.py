@@ -185,8 +185,10 @@ Host jump
 def ssh_dir(tmp_path: Path) -> Iterator[Path]:
     """A directory whose `ssh` reaches this host as `web-...`, through a jump host that prompts."""
     sshd = shutil.which("sshd", path=f"{PATH}:/usr/sbin")
-    if sshd is None or pwd.getpwuid(os.getuid()).pw_shell.endswith(("nologin", "false")):
-        pytest.skip("needs sshd, and a user who may log in")
+    if sshd is None:
+        pytest.skip("needs sshd")
+    if pwd.getpwuid(os.getuid()).pw_shell.endswith(("nologin", "false")):
+        pytest.skip("this user may not log in")
     if os.getuid() == 0:
         Path("/run/sshd").mkdir(exist_ok=True)  # the chroot of root's sshd
     for name, phrase in {"host": "", "key": "", "locked": "opensesame"}.items():

@@ -171,7 +171,7 @@ def test_our_adversarial_answer_adds_nothing_to_the_seeds_table(start: StartDaem
 
 # Nodes that meet.
 
-HAS_IPV6 = pytest.mark.skipif(not os.path.exists("/proc/net/if_inet6"), reason="the machine has no IPv6")
+HAS_IPV6 = pytest.mark.skipif(not os.path.exists("/proc/net/if_inet6"), reason="needs IPv6")
 
 
 @pytest.mark.parametrize(

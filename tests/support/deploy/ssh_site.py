@@ -108,8 +108,10 @@ def ssh_site(home: Path, host: str = HOST) -> Iterator[SshSite]:
     """Run sshd for the `with` block. Skips the test if that is impossible."""
     path = os.environ["PATH"]
     sshd = shutil.which("sshd", path=f"{path}:/usr/sbin")
-    if sshd is None or pwd.getpwuid(os.getuid()).pw_shell.endswith(("nologin", "false")):
-        pytest.skip("needs sshd, and a user who may log in")
+    if sshd is None:
+        pytest.skip("needs sshd")
+    if pwd.getpwuid(os.getuid()).pw_shell.endswith(("nologin", "false")):
+        pytest.skip("this user may not log in")
     if os.getuid() == 0:
         Path("/run/sshd").mkdir(exist_ok=True)  # the chroot of root's sshd
     home.mkdir()

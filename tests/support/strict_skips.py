@@ -1,0 +1,54 @@
+"""A pytest plugin that turns an unexpected skip into a failure. `FAIL_ON_SKIP=1` enables it.
+
+`.ci/run` enables it as root, because it has then installed every program that the tests need.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Generator
+from typing import TypeVar
+
+import pytest
+
+# Patterns for the beginning of a skip's reason.
+EXPECTED = (
+    # CI runs most tests as `nobody`, and `make test` once more as whoever can run the newest Python.
+    "only root can ",
+    "this user can't mount ",
+    "this user may not log in",
+    # `make test-portable` hides what only Linux has.
+    "only Linux has ",
+    "elsewhere than on Linux",
+    # Neither Debian nor conda-forge has these programs.
+    r"\S+ is missing; its makers have packages",
+    # No package makes up for what the kernel lacks.
+    "needs IPv6",
+    "the kernel cannot ",
+    "no (Docker engine|container) can run here",
+)
+
+_Report = TypeVar("_Report", pytest.TestReport, pytest.CollectReport)
+
+
+def _fail_if_unexpected(report: _Report) -> _Report:
+    if report.skipped and isinstance(report.longrepr, tuple):  # an expected failure has no tuple
+        path, line, message = report.longrepr
+        reason = message.removeprefix("Skipped: ")
+        if not any(re.match(pattern, reason) for pattern in EXPECTED):
+            report.outcome = "failed"
+            report.longrepr = (
+                f"unexpected skip: {reason} ({path}:{line})\n"
+                "Have .ci/run install what is missing, or add the reason to tests/support/strict_skips.py."
+            )
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    return _fail_if_unexpected((yield))
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    return _fail_if_unexpected((yield))
