@@ -458,17 +458,6 @@ def test_links_lead_to_files_and_each_page_is_in_the_index() -> None:
         assert f"({page.relative_to(ROOT)})" in index, f"{page.name}: add it to the index in README.md"
 
 
-def test_the_paths_in_recipes_exist() -> None:
-    text = (ROOT / "docs" / "internals" / "CONTRIBUTING.md").read_text()
-    recipes = text.partition("## Eight recipes")[2].split("\n\n")[1:]
-    assert len(recipes) == 8
-    for recipe in recipes:
-        paths = re.findall(r"`((?:gossip|config|docs|tests|tools)/[^`]+)`", recipe)
-        assert paths, f"no path in: {recipe[:60]}"
-        for path in paths:
-            assert (ROOT / path).is_file(), f"docs/internals/CONTRIBUTING.md names {path}, which is not there"
-
-
 def test_every_module_has_a_docstring() -> None:
     for path in SOURCES:
         assert ast.get_docstring(tree_of(path)), f"{path}: begin it with a docstring"

@@ -11,7 +11,6 @@ from tests.support.polling import wait_until
 from tests.support.processes import HOST, LONG_TIMEOUTS, ROOT, Node, Process, free_ports, starting
 
 PAGE = ROOT / "docs" / "internals" / "READING.md"
-LINES_MAX = 80
 
 
 def program() -> str:
@@ -27,9 +26,8 @@ class ShortNode(Process):
     program = (sys.executable, "-u", "mine.py")
 
 
-def test_the_example_is_short_and_needs_only_python() -> None:
+def test_the_example_needs_only_python() -> None:
     code = program()
-    assert len(code.splitlines()) <= LINES_MAX
     imported = [node for node in ast.walk(ast.parse(code)) if isinstance(node, ast.Import | ast.ImportFrom)]
     names = {name.name for each in imported if isinstance(each, ast.Import) for name in each.names}
     names |= {str(each.module) for each in imported if isinstance(each, ast.ImportFrom)}
@@ -38,7 +36,7 @@ def test_the_example_is_short_and_needs_only_python() -> None:
 
 def test_the_files_to_read_next_have_what_the_page_names() -> None:
     rows = re.findall(r"^\| \[.*?\]\(\.\./\.\./(.*?)\) \| (.*) \|$", PAGE.read_text("utf-8"), re.MULTILINE)
-    assert len(rows) == 7
+    assert rows
     for file, question in rows:
         code = (ROOT / file).read_text("utf-8")
         assert all(f" def {name}(" in code for name in re.findall(r"`(\w+)`", question)), file

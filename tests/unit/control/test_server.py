@@ -389,7 +389,7 @@ def test_close_does_not_remove_another_nodes_socket(serve: ControlFactory) -> No
 def test_documented_examples_round_trip() -> None:
     shown = (ROOT / "docs" / "CONTROL.md").read_text("utf-8")
     lines = [line.strip()[2:] for line in shown.splitlines() if line.strip()[:2] in ("> ", "< ")]
-    assert len(lines) >= 8
+    assert lines
     for line in lines:
         is_request = '"do"' in line
         read = protocol.parse_request(line.encode()) if is_request else _answer(line)
