@@ -1,11 +1,17 @@
-# make install  install the `gossipd` command and the library into .venv, with the DNS and template dependencies
-# make run    a live demo cluster with a shell (ARGS="--nodes 9 --liars 2" is passed on)
-# make lesson  a browser lesson on gossip and the effect of false reports (ARGS=--real shows simulated nodes)
-# make test   the tests, except the slow ones (ARGS=tests/e2e/web runs all of those named)
-# make test-slow  the tests of browsers, whole deployments, released versions, long simulations and the tools
+# `make` prints the first paragraph of this comment, and `make help` prints both.
+#
+# make install  install the `gossipd` command and the library into .venv
+# make run      a live demo cluster with a shell (ARGS="--nodes 9 --liars 2")
+# make lesson   a browser lesson on gossip and false reports (ARGS=--real shows simulated nodes)
+# make test     unit, integration and smoke tests, in about five minutes (ARGS=tests/e2e/web runs only those)
+# make check    lint, formatting, types and all tests, before you submit a change
+#
+# make test-slow  the other end-to-end tests, released versions, long simulations and the tools
 # make test-quick  the tests of the core, and of each module that differs from main (or from another commit: SINCE=HEAD)
 # make test-portable  rerun some tests without Linux-only features, emulating macOS (tests/support/portable/)
-# make check  lint, types, tests; CI runs the tests with two Pythons, as an ordinary user (.ci/run)
+# make lint   run ruff's checks, and check the formatting
+# make types  run mypy
+# make coverage  the lines and branches that `make test` and `make test-slow` miss (long; ARGS=tests/unit limits it)
 # make sim    simulate 200 random clusters with random faults, liars and settings (a minute; ARGS="--seeds 20")
 # make search  search for accepted lies, false deaths and slow recovery in random clusters, until Ctrl-C (ARGS="--seeds 20" or "--help")
 # make model  check the Spin model of the security guarantees, and replay its runs against the core (needs spin and a C compiler)
@@ -23,6 +29,8 @@
 # make hosts-install  install a cluster on twelve empty hosts over ssh (as root, some minutes; downloads Debian once)
 # make outages  run each outage twenty times and report the alerts (half an hour; ARGS="--times 3 --only rack")
 # make hosts  inject network faults between hosts with separate networks (half an hour; ARGS="--hosts 12 --only partition")
+# make clean  delete the virtual environments, caches and results
+
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
@@ -31,7 +39,14 @@ DEB := .venv-deb
 DEB_PYTHON ?= /usr/bin/python3
 PIP := python -m pip install --quiet --disable-pip-version-check
 
-.PHONY: install run lesson test test-slow test-quick test-portable lint types check sim search model fuzz mutate soak bench docs scorecard figures churn race hosts hosts-install outages outside deb clean
+.PHONY: short-help help install run lesson bytecode test test-slow test-quick test-portable coverage lint types check sim search model fuzz mutate soak bench docs scorecard figures churn race hosts hosts-install outages outside deb clean
+
+short-help:
+	@sed -n '/^# make install/,/^#$$/s/^# //p' Makefile
+	@echo "make help     list all targets"
+
+help:
+	@sed -n 's/^# make /make /p' Makefile
 
 install: $(VENV)/.installed-gossipd
 	@echo "gossipd is installed; now run:  . $(BIN)/activate"
@@ -42,16 +57,31 @@ run: $(VENV)/.installed
 lesson: $(VENV)/.installed
 	@$(BIN)/python gossipd.py lesson $(ARGS)
 
+# A test's directory decides which target runs it. Test paths in ARGS replace these directories.
+FAST_TESTS := tests/smoke tests/integration tests/project tests/unit
+SLOW_TESTS := tests/slow tests/compat tests/e2e
+unless_named = $(if $(findstring tests/,$(ARGS)),,$(1))
 # Use six processes, because many tests mostly wait. A module's tests stay together, as they may share a cluster.
-# Bytecode is compiled first and cached, regardless of the environment: otherwise each of the hundreds of nodes that
-# the tests start would compile it again.
-test: SELECTION = $(if $(findstring tests/,$(ARGS)),,-m "not slow")
-test-slow: SELECTION = -m slow
-test test-slow: $(VENV)/.installed-dev
+PARALLEL := --no-header -n 6 --dist loadfile --no-loadscope-reorder
+
+# Compile first, regardless of the environment: otherwise each of the hundreds of nodes that the tests start could
+# compile its modules again.
+bytecode: $(VENV)/.installed-dev
+	@$(BIN)/python -m compileall -q -j 0 -x test_ gossip tools tests
+
+test: bytecode
 	@echo "testing: about five minutes on two cores ..."
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m compileall -q -j 0 -x test_ gossip tools tests
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -n 6 --dist loadfile --no-loadscope-reorder \
-		$(SELECTION) $(ARGS)
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest $(PARALLEL) $(call unless_named,$(FAST_TESTS)) $(ARGS)
+
+test-slow: bytecode
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest $(PARALLEL) $(call unless_named,$(SLOW_TESTS)) $(ARGS)
+
+# Report even if tests fail: measuring slows the code down, which tests of speed and memory notice.
+coverage: bytecode
+	@rm -rf .coverage
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/coverage run -m pytest $(PARALLEL) \
+		$(call unless_named,$(SLOW_TESTS) $(FAST_TESTS)) $(ARGS); status=$$?; \
+		$(BIN)/coverage combine -q && $(BIN)/coverage report && $(BIN)/coverage html && exit $$status
 
 # The core's tests always run, and load no gevent because the shared fixtures are left out. tools/select_tests.py
 # selects the tests of the files that changed, and names the files for which it found none.
@@ -68,6 +98,7 @@ test-portable: $(VENV)/.installed-dev
 
 lint: $(VENV)/.installed-dev
 	$(BIN)/ruff check .
+	$(BIN)/ruff format --check .
 
 types: $(VENV)/.installed-dev
 	$(BIN)/mypy gossip gossipd.py tools
@@ -118,7 +149,7 @@ outages: $(VENV)/.installed-dev
 
 # Run serially: each test starts programs that need the host to themselves.
 outside: $(VENV)/.installed-dev
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -v -rs --durations=10 $(if $(findstring tests/,$(ARGS)),,tests/outside) $(ARGS)
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -v -rs --durations=10 $(call unless_named,tests/outside) $(ARGS)
 
 hosts-install: $(VENV)/.installed-dev
 	@$(BIN)/python -m tests.support.deploy.install_scenario $(ARGS)
@@ -176,4 +207,4 @@ deb: $(DEB)/.installed
 	@PYTHONPATH=. $(DEB)/bin/python deb/build.py
 
 clean:
-	rm -rf $(VENV) $(RACE) $(DEB) dist .pytest_cache .mypy_cache .ruff_cache .hypothesis .fuzz .mutate
+	rm -rf $(VENV) $(RACE) $(DEB) dist .pytest_cache .mypy_cache .ruff_cache .hypothesis .fuzz .mutate .coverage

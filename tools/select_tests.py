@@ -22,7 +22,7 @@ from pathlib import Path
 from gossip.util import terminal
 
 ROOT = Path(__file__).resolve().parents[1]
-_PACKAGE_SUITES = ("unit", "integration", "e2e")  # each has a directory per package
+_PACKAGE_SUITES = ("unit", "integration", "smoke", "e2e", "slow")  # each has a directory per package
 _SUITES = (*_PACKAGE_SUITES, "compat", "project")  # tests/outside/ needs root, and is left to `make outside`
 
 

@@ -13,8 +13,6 @@ from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, LONG_TIMEOUTS, Node, environment, free_ports
 
-pytestmark = pytest.mark.slow
-
 both_directions = pytest.mark.parametrize(
     ("tool_version", "node_version"),
     [("released", "current"), ("current", "released")],

@@ -14,8 +14,6 @@ from tests.compat.released_version import ALL_RELEASED, FOLDER, Released, run_th
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, HeadlessNode, Node, Spawn, free_ports, settings
 
-pytestmark = pytest.mark.slow
-
 Seen = dict[str, tuple[int, dict[str, str], str]]
 
 each_released = pytest.mark.parametrize("released", ALL_RELEASED, ids=lambda kind: kind.commit)

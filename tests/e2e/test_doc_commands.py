@@ -23,8 +23,6 @@ from tests.support import launch
 from tests.support.doc_sessions import follow_in, needs, typed_steps
 from tests.support.processes import GOSSIPD, HOST, ROOT, Node, free_ports, starting
 
-pytestmark = pytest.mark.slow
-
 MAKEFILE = (ROOT / "Makefile").read_text()
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 _SUBCOMMANDS = "|".join(name for name in (*SUBCOMMANDS, *registry.REGISTRY) if name.isalpha())

@@ -13,8 +13,6 @@ from tests.support.hosts.network import find_skip_reason
 from tests.support.pods import USER, Pod, Pods, container, documents, pods
 from tests.support.polling import wait_until
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def cluster() -> Iterator[Pods]:

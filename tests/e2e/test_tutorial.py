@@ -10,8 +10,6 @@ from tests.support.doc_sessions import is_as_shown, needs, reader, running_in, s
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT
 
-pytestmark = pytest.mark.slow
-
 
 @needs("make", "uptime", "curl", "prometheus", "promtool", "/usr/sbin/haproxy")
 def test_its_commands_print_what_it_shows(tmp_path: Path) -> None:

@@ -19,8 +19,6 @@ from gossip.util.program import full_version, read_bundled_file
 from hatch_build import for_pypi
 from tests.support.processes import HOST, ROOT, free_ports
 
-pytestmark = pytest.mark.slow
-
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 NOT_EXTRAS = {"dev", "fuzz", "mutate", "race"}  # for those who change gossipd
 

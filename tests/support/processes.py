@@ -20,7 +20,7 @@ from tests.support import launch
 from tests.support.isolation import RUNTIME as RUNTIME
 from tests.support.log.line_schema import schema_violation
 from tests.support.polling import DEADLINE_S as DEADLINE_S
-from tests.support.polling import wait_until
+from tests.support.polling import poll, wait_until
 from tests.support.ports import reserve_ports
 
 ROOT = Path(__file__).parents[2]
@@ -206,6 +206,10 @@ def starting(home: Path) -> Iterator[Spawn]:
     try:
         yield start
     finally:
+        if "COVERAGE_PROCESS_CONFIG" in os.environ:  # a killed process would not save what it has covered
+            for process in started:
+                process.popen.terminate()
+            poll(lambda: all(process.popen.poll() is not None for process in started), within_s=10)
         for process in started:
             process.kill()
 

@@ -37,8 +37,6 @@ from tests.support.processes import (
     starting,
 )
 
-pytestmark = pytest.mark.slow
-
 VICTIMS, LIVES = 2, 25  # 50 kills, on two nodes in parallel, because most of the time is Python's start-up
 BURST = 60  # more than the number of future timestamps that one save reserves
 # Bursts push timestamps ahead of the clock, and each restart adds to that: let peers accept them.
@@ -262,6 +260,7 @@ def _on_full_disk(data: Path) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("trouble", [_without_folder, _on_full_disk])
+@pytest.mark.root
 def test_unsaved_change_is_reported_at_once_and_saved_later(
     spawn: Spawn, disk: Path, trouble: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -336,6 +335,7 @@ def locked_by_another_user(paths: Sequence[Path]) -> Iterator[int]:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+@pytest.mark.root
 def test_locks_held_by_another_user_do_not_prevent_a_start() -> None:
     with tempfile.TemporaryDirectory() as name, starting(Path(name)) as spawn_there:
         home, port = Path(name), free_ports(1)[0]

@@ -46,8 +46,6 @@ from tests.support.processes import (
     starting,
 )
 
-pytestmark = pytest.mark.slow
-
 OWN, WEB, OTHER = (Address.parse(f"10.0.0.{number}:5001") for number in (1, 2, 3))
 SECRET = "abcdEFGHijklMNOPqrstUVWX"
 

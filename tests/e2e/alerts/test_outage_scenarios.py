@@ -9,8 +9,6 @@ import pytest
 from tests.support.alerts.outage_scenarios import OUTAGES, OutageScenario, ScenarioOutcome, run_scenario
 from tests.support.hosts.network import create_network, find_skip_reason
 
-pytestmark = pytest.mark.slow
-
 _QUICK = ("rack", "speaker")  # `python -m tests.support.alerts.outage_table` runs all scenarios
 
 

@@ -22,8 +22,6 @@ from tests.support.deploy.ssh_site import SshSite, ssh_site
 from tests.support.processes import GOSSIPD, HeadlessNode, Spawn, environment, free_ports
 from tests.support.terminal.emulator import Terminal
 
-pytestmark = pytest.mark.slow
-
 
 def member(name: str, ill: str = "", health: str = "ok", **tags: str) -> Member:
     address, drained = f"10.0.0.{sum(name.encode())}", ill.partition("drained: ")[2] or None
@@ -237,6 +235,7 @@ def site(tmp_path: Path) -> Iterator[SshSite]:
         yield site
 
 
+@pytest.mark.root
 def test_one_password_is_enough_and_ctrl_c_finishes_the_current_host(
     webs: list[HeadlessNode], site: SshSite, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:

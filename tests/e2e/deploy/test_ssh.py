@@ -28,8 +28,6 @@ from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD, HOST, ROOT, free_ports
 from tests.support.terminal.emulator import Terminal
 
-pytestmark = pytest.mark.slow
-
 PATH = os.environ["PATH"]
 
 
@@ -210,6 +208,7 @@ def ssh_dir(tmp_path: Path) -> Iterator[Path]:
         server.wait()
 
 
+@pytest.mark.root
 def test_jump_host_prompt_is_shown_once_for_two_hosts(ssh_dir: Path, tmp_path: Path) -> None:
     (tmp_path / "id").write_text("#!/bin/sh\necho 0\n")
     (tmp_path / "id").chmod(0o755)
@@ -230,6 +229,7 @@ def test_jump_host_prompt_is_shown_once_for_two_hosts(ssh_dir: Path, tmp_path: P
         terminal.close()
 
 
+@pytest.mark.root
 def test_ssh_prompt_is_reported_without_a_terminal(ssh_dir: Path) -> None:
     def said() -> str:
         command = ["env", f"PATH={ssh_dir}:{PATH}", *GOSSIPD, "install", "--dry-run", "web-1"]
@@ -248,6 +248,7 @@ def test_ssh_prompt_is_reported_without_a_terminal(ssh_dir: Path) -> None:
     )
 
 
+@pytest.mark.root
 def test_unanswered_passphrase_falls_back_to_the_next_key(
     ssh_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

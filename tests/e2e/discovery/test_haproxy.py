@@ -96,7 +96,6 @@ def test_a_killed_member_gets_no_more_requests(tmp_path: Path, start: StartDaemo
         )
 
 
-@pytest.mark.slow
 def test_servers_outlast_a_starting_node_but_not_an_empty_answer(tmp_path: Path, start: StartDaemon) -> None:
     dns_port, port, web = free_ports(3)
     node = start(*free_addresses(1), tags={"role": "web", "http": str(web)})

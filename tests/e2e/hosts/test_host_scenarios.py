@@ -15,8 +15,6 @@ from tests.support.hosts import scenarios
 from tests.support.hosts.network import create_network, find_skip_reason
 from tests.support.hosts.scenarios import HostScenario, Measurement
 
-pytestmark = pytest.mark.slow
-
 _BY_CHANCE_S = 8.0
 RunningScenarios = dict[str, Future[Sequence[Measurement]]]
 

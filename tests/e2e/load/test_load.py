@@ -42,8 +42,6 @@ from tests.support.processes import (
     starting,
 )
 
-pytestmark = pytest.mark.slow
-
 LOAD = [*GOSSIPD, "load"]
 RECORD = sign_record(Address(HOST, 5001), 1795400821123, 8, "", {}, "", secret_of(Address(HOST, 5001)), ED)
 MIX = "honest=50,ask=20,pull=20,never_read=2,slow=2,rubbish=4,flood=2"

@@ -17,8 +17,6 @@ from tests.e2e.load.test_load import TABLE, TableServer
 from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, ROOT
 
-pytestmark = pytest.mark.slow
-
 # Runs Locust with short reporting intervals, so that its files are up to date.
 QUICK = """
 from locust import main, runners, stats

@@ -6,6 +6,8 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
+import pytest
+
 from tests.support.log.failing_collector import FailingCollector, running_collector
 from tests.support.polling import wait_until
 from tests.support.processes import HeadlessNode, Process, free_ports, settings, starting
@@ -21,6 +23,7 @@ def has_all(collector: FailingCollector, lines: list[str]) -> bool:
     return set(lines) <= {json.dumps(event, separators=(",", ":")) for event in collector.accepted}
 
 
+@pytest.mark.root
 def test_events_delivered_from_a_full_disk_are_not_reported_lost_after_a_kill(
     disk: Path, tmp_path: Path
 ) -> None:

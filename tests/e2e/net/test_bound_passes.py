@@ -26,8 +26,6 @@ from tests.support.processes import (
     wait_until,
 )
 
-pytestmark = pytest.mark.slow
-
 ATTACKER_IP = "127.0.0.66"
 IGNORE_THE_PASS = f"""
 import sys

@@ -9,16 +9,12 @@ import urllib.request
 from collections.abc import Sequence
 from pathlib import Path
 
-import pytest
-
 from gossip.control.sockets import connect
 from tests.support.control_socket import RawControlClient
 from tests.support.metrics import parse_samples
 from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, HOST, HeadlessNode, fetch, free_ports, settings, starting
 from tests.support.tls import write_tls_files
-
-pytestmark = pytest.mark.slow
 
 NODES = 5
 

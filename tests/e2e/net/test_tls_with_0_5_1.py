@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat.released_version import Version051
-from tests.e2e.net.test_cluster_secret import printed
+from tests.smoke.test_cluster_secret import printed
 from tests.support.processes import DEADLINE_S, HOST, LONG_TIMEOUTS, Node, free_ports, starting
 
 

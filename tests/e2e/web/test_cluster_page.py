@@ -13,8 +13,6 @@ from playwright.sync_api import Browser, Page, Route, expect
 from gossip.presentation.member_text import LABELS_BY_SEVERITY, choose_mark
 from tests.support.processes import DEADLINE_S, ROOT
 
-pytestmark = pytest.mark.slow
-
 STATIC = ROOT / "gossip" / "web" / "static"
 _MEMBERS, _DEAD = 1000, 700
 _KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}

@@ -22,8 +22,6 @@ from tests.support.terminal.emulator import Terminal
 from tests.support.web.frames import limit_frame_rate
 from tests.unit.web.test_site import ask, status
 
-pytestmark = pytest.mark.slow
-
 TOKEN = "s3cret"
 MINUTE_S = 60
 ALERT_TOLERANCE_S = 6  # detection depends on the phase of the heartbeats, and on the load

@@ -17,8 +17,6 @@ from gossip.cli import main
 from gossip.web import standalone
 from tests.support.processes import GOSSIPD
 
-pytestmark = pytest.mark.slow
-
 LEFT, RIGHT = ".side >> nth=0", ".side >> nth=1"
 
 

@@ -29,8 +29,6 @@ from gossip.sim.scenario import Links
 from gossip.sim.world import SimulatedWorld
 from gossip.web.standalone import STATIC
 
-pytestmark = pytest.mark.slow
-
 PEOPLE, LIAR, LIE = 20, 11, 2
 ROUND_S, TAKES = 100.0, 0.2  # a whole second is a tick of the lesson's clock
 WARM_UP, ROUNDS = 12, 15

@@ -16,8 +16,6 @@ from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S
 from tests.support.web.frames import limit_frame_rate
 
-pytestmark = pytest.mark.slow
-
 _NOTE_NAMES = """
 window.names = new Set();
 const { fillText } = CanvasRenderingContext2D.prototype;

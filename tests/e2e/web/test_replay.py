@@ -20,8 +20,6 @@ from gossip.cli import main
 from gossip.web import replay
 from gossip.web.log_parser import LogExcerpt, parse_log_events
 
-pytestmark = pytest.mark.slow
-
 A, B = "10.0.0.1:5001", "10.0.0.2:5001"
 
 

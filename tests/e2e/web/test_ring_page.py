@@ -33,8 +33,6 @@ from tests.support.processes import (
 from tests.support.terminal.emulator import Terminal
 from tests.support.web.frames import limit_frame_rate
 
-pytestmark = pytest.mark.slow
-
 SEEN_WITHIN_MS = 500
 NAMES = ("lb-1", "web-1", "web-2", "db-1")
 CHANGE = """state => new Promise(done => {

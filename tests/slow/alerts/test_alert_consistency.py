@@ -6,8 +6,6 @@ import pytest
 
 from tests.support.alerts.simulated_cluster import AlertingCluster
 
-pytestmark = pytest.mark.slow
-
 
 def test_alert_status_and_page_agree_on_a_host_that_dies_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     site = AlertingCluster(monkeypatch, 5)

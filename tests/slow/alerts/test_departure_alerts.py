@@ -6,8 +6,6 @@ import pytest
 
 from tests.support.alerts.simulated_cluster import AlertingCluster
 
-pytestmark = pytest.mark.slow
-
 EVERYWHERE = dict.fromkeys(range(1, 5), 60.0)
 LEFT = "m2 left the cluster at HH:MM UTC and has not returned. Still healthy: web 3/4."
 

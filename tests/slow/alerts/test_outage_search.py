@@ -7,8 +7,6 @@ import pytest
 from gossip.alerts.incidents import IncidentTracker
 from tests.support.alerts.outage_search import generate_steps, run_steps
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("seed", [6, 58])
 def test_a_random_scenario_causes_no_wrong_alert(seed: int) -> None:

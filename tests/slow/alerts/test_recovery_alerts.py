@@ -7,8 +7,6 @@ import pytest
 from tests.support.alerts.outage_search import Step, run_steps
 from tests.support.alerts.simulated_cluster import AlertingCluster
 
-pytestmark = pytest.mark.slow
-
 FAILS: Step = (0, "ill", (2, "web", "HTTP 503"))
 PASSES: Step = (100, "ill", (2, "web", None))
 SLOW_START: list[Step] = [(45, "boot_slowly", (2, "web")), (100, "finish_start", (2,))]

@@ -7,8 +7,6 @@ import pytest
 from gossip.core.host import DisplacedHost
 from tests.support.alerts.simulated_cluster import AlertingCluster
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def site(monkeypatch):

@@ -32,8 +32,6 @@ from gossip.net.tls.secret import issue_pass
 from gossip.util.toml_file import parse_toml
 from tests.support.processes import DEADLINE_S, HOST, ROOT, free_ports, settings
 
-pytestmark = pytest.mark.slow
-
 SHIPPED = (ROOT / "config" / "gossipd.toml").read_text()
 
 

@@ -18,8 +18,6 @@ from gossip.load.options import parse_options
 from gossip.load.target import TargetError
 from tests.support.processes import DEADLINE_S, ROOT
 
-pytestmark = pytest.mark.slow
-
 
 def difference(rng: Random, change: float) -> MetricComparison:
     """Simulate measurements on a host whose speed drifts by a third, with 2 % of noise on top."""

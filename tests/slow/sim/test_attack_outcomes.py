@@ -22,8 +22,6 @@ from gossip.sim.scenario import ClockJump, Scenario, Stop
 from gossip.sim.simulation import run_scenario
 from gossip.sim.world import SimulatedWorld
 
-pytestmark = pytest.mark.slow
-
 POISONS_HEARSAY = {"forge", "freeze", "future"}
 # The liar signs nothing, so peers cannot tell whether it or an honest relay lied (PROTOCOL.md).
 FRAMES = {"frame"}

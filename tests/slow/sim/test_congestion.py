@@ -20,8 +20,6 @@ from gossip.sim.roster import make_node_address
 from gossip.sim.world import SimulatedWorld
 from tests.support.core.harness import make_settings
 
-pytestmark = pytest.mark.slow
-
 # A slow host, so that 45 nodes overload it as 200 overload a real one.
 SLOW_HOST = CpuLimit(
     cores=1,

@@ -34,8 +34,6 @@ from tests.support.attacks import sign_entry
 from tests.support.core.harness import secret_of
 from tools import search
 
-pytestmark = pytest.mark.slow
-
 FORGING = Scenario(nodes=12, liars=0.3, attack="forge", rounds=12, news=2, seed=5)
 
 

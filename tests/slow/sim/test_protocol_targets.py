@@ -16,8 +16,6 @@ from gossip.sim.roster import start_cluster
 from gossip.sim.world import SimulatedWorld
 from tools import figures
 
-pytestmark = pytest.mark.slow
-
 
 def test_updates_reach_all_nodes_quickly() -> None:
     spread, line = figures.measure_dissemination(60, 20, seed=11)  # `make figures` uses 1,000 nodes

@@ -27,8 +27,6 @@ from gossip.sim.simulation import run_scenario
 from gossip.util.progress import format_progress_bar
 from tests.support.log.line_schema import schema_violation
 
-pytestmark = pytest.mark.slow
-
 ROOT = Path(__file__).resolve().parents[3]
 SMALL, SHORT = 12, 8.0
 

@@ -14,8 +14,6 @@ from gossip.sim.student.node import STUDENT_ADDRESS
 from tests.e2e.sim.test_reading import program
 from tests.support.processes import ROOT
 
-pytestmark = pytest.mark.slow
-
 Play = Callable[..., tuple[int, str]]
 
 PAGE = (ROOT / "docs" / "internals" / "SIMULATION.md").read_text("utf-8")

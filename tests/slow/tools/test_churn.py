@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tools.churn import ChurnSimulation, DayReport, Workload, find_problems
-
-pytestmark = pytest.mark.slow
 
 
 def test_a_node_levels_off_under_churn_and_still_detects_deaths() -> None:

@@ -26,8 +26,6 @@ from tools import search, search_invariants
 from tools.search_cluster import STEP_HANDLERS, Liar, LineCorpus, SearchStep
 from tools.search_invariants import ObservedWorld, SearchInvariants, reachable_objects
 
-pytestmark = pytest.mark.slow
-
 ONE, OTHER = Address("10.0.0.1", 5001), Address("10.0.0.2", 5001)
 CLUSTER_SEED = 6  # two liars, and nodes that share no stream
 STEP_SEEDS = {"withhold": 1, "accuse": 1, "refute": 0}  # the longest attacks

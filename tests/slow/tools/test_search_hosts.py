@@ -6,8 +6,6 @@ from gossip.alerts.incidents import IncidentTracker
 from gossip.core.membership.lifecycle import Membership
 from tools import search, search_hosts
 
-pytestmark = pytest.mark.slow
-
 STEPS = range(1, 26)
 
 

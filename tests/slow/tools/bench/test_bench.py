@@ -25,8 +25,6 @@ from tools.bench.servers import (
     run_node,
 )
 
-pytestmark = pytest.mark.slow
-
 needs_compiler = pytest.mark.skipif(
     shutil.which("cc") is None, reason="found no C compiler; on Debian: apt-get install gcc"
 )

@@ -33,8 +33,6 @@ from tools.race.systems import (
 )
 from tools.race.table import RaceResult, format_manual_tables, format_report, format_summary, publish
 
-pytestmark = pytest.mark.slow
-
 A, B, C = "127.0.0.1:21001", "127.0.0.1:21002", "127.0.0.1:21003"
 OURS = b"""\
 {"ts":"2026-12-17T08:51:30.094712Z","level":"info","event":"listener_started","node":"127.0.0.1:21002","id":"127.0.0.1:21002/1a283330aada0b8/1","listen":"127.0.0.1:21002","trust":"verify"}

@@ -22,8 +22,6 @@ from tests.support.processes import DEADLINE_S, ROOT, environment
 from tools.soak.runner import describe_difference, parse_options
 from tools.soak.verdict import ResourceLevel, SoakNodeReport, SoakVerdict
 
-pytestmark = pytest.mark.slow
-
 MIB = 2**20
 SHORT = ("--duration-s", "1", "--nodes", "2")  # still runs the minimum of three load phases
 
