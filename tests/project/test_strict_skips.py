@@ -24,7 +24,7 @@ def test_in_the_body():
 @pytest.mark.skipif(True, reason="needs nginx")
 def test_by_a_mark(): ...
 
-@pytest.mark.skipif(True, reason="only root can act as another user")
+@pytest.mark.skipif(True, reason="needs IPv6")
 def test_expected(): ...
 """
 

@@ -1,10 +1,12 @@
 """A pytest plugin that turns an unexpected skip into a failure. `FAIL_ON_SKIP=1` enables it.
 
-`.ci/run` enables it as root, because it has then installed every program that the tests need.
+`.ci/run` enables it as root, because it has then installed every program that the tests need. A test
+marked `root` may be skipped for any other user, because CI runs it once more as root.
 """
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Generator
 from typing import TypeVar
@@ -13,10 +15,6 @@ import pytest
 
 # Patterns for the beginning of a skip's reason.
 EXPECTED = (
-    # CI runs most tests as `nobody`, and `make test` once more as whoever can run the newest Python.
-    "only root can ",
-    "this user can't mount ",
-    "this user may not log in",
     # `make test-portable` hides what only Linux has.
     "only Linux has ",
     "elsewhere than on Linux",
@@ -45,8 +43,10 @@ def _fail_if_unexpected(report: _Report) -> _Report:
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    return _fail_if_unexpected((yield))
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    is_left_to_root = item.get_closest_marker("root") and os.geteuid() != 0
+    return report if is_left_to_root else _fail_if_unexpected(report)
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
