@@ -12,17 +12,9 @@ from gossip.agent.check_config import check_settings, prepare_start
 from gossip.cli.main import main
 from gossip.config.loader import ConfigError, load_settings
 from gossip.config.secret_file import format_secrets, generate_secret
-from tests.support import fork_server
-from tests.support.processes import (
-    GOSSIPD,
-    HOST,
-    HeadlessNode,
-    Process,
-    free_ports,
-    settings,
-    starting,
-    wait_until,
-)
+from tests.support import launch
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD, HOST, HeadlessNode, Process, free_ports, settings, starting
 from tests.support.tls import NOW, write_tls_files
 
 Capture = pytest.CaptureFixture[str]
@@ -194,7 +186,7 @@ def test_does_not_disturb_a_running_node_or_start_another(tmp_path: Path) -> Non
         node.wait_event("control_opened")
         wait_until(lambda: any((tmp_path / "data").glob("*.json")), "the first snapshot")
         before = [name for name in files_in(tmp_path) if not name.endswith(".tmp")]
-        done = fork_server.run([*GOSSIPD, "--check-config", "--listen", f"{HOST}:{port}", *own])
+        done = launch.run([*GOSSIPD, "--check-config", "--listen", f"{HOST}:{port}", *own])
         assert (done.returncode, done.stderr) == (0, "")
         assert done.stdout.startswith(f"OK: a node known as {HOST}:{port}\n")
         assert [name for name in files_in(tmp_path) if not name.endswith(".tmp")] == before
@@ -245,7 +237,7 @@ def test_files_may_be_in_a_new_data_directory(tmp_path: Path) -> None:
         node__data_dir=data, control__socket=data / "s", log__sinks=f"file:{data}/logs/events.jsonl"
     )
     command = [*GOSSIPD, "--listen", f"{HOST}:{free_ports(1)[0]}", "--log-file", f"{tmp_path}/new/log", *own]
-    assert fork_server.run([*command, "--check-config"]).returncode == 0
+    assert launch.run([*command, "--check-config"]).returncode == 0
     assert files_in(tmp_path) == []
     with starting(tmp_path) as start:
         node = start(Process, *command[len(GOSSIPD) :])
@@ -264,8 +256,8 @@ def test_a_start_and_the_check_list_the_same_errors(first: str, status: int, tmp
     file.write_text(
         f'{first}\nlog.file = "/no/log"\nchecks."a\\u001b[2J" = "exec:/no/x"\ntls.mode = "require"'
     )
-    check = fork_server.run([*GOSSIPD, str(file), "--check-config"])
-    start = fork_server.run([*GOSSIPD, str(file), "--no-shell"])
+    check = launch.run([*GOSSIPD, str(file), "--check-config"])
+    start = launch.run([*GOSSIPD, str(file), "--no-shell"])
     assert (check.returncode, start.returncode) == (2, status)
     assert check.stderr == start.stderr
     assert len(check.stderr.splitlines()) == 4 and "checks.a\\x1b[2J" in check.stderr

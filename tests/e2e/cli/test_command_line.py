@@ -21,7 +21,8 @@ from gossip.core.adversary.attacks import STRATEGIES
 from gossip.util.formatting import format_choices, format_value
 from gossip.util.program import full_version
 from gossip.util.subcommands import CLI_SUBCOMMANDS
-from tests.support import fork_server
+from tests.support import launch
+from tests.support.polling import wait_until
 from tests.support.processes import (
     GOSSIPD,
     HOST,
@@ -36,7 +37,6 @@ from tests.support.processes import (
     fetch,
     free_ports,
     settings,
-    wait_until,
 )
 
 FASTER = settings(gossip__interval_s=0.1)
@@ -105,7 +105,7 @@ REFUSED = {
 
 
 def _run(home: Path, *args: str, python: tuple[str, ...] = ()) -> subprocess.CompletedProcess[str]:
-    return fork_server.run([GOSSIPD[0], *python, *GOSSIPD[1:], *args], env=environment(home))
+    return launch.run([GOSSIPD[0], *python, *GOSSIPD[1:], *args], env=environment(home))
 
 
 def _cpu_s(pid: int) -> float:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support import fork_server
+from tests.support import launch
 from tests.support.processes import GOSSIPD, Node, environment, free_ports
 
 FORM = "sh -c 'true && false'"
@@ -30,5 +30,5 @@ def test_a_node_warns_at_start_up_on_set_and_on_reload(spawn, tmp_path):
     ids=lambda arguments: arguments[0],
 )
 def test_subcommands_warn(arguments, tmp_path):
-    done = fork_server.run([*GOSSIPD, *arguments], env=environment(tmp_path), cwd=tmp_path)
+    done = launch.run([*GOSSIPD, *arguments], env=environment(tmp_path), cwd=tmp_path)
     assert FORM in done.stdout + done.stderr

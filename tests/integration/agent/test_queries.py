@@ -18,7 +18,8 @@ from gossip.control.protocol import QueryReply
 from gossip.core.user_messages import MAX_ANSWER_BYTES, RETIRE_FORGOTTEN
 from gossip.net.queries import QueryError, send_query, serve_query
 from tests.support.daemons import StartDaemon
-from tests.support.peers import ON_LOOPBACK, FakePeer, free_addresses, sends, until
+from tests.support.peers import ON_LOOPBACK, FakePeer, free_addresses, sends
+from tests.support.polling import wait_until
 
 pytestmark = ON_LOOPBACK
 
@@ -69,7 +70,7 @@ def test_handler_is_killed_when_its_client_disconnects() -> None:
 def test_all_members_with_some_tags_are_asked_at_once(start: StartDaemon) -> None:
     first, second, third = free_addresses(3)
     nodes = [start(first), start(second, first), start(third, first)]
-    until(lambda: all(len(node.states()) == 3 for node in nodes), "three members")
+    wait_until(lambda: all(len(node.states()) == 3 for node in nodes), "three members")
     for node in nodes:
         node.daemon.register(
             Feature(answer_query=lambda sender, name, text: f"{sender} {name} {text}".encode())
@@ -122,7 +123,7 @@ def test_programs_answer_permitted_senders_and_hooks_answer_other_queries(
     asker, open_one, closed_one = free_addresses(3)
     nodes = [start(asker), start(open_one, asker), start(closed_one, asker)]
     nodes[1].daemon.config.change('hooks.accept_from=["127.0.0.0/8"]')
-    until(lambda: all(len(node.states()) == 3 for node in nodes), "three members")
+    wait_until(lambda: all(len(node.states()) == 3 for node in nodes), "three members")
     programs = [Programs(*replies) for _ in nodes]
     for node, program in zip(nodes, programs, strict=True):
         node.daemon.register(Feature(answer_query=lambda sender, name, text: b"a hook"))
@@ -147,11 +148,11 @@ def test_retire_removes_the_tombstone_on_nodes_that_trust_the_sender(start: Star
     nodes = [start(asker), start(obeys, asker), start(refuses, asker)]
     dead = start(gone, asker)
     nodes[1].daemon.config.change('hooks.accept_from=["127.0.0.0/8"]')
-    until(lambda: all(len(node.states()) == 4 for node in (*nodes, dead)), "four members")
+    wait_until(lambda: all(len(node.states()) == 4 for node in (*nodes, dead)), "four members")
     assert run_command(nodes[0].daemon, f"retire {gone}").lines == (f"{gone} is still alive: stop it first",)
     assert run_command(nodes[0].daemon, "retire 127.0.0.99:9").lines == ("no node knows 127.0.0.99:9",)
     dead.vanish()
-    until(lambda: all(gone in node.blacklisted() for node in nodes), "its death")
+    wait_until(lambda: all(gone in node.blacklisted() for node in nodes), "its death")
     found = run_command(nodes[0].daemon, f"retire {gone}")
     why = f"still lists it: without a common secret, hooks.accept_from there must have {asker.host}"
     assert found.lines == (f"2 of 3 nodes forgot {gone}", f"{refuses}: {why}")
@@ -165,10 +166,10 @@ def test_retire_with_a_pattern_removes_several_tombstones_everywhere(start: Star
     nodes = [start(asker), start(other, asker)]
     departing = [start(address, asker) for address in gone]
     nodes[1].daemon.config.change('hooks.accept_from=["127.0.0.0/8"]')
-    until(lambda: all(len(node.states()) == 4 for node in (*nodes, *departing)), "four members")
+    wait_until(lambda: all(len(node.states()) == 4 for node in (*nodes, *departing)), "four members")
     for node in departing:
         node.vanish()
-    until(lambda: all(set(node.blacklisted()) == set(gone) for node in nodes), "their deaths")
+    wait_until(lambda: all(set(node.blacklisted()) == set(gone) for node in nodes), "their deaths")
     lines = run_command(nodes[0].daemon, "retire 127.*").lines
     assert lines == ("2 of 2 nodes forgot 2 hosts", "skipped 2 hosts that are alive or banned")
     assert not any(node.blacklisted() for node in nodes)
@@ -180,7 +181,7 @@ def test_retire_tells_the_hosts_at_one_address_apart(start: StartDaemon) -> None
     nodes[1].daemon.config.change('hooks.accept_from=["127.0.0.0/8"]')
     for name in ("db 1", "db-2", "db-3", "web"):
         holder = start(shared, asker, cluster="shop", name=name)
-        until(
+        wait_until(
             lambda name=name: all(name in {row.name for row in each.daemon.members()} for each in nodes), name
         )
         if name != "web":

@@ -21,7 +21,8 @@ from gossip.core.settings import GossipSettings, NodeSettings, Settings
 from gossip.net.tls.events import TlsCertificate
 from gossip.net.tls.secret import issue_pass
 from tests.support.daemons import RecordingLog
-from tests.support.peers import ON_LOOPBACK, free_addresses, until
+from tests.support.peers import ON_LOOPBACK, free_addresses
+from tests.support.polling import wait_until
 from tests.support.tls import HOST, NOW, PAST, ca_with_subject, named_ca, write_leaf, write_tls_files
 
 pytestmark = ON_LOOPBACK
@@ -54,7 +55,7 @@ def test_a_node_without_peers_loads_a_renewed_certificate(tmp_path, start_with_t
         write_tls_files(directory, not_before=PAST, not_after=NOW + timedelta(days=1))
     )
     write_tls_files(directory)
-    until(lambda: len(log.of_type(TlsCertificate)) == 2, "the renewal")
+    wait_until(lambda: len(log.of_type(TlsCertificate)) == 2, "the renewal")
     assert daemon.tls.certificate_expiry() > (NOW + timedelta(days=2)).timestamp()
 
 
@@ -66,9 +67,11 @@ def test_a_certificate_of_the_operators_ca_binds_tags_and_its_renewal_changes_th
 
     observer, log = start_with_tls(write_tls_files(tmp_path / "observer"))
     node, _ = start_with_tls(issue("web", not_after=NOW + timedelta(days=1)))
-    until(lambda: (view := observer.member(node.address)) and view.certified_tags == {"role": "web"}, "web")
+    wait_until(
+        lambda: (view := observer.member(node.address)) and view.certified_tags == {"role": "web"}, "web"
+    )
     issue("db", not_after=NOW + timedelta(days=300))
-    until(lambda: observer.member(node.address).tags == {"role": "db"}, "the new role")
+    wait_until(lambda: observer.member(node.address).tags == {"role": "db"}, "the new role")
     assert observer.member(node.address).certified_tags == {"role": "db"}
     assert not log.named("member_blacklisted")
 
@@ -114,9 +117,9 @@ def test_the_presented_credential_decides_who_may_retire(tmp_path, start_with_tl
     keeper, _ = start_with_tls(write_credentials(tmp_path / "keeper", "certificate"))
     asker, _ = start_with_tls(write_credentials(tmp_path / "asker", kind))
     gone, _ = start_with_tls(write_credentials(tmp_path / "gone", "certificate"))
-    until(lambda: all(len(each.members()) == 3 for each in (keeper, asker, gone)), "three members")
+    wait_until(lambda: all(len(each.members()) == 3 for each in (keeper, asker, gone)), "three members")
     gone.shut_down()
-    until(lambda: keeper.blacklist() and asker.blacklist(), "the leave")
+    wait_until(lambda: keeper.blacklist() and asker.blacklist(), "the leave")
     lines = run_command(asker, f"retire {gone.address}").lines
     assert lines[0] == f"{2 if may_retire else 1} of 2 nodes forgot {gone.address}"
     assert bool(keeper.blacklist()) is not may_retire

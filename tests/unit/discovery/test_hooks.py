@@ -23,7 +23,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.discovery.hooks import Hooks
 from gossip.net.queries import QueryError
-from tests.support.peers import until
+from tests.support.polling import wait_until
 from tests.support.processes import ROOT
 
 OWN, WEB, OTHER = (Address.parse(f"10.0.0.{number}:5001") for number in (1, 2, 3))
@@ -64,7 +64,7 @@ class HookedNode:
 
     def wait(self, count: int) -> list[ev.Event]:
         """Wait until this many programs ran, failed or were skipped."""
-        until(lambda: len(self.told) >= count, f"{count} runs")
+        wait_until(lambda: len(self.told) >= count, f"{count} runs")
         assert len(self.told) == count
         return self.told
 
@@ -233,7 +233,7 @@ def test_an_event_without_a_free_descriptor_runs_its_program_later(node: HookedN
     resource.setrlimit(resource.RLIMIT_NOFILE, (3, allowed[1]))
     try:
         node.send(OWN, "x", "late")
-        until(lambda: node.lacking == ["descriptors"], "the shortage")
+        wait_until(lambda: node.lacking == ["descriptors"], "the shortage")
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, allowed)
     node.wait(1)
@@ -270,7 +270,7 @@ def test_a_program_that_takes_too_long_ends_with_its_children(node: HookedNode) 
     assert isinstance(failed, ev.HookFailed)
     assert (failed.reason, failed.output) == ("took longer than 1 s", "tired")
     child = Path(f"/proc/{int(node.read('child'))}")
-    until(lambda: not child.exists() or ") Z " in (child / "stat").read_text(), "the end of the child")
+    wait_until(lambda: not child.exists() or ") Z " in (child / "stat").read_text(), "the end of the child")
 
 
 def test_a_program_may_ignore_its_input_and_print_without_end(node: HookedNode) -> None:
@@ -284,7 +284,7 @@ def test_background_children_survive_the_hook(node: HookedNode) -> None:
     left = "(until [ -e answered ]; do sleep 0.01; done; touch late) & echo done"
     assert node.run(f"query={node.script(left)}").answer_query(OWN, "x", "") == b"done\n"
     (node.folder / "answered").touch()
-    until((node.folder / "late").exists, "what was left behind")
+    wait_until((node.folder / "late").exists, "what was left behind")
 
 
 @pytest.mark.parametrize(
@@ -305,7 +305,7 @@ def test_failure_is_reported(node: HookedNode, program: str, reason: str) -> Non
 def test_closing_ends_what_runs(node: HookedNode) -> None:
     hooks = node.run(node.script("echo $$ > pid; exec sleep 60"))
     node.send(OWN, "x")
-    until(lambda: (node.folder / "pid").exists() and bool(node.read("pid")), "the program")
+    wait_until(lambda: (node.folder / "pid").exists() and bool(node.read("pid")), "the program")
     hooks.close()
     assert not Path(f"/proc/{node.read('pid').strip()}").exists()
 
@@ -391,7 +391,7 @@ def test_queued_query_does_not_run_after_its_client_has_left(node: HookedNode) -
     waits = "while [ ! -e go ]; do sleep 0.01; done"
     hooks = node.run(node.script(f"read text; echo $text >> out; {waits}"))
     asking = [gevent.spawn(hooks.answer_query, OWN, "x", text) for text in "abc"]
-    until(lambda: (node.folder / "out").exists(), "the first program")
+    wait_until(lambda: (node.folder / "out").exists(), "the first program")
     asking[1].kill()
     (node.folder / "go").touch()
     gevent.joinall(asking)
