@@ -69,6 +69,10 @@ class NodeApi(Protocol):
         """The receivers that did not get this node's latest alert, each with the reason."""
 
     @property
+    def refused_by(self) -> Mapping[Address, str]:
+        """The peers that refused this node's latest stream to them, each with its unverified reason."""
+
+    @property
     def save_error(self) -> str:
         """Why the latest snapshot could not be saved in `node.data_dir`, or ""."""
 
@@ -93,6 +97,9 @@ class NodeApi(Protocol):
 
         They include displaced hosts, so use `MemberView.host_id` as a key.
         """
+
+    def dead(self) -> Sequence[MemberView]:
+        """Return a bounded number of the members most recently declared dead."""
 
     def absent(self) -> Iterable[MemberView]:
         """Return the members that left gracefully and are expected back, the most recent departure first."""
@@ -206,9 +213,6 @@ class RunningNode(NodeApi, Protocol):
 
     def out_of_service(self) -> OutOfService:
         """Count the unhealthy, starting and drained members, and list a bounded number of them."""
-
-    def dead(self) -> Sequence[MemberView]:
-        """Return a bounded number of the members most recently declared dead."""
 
     def emit(self, event: Event) -> None:
         """Publish an event: log it, and pass it to all watchers."""

@@ -340,6 +340,10 @@ class Daemon:
         return self.features.failing_receivers()
 
     @property
+    def refused_by(self) -> Mapping[Address, str]:
+        return self.health.refused_by
+
+    @property
     def health_failure(self) -> HealthFailure | None:
         return self._node.health_failure
 

@@ -35,16 +35,17 @@ from gossip.agent.tls_setup import load_tls
 from gossip.api import Problem
 from gossip.cli.doctor_health import check_alerts, check_receivers, check_redirects, check_service
 from gossip.cli.doctor_stopped import StoppedNode, find_stopped_nodes, find_stopped_service
-from gossip.cli.findings import Finding, Severity, report_problem
+from gossip.cli.findings import Finding, Severity, read_problem, report_problem
 from gossip.commands import own_problems
 from gossip.commands.as_text import format_duration
 from gossip.commands.explain import ClusterState
-from gossip.commands.problems import find_host_problems
+from gossip.commands.problems import LOSS_KINDS, find_host_problems
 from gossip.commands.remedies import (
     HIDDEN_SOURCE_REMEDY,
     LISTEN_REMEDY,
     SET_CLOCK,
     find_join_remedy,
+    find_refusal_remedy,
     quote_command,
 )
 from gossip.config.arguments import CommandLineParser
@@ -86,7 +87,7 @@ _CLOCK_TOLERANCE_S = 5  # a timestamp may be some seconds ahead after several ch
 _MTIME_TOLERANCE_S = 86_400  # another time zone can put file times this far in the future
 _DATA_BYTES = 64 * 1024 * 1024  # several times the space that 10,000 members need
 _REDACTED_URL_SETTINGS = {"log.sinks", "notify.urls"}
-_REJECTED_KINDS = ("clock_skew", "certificate")
+_ISOLATING_KINDS = ("clock_skew", "certificate", *LOSS_KINDS)
 # The problems that a finding with this topic and severity replaces, because the doctor's test says more.
 _RETESTED_KINDS = {
     ("address", "mend"): "no_inbound",
@@ -119,6 +120,7 @@ class RunningNodeStatus(NamedTuple):
     dead: Mapping[Address, str] = {}  # the members that it considers dead, each with the reason
     problems: Sequence[Problem] | None = None  # None for older versions, which have no such list
     setting_warnings: Sequence[str] = ()  # as `--check-config` prints them; empty for older versions
+    refused_by: Mapping[str, str] = {}  # the reason of each peer that has refused its stream
 
 
 class PeerReport(NamedTuple):
@@ -132,6 +134,7 @@ class PeerReport(NamedTuple):
     is_loopback: bool = False  # the peer has a loopback address
     has_no_source_ip: bool = False  # the examined node cannot connect to it from its advertised IP
     reason: str = ""  # the problem's code, as in `pull_failed`
+    address: str = ""  # of a peer that replied
 
 
 def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings]) -> int:
@@ -241,7 +244,8 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         failing_receivers=status.get("failing_receivers", {}),
         setting_warnings=status.get("setting_warnings", ()),
         dead={Address.parse(row["address"]): row["blacklisted"] for row in rows if row["status"] == "dead"},
-        problems=msgspec.convert(status.get("problems"), list[Problem] | None),
+        problems=[*map(read_problem, status["problems"])] if "problems" in status else None,
+        refused_by=status.get("refused_by", {}),
     )
     # The environment of this process may name a secret, and that of the node another one, or none.
     tls = [("tls.secret", tuple(values.get("tls.secret", ()))), ("tls.mode", values.get("tls.mode", "off"))]
@@ -356,7 +360,7 @@ def _is_isolation_explained(
 ) -> bool:
     """Return whether a problem or another test gives the cause for which peers may not list this node."""
     if any(
-        each.severity == "critical" and (each.reason or each.kind in _REJECTED_KINDS) for each in problems
+        each.severity == "critical" and (each.reason or each.kind in _ISOLATING_KINDS) for each in problems
     ):
         return True
     strangers = [each for each in reports if not (each.problem or each.lists_us)]
@@ -412,6 +416,7 @@ def _contact_peer(
         ahead_s = next((ack.time_ms / 1000 - time() for ack in acks if ack is not None), ahead_s)
     return PeerReport(
         name=name,
+        address=str(peer),
         cluster=parse_cluster_name(reply.data),
         lists_us=any(verdict.subject is LineSubject.THIS_NODE for verdict in table.verdicts),
         ahead_s=ahead_s,
@@ -462,6 +467,9 @@ def _diagnose_silence(own: Address, silent: Sequence[PeerReport]) -> str:
 
 def _diagnose_no_inbound(own: Address, answered: Sequence[PeerReport], running: RunningNodeStatus) -> str:
     """Return advice for a node that can connect to the peers that `answered`, but is unknown to them."""
+    for each in answered:
+        if not each.lists_us and (reason := running.refused_by.get(each.address)):
+            return f"{each.name} refuses this node: {find_refusal_remedy(reason)}"
     if any(each.has_no_source_ip and not each.lists_us for each in answered):
         return (
             f"this node cannot connect to those peers from {own.host}: "
@@ -513,10 +521,12 @@ def _check_seeds(
 ) -> Iterator[Finding]:
     """Check the seeds in `node.join`. An unresponsive seed needs fixing only if no other peer replied.
 
-    The seeds that the running node already reports as failing are left out.
+    The seeds that the running node already reports as failing or dead are left out.
     """
     problems = (running.problems or ()) if running else ()
     reported = {each.subject for each in problems if each.kind == "seed_failing"}
+    if running is not None and any(each.kind in LOSS_KINDS for each in problems):
+        reported |= {str(member) for member in running.dead if str(member) in settings.node.join}
     seeds = [each for each in reports if each.name in settings.node.join]
     answered = {each.name for each in seeds if not each.problem}
     silent = {each.name: each for each in seeds if each.name not in answered | reported}

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal, NamedTuple
+from collections.abc import Mapping
+from typing import Any, Final, Literal, NamedTuple
 
 from gossip.api import Problem
 
@@ -55,6 +56,11 @@ class Finding(NamedTuple):
         return {"verdict": self.severity, "about": self.topic, "found": self.message, "do": self.remedy}
 
 
+def read_problem(fields: Mapping[str, Any]) -> Problem:
+    """Decode an item of `problems` in `status --json`. A newer node may have kinds that are unknown here."""
+    return Problem(**{name: value for name, value in fields.items() if name in Problem.__struct_fields__})
+
+
 def report_problem(problem: Problem) -> Finding:
     """Turn one of a node's problems into a finding. Warnings and problems on other hosts become notes.
 
@@ -63,7 +69,7 @@ def report_problem(problem: Problem) -> Finding:
     topic = _TOPICS.get(problem.kind, _ELSEWHERE)
     if problem.kind in ("peer_refused", "seed_failing"):
         topic = _TOPICS_BY_REASON.get(problem.reason, topic)
-    is_error_here = problem.severity != "warning" and topic != _ELSEWHERE
+    is_error_here = problem.severity == "critical" or (problem.severity == "error" and topic != _ELSEWHERE)
     is_foreign_seed = problem.kind == "seed_failing" and topic == "cluster"
     needs_fixing = is_error_here or is_foreign_seed or problem.kind in _FIX_EVEN_AS_WARNING
     return Finding("mend" if needs_fixing else "note", topic, problem.message, problem.remedy)

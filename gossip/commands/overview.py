@@ -8,8 +8,8 @@ import msgspec
 
 from gossip.api import NodeApi
 from gossip.commands import notices
-from gossip.commands.as_text import StyledLine, escape_text
-from gossip.core.events import Event
+from gossip.commands.as_text import BAD, StyledLine, escape_text
+from gossip.core.events import Event, NoInboundConnections
 from gossip.core.membership.tombstones import TombstoneStatus
 from gossip.core.views.models import ConvergenceView, MemberView
 from gossip.core.wire.address import Address
@@ -65,6 +65,10 @@ def member_view_of(node: NodeApi, address: Address) -> MemberView:
 
 def notice_for_event(node: NodeApi, event: Event) -> StyledLine | None:
     """Format an event as a notice, with member names from `node`. Return None if it is not worth showing."""
+    if isinstance(event, NoInboundConnections):
+        for each in node.own_problems():
+            if each.kind == "no_inbound" and each.reason:  # the cause is known
+                return StyledLine(f"{each.message}; {each.remedy}", BAD)
     return notices.format_notice(event, partial(member_view_of, node))
 
 

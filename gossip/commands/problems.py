@@ -25,6 +25,7 @@ from gossip.presentation.outage import HostProblem, Outage, OutageKind, detect_o
 from gossip.util.program import operator_command
 from gossip.util.slices import in_slices
 
+LOSS_KINDS: Final = ("member_dead", "partitioned")  # critical if the node has lost its seeds in this way
 _NAME_CONFLICTS_MAX: Final = 10
 # These remedies are templates for `_format_remedy`, because the program's name is not known at import time.
 _CHECK_REMEDY: Final = "repair the service or its check; `{program} checks` on the host reruns it"
@@ -54,11 +55,22 @@ def list_problems(node: NodeApi, host_problems: Iterable[Problem]) -> list[Probl
 
     They are a parameter because they take time in a large cluster, so that a caller may want to cache them.
     """
+    ranks = get_args(ProblemSeverity)
+    return sorted(_drop_symptoms(node, [*host_problems]), key=lambda each: ranks.index(each.severity))
+
+
+def _drop_symptoms(node: NodeApi, of_hosts: list[Problem]) -> list[Problem]:
+    """Join the problems of hosts and of the node, without those that the other list explains."""
     own = node.own_problems()
     if any(each.kind == "certificate" for each in own):  # members only seem dead if they reject this node
-        host_problems = (each for each in host_problems if not each.reason.startswith("tls_"))
-    ranks = get_args(ProblemSeverity)
-    return sorted([*host_problems, *own], key=lambda each: ranks.index(each.severity))
+        return [*(each for each in of_hosts if not each.reason.startswith("tls_")), *own]
+    seeds = [each for each in own if each.kind == "seed_failing" and each.severity == "critical"]
+    if seeds and of_hosts and of_hosts[0].kind in LOSS_KINDS:
+        dead = {view.address for view in node.dead()}
+        if symptoms := [each for each in seeds if each.subject in dead]:  # the outage leaves the node alone
+            cause = replace(of_hosts[0], severity="critical", readyz=symptoms[0].readyz)
+            return [cause, *of_hosts[1:], *(each for each in own if each not in symptoms)]
+    return [*of_hosts, *own]
 
 
 def find_overdue(node: NodeApi) -> list[MemberView]:

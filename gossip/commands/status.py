@@ -116,6 +116,7 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
         "unsaved": node.save_error or None,
         "secrets": node.secrets,
         "refused": node.certificate_problem(),
+        "refused_by": {str(peer): reason for peer, reason in node.refused_by.items()},
         "in_plain_text": None if plaintext is None else [*map(str, plaintext)],
         "outages": [
             {

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from gossip.api import Problem, RunningNode
 from gossip.commands import own_problems, remedies
 from gossip.commands.as_text import format_clock_skew
+from gossip.core.bounded_dict import put_bounded
 from gossip.core.events import Event, JoinFailed, JoinRecovered, PullFailed, PullFinished, StreamOpened
 from gossip.core.settings import LiveSettings
 from gossip.core.text import format_count
@@ -29,6 +30,7 @@ TICK_S = 1.0
 _STALL_S_MIN = 10.0
 _STALL_ROUNDS = 3
 _SYNC_ROUNDS = 3
+_REFUSALS_MAX = 16
 _STOPPING = "the node is stopping"
 _TLS_REASONS = frozenset(TlsReason)
 _REDISCOVERY_S = 30.0  # peers retry a node that they have lost within this time
@@ -49,6 +51,7 @@ class NodeHealth:
         self._failed_seeds: dict[str, Problem] = {}  # by their entry in `node.join`
         self._has_remote_peer = False  # a member on another host has replied
         self._refusal: Problem | None = None  # of the latest stream that this node dialled
+        self.refused_by: dict[Address, str] = {}  # as in `NodeApi`
         self._round = -1
         self._stalled_s = 0.0
 
@@ -76,8 +79,9 @@ class NodeHealth:
                 if self._failed_seeds and (name := str(peer)) in self._failed_seeds:
                     # JoinFailed does not repeat a reason, so it may not give the latest.
                     self._failed_seeds[name] = own_problems.describe_failed_seed(name, reason, detail)
-            case StreamOpened(dialled=True):
+            case StreamOpened(peer, dialled=True):
                 self._refusal = None
+                self.refused_by.pop(peer, None)
             case PullFinished(peer=peer, against=None):
                 self._tls_error = ""
                 self._has_remote_peer = self._has_remote_peer or not peer.is_loopback
@@ -93,6 +97,7 @@ class NodeHealth:
     def record_refusal(self, peer: Address, reason: str) -> None:
         """Record why `peer` refused a stream. The reason is unverified, so it only explains a problem."""
         if remedies.find_refusal_remedy(reason):
+            put_bounded(self.refused_by, peer, reason, _REFUSALS_MAX)
             self._refusal = own_problems.describe_refusal_by_peer(self._node.address, peer, reason)
 
     def tick(self, elapsed_s: float = TICK_S) -> None:

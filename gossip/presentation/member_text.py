@@ -45,7 +45,7 @@ class Condition(NamedTuple):
 HEALTHY: Final = Condition("well")
 # The values of `Condition.label`, the worst first.
 DOWN_LABELS: Final = ("dead", "cut off", "silent", "shut out")  # the host is not serving
-PROBLEM_LABELS: Final = (*DOWN_LABELS, "failing", "unsteady")  # needs attention
+PROBLEM_LABELS: Final = (*DOWN_LABELS, "absent", "failing", "unsteady")  # needs attention
 LABELS_BY_SEVERITY: Final = (
     *PROBLEM_LABELS,
     "starting",

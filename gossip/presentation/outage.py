@@ -328,10 +328,10 @@ def _format_network(host: str, bits: int) -> str:
 
 
 def infer_conditions(outages: Iterable[Outage]) -> dict[HostId, Condition]:
-    """Return a more specific `Condition` for each unresponsive host that an outage explains.
+    """Return a more specific `Condition` for each former member that an outage explains.
 
-    The condition is "silent" if this node may be the partitioned one, and "cut off" if the host's whole
-    failure domain is unresponsive.
+    The condition is "silent" if this node may be the partitioned one, "cut off" if the host's whole failure
+    domain is unresponsive, and "absent" if the host left and is overdue.
     """
     known: dict[HostId, Condition] = {}
     for outage in outages:
@@ -340,6 +340,9 @@ def infer_conditions(outages: Iterable[Outage]) -> dict[HostId, Condition]:
                 "silent", "no response", "The node that reports this may itself be partitioned."
             )
             known |= dict.fromkeys((view.host_id for view in filter_unresponsive(outage.hosts)), condition)
+        if outage.kind == "left":
+            absent = Condition("absent", "left and has not returned")
+            known |= dict.fromkeys((view.host_id for view in outage.hosts), absent)
         if outage.kind not in ("dead", "cut off"):
             continue
         for domain, in_domain in outage.failure_domains.items():

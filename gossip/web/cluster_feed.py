@@ -18,7 +18,13 @@ from msgspec.structs import replace
 
 from gossip.api import Problem, ProblemSeverity, RunningNode
 from gossip.commands.explain import ClusterState
-from gossip.commands.problems import find_host_problems, find_overdue, list_problems, read_alerting_state
+from gossip.commands.problems import (
+    LOSS_KINDS,
+    find_host_problems,
+    find_overdue,
+    list_problems,
+    read_alerting_state,
+)
 from gossip.core.text import format_count
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import Query, Tier, find_tier
@@ -204,7 +210,7 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
             health_text=member_text.format_label(condition.label),
             mark=member_text.choose_mark(condition.label),
             rank=member_text.LABELS_BY_SEVERITY.index(condition.label),
-            is_unhealthy=condition.label in (*member_text.PROBLEM_LABELS, "away"),
+            is_unhealthy=condition.label in member_text.PROBLEM_LABELS,
             is_in_service=find_tier(view, Query(), policy) is Tier.HEALTHY,
             since=None if since is None else round(since),
             note=condition.note,
@@ -246,7 +252,9 @@ def summarize_cluster(
         summary, listed = _summarize_health(hosts, lines), problems
     else:
         first, *listed = problems
-        if now.outages and first.severity != "critical":  # outages come before the other errors
+        if now.outages and (
+            first.severity != "critical" or first.kind in LOSS_KINDS
+        ):  # outages come before the other errors
             summary = _summarize_outage(now, hosts)
         else:
             detail = member_text.end_sentence(first.detail) if first.detail else ""

@@ -10,6 +10,8 @@ from msgspec.structs import replace
 
 from gossip.api import QueryResponse
 from gossip.cli import doctor
+from gossip.cli.findings import read_problem, report_problem
+from gossip.commands.overview import notice_for_event
 from gossip.commands.remedies import quote_command
 from gossip.core import events as ev
 from gossip.core.wire.address import Address
@@ -35,7 +37,8 @@ def list_kinds(node):
 def list_failures(node, monkeypatch, report):
     """Return what `doctor` wants fixed, if it gets `report` from the one peer that it contacts."""
     monkeypatch.setattr(doctor, "_contact_peers", lambda *_: [report])
-    running = doctor.RunningNodeStatus(1, [FAR], problems=CachedProblems(node).list_all())
+    dead = {view.entry.address: view.blacklisted for view in node.dead()}
+    running = doctor.RunningNodeStatus(1, [FAR], dead=dead, problems=CachedProblems(node).list_all())
     return [each for each in doctor.examine(node.config.current, running) if each.severity == "mend"]
 
 
@@ -51,6 +54,7 @@ def test_a_forgotten_listen_address_is_named_on_both_sides(monkeypatch):
     (problem,) = node.own_problems()
     assert early.remedy == late.remedy == problem.remedy and problem.remedy.startswith("set --listen")
     assert "loopback" in node.health.why_not_ready()
+    assert notice_for_event(node, ev.NoInboundConnections(OWN)).endswith(problem.remedy)
 
     seed = Node()
     seed.receive(ev.ClientRefused("192.0.2.2", "forged_address", OWN))
@@ -78,6 +82,32 @@ def test_doctor_reports_a_closed_port_once(monkeypatch):
     node.is_called = False
     (finding,) = list_failures(node, monkeypatch, doctor.PeerReport(SEED, is_loopback=True))
     assert "firewall" in finding.remedy
+
+
+def test_doctor_names_the_refusal_of_a_single_peer(monkeypatch):
+    node = Node()
+    node.health.record_refusal(FAR, "not_allowed")
+    running = doctor.RunningNodeStatus(1, [FAR], refused_by=read_status(node)["refused_by"])
+    (finding,) = doctor._check_reachability(OWN, [doctor.PeerReport("seed", address=str(FAR))], running)
+    assert "gossip.allow" in finding.remedy and "firewall" not in finding.remedy
+
+
+def test_doctor_shows_a_problem_that_only_a_newer_node_knows():
+    fields = {"kind": "new", "severity": "error", "subject": "", "summary": "It broke", "detail": ""}
+    assert report_problem(read_problem(fields | {"remedy": "fix it", "new_key": 1})).message == "It broke"
+
+
+def test_the_death_of_the_only_seed_is_listed_once(monkeypatch):
+    node = Node()
+    node.lose_peer()
+    node.start_joining(ev.JoinFailed(SEED, "refused"))
+    status = read_status(node)
+    (problem,) = status["problems"]
+    assert (problem["kind"], problem["severity"], status["is_ready"]) == ("member_dead", "critical", False)
+    assert problem["readyz"] == node.health.why_not_ready()
+    assert "The node is not ready." in summarize_page(node, time.time()).detail
+    (finding,) = list_failures(node, monkeypatch, doctor.PeerReport(SEED, "refused", reason="refused"))
+    assert finding.remedy == problem["remedy"]
 
 
 def test_an_expired_certificate_replaces_its_symptoms_but_not_a_real_death():

@@ -14,8 +14,10 @@ from msgspec.structs import replace
 from gossip.agent import log_problems
 from gossip.agent.log_problems import LogLossWatch
 from gossip.agent.security_problems import find_security_problems
+from gossip.agent.services import open_control_socket
 from gossip.cli import doctor
 from gossip.commands import problems
+from gossip.control import sockets
 from gossip.core import events as ev
 from gossip.core.settings import NodeSettings, Settings
 from gossip.core.wire.address import Address
@@ -99,7 +101,7 @@ def test_a_host_that_left_is_listed_from_the_time_of_its_alert(monkeypatch):
     assert [each.kind for each in cache.list_all()] == list_kinds(node) == ["member_absent"]
     page = next(pages)
     assert [(each["name"], each["health_text"], each["is_ill"]) for each in page["machines"]] == [
-        ("b", "left", True)
+        ("b", "absent", True)
     ]
     assert "2 of 3 hosts are still in service." in page["verdict"]["detail"]
 
@@ -176,3 +178,15 @@ def test_an_open_node_is_listed_until_its_members_are_restricted():
     assert [each.kind for each in find_security_problems(node, [])] == ["open_to_all"]
     node.config.change("gossip.allow=192.0.2.0/24")
     assert not [*find_security_problems(node, [])]
+
+
+def test_a_node_without_its_control_socket_says_so(start: StartDaemon, monkeypatch):
+    def fail(address):
+        raise sockets.SocketError("read-only file system")
+
+    monkeypatch.setattr(sockets, "listen_for", fail)
+    node = start(free_addresses(1)[0])
+    open_control_socket(node.daemon, node.daemon.config.current, node.log, is_required=False)
+    assert [(each.kind, each.detail) for each in node.daemon.own_problems()] == [
+        ("control_socket", "read-only file system")
+    ]

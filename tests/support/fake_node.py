@@ -100,6 +100,10 @@ class FakeNodeApi:
         self.health = NodeHealth(self, self.config.live)
         self.problem_tracker = ProblemTracker(self, self.health, lambda: self.feature_problems)
 
+    @property
+    def refused_by(self) -> Mapping[Address, str]:
+        return self.health.refused_by
+
     def own_problems(self) -> Sequence[Problem]:
         return self.problem_tracker.list_own()
 
