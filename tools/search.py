@@ -31,7 +31,7 @@ from gossip.sim.scenario import FAULTS, Clocks, Fault, Links, Scenario
 from gossip.sim.simulation import reduced_gc, run_scenario
 from gossip.util.progress import ProgressLine
 from gossip.util.terminal import print_lines, print_note
-from tools.search_cluster import ATTACK_STEPS, STEP_HANDLERS, SearchCluster, SearchStep
+from tools.search_cluster import ATTACK_STEPS, BINDING_STEPS, STEP_HANDLERS, SearchCluster, SearchStep
 from tools.search_honest.generate import INCIDENTS, MAX_NODES, MIN_NODES, generate_plan
 from tools.search_honest.runner import HonestSearch
 from tools.search_hosts import describe_finding, play_steps, search_hosts
@@ -68,7 +68,9 @@ def generate_steps(seed: int) -> tuple[SearchStep, ...]:
     rng = Random(f"{seed} plan")
     at = 5.0
     steps = list[SearchStep]()
-    others = [kind for kind in STEP_HANDLERS if kind not in ATTACK_STEPS]
+    # A claim gets its liar banned, which blunts its other attacks. So most seeds have none.
+    omitted = (*ATTACK_STEPS, *(() if seed % 3 == 0 else BINDING_STEPS))
+    others = [kind for kind in STEP_HANDLERS if kind not in omitted]
     for number in range(1, _STEPS + 1):
         is_after_event = bool(steps) and steps[-1].kind not in ATTACK_STEPS
         kind = rng.choice(ATTACK_STEPS if is_after_event or rng.random() < 0.5 else others)

@@ -207,7 +207,8 @@ class SearchCluster:
         world.on_send.append(self._corpus.add)
         world.on_start.append(self._intercept_replies)
         roster.start()
-        self._bindings = BindingAttacks(world, roster.liars, self._relay)
+        if any(step.kind in BINDING_STEPS for step in steps):
+            self._bindings = BindingAttacks(world, roster.liars, self._relay)
         inert: Any = _InertNode()
         outsiders = [Address(f"10.66.0.{number}", 5001) for number in (1, 2)]
         attackers = [world.nodes[each] for each in sorted(roster.liars)]
@@ -470,6 +471,7 @@ class SearchCluster:
 
 
 ATTACK_STEPS = ("say", "say", "say", "answer", "dial", "call")  # repeated for weight
+BINDING_STEPS = ("pass", "claim")
 # The order matters: `generate_steps` draws from it.
 STEP_HANDLERS: dict[str, Callable[[SearchCluster, Random], None]] = {
     "crash": SearchCluster.crash,

@@ -31,18 +31,19 @@ CLUSTER_SEED = 6  # two liars, and nodes that share no stream
 STEP_SEEDS = {"withhold": 1, "accuse": 1, "refute": 0}  # the longest attacks
 
 
-def test_the_search_finds_no_violation() -> None:
-    found = search.find_violation(1, search.generate_steps(1))  # `make search` tries more seeds
+@pytest.mark.parametrize("seed", [1, 3])  # without and with bindings; `make search` tries more seeds
+def test_the_search_finds_no_violation(seed: int) -> None:
+    found = search.find_violation(seed, search.generate_steps(seed))
     assert found is None, found.text
 
 
 def test_a_node_that_accepts_replayed_acks_is_caught(monkeypatch, capsys):
     monkeypatch.setattr(IndirectProbes, "_matches", lambda *_: True)
-    found = search.find_violation(8, search.generate_steps(8))
+    found = search.find_violation(1, search.generate_steps(1))
     assert found is not None and "after its death" in found.violation
     numbers = ",".join(str(step.number) for step in found.steps)
-    assert found.text.endswith(f"python -m tools.search --seed 8 --seeds 1 --steps {numbers}")
-    assert search.main(["--seed", "8", "--steps", numbers]) == 1
+    assert found.text.endswith(f"python -m tools.search --seed 1 --seeds 1 --steps {numbers}")
+    assert search.main(["--seed", "1", "--steps", numbers]) == 1
     assert found.violation in "".join(capsys.readouterr()), "a seed always gives the same run"
 
 
