@@ -133,12 +133,14 @@ def _parse_headers(texts: Sequence[str], *, has_credentials: bool) -> tuple[tupl
 
 def find_scope_warnings(settings: Settings) -> Iterator[str]:
     """Yield a warning for each item of an `affects` list that matches no tag, and so has no effect."""
+    # The certificate is not loaded here, so its binding is unknown.
+    if_bound = "" if settings.tls.mode == "off" else ", or repeat the tag there if this node's pass binds it"
     for name, check in resolve_checks(settings.checks, settings.health).items():
         for item in check.affects or ():
             if not any(is_tag_in_scope(tag, value, [item]) for tag, value in settings.tags.items()):
                 yield (
                     f"checks.{abbreviate(name)}.affects: {format_value(item)} is not in [tags], so a failure "
-                    "would not stop any traffic for it; name a port tag, or a tag as KEY=VALUE"
+                    f"would not stop any traffic for it; name a port tag, or a tag as KEY=VALUE{if_bound}"
                 )
 
 

@@ -135,8 +135,8 @@ class RecordMerger:
     ) -> None:
         """Merge the newest record per node and key, user events and suspicions. Stop at a forgery.
 
-        Suspicions and records with unknown keys cause probes, so they count only on outbound streams.
-        Otherwise an attacker could dial every node and aim them all at one address.
+        Suspicions, `#binding` lines and records with unknown keys cause probes, so they count only on
+        outbound streams. Otherwise an attacker could dial every node and aim them all at one address.
         """
         newest: dict[tuple[Address, bytes], Record] = {}  # older records are not worth verifying
         for line in lines:

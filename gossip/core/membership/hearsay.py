@@ -177,6 +177,7 @@ class HearsayVerifier:
         if subject in membership.tombstones:
             return not membership.tombstones.is_blocked(subject)
         member = membership.table.get(subject)
+        settings = self._settings.current
         if member is None:
             is_not_hearsay = any(probe.source is None for probe in probes)
             is_listed = any(probe.is_listed for probe in probes)
@@ -194,11 +195,7 @@ class HearsayVerifier:
             if bindings.is_unconfirmed(probe, member):
                 return True
             is_newer = record is not None and member.record is not None and record.supersedes(member.record)
-            if (
-                is_newer
-                and record
-                and not bindings.may_accept_relayed(record, member, self._settings.current)
-            ):
+            if record and is_newer and not bindings.may_accept_relayed(record, member, settings):
                 return True
         return any(probe.reason is ProbeReason.INBOUND for probe in probes)
 

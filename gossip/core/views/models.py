@@ -96,8 +96,10 @@ class MemberView(Struct, frozen=True, dict=True):
     @property
     def certified_fields(self) -> list[str]:
         """What is certified, for display: `name`, then the tags' names, with `!` before an absent one."""
-        tags = [name if value else f"!{name}" for name, value in sorted(self.certified_tags.items())]
-        return ["name", *tags] if self.certified and self.certified.name else tags
+        if not self.certified:
+            return []
+        tags = [name if value else f"!{name}" for name, value in self.certified.sorted_tags]
+        return ["name", *tags] if self.certified.name else tags
 
     @property
     def is_only_starting(self) -> bool:

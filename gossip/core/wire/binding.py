@@ -45,7 +45,12 @@ class Binding(Struct, frozen=True, omit_defaults=True):
 
     def __str__(self) -> str:
         name = [f"the name {self.name}"] if self.name else []
-        return ", ".join([*name, *(_describe_tag(*tag) for tag in sorted(self.tags.items()))])
+        return ", ".join([*name, *(_describe_tag(*tag) for tag in self.sorted_tags)])
+
+    @property
+    def sorted_tags(self) -> list[tuple[str, str]]:
+        """The tags in the order in which users see them: by name, and the forbidden ones last."""
+        return sorted(self.tags.items(), key=lambda tag: (not tag[1], tag[0]))
 
     @property
     def uris(self) -> list[str]:

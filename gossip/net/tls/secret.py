@@ -90,7 +90,7 @@ def issue_pass(
     key = own.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     certificates = (own.cert, *(derive_ca(secret).cert for secret in secrets))
     pem = key + b"".join(cert.public_bytes(Encoding.PEM) for cert in certificates)
-    binds = f"# It binds {binding}\n" if binding else ""
+    binds = "".join(f"# It binds {uri}\n" for uri in binding.uris)  # in ASCII, like the rest of the file
     return f"# A pass for {', '.join(hosts)}\n{binds}{pem.decode('ascii')}"
 
 

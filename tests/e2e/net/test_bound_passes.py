@@ -162,7 +162,7 @@ def test_an_honest_node_follows_its_pass_and_changes_role_without_an_alarm(tmp_p
         row = list_members(observer)[node.address]
         assert (row["name"], row["tags"]) == ("host-7", {"role": "web", "version": "1"})
         assert row["certified"] == {"name": "host-7", "tags": {"pool": "", "role": "web"}}
-        assert any(line.endswith("  name,!pool,role") for line in observer.ask("members"))
+        assert any(line.endswith("  name,role,!pool") for line in observer.ask("members"))
         for command in ("tags role=db", "tags role=", "set tags.pool=a", "set node.name=db-1"):
             assert "contradicts this node's certificate" in node.ask(command)[0]
         with Cluster.attach(node.events("control_opened")[0]["socket"]) as own:

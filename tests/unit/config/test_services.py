@@ -35,6 +35,7 @@ def test_the_keys_of_a_service_may_come_from_several_sources(tmp_path, monkeypat
         ("shop.fail_open=true", "expected a table with tags or port_tag"),
         ("shop={port=80}", 'unknown key "port"; expected one of tags, port_tag'),
         ("shop.port=80", "one of the keys tags, port_tag"),
+        ("shop={port_tag='http',certified=true}", "certified applies only to them"),
         ("shop.tags.role=web", "all tags at once"),
         ("shop.tags=web", "tags: expected a table"),
         ("shop={port_tag='8080'}", "not a port"),
