@@ -331,7 +331,9 @@ def format_unsaved_warning(error: str) -> str:
 
 def format_setting_change(change: SettingDifference) -> str:
     """Format a changed setting: `section.key: old -> new`."""
-    return f"{change.setting}: {format_setting(change.previous)} -> {format_setting(change.value)}"
+    return (
+        f"{escape_text(change.setting)}: {format_setting(change.previous)} -> {format_setting(change.value)}"
+    )
 
 
 def format_settings_table(views: Iterable[SettingRow]) -> list[StyledLine]:
@@ -341,7 +343,7 @@ def format_settings_table(views: Iterable[SettingRow]) -> list[StyledLine]:
     """
     rows = [
         (
-            setting.key,
+            escape_text(setting.key),
             escape_input(format_setting(value)),
             escape_input(format_setting(default)) if value != default else "",
             "" if setting.restart is None else "restart",
@@ -371,7 +373,7 @@ def format_setting_details(view: SettingRow) -> list[str]:
     )
     change = f"needs a restart{instead}" if setting_type.restart else "takes effect immediately"
     return [
-        f"{setting_type.key} is {value}, {as_default}",
+        f"{escape_text(setting_type.key)} is {value}, {as_default}",
         f"allowed: {setting_type.allowed}{choices}",
         f"a change {change}",
     ]

@@ -52,7 +52,7 @@ def _set(node: NodeApi, args: list[str], *, changed: bool = False, json: bool = 
         raise _unknown_setting_error(node, key)
     change = node.config.change(text)
     result = _settings_change_result(change, json) or CommandResult(
-        (f"{key} is already {escape_input(value)}",)
+        (f"{as_text.escape_text(key)} is already {escape_input(value)}",)
     )
     return result if json else _add_warnings(result, change)
 

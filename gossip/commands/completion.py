@@ -190,4 +190,5 @@ def complete_setting(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
             f"now {format_setting(now)}, {setting.allowed}{'; needs a restart' if setting.restart else ''}",
         )
         for setting, now, _ in list_settings(node.config.current)
+        if setting.key.isprintable()
     ]

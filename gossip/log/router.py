@@ -18,7 +18,6 @@ from gossip.config.loader import advertised_address
 from gossip.config.sinks import Sink, parse_sink, sink_display_names
 from gossip.core.settings import LogSettings, Settings
 from gossip.core.text import describe_error
-from gossip.log.catalogue import check_event_names
 from gossip.log.daemon_events import ShippingFailed, ShippingResumed
 from gossip.log.local_format import LineFormat, choose_line_format
 from gossip.log.sink_levels import VERBOSE_MARK, is_wanted
@@ -139,7 +138,6 @@ def open_log_router(
     shell's prompt. Shipping starts only with `LogRouter.start_shipping`. Raises LogOpenError.
     """
     log = settings.log
-    check_event_names(log.leave_out, LogOpenError)
     sinks = [parse_sink(text) for text in log.sinks]
     routes: list[_Route] = []
     if above_prompt is not None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import os
 import resource
+import shutil
 import signal
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -22,6 +23,7 @@ from gevent.os import nb_read
 
 from gossip.util.exhaustion import exhausted_resource
 
+_BAD_SCRIPT = "its interpreter is missing, or it has Windows line ends"
 _CHUNK_BYTES = 65_536
 _USUAL_DESCRIPTORS = 256
 _posix_spawnp = get_original("os", "posix_spawnp")  # gevent's version would also watch the child
@@ -85,7 +87,8 @@ def run_program(
         exhausted = "processes" if error.errno == errno.EAGAIN else exhausted_resource(error)
         if exhausted and not pid:
             raise SpawnResourceError(exhausted) from None
-        problem = f"{program[0]}: {error.strerror}"
+        is_bad_script = error.errno == errno.ENOENT and shutil.which(program[0])
+        problem = f"{program[0]}: {_BAD_SCRIPT if is_bad_script else error.strerror}"
     finally:
         if pid and not ended.ready():
             with suppress(PermissionError):  # it runs as another user, as with sudo

@@ -12,6 +12,7 @@ from gossip.agent.check_config import check_settings, prepare_start
 from gossip.cli.main import main
 from gossip.config.loader import ConfigError, load_settings
 from gossip.config.secret_file import format_secrets, generate_secret
+from gossip.util.child_process import run_program
 from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD, HOST, HeadlessNode, Process, free_ports, settings, starting
@@ -231,6 +232,14 @@ def test_a_start_warns_about_each_unusable_file_that_the_check_reports(
     assert prepare_start(load_settings(sets=sets)) == [problem(*sets)]
 
 
+def test_a_script_that_cannot_start_is_not_called_missing(tmp_path: Path) -> None:
+    script = tmp_path / "check"
+    script.write_bytes(b"#!/bin/sh\r\n")
+    script.chmod(0o700)
+    failure, _ = run_program([str(script)], {}, b"", 10, 100, 256)
+    assert failure.endswith("or it has Windows line ends")
+
+
 def test_files_may_be_in_a_new_data_directory(tmp_path: Path) -> None:
     data = tmp_path / "new" / "data"
     own = settings(
@@ -249,7 +258,12 @@ def test_files_may_be_in_a_new_data_directory(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("first", "status"),
-    [("node.state = 77", 2), ('http.listen = ":5001"', 2), ('control.socket = "/no/s"', 1)],
+    [
+        ("node.state = 77", 2),
+        ('log.leave_out = ["zz"]', 2),
+        ('http.listen = ":5001"', 2),
+        ('control.socket = "/no/s"', 1),
+    ],
 )
 def test_a_start_and_the_check_list_the_same_errors(first: str, status: int, tmp_path: Path) -> None:
     file = tmp_path / "node.toml"

@@ -311,3 +311,10 @@ def test_set_warns_about_a_missing_program_and_does_not_show_its_password(fake_n
 
 def test_one_name_of_a_table_needs_the_restart_that_the_table_needs(fake_node: FakeNodeApi) -> None:
     assert "log.fields needs a restart" in run_command(fake_node, "set log.fields.env=prod").lines[0]
+
+
+def test_set_escapes_the_names_that_users_choose(fake_node: FakeNodeApi) -> None:
+    key = "tags.a\x1b[2J"
+    for words in ([key, "b"], [key, "b"], [key], ["--changed"]):
+        output = "".join(run_command(fake_node, ["set", *words]).lines)
+        assert output.isprintable() and "tags.a" in output
