@@ -111,7 +111,7 @@ class NodeApi(Protocol):
         """Return everything that the node knows about `host`, and how it learned that."""
 
     def own_problems(self) -> Sequence[Problem]:
-        """Return the problems of the node itself. Never blocks. `commands.problems` adds those of hosts."""
+        """Return the problems of the node itself. Never blocks. `problems.listing` adds those of hosts."""
 
     def plaintext_members(self) -> Sequence[Address] | None:
         """Return the members not known to use TLS, or None if this node has TLS off."""

@@ -6,9 +6,9 @@ import time
 from collections.abc import Iterator, Mapping
 
 from gossip.api import Problem
-from gossip.commands.own_problems import describe_log_loss, describe_unsaved_offset
 from gossip.config.sinks import is_local_sink
 from gossip.log.router import LogRouter
+from gossip.problems.own_problems import describe_log_loss, describe_unsaved_offset
 
 _LOCAL = "the local log"
 _QUIET_S = 60.0  # a loss counts as over after this time without another

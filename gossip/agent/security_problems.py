@@ -9,8 +9,8 @@ from contextlib import suppress
 
 from gossip.agent.check_config import SECURE_CLUSTER_HINT, is_open_to_all
 from gossip.api import Problem, RunningNode
-from gossip.commands.own_problems import describe_exposed_key, describe_open_node
 from gossip.log.daemon_events import KeyExposed
+from gossip.problems.own_problems import describe_exposed_key, describe_open_node
 from gossip.util.program import adapt_references
 
 

@@ -18,7 +18,6 @@ from gossip.agent.banner import join_command
 from gossip.agent.daemon import Daemon
 from gossip.agent.features import Feature
 from gossip.agent.start_error import StartError, listen_error
-from gossip.commands.own_problems import describe_missing_control_socket
 from gossip.control import sockets
 from gossip.control.protocol import QueryReply
 from gossip.control.server import ControlServer
@@ -33,6 +32,7 @@ from gossip.log.router import LogRouter
 from gossip.monitoring.problem_tracker import CachedProblems
 from gossip.monitoring.systemd import SystemdNotifier, pop_service_manager
 from gossip.net.queries import QueryError
+from gossip.problems.own_problems import describe_missing_control_socket
 from gossip.util.program import operator_command
 
 if TYPE_CHECKING:

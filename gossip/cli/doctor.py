@@ -36,18 +36,6 @@ from gossip.api import Problem
 from gossip.cli.doctor_health import check_alerts, check_receivers, check_redirects, check_service
 from gossip.cli.doctor_stopped import StoppedNode, find_stopped_nodes, find_stopped_service
 from gossip.cli.findings import Finding, Severity, read_problem, report_problem
-from gossip.commands import own_problems
-from gossip.commands.as_text import format_duration
-from gossip.commands.explain import ClusterState
-from gossip.commands.problems import LOSS_KINDS, find_host_problems
-from gossip.commands.remedies import (
-    HIDDEN_SOURCE_REMEDY,
-    LISTEN_REMEDY,
-    SET_CLOCK,
-    find_join_remedy,
-    find_refusal_remedy,
-    quote_command,
-)
 from gossip.config.arguments import CommandLineParser
 from gossip.config.lint import find_setting_warnings
 from gossip.config.loader import ConfigError, advertised_address, load_settings, with_values
@@ -74,6 +62,18 @@ from gossip.net.source_ip import choose_source_ip, source_ip_for
 from gossip.net.tls.certificates import parse_secret_name
 from gossip.net.tls.errors import TlsReason
 from gossip.net.tls.events import TlsCertificate, TlsCertificateExpiring, TlsCrlExpired, TlsCrlLoaded
+from gossip.presentation.phrases import format_duration
+from gossip.problems import own_problems
+from gossip.problems.cluster_state import ClusterState
+from gossip.problems.listing import LOSS_KINDS, find_host_problems
+from gossip.problems.remedies import (
+    HIDDEN_SOURCE_REMEDY,
+    LISTEN_REMEDY,
+    SET_CLOCK,
+    find_join_remedy,
+    find_refusal_remedy,
+    quote_command,
+)
 from gossip.util.program import adapt_references, manual_page_reference
 from gossip.util.terminal import print_lines
 

@@ -14,6 +14,7 @@ from gossip.core.host import DisplacedHost, HostId, address_of, parse_host_id
 from gossip.core.text import normalize_text, split_key_value
 from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, AddressError, parse_user_address
+from gossip.presentation.phrases import escape_text
 from gossip.util.slices import in_slices
 
 
@@ -66,7 +67,7 @@ def resolve_host(node: NodeApi, text: str, *, prefer_tombstone: bool = False) ->
     if len(matches) == 1:
         return matches[0]
     if matches:
-        choices = as_text.escape_text(", ".join(str(address_of(each)) for each in matches))
+        choices = escape_text(", ".join(str(address_of(each)) for each in matches))
         raise UsageError(f"{len(matches)} nodes {criterion}: expected one of {choices}")
     if not is_port:
         with suppress(AddressError):  # an IP without a port
@@ -77,7 +78,7 @@ def resolve_host(node: NodeApi, text: str, *, prefer_tombstone: bool = False) ->
     close += [name for name in sorted(names) if text.casefold() in name.casefold()]
     hint = ": expected ip:port, such as 127.0.0.1:5001"
     if close:
-        hint = f"; did you mean {as_text.escape_text(close[0])}?"
+        hint = f"; did you mean {escape_text(close[0])}?"
     has = "has port" if is_port else "is named"
     raise UsageError(f"no known node {has} {as_text.escape_input(port)}{hint}")
 

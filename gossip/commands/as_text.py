@@ -6,7 +6,6 @@ character.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from heapq import nsmallest
 from itertools import zip_longest
@@ -19,13 +18,18 @@ from gossip.api import JoinReport
 from gossip.config.loader import SettingRow
 from gossip.core import events
 from gossip.core.host import HostId
-from gossip.core.membership.tombstones import TOMBSTONE_STATUSES, TombstoneStatus
 from gossip.core.redaction import format_setting
 from gossip.core.settings import SettingDifference
 from gossip.core.text import escape_invisible, format_count, printable
 from gossip.core.views.models import MemberView, NodeStatus
 from gossip.core.wire.entry import Entry
 from gossip.presentation import member_text
+from gossip.presentation.phrases import (
+    REJECTION_REASONS,
+    escape_text,
+    format_duration,
+    format_tombstone_counts,
+)
 from gossip.util.folding import DEAD_EARLIER, LEFT_EARLIER
 from gossip.util.slices import in_slices, yield_if_due
 from gossip.util.tables import iter_aligned_rows
@@ -36,22 +40,11 @@ OWN = "own"
 BAD = "bad"
 SUSPECT = "suspect"
 DATA = "data"
-_TEXT_MAX = 200  # characters of untrusted text to display
 _DAY_S = 86_400
 _INPUT_MAX = 40  # characters of user input to quote in an error
 _RECENT_DEPARTURES = 5  # a terminal shows this many deaths, and as many leaves, of the last hour
 _RECENT_S = 3600.0
 _FRESH_DEATH_S = 600.0  # it shows all deaths of this period, which may be an outage
-REJECTION_REASONS = {  # why a peer that responded was not admitted
-    "cluster_mismatch": "it belongs to another cluster",
-    "address_reused": "it has a new key and knows only members of another cluster",
-    "no_own_entry": "its table has no entry for itself",
-    "rejected_lines": "most of its lines are invalid; pull --raw shows them",
-    "table_full": "this node already has gossip.max_members members",
-    "too_many_on_ip": "its IP, or its /64, already has gossip.max_members_per_ip members",
-    "not_allowed": "its IP is not in gossip.allow",
-    "not_in_certificate": "its certificate does not list its advertised IP",
-}
 
 
 class StyledLine(str):
@@ -77,26 +70,9 @@ def line_kind(line: str) -> str:
     return line.kind if isinstance(line, StyledLine) else ""
 
 
-def escape_text(text: str) -> str:
-    """Escape untrusted text, such as a name or a reason, for a terminal, and cut it to 200 characters."""
-    return printable(escape_invisible(text), _TEXT_MAX)
-
-
 def escape_input(text: str) -> str:
     """Escape user input and cut it to 40 characters, for quoting in an error message or a table."""
     return printable(text, _INPUT_MAX)
-
-
-def format_duration(seconds: float | None) -> str:
-    """Format seconds in at most two units: `3s`, `2m05s`, `1h02m`, `4d03h`. None or infinity is `never`."""
-    if seconds is None or not math.isfinite(seconds):
-        return "never"
-    sign = "-" if seconds <= -1 else ""  # a member's clock may be ahead of ours
-    whole = int(abs(seconds))
-    for size_s, unit, part_s, part in ((_DAY_S, "d", 3600, "h"), (3600, "h", 60, "m"), (60, "m", 1, "s")):
-        if whole >= size_s:
-            return f"{sign}{whole // size_s}{unit}{whole % size_s // part_s:02}{part}"
-    return f"{sign}{whole}s"
 
 
 def format_round_trip(seconds: float | None) -> str:
@@ -164,15 +140,6 @@ def _find_long_departed(members: Sequence[MemberView]) -> dict[HostId, str]:
     return kinds
 
 
-def find_name_conflicts(members: Iterable[MemberView]) -> dict[str, list[str]]:
-    """Return the addresses of the live members that share a name, by that name."""
-    by_name: dict[str, list[str]] = {}
-    for member in in_slices(members):
-        if member.name and member.tombstone_status is None:
-            by_name.setdefault(member.name, []).append(member.address)
-    return {name: addresses for name, addresses in by_name.items() if len(addresses) > 1}
-
-
 def format_name_conflicts(members: Iterable[MemberView]) -> list[StyledLine]:
     """Return one warning line for each name that several live members share."""
     return [
@@ -180,7 +147,7 @@ def format_name_conflicts(members: Iterable[MemberView]) -> list[StyledLine]:
             f"{len(addresses)} members are named {escape_text(name)}: {escape_text(', '.join(addresses))}",
             SUSPECT,
         )
-        for name, addresses in find_name_conflicts(members).items()
+        for name, addresses in member_text.find_name_conflicts(members).items()
     ]
 
 
@@ -206,11 +173,6 @@ def format_status_age(status: str, since_s: float | None) -> str:
         return status
     since = format_duration(since_s)
     return f"{status} {since} ago" if status in ("left", "blocked") else f"{status} for {since}"
-
-
-def format_tombstone_counts(counts: Mapping[TombstoneStatus, int]) -> str:
-    """Format the number of tombstones per status, omitting zeros: `2 dead, 1 left`."""
-    return ", ".join(f"{counts[status]} {status}" for status in TOMBSTONE_STATUSES if counts.get(status))
 
 
 def format_source(source: str) -> str:
@@ -424,9 +386,3 @@ def style_event_line(event: events.Event, text: str) -> StyledLine:
     subjects = (fields.get(field) for field in ("setting", "member", "peer", "sender", "name"))
     kind = SUSPECT if events.get_log_level(event) == "warning" else ""
     return StyledLine(text, kind, tuple(str(each) for each in subjects if each))
-
-
-def format_clock_skew(ahead_s: float, subject: str = "this host's clock") -> str:
-    """Warn that the local clock is `ahead_s` seconds ahead of the peers' clocks, or behind if negative."""
-    where = "ahead of" if ahead_s > 0 else "behind"
-    return f"{subject} is {format_duration(abs(ahead_s))} {where} its peers' clocks, so they reject this node"

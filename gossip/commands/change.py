@@ -15,9 +15,8 @@ from msgspec.structs import replace
 from gossip.api import NodeApi
 from gossip.commands import as_json, as_text, completion
 from gossip.commands.arguments import parse_tag_argument, resolve_node
-from gossip.commands.as_text import StyledLine, escape_input, escape_text, format_state
+from gossip.commands.as_text import StyledLine, escape_input, format_state
 from gossip.commands.overview import local_display_name
-from gossip.commands.problems import list_drain_warnings
 from gossip.commands.registry import (
     ANY,
     CHANGE,
@@ -33,6 +32,8 @@ from gossip.commands.registry import (
 )
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import Address, normalize_host_port
+from gossip.presentation.phrases import escape_text
+from gossip.problems.listing import list_drain_warnings
 from gossip.util.typos import find_tag_typo
 
 _HOST = re.compile(r"[a-z0-9_.-]*[a-z][a-z0-9_.-]*(:[0-9]+)?", re.ASCII | re.IGNORECASE)

@@ -21,6 +21,7 @@ from gossip.commands.registry import (
 )
 from gossip.config.loader import find_owning_key, find_setting_type, list_settings
 from gossip.core.redaction import format_setting, redact_setting
+from gossip.presentation.phrases import escape_text
 
 _HOW_TO_ADD = {
     "tags": "no such tag; set tags.role db adds one",
@@ -52,7 +53,7 @@ def _set(node: NodeApi, args: list[str], *, changed: bool = False, json: bool = 
         raise _unknown_setting_error(node, key)
     change = node.config.change(text)
     result = _settings_change_result(change, json) or CommandResult(
-        (f"{as_text.escape_text(key)} is already {escape_input(value)}",)
+        (f"{escape_text(key)} is already {escape_input(value)}",)
     )
     return result if json else _add_warnings(result, change)
 

@@ -17,6 +17,7 @@ from gossip.core.host import HostId
 from gossip.core.redaction import format_setting
 from gossip.core.text import format_count
 from gossip.core.views.models import MemberView, filter_former_members
+from gossip.presentation.phrases import escape_text, format_duration
 from gossip.util.slices import in_slices
 
 
@@ -62,7 +63,7 @@ def complete_blacklisted_node(node: NodeApi, before: Sequence[str]) -> list[Sugg
 
 def complete_service(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
     """Suggest the named services that the node defines."""
-    return [Suggestion(each.name, as_text.escape_text(str(each))) for each in node.status().policy.services]
+    return [Suggestion(each.name, escape_text(str(each))) for each in node.status().policy.services]
 
 
 def hosts_by_name(*groups: Sequence[MemberView]) -> dict[str, list[HostId]]:
@@ -114,7 +115,7 @@ def _suggest_nodes(
             suggestions.append(Suggestion(name, f"{text}, {description}", address=text))
         else:
             suggestions.append(
-                Suggestion(text, f"{as_text.escape_text(name)}, {description}" if name else description)
+                Suggestion(text, f"{escape_text(name)}, {description}" if name else description)
             )
     return suggestions
 
@@ -122,7 +123,7 @@ def _suggest_nodes(
 def _describe_node(view: MemberView) -> str:
     """Describe a member or tombstone in a few words for the completion menu."""
     if view.tombstone_status is not None:
-        since = f"{as_text.format_duration(view.gone_s)} ago"
+        since = f"{format_duration(view.gone_s)} ago"
         if view.tombstone_status == "blocked":
             return f"blocked manually {since}"
         return f"{as_text.format_status_reason(view.status, view.blacklisted or '')}, {since}"
@@ -133,7 +134,7 @@ def _describe_node(view: MemberView) -> str:
         return f"suspect, {state}, {format_count(view.failures, 'failed pull', 'failed pulls')}"
     if (health := as_text.format_live_health(view)) != "ok":
         return f"member, {state}, {health}"
-    contact = "" if view.contact_s is None else f", answered {as_text.format_duration(view.contact_s)} ago"
+    contact = "" if view.contact_s is None else f", answered {format_duration(view.contact_s)} ago"
     return f"member, {state}{contact}"
 
 

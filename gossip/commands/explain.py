@@ -8,51 +8,21 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from time import localtime, strftime
-from typing import NamedTuple
 
 from gossip.api import NodeApi
 from gossip.commands import as_json, as_text
-from gossip.commands.as_text import (
-    StyledLine,
-    escape_text,
-    format_duration,
-    format_name_and_tags,
-    format_source,
-    member_line_kind,
-)
+from gossip.commands.as_text import StyledLine, format_name_and_tags, format_source, member_line_kind
 from gossip.core.text import format_count
 from gossip.core.views.history import HistoryEntry
-from gossip.core.views.models import MemberReport, MemberView, filter_former_members
+from gossip.core.views.models import MemberReport, MemberView
 from gossip.core.views.provenance import ProvenanceEntry
 from gossip.presentation import member_text, outage, timeline
 from gossip.presentation.member_text import Condition
-from gossip.presentation.outage import Outage
+from gossip.presentation.phrases import escape_text, format_duration
+from gossip.problems.cluster_state import read_cluster_state
 from gossip.util.tables import align_columns
 
 _HISTORY_LINES = 12  # a node may have sent many user events
-
-
-class ClusterState(NamedTuple):
-    """The current and former members, and the outages among them, at the Unix time `wall`."""
-
-    members: Sequence[MemberView]
-    tombstones: Sequence[MemberView]
-    outages: Sequence[Outage]
-    wall: float
-
-
-def read_cluster_state(node: NodeApi, wall: float) -> ClusterState:
-    """Read the node's members and former members, and derive the outages at the Unix time `wall`."""
-    members = node.members()
-    tombstones = filter_former_members(node.blacklist())
-    is_partitioned = node.status().is_partitioned
-    history_of = node.history.entries_for
-    return ClusterState(
-        members,
-        tombstones,
-        outage.detect_outages(members, tombstones, wall, history_of, is_partitioned=is_partitioned),
-        wall,
-    )
 
 
 def outage_condition(node: NodeApi, report: MemberReport) -> Condition | None:

@@ -5,11 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from gossip.commands.as_text import (
-    REJECTION_REASONS,
     StyledLine,
-    escape_text,
-    format_clock_skew,
-    format_duration,
     format_name_and_tags,
     format_rejection,
     format_setting_change,
@@ -23,6 +19,7 @@ from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import describe_cluster_mismatch
 from gossip.presentation import member_text
+from gossip.presentation.phrases import REJECTION_REASONS, escape_text, format_clock_skew, format_duration
 
 
 def format_notice(event: events.Event, view_of: Callable[[Address], MemberView]) -> StyledLine | None:

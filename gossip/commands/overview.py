@@ -8,11 +8,12 @@ import msgspec
 
 from gossip.api import NodeApi
 from gossip.commands import notices
-from gossip.commands.as_text import BAD, StyledLine, escape_text
+from gossip.commands.as_text import BAD, StyledLine
 from gossip.core.events import Event, NoInboundConnections
 from gossip.core.membership.tombstones import TombstoneStatus
 from gossip.core.views.models import ConvergenceView, MemberView
 from gossip.core.wire.address import Address
+from gossip.presentation.phrases import escape_text
 from gossip.util.slices import in_slices
 
 

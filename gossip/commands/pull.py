@@ -30,6 +30,7 @@ from gossip.core.views.inspection import (
 from gossip.core.wire.legacy_table import RejectReason, escape_bytes
 from gossip.core.wire.reply import ReplyEnd
 from gossip.presentation.disagreement_text import describe_survey
+from gossip.presentation.phrases import escape_text
 from gossip.util.tables import align_columns
 
 DEFAULT_LINES_MAX = 200  # lines listed without --all
@@ -99,7 +100,7 @@ def _pull(
     if json:
         return CommandResult((as_json.encode_line(_pull_fields(result, chosen)),), ok=inspection is not None)
     if inspection is None:
-        why = f"{as_text.escape_text(result.failure or '')}, after {size} without a full line"
+        why = f"{escape_text(result.failure or '')}, after {size} without a full line"
         return CommandResult((f"{result.address} failed: {why}, in {result.duration_ms} ms",), ok=False)
     lines = format_count(len(inspection.verdicts), "line", "lines")
     end = _END_DESCRIPTIONS[result.end]

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from gossip.api import QueryResponse
-from gossip.commands.as_text import DATA, StyledLine, escape_text
+from gossip.commands.as_text import DATA, StyledLine
 from gossip.core.text import printable
+from gossip.presentation.phrases import escape_text
 
 _SAME_FAILURE_MAX = 3  # up to this many members with the same failure get a line each
 

@@ -23,6 +23,7 @@ from gossip.commands.tokens import Token, begins_comment, find_unsupported_synta
 from gossip.config.arguments import looks_like_option, suggest_option
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import try_parse_address
+from gossip.presentation.phrases import escape_text
 from gossip.util.program import program_command
 from gossip.util.subcommands import CLI_SUBCOMMANDS
 
@@ -253,7 +254,7 @@ def run_command(node: NodeApi, line: CommandLine, show: Callable[[str], None] | 
     except CommandError as error:
         return CommandResult((str(error),), ok=False, is_usage_error=isinstance(error, UsageError))
     except ImportError as error:  # some modules are imported lazily
-        why = f"can't load part of the program: {as_text.escape_text(str(error))}"
+        why = f"can't load part of the program: {escape_text(str(error))}"
         return CommandResult((f"{why}; if its files were replaced, restart this node",), ok=False)
 
 

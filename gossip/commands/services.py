@@ -1,4 +1,4 @@
-"""The output of `services`, and the problem of a service that has no healthy instance."""
+"""The output of `services`."""
 
 from __future__ import annotations
 
@@ -6,13 +6,12 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from gossip.api import NodeApi, Problem
+from gossip.api import NodeApi
 from gossip.commands import as_json, as_text
-from gossip.commands.as_text import StyledLine, escape_input, escape_text
+from gossip.commands.as_text import StyledLine, escape_input
 from gossip.commands.registry import CommandError, CommandResult
-from gossip.commands.remedies import quote_command
-from gossip.commands.service_report import ServiceReport, report_services
-from gossip.core.views.models import MemberView
+from gossip.presentation.phrases import escape_text
+from gossip.presentation.service_report import ServiceReport, report_services
 from gossip.util.slices import in_slices
 from gossip.util.tables import align_columns
 
@@ -47,19 +46,3 @@ def _format_service(report: ServiceReport) -> Iterator[str]:
     ]
     for instance, line in zip(report.instances, align_columns(rows), strict=True):
         yield StyledLine(f"  {line}", "" if instance.health == "healthy" else as_text.SUSPECT)
-
-
-def find_service_problems(
-    members: Sequence[MemberView], tombstones: Sequence[MemberView]
-) -> Iterator[Problem]:
-    """Yield a problem for each service that has no healthy instance. May yield to other greenlets."""
-    for report in report_services(members, tombstones):
-        if report.healthy:
-            continue
-        detail = report.summary
-        remedy = f"{quote_command(f'services {report.name}')} shows what is wrong with each instance"
-        if not report.instances:
-            detail = f"no member matches {escape_text(report.query)}"
-            remedy = f"start a host with these tags, or correct services.{report.name}"
-        summary = f"Service {report.name} has no healthy instance"
-        yield Problem("service_unhealthy", "error", report.name, summary, detail, remedy)

@@ -10,7 +10,6 @@ from typing import Any
 from gossip.api import NodeApi
 from gossip.commands import as_json, as_text, completion, explain
 from gossip.commands.arguments import parse_tag_argument, resolve_host, resolve_node
-from gossip.commands.problems import read_alerting_state
 from gossip.commands.registry import (
     ANY,
     MAYBE_ONE,
@@ -27,6 +26,8 @@ from gossip.core.text import normalize_text
 from gossip.core.views.models import MemberView, filter_former_members
 from gossip.presentation import member_text
 from gossip.presentation.member_text import add_scope
+from gossip.presentation.phrases import escape_text
+from gossip.problems.cluster_state import read_alerting_state
 from gossip.util.slices import in_slices, yield_if_due
 from gossip.util.tables import align_columns
 from gossip.util.typos import find_quote_typo, find_tag_typo
@@ -276,7 +277,7 @@ def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandRes
             verdict = f"ok, but saw only a redirect ({redirect}); check its target instead"
         else:
             verdict = "ok"
-        rows.append((name, as_text.escape_text(verdict)))
+        rows.append((name, escape_text(verdict)))
     return CommandResult(
         tuple(align_columns(rows)) or ("this host has no health checks; define them under [checks]",)
     )

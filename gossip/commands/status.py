@@ -11,9 +11,7 @@ from gossip import __version__
 from gossip.api import NodeApi, Problem
 from gossip.commands import as_json, as_text
 from gossip.commands.as_text import StyledLine
-from gossip.commands.explain import ClusterState, read_cluster_state
 from gossip.commands.overview import local_name
-from gossip.commands.problems import find_host_problems, list_problems
 from gossip.config.lint import find_setting_warnings
 from gossip.core.settings import resolve_checks
 from gossip.core.text import format_count
@@ -21,6 +19,9 @@ from gossip.core.views.models import MemberView, round_seconds
 from gossip.presentation import member_text
 from gossip.presentation.outage import Outage
 from gossip.presentation.outage_text import format_outage
+from gossip.presentation.phrases import escape_text, format_duration
+from gossip.problems.cluster_state import ClusterState, read_cluster_state
+from gossip.problems.listing import find_host_problems, list_problems
 from gossip.util.slices import in_slices
 from gossip.util.tables import align_columns
 
@@ -34,7 +35,7 @@ def format_status(node: NodeApi, state: ClusterState) -> list[str]:
     """Format `status`: five labelled lines about the node, the number of problems, and a line for each."""
     status = node.status()
     problems = list_problems(node, find_host_problems(state))
-    name = as_text.escape_text(local_name(node))
+    name = escape_text(local_name(node))
     identity = [name, str(status.own.address), f"state {status.own.state}", f"round {status.round}"]
     identity += as_text.format_lab_modes(status.strategy, status.trust)
     members = f"{format_count(len(state.members), 'member', 'members')} ({_format_counts(state.members)})"
@@ -79,7 +80,7 @@ def _describe_encryption(node: NodeApi) -> str:
 
 def _format_problem(problem: Problem, wall: float) -> StyledLine:
     """Format a problem as one line: its severity, its age, what is wrong, and the remedy."""
-    age = "" if problem.since is None else f" ({as_text.format_duration(max(0.0, wall - problem.since))})"
+    age = "" if problem.since is None else f" ({format_duration(max(0.0, wall - problem.since))})"
     text = f"  {problem.severity}{age}: {member_text.end_sentence(problem.message)} Fix: {problem.remedy}"
     return StyledLine(text, as_text.SUSPECT if problem.severity == "warning" else as_text.BAD)
 

@@ -11,6 +11,7 @@ from gossip.commands import as_json, as_text
 from gossip.core import events
 from gossip.core.text import format_count
 from gossip.core.wire.address import Address
+from gossip.presentation.phrases import escape_text, format_duration
 
 _LOCAL_NODE_EVENTS = (
     events.OwnStateSet,
@@ -114,10 +115,10 @@ def _format_field(field: str, value: object, address: Address) -> str:
     if value in (address, str(address)):
         return "from the node itself" if field == "source" else ""
     if field.endswith("_s") and isinstance(value, int | float):
-        return f"{field[:-2].replace('_', ' ')} {as_text.format_duration(value)}"
+        return f"{field[:-2].replace('_', ' ')} {format_duration(value)}"
     if value is True:
         return field.replace("_", " ")
-    return as_text.escape_text(
+    return escape_text(
         _FIELD_FORMATTERS[field](value)
         if field in _FIELD_FORMATTERS
         else f"{field.replace('_', ' ')} {value}"

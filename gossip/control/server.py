@@ -54,6 +54,7 @@ from gossip.control.shared_overview import SharedOverview
 from gossip.control.sockets import LINE_MAX_BYTES, has_inode
 from gossip.core.events import Event, SettingChanged
 from gossip.core.settings import LiveSettings
+from gossip.presentation.phrases import escape_text
 from gossip.util.slices import enable_time_slicing, in_slices
 
 _QUEUE_MAX = 256  # queued messages per client, of which at most one is a response
@@ -218,7 +219,7 @@ class ControlServer:
                 request = protocol.parse_request(line)
             except ValueError as error:
                 invalid_lines += 1
-                client.send_response(protocol.ErrorMessage(as_text.escape_text(str(error))))
+                client.send_response(protocol.ErrorMessage(escape_text(str(error))))
                 if invalid_lines >= _INVALID_LINES_MAX:
                     return
                 continue

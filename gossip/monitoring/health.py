@@ -15,8 +15,6 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from gossip.api import Problem, RunningNode
-from gossip.commands import own_problems, remedies
-from gossip.commands.as_text import format_clock_skew
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.events import Event, JoinFailed, JoinRecovered, PullFailed, PullFinished, StreamOpened
 from gossip.core.settings import LiveSettings
@@ -25,6 +23,8 @@ from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, is_loopback
 from gossip.net.server import parse_listen_address
 from gossip.net.tls.errors import TlsReason
+from gossip.presentation.phrases import format_clock_skew
+from gossip.problems import own_problems, remedies
 
 TICK_S = 1.0
 _STALL_S_MIN = 10.0

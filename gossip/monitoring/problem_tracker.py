@@ -1,7 +1,7 @@
 """Detect a node's own problems, and remember when each began.
 
 Most are read from the node when they are asked for. Those that only events reveal, such as a refused peer,
-are stored until another event or a timeout ends them. `gossip.commands.own_problems` has the wording,
+are stored until another event or a timeout ends them. `gossip.problems.own_problems` has the wording,
 and `gossip.log.problem_events` says which events open a problem.
 """
 
@@ -16,8 +16,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from gossip.api import Problem, RunningNode
-from gossip.commands import own_problems
-from gossip.commands.problems import find_host_problems, find_overdue, list_problems, read_alerting_state
 from gossip.core import events as ev
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.wire.address import Address, is_loopback
@@ -32,6 +30,9 @@ from gossip.net.tls.events import (
     TlsRefused,
     TlsReloadFailed,
 )
+from gossip.problems import own_problems
+from gossip.problems.cluster_state import find_overdue, read_alerting_state
+from gossip.problems.listing import find_host_problems, list_problems
 
 _REPORTS_MAX = 5  # of one kind; any client can cause a refusal
 _RECURRENCE_S = 150.0  # a failure that goes on is reported at least once a minute
@@ -198,7 +199,7 @@ class CachedProblems:
         state = read_alerting_state(node, time.time())
         counts = []
         if status.policy.services:
-            from gossip.commands.service_report import report_services
+            from gossip.presentation.service_report import report_services
 
             reports = report_services(state.members, state.tombstones)
             counts = [ServiceCount(each.name, len(each.instances), each.healthy) for each in reports]

@@ -18,12 +18,12 @@ from gevent import Greenlet, socket
 from msgspec import Struct
 
 from gossip.api import Problem, RunningNode
-from gossip.commands import as_text
-from gossip.commands.own_problems import describe_unreachable_manager
 from gossip.core.text import format_count
 from gossip.log.daemon_events import ServiceManagerUnreachable
 from gossip.log.logger import NodeLog
 from gossip.monitoring.health import TICK_S, NodeHealth
+from gossip.presentation.phrases import format_tombstone_counts
+from gossip.problems.own_problems import describe_unreachable_manager
 
 _SEND_TIMEOUT_S = 1.0
 _VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
@@ -131,7 +131,7 @@ class SystemdNotifier:
         status = self._node.status()
         why = self._health.why_unhealthy() or self._health.why_not_ready()
         members = format_count(status.members, "member", "members")
-        known = ", ".join(filter(None, (members, as_text.format_tombstone_counts(status.tombstones))))
+        known = ", ".join(filter(None, (members, format_tombstone_counts(status.tombstones))))
         line = f"{known}; {f'not ready: {why}' if why else 'ready'}"
         if line == self._last_status:
             return []

@@ -20,6 +20,7 @@ from gossip.core.views.history import DAY_S, HistoryEntry, HistoryKind
 from gossip.core.views.models import MemberReport, MemberView, find_policy
 from gossip.core.views.selection import Policy, find_served
 from gossip.core.wire.health_tags import FailingCheck, describe_starting
+from gossip.util.slices import in_slices
 
 UNNAMED_SERVICE: Final = "a service"  # stands in for check names that did not fit in the record
 TimeFormatter = Callable[[float, float], str]  # formats a Unix time, given the current time
@@ -203,6 +204,15 @@ def describe_condition(view: MemberView) -> Condition:
 
 def _describe_failing_host(view: MemberView) -> str:
     return f"The host is up, but is failing {_name_checks(_explain_checks(view.failing), view.more_failing)}."
+
+
+def find_name_conflicts(members: Iterable[MemberView]) -> dict[str, list[str]]:
+    """Return the addresses of the live members that share a name, by that name."""
+    by_name: dict[str, list[str]] = {}
+    for member in in_slices(members):
+        if member.name and member.tombstone_status is None:
+            by_name.setdefault(member.name, []).append(member.address)
+    return {name: addresses for name, addresses in by_name.items() if len(addresses) > 1}
 
 
 def list_failing_checks(view: MemberView) -> Sequence[FailingCheck]:

@@ -11,8 +11,8 @@ from prompt_toolkit.completion import CompleteEvent
 from prompt_toolkit.document import Document
 from prompt_toolkit.history import History
 
-from gossip.commands import as_text
 from gossip.log.writer import LogWriter
+from gossip.presentation.phrases import escape_text
 from gossip.shell import toolkit
 from gossip.shell.blocking_io import call_in_thread
 from gossip.shell.history_file import HistoryFile, encode_entry, is_safe_to_persist
@@ -82,7 +82,7 @@ class ShellHistory(History):
 
 
 def _format_failure(error: Exception) -> str:
-    return f"can't save the history: {as_text.escape_text(str(error))}"
+    return f"can't save the history: {escape_text(str(error))}"
 
 
 def open_history(path: str, warn: Callable[[str], None]) -> tuple[ShellHistory, str]:
@@ -97,7 +97,7 @@ def open_history(path: str, warn: Callable[[str], None]) -> tuple[ShellHistory, 
     try:
         return ShellHistory(file, call_in_thread(file.load, _LOAD_TIMEOUT_S), warn), ""
     except TimeoutError as error:  # it may recover, so new commands are still queued for it
-        return ShellHistory(file, (), warn), f"can't load the history: {as_text.escape_text(path)}: {error}"
+        return ShellHistory(file, (), warn), f"can't load the history: {escape_text(path)}: {error}"
     except (OSError, ValueError) as error:
         return ShellHistory(None, (), warn), _format_failure(error)
 

@@ -32,6 +32,7 @@ from gossip.control.client import (
 from gossip.control.finder import NodeFinder, OtherClusterError
 from gossip.control.sockets import SocketError
 from gossip.core.text import printable
+from gossip.presentation.phrases import escape_text
 from gossip.shell.local import LineQueue, LocalShell
 
 _RECONNECT_EVERY_S = 0.25
@@ -65,7 +66,7 @@ class RemoteShell:
     def _use_connection(self, client: ControlClient) -> None:
         """Make this the current connection and start reading from it."""
         self._client = client
-        self._name = as_text.escape_text(client.hello.get("name", ""))
+        self._name = escape_text(client.hello.get("name", ""))
         self._reader = gevent.spawn(self._read_messages, client)
 
     def follow(self, notify: NoticeCallback) -> None:
@@ -186,7 +187,7 @@ class RemoteShell:
             elif message["is"] == "trace" and self._trace_lines is not None:
                 _show_message(message, self._trace_lines.put)
             elif message["is"] == "hello":
-                self._name = as_text.escape_text(message["name"])
+                self._name = escape_text(message["name"])
             else:
                 client.dispatch(message)
         client.mark_disconnected()

@@ -17,6 +17,7 @@ from gossip.commands import as_text
 from gossip.commands.overview import NodeOverview
 from gossip.core.text import escape_invisible, format_count, isolate_rtl, printable
 from gossip.core.views.models import ConvergenceView, MemberView
+from gossip.presentation.phrases import format_duration, format_tombstone_counts
 from gossip.shell.toolkit import rendered_width
 
 ScreenLine = list[tuple[str, str]]  # prompt_toolkit's (style, text) fragments
@@ -241,12 +242,12 @@ def _render_title(overview: NodeOverview, view: WatchState, width: int) -> Scree
     parts = [
         f"{overview.address} --> {overview.state}",
         format_count(overview.members, "member", "members"),
-        as_text.format_tombstone_counts(overview.tombstone_counts),
+        format_tombstone_counts(overview.tombstone_counts),
         *as_text.format_lab_modes(overview.strategy, overview.trust),
         f"round {overview.round}",
     ]
     if view.stale_s:
-        parts.insert(1, f"NO RESPONSE for {as_text.format_duration(view.stale_s)}")
+        parts.insert(1, f"NO RESPONSE for {format_duration(view.stale_s)}")
     parts = [part for part in parts if part]
     while len(parts) > 1 and len("  ".join(parts)) > width:  # the least important part is last
         parts.pop()
@@ -258,9 +259,7 @@ def _render_convergence(convergence: ConvergenceView | None, width: int) -> Scre
     """Render how far the latest state change has spread, with a progress bar if there is room."""
     if convergence is None:
         return _render_line("spread", "no state change seen yet", width)
-    text = (
-        f"{convergence.address} --> {convergence.state}, {as_text.format_duration(convergence.since_s)} ago: "
-    )
+    text = f"{convergence.address} --> {convergence.state}, {format_duration(convergence.since_s)} ago: "
     if convergence.took_s is None:
         text += f"{convergence.known} of {convergence.members} members known to have it"
     else:
@@ -321,7 +320,7 @@ def _render_row(row: MemberView, view: WatchState, widths: Mapping[str, int], wi
         "name": row.name or ("" if "address" in widths else row.address),
         "address": row.address,
         "state": "-" if row.state is None else str(row.state),
-        "age": "-" if row.age_s is None else as_text.format_duration(row.age_s),
+        "age": "-" if row.age_s is None else format_duration(row.age_s),
         "contact": as_text.format_last_contact(row),
         "round-trip": as_text.format_round_trip(row.round_trip_s),
         "health": _health_text(row, is_long=False),

@@ -17,23 +17,17 @@ from gevent.lock import Semaphore
 from msgspec.structs import replace
 
 from gossip.api import Problem, ProblemSeverity, RunningNode
-from gossip.commands.explain import ClusterState
-from gossip.commands.problems import (
-    LOSS_KINDS,
-    find_host_problems,
-    find_overdue,
-    list_problems,
-    read_alerting_state,
-)
 from gossip.core.text import format_count
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import Query, Tier, find_tier
 from gossip.presentation import member_text, outage, outage_text
 from gossip.presentation.timeline import TimelineLine, build_timeline
+from gossip.problems.cluster_state import ClusterState, find_overdue, read_alerting_state
+from gossip.problems.listing import LOSS_KINDS, find_host_problems, list_problems
 from gossip.util.slices import in_slices
 
 if TYPE_CHECKING:
-    from gossip.commands.service_report import ServiceReport
+    from gossip.presentation.service_report import ServiceReport
 
 _POLL_S = 1.0
 _REFRESH_TIME_SHARE = 0.2  # the largest share of time spent on refreshes, which are slow at 10,000 members
@@ -229,7 +223,7 @@ def build_service_rows(now: ClusterState) -> list[ServiceRow]:
     """Return a row for each of the node's named services."""
     if not any(view.services for view in now.members if view.is_own):
         return []
-    from gossip.commands.service_report import report_services
+    from gossip.presentation.service_report import report_services
 
     rows = []
     for report in report_services(now.members, now.tombstones):

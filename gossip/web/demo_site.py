@@ -11,12 +11,12 @@ from hmac import compare_digest
 from typing import Any, Protocol
 
 from gossip.api import NodeApi, RunningNode
-from gossip.commands import as_text
 from gossip.commands.arguments import resolve_node
 from gossip.commands.completion import Suggestion
 from gossip.commands.registry import CHANGE, ONE, Command, CommandError, CommandResult, register_command
 from gossip.core.text import printable
 from gossip.monitoring.http_pages import HttpResponse
+from gossip.presentation.phrases import escape_text
 from gossip.web.event_feed import EventFeed
 from gossip.web.site import HEADERS, Environ, RequestRefused, WebSite, json_page, parse_query_string
 
@@ -132,7 +132,7 @@ def _run_command(
     try:
         stage.act(action, {key: target, **parameters})
     except ValueError as error:
-        raise CommandError(as_text.escape_text(str(error))) from None
+        raise CommandError(escape_text(str(error))) from None
     subject = f"rack {args[0]}" if key == "rack" else args[0]
     return CommandResult((f"{subject} {confirmation.format(args[0])}",))
 

@@ -12,12 +12,12 @@ from gossip.api import QueryResponse
 from gossip.cli import doctor
 from gossip.cli.findings import read_problem, report_problem
 from gossip.commands.overview import notice_for_event
-from gossip.commands.remedies import quote_command
 from gossip.core import events as ev
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.monitoring.problem_tracker import CachedProblems
 from gossip.net.tls.events import TlsCertificateExpiring, TlsRefused
+from gossip.problems.remedies import quote_command
 from gossip.util import program
 from tests.integration.test_problems import SEED, Node, read_status
 from tests.support.daemons import StartDaemon
@@ -197,7 +197,7 @@ def test_join_behind_a_queued_pull_reports_the_outcome(start: StartDaemon):
 def test_a_remedy_names_a_command_that_runs(monkeypatch, found, command):
     monkeypatch.setattr(program.shutil, "which", lambda name: found)
     monkeypatch.setattr(program, "program_command", lambda: "/srv/bin/gossipd")
-    monkeypatch.setattr("gossip.commands.remedies.operator_command", program.operator_command.__wrapped__)
+    monkeypatch.setattr("gossip.problems.remedies.operator_command", program.operator_command.__wrapped__)
     assert quote_command("undrain") == f"`{command} undrain`"
 
 

@@ -16,7 +16,6 @@ from gossip.agent.log_problems import LogLossWatch
 from gossip.agent.security_problems import find_security_problems
 from gossip.agent.services import open_control_socket
 from gossip.cli import doctor
-from gossip.commands import problems
 from gossip.control import sockets
 from gossip.core import events as ev
 from gossip.core.settings import NodeSettings, Settings
@@ -25,6 +24,7 @@ from gossip.log.ship.shipper import ShipperView
 from gossip.monitoring.problem_tracker import CachedProblems
 from gossip.net.tls.events import TlsCertificate, TlsCertificateExpiring, TlsCrlExpired, TlsReloadFailed
 from gossip.presentation.outage import OutageKind
+from gossip.problems import listing
 from gossip.web.cluster_feed import ClusterFeed
 from tests.integration.test_problems import SEED, Node, read_status, run_doctor
 from tests.support.daemons import StartDaemon
@@ -46,7 +46,7 @@ def ask_kinds(process):
 
 
 def test_every_kind_of_alert_is_a_problem():
-    assert problems._OUTAGES.keys() == {*get_args(OutageKind)}
+    assert listing._OUTAGES.keys() == {*get_args(OutageKind)}
 
 
 @pytest.mark.parametrize(

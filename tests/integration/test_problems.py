@@ -12,13 +12,6 @@ from msgspec.structs import replace
 
 from gossip.api import ProblemKind
 from gossip.cli import doctor
-from gossip.commands.own_problems import (
-    describe_exposed_key,
-    describe_log_loss,
-    describe_missing_control_socket,
-    describe_open_node,
-    describe_unreachable_manager,
-)
 from gossip.commands.registry import run_command
 from gossip.core import events as ev
 from gossip.core.settings import NodeSettings, Settings
@@ -31,6 +24,13 @@ from gossip.monitoring.http_pages import HttpEndpoints
 from gossip.monitoring.metrics import EventMetrics, StateMetrics, build_registry
 from gossip.monitoring.problem_tracker import CachedProblems
 from gossip.net.tls.events import TlsCertificateExpiring, TlsCrlExpired, TlsRefused, TlsReloadFailed
+from gossip.problems.own_problems import (
+    describe_exposed_key,
+    describe_log_loss,
+    describe_missing_control_socket,
+    describe_open_node,
+    describe_unreachable_manager,
+)
 from gossip.web.cluster_feed import ClusterFeed
 from tests.support.daemons import running_daemons
 from tests.support.fake_node import OWN, FakeNodeApi

@@ -25,21 +25,23 @@ FUNCTION_LINES_MAX = 70
 # The layers of gossip/ from the bottom up, and the layers that each may import.
 MAY_IMPORT = {
     "core": "",
-    "presentation": "core",
     "util": "core",
+    "presentation": "core util",
     "config": "core util",
     "net": "core util config",
     "log": "core util config net",
     "api": "core",
-    "commands": "core presentation util config api",
-    "control": "core util config api commands",
-    "shell": "core util config log api commands control",
-    "monitoring": "core util net log api commands",
+    "problems": "core presentation util config api",
+    "commands": "core presentation util config api problems",
+    "control": "core presentation util config api commands",
+    "shell": "core presentation util config log api commands control",
+    "monitoring": "core presentation util net log api problems",
     "discovery": "core util config net api commands control",
     "health": "core util config net",
     "alerts": "core presentation util config net",
-    "web": "core presentation util config log api commands monitoring",
-    "agent": "core util config net log api commands control shell monitoring discovery health alerts web",
+    "web": "core presentation util config log api problems commands monitoring",
+    "agent": "core util config net log api problems commands control shell monitoring discovery health "
+    "alerts web",
     "deploy": "core presentation util config net control discovery",
     "client": "core util config control",
     "aio": "client",
@@ -48,8 +50,10 @@ MAY_IMPORT = {
     "demo": "core util config net log web agent sim",
     "testing": "core util config api commands client sim",
     "cli": "core presentation util config net log commands control shell discovery alerts web agent deploy "
-    "api sim load demo",
+    "api problems sim load demo",
 }
+# Modules that may import one more layer. /members has the JSON of the `members` command.
+MAY_ALSO_IMPORT = {"gossip.monitoring.http_pages": "commands"}
 MAY_IMPORT_NODE = {"gossip.core.adversarial_node", "gossip.agent.daemon", "gossip.sim", "tools"}
 
 # The same for gossip/core/. Every layer above the foundation may import all of the foundation.
@@ -169,7 +173,7 @@ def test_imports_point_downwards() -> None:
             continue
         layer = module_name(path).split(".")[1]
         assert layer in MAY_IMPORT, f"{path}: {layer} is a new layer: add a row to MAY_IMPORT"
-        allowed = {layer, *MAY_IMPORT[layer].split()}
+        allowed = {layer, *MAY_IMPORT[layer].split(), *MAY_ALSO_IMPORT.get(module_name(path), "").split()}
         for name in imports_of(path):
             if is_within(name, "gossip") and name != "gossip.__version__":
                 assert name.split(".")[1] in allowed, (
@@ -329,7 +333,7 @@ def test_a_plain_node_imports_no_disabled_feature() -> None:
         "monitoring.consul",
         "core.views.services",
         "commands.services",
-        "commands.service_report",
+        "presentation.service_report",
     )
     others = ("cryptography", "dns", "http.client", "jinja2", "prometheus_client", "prompt_toolkit")
     off = [*(f"gossip.{name}" for name in ours), *others]

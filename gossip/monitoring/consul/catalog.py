@@ -15,9 +15,9 @@ from typing import Any, Final
 from uuid import NAMESPACE_URL, uuid5
 
 from gossip import __version__
-from gossip.commands.service_report import InstanceReport, list_hosts, report_service
 from gossip.core.settings import ServiceSettings
 from gossip.core.views.models import MemberView, find_policy
+from gossip.presentation.service_report import InstanceReport, list_hosts, report_service
 from gossip.util.slices import in_slices
 
 DATACENTER: Final = "dc1"  # Consul's default; a gossipd cluster spans all sites

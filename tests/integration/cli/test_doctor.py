@@ -22,8 +22,6 @@ from gossip.cli.doctor import (
     examine,
 )
 from gossip.cli.main import main
-from gossip.commands.own_problems import describe_hidden_source
-from gossip.commands.remedies import quote_command
 from gossip.config import secret_file
 from gossip.config.loader import load_settings
 from gossip.core.settings import TlsSettings
@@ -31,6 +29,8 @@ from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.net.tls.events import TlsCertificate
+from gossip.problems.own_problems import describe_hidden_source
+from gossip.problems.remedies import quote_command
 from tests.support.peers import FakePeer, free_addresses
 from tests.support.processes import HOST, HeadlessNode, Spawn, free_ports, settings
 from tests.support.tls import TlsParty, running_tls_listener, write_tls_files

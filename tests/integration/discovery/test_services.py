@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from gossip import NoService
 from gossip.client.cluster import Members
 from gossip.client.replica import Replica
-from gossip.commands.problems import list_drain_warnings
 from gossip.commands.registry import run_command
 from gossip.config.loader import load_settings
 from gossip.discovery.dns import DnsZone
 from gossip.discovery.templates import Template, TemplateError
 from gossip.monitoring.consul.catalog import Catalog
 from gossip.monitoring.http_pages import HttpEndpoints
+from gossip.problems.listing import list_drain_warnings
 from tests.integration.discovery.test_selection import CONDITIONS, Site
 from tests.support.core.harness import OWN
 

@@ -16,7 +16,6 @@ from gossip.alerts.formatting import AlertContext, compose_alert
 from gossip.alerts.incidents import Incident
 from gossip.alerts.scheduler import PendingAlert
 from gossip.commands import show
-from gossip.commands.explain import read_cluster_state
 from gossip.commands.registry import run_command
 from gossip.core.events import MemberUnblocked
 from gossip.core.views.history import History, HistoryEntry
@@ -24,6 +23,7 @@ from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.presentation import member_text, outage, outage_text
+from gossip.problems.cluster_state import read_cluster_state
 from gossip.web.cluster_feed import build_host_rows, build_timeline
 from tests.support.fake_node import FakeNodeApi
 from tests.support.problems import read_outages_in_status, summarize_page

@@ -18,8 +18,8 @@ from typing import Any, NamedTuple
 import pytest
 
 from gossip.alerts.formatting import escape_for_chat
-from gossip.commands.explain import read_cluster_state
 from gossip.presentation import outage_text
+from gossip.problems.cluster_state import read_cluster_state
 from tests.support.alerts.simulated_cluster import AlertingCluster, SimulatedNode
 
 _SIZE = 5

@@ -12,6 +12,7 @@ from gossip.core import events
 from gossip.core.views.models import MemberView, NodeStatus
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
+from gossip.presentation.phrases import format_duration
 from gossip.util.tables import align_columns
 from tests.support.fake_node import tombstone_view
 
@@ -37,7 +38,7 @@ B = Address("::1", 5002)
     ],
 )
 def test_duration(seconds: float | None, text: str) -> None:
-    assert as_text.format_duration(seconds) == text
+    assert format_duration(seconds) == text
 
 
 @pytest.mark.parametrize(

@@ -10,8 +10,6 @@ from msgspec.structs import replace
 
 from gossip.client.members import FailingCheck, member_from_row
 from gossip.commands.as_text import format_health
-from gossip.commands.explain import ClusterState
-from gossip.commands.problems import find_host_problems
 from gossip.config.lint import find_setting_warnings
 from gossip.config.loader import load_config, load_settings
 from gossip.core import events as ev
@@ -23,6 +21,8 @@ from gossip.health.boot import BootMarker
 from gossip.health.checks import HealthChecker
 from gossip.monitoring.check_metrics import collect_out_of_service
 from gossip.presentation.member_text import describe_condition
+from gossip.problems.cluster_state import ClusterState
+from gossip.problems.listing import find_host_problems
 from tests.support.config_helpers import error_of
 from tests.support.core.harness import A, NodeHarness, events_of_type
 from tests.support.polling import wait_until

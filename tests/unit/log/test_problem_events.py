@@ -15,7 +15,7 @@ HOW_TO_DECLARE = """\
 - If its cause can last, to PROBLEM_EVENTS:  "{name}": ("KIND",),
   and make `status` list KIND until the cause ends. Detect it in gossip/monitoring/problem_tracker.py, which
   gets the events of `Daemon.emit`, or in `Feature.problems`, and word it in
-  gossip/commands/own_problems.py. A new KIND also goes into `ProblemKind` (gossip/api.py),
+  gossip/problems/own_problems.py. A new KIND also goes into `ProblemKind` (gossip/api.py),
   CASES (tests/integration/test_problems.py) and docs/TROUBLESHOOTING.md."""
 
 

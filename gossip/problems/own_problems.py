@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from gossip.api import Problem
-from gossip.commands import remedies
-from gossip.commands.as_text import REJECTION_REASONS, escape_text, format_clock_skew
-from gossip.commands.remedies import HIDDEN_SOURCE_REMEDY, LISTEN_REMEDY, SET_CLOCK, quote_command
 from gossip.config.sinks import is_local_sink
 from gossip.core.text import printable
 from gossip.core.user_messages import describe_rejection
 from gossip.core.wire.address import Address, is_loopback
 from gossip.presentation.member_text import format_failure_cause
+from gossip.presentation.phrases import REJECTION_REASONS, escape_text, format_clock_skew
+from gossip.problems import remedies
+from gossip.problems.remedies import HIDDEN_SOURCE_REMEDY, LISTEN_REMEDY, SET_CLOCK, quote_command
 from gossip.util.program import manual_page_reference
 
 _NO_INBOUND = "No member connects to this node"

@@ -13,15 +13,15 @@ from typing import Final, get_args
 from msgspec.structs import replace
 
 from gossip.api import NodeApi, Problem, ProblemKind, ProblemSeverity
-from gossip.commands.as_text import escape_text, find_name_conflicts
-from gossip.commands.explain import ClusterState
-from gossip.commands.remedies import NETWORK_REASONS, find_peer_remedy, quote_command
 from gossip.core.membership.bindings import CONTRADICTS_CERTIFICATE
 from gossip.core.text import format_count
-from gossip.core.views.models import MemberView, filter_former_members
+from gossip.core.views.models import MemberView
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.presentation import member_text, outage_text
-from gossip.presentation.outage import HostProblem, Outage, OutageKind, detect_outages, group_outages
+from gossip.presentation.outage import Outage, OutageKind
+from gossip.presentation.phrases import escape_text
+from gossip.problems.cluster_state import ClusterState
+from gossip.problems.remedies import NETWORK_REASONS, find_peer_remedy, quote_command
 from gossip.util.program import operator_command
 from gossip.util.slices import in_slices
 
@@ -73,29 +73,6 @@ def _drop_symptoms(node: NodeApi, of_hosts: list[Problem]) -> list[Problem]:
     return [*of_hosts, *own]
 
 
-def find_overdue(node: NodeApi) -> list[MemberView]:
-    """Return the hosts that left gracefully and have not returned within `notify.left_after_s`."""
-    after_s = node.config.current.notify.left_after_s
-    return [view for view in node.absent() if (view.gone_s or 0.0) >= after_s] if after_s else []
-
-
-def read_alerting_state(node: NodeApi, wall: float) -> ClusterState:
-    """Read the cluster's state as alerts judge it: a check within `health.startup_s` is no outage."""
-    members = [_without_excused_checks(view) if view.excused else view for view in node.members()]
-    tombstones = filter_former_members(node.blacklist())
-    outages = detect_outages(
-        members, tombstones, wall, node.history.entries_for, is_partitioned=node.status().is_partitioned
-    )
-    departures = (HostProblem(view, wall - (view.gone_s or 0.0)) for view in find_overdue(node))
-    outages += group_outages(departures, members, tombstones, wall)
-    return ClusterState(members, tombstones, outages, wall)
-
-
-def _without_excused_checks(view: MemberView) -> MemberView:
-    failing = tuple(check for check in view.failing if check.name not in view.excused)
-    return replace(view, failing=failing, excused=())
-
-
 def find_host_problems(state: ClusterState) -> list[Problem]:
     """Return one problem per outage, in their order, and then the other problems of hosts. May yield."""
     own = next(view for view in state.members if view.is_own)
@@ -113,17 +90,34 @@ def find_host_problems(state: ClusterState) -> list[Problem]:
         found.append(Problem("check_failing", "error", "", summary, detail, check_remedy, own.ill_since))
     if own.drained is not None:
         found.append(_describe_own_drain(own, state))
-    for name, addresses in islice(find_name_conflicts(state.members).items(), _NAME_CONFLICTS_MAX):
+    conflicts = member_text.find_name_conflicts(state.members)
+    for name, addresses in islice(conflicts.items(), _NAME_CONFLICTS_MAX):
         summary = f"{len(addresses)} members are named {escape_text(name)}"
         detail = outage_text.list_names(addresses)
         remedy = "give each node a unique node.name"
         since = max(view.started or 0 for view in state.members if view.name == name) or None
         found.append(Problem("name_conflict", "error", name, summary, detail, remedy, since))
     if own.services:
-        from gossip.commands.services import find_service_problems
-
-        found += find_service_problems(state.members, state.tombstones)
+        found += _find_service_problems(state.members, state.tombstones)
     return [*found, *_find_conditions(state)]
+
+
+def _find_service_problems(
+    members: Sequence[MemberView], tombstones: Sequence[MemberView]
+) -> Iterator[Problem]:
+    """Yield a problem for each service that has no healthy instance. May yield to other greenlets."""
+    from gossip.presentation.service_report import report_services
+
+    for report in report_services(members, tombstones):
+        if report.healthy:
+            continue
+        detail = report.summary
+        remedy = f"{quote_command(f'services {report.name}')} shows what is wrong with each instance"
+        if not report.instances:
+            detail = f"no member matches {escape_text(report.query)}"
+            remedy = f"start a host with these tags, or correct services.{report.name}"
+        summary = f"Service {report.name} has no healthy instance"
+        yield Problem("service_unhealthy", "error", report.name, summary, detail, remedy)
 
 
 def _format_remedy(template: str) -> str:
@@ -183,7 +177,7 @@ def list_drain_warnings(members: Sequence[MemberView]) -> list[str]:
     """Say what happens to the traffic that only this host can serve, given a drained node's live members."""
     warnings = [member_text.describe_remaining_traffic(members)]
     if any(view.services for view in members if view.is_own):
-        from gossip.commands.service_report import describe_unserved
+        from gossip.presentation.service_report import describe_unserved
 
         warnings += describe_unserved(members)
     return [each for each in warnings if each]
