@@ -18,7 +18,7 @@ import subprocess
 import sys
 import tempfile
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from io import RawIOBase
 from itertools import count
@@ -200,8 +200,13 @@ def _measure_systems(args: argparse.Namespace, directory: Path) -> Iterator[Race
 
 
 def _run_all_scenarios(system: SystemUnderTest, size: int, args: argparse.Namespace) -> RaceResult:
-    """Measure a system's lifecycle with `size` nodes, the memory of its shell, and its mass start."""
+    """Measure a system's lifecycle and mass failures with `size` nodes, its shell, and its mass start."""
     measurements = dict(_run_lifecycle(system, size, args))
+    for key, signum in (("half_killed", signal.SIGKILL), ("half_stopped", signal.SIGSTOP)):
+        terminal.print_note(f"race: {system.name}, {signum.name} to half of {size} nodes ...")
+        dead_s, mistakes = measure_mass_failure(system, size, signum, args.rest_s, Random())
+        measurements[key] = [dead_s]
+        measurements["mistakes"] = [sum(measurements["mistakes"]) + mistakes]
     if system.shell_command is not None:
         measurements["shell_rss_mib"] = [measure_shell_memory(system.shell_command) / 2**20]
     if args.start:
@@ -258,6 +263,21 @@ def measure_lifecycle(
             "disk_mb": [system.disk_bytes / 1e6] if system.disk_bytes else [],
             "mistakes": [cluster.count_false_positives()],
         }
+
+
+def measure_mass_failure(
+    system: SystemUnderTest, size: int, signum: signal.Signals, rest_s: float, rng: Random
+) -> tuple[float, int]:
+    """Start a cluster, let it settle, and send `signum` to half of its nodes at once.
+
+    Return the seconds until all others have declared all of those nodes dead, and the number of false deaths.
+    """
+    with temporary_cluster(system, size) as (cluster, addresses):
+        _start_nodes(cluster, addresses)
+        cluster.wait(cluster.converged_since)
+        sleep(_SETTLE_S + rest_s)
+        _, dead_s = _time_failure_detection(cluster, signum, rng, victims=size // 2)
+        return dead_s, cluster.count_false_positives()
 
 
 def measure_shell_memory(command: Callable[[str, Path], Sequence[str]]) -> int:
@@ -411,23 +431,32 @@ def _time_state_change(cluster: RaceCluster, nth: int, rng: Random) -> float:
     )
 
 
-def _time_failure_detection(cluster: RaceCluster, signum: signal.Signals, rng: Random) -> tuple[float, float]:
-    """Send `signum` to a random node; return the seconds until all suspect it, and all declare it dead.
+def _time_failure_detection(
+    cluster: RaceCluster, signum: signal.Signals, rng: Random, victims: int = 1
+) -> tuple[float, float]:
+    """Send `signum` to random nodes; return the seconds until all others suspect them, and declare them dead.
 
-    The node is then killed and removed from the cluster. Infinity means a timeout.
+    The victims are then killed and removed from the cluster. Infinity means a timeout.
     """
     sleep(1 + rng.random())
-    address = rng.choice(list(cluster.nodes))
-    observations = cluster.observations[address]
-    victim = cluster.nodes.pop(address)
+    chosen = {address: cluster.nodes.pop(address) for address in rng.sample(list(cluster.nodes), victims)}
+    since = time()
+
+    def last_observed_at(events: Collection[str]) -> float:
+        return max(
+            observed_by_all_at(cluster.observations[address], cluster.nodes, events, since)
+            for address in chosen
+        )
+
     try:
-        since = time()
-        victim.send_signal(signum)
-        dead_at = cluster.wait(lambda: observed_by_all_at(observations, cluster.nodes, DEAD_EVENTS, since))
+        for victim in chosen.values():
+            victim.send_signal(signum)
+        dead_at = cluster.wait(lambda: last_observed_at(DEAD_EVENTS))
     finally:
-        victim.kill()
-        victim.wait()
-    return observed_by_all_at(observations, cluster.nodes, SUSPECT_EVENTS, since) - since, dead_at - since
+        for victim in chosen.values():
+            victim.kill()
+            victim.wait()
+    return last_observed_at(SUSPECT_EVENTS) - since, dead_at - since
 
 
 class RaceCluster:

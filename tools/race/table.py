@@ -32,7 +32,6 @@ class RaceRow(NamedTuple):
     label: str
     formatter: Callable[[float], str] = _format_seconds
     limits: tuple[float, float] = (inf, inf)
-    is_in_summary: bool = True
 
 
 class RaceResult(NamedTuple):
@@ -56,17 +55,21 @@ _BASELINE_RATIOS: Final = {
 _LIFECYCLE_ROWS: Final = {
     "joined": RaceRow("convergence after all nodes have started"),
     "changed": RaceRow("a change reaches all nodes"),
-    "suspected": RaceRow("`kill -9`: suspected by all nodes", is_in_summary=False),
+    "suspected": RaceRow("`kill -9`: suspected by all nodes"),
     "killed": RaceRow("`kill -9`: declared dead by all nodes"),
     "stopped": RaceRow("frozen process: declared dead by all nodes"),
+    "half_killed": RaceRow("half of the nodes killed at once: all declared dead"),
+    "half_stopped": RaceRow("half of the nodes frozen at once: all declared dead"),
     "cpu": RaceRow("idle CPU, share of a core", "{:.2%}".format),
-    "wake_ups": RaceRow("idle wake-ups per second", "{:.1f}".format, is_in_summary=False),
+    "wake_ups": RaceRow("idle wake-ups per second", "{:.1f}".format),
     "rss_mib": RaceRow("idle memory (RSS)", "{:.0f} MiB".format, (42, 52)),
     "shell_rss_mib": RaceRow("idle memory with the interactive shell", "{:.0f} MiB".format),
     "start_cpu": RaceRow("CPU time to start a node", "{:.2f} s".format),
     "disk_mb": RaceRow("disk, with all packages", "{:.1f} MB".format),
     "mistakes": RaceRow("live nodes wrongly declared dead", "{:.0f}".format, (0, 0)),
 }
+# The README's rows.
+_SUMMARY_KEYS: Final = ("changed", "killed", "stopped", "half_killed", "half_stopped", "cpu", "rss_mib")
 _MASS_START_ROWS: Final = {
     "crowd_joined": RaceRow("convergence after the last start"),
     "crowd_cpu": RaceRow("CPU time of all nodes together"),
@@ -164,7 +167,7 @@ def _compute_ratios(result: RaceResult, results: Sequence[RaceResult]) -> Measur
 def format_summary(results: Sequence[RaceResult]) -> str:
     """Return the README's table: the medians of the main rows, for the clusters of the first size."""
     size = results[0].size
-    rows = {key: row for key, row in _LIFECYCLE_ROWS.items() if row.is_in_summary}
+    rows = {key: _LIFECYCLE_ROWS[key] for key in _SUMMARY_KEYS}
     medians = [
         RaceResult(system, size, {key: [median(values)] for key, values in measurements.items() if values})
         for system, nodes, measurements in results

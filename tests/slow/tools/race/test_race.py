@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import signal
 from argparse import ArgumentParser
 from math import inf
 from pathlib import Path
@@ -15,7 +16,12 @@ from gossip.util import doc_tables, tables
 from tests.support.processes import ROOT
 from tools.race import runner
 from tools.race import table as race_table
-from tools.race.runner import measure_lifecycle, measure_mass_start, measure_shell_memory
+from tools.race.runner import (
+    measure_lifecycle,
+    measure_mass_failure,
+    measure_mass_start,
+    measure_shell_memory,
+)
 from tools.race.systems import (
     DEAD_EVENTS,
     SUSPECT_EVENTS,
@@ -228,6 +234,23 @@ def test_the_lifecycle_is_measured_with_three_real_nodes(monkeypatch: pytest.Mon
     assert min(*lifecycle["start_cpu"], *lifecycle["wake_ups"]) > 0
 
 
+def test_a_mass_failure_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(runner, "_SETTLE_S", 0.0)
+    dead_s, mistakes = measure_mass_failure(gossipd_system(), 4, signal.SIGKILL, rest_s=0.0, rng=Random(1))
+    assert 0 < dead_s < inf and mistakes == 0
+
+
+def test_each_published_system_gets_the_rows_of_mass_failures(monkeypatch: pytest.MonkeyPatch) -> None:
+    figures = {signal.SIGKILL: (3.0, 1), signal.SIGSTOP: (9.0, 2)}
+    monkeypatch.setattr(runner, "measure_lifecycle", lambda *_: LIFECYCLE)
+    monkeypatch.setattr(runner, "measure_mass_failure", lambda _system, _size, signum, *_: figures[signum])
+    result = runner._run_all_scenarios(system("Serf"), 20, runner._parse_arguments(["--start", "0"]))
+    rows = format_manual_tables([result], 0).splitlines()
+    assert "| half of the nodes killed at once: all declared dead | 3 s |" in rows
+    assert "| half of the nodes frozen at once: all declared dead | 9 s |" in rows
+    assert "| live nodes wrongly declared dead | 3 |" in rows
+
+
 def test_a_mass_start_is_measured(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name, value in (("_MASS_START_S", 1.0), ("_OVERLOAD_S", 1.0), ("_SETTLE_S", 0.0)):
         monkeypatch.setattr(runner, name, value)
@@ -277,7 +300,7 @@ def expected_summary(report):
     size = head[1].rpartition(", ")[2]
     columns = [index for index, title in enumerate(head) if title.endswith(f", {size}")]
     columns = [index for index in columns if not re.search(r"gossipd \d", head[index])]
-    shown = {row.label for row in race_table._LIFECYCLE_ROWS.values() if row.is_in_summary}
+    shown = {race_table._LIFECYCLE_ROWS[key].label for key in race_table._SUMMARY_KEYS}
     titles = (size, *(head[index].removesuffix(f", {size}") for index in columns))
     lines = [
         (row[0], *(row[index].partition(" (")[0].strip("*") for index in columns))
