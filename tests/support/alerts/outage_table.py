@@ -13,7 +13,6 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from statistics import median
-from time import monotonic
 
 from gossip.util import doc_tables
 from tests.support.alerts.outage_scenarios import OUTAGES, OutageScenario, ScenarioOutcome, run_scenario
@@ -44,16 +43,13 @@ def format_row(outage: OutageScenario, outcomes: Sequence[ScenarioOutcome]) -> s
 
 
 def merge_results(
-    file: Path, results: Sequence[tuple[str, ScenarioOutcome]], took_s: float
-) -> tuple[list[tuple[str, ScenarioOutcome]], float]:
-    """Append results to `file`. Return all results in the file, and the total time that they took."""
+    file: Path, results: Sequence[tuple[str, ScenarioOutcome]]
+) -> list[tuple[str, ScenarioOutcome]]:
+    """Append results to `file`, and return all results in the file."""
     with file.open("a", encoding="utf-8") as out:
         out.writelines(json.dumps([name, *each]) + "\n" for name, each in results)
-        out.write(json.dumps(["", took_s]) + "\n")
     rows = [json.loads(row) for row in file.read_text(encoding="utf-8").splitlines()]
-    return [(name, ScenarioOutcome(*each)) for name, *each in rows if name], sum(
-        row[1] for row in rows if not row[0]
-    )
+    return [(name, ScenarioOutcome(*each)) for name, *each in rows if name]
 
 
 def main(argv: Sequence[str]) -> int:
@@ -71,21 +67,19 @@ def main(argv: Sequence[str]) -> int:
     if reason := find_skip_reason():
         print(f"outages: {reason}", file=sys.stderr)
         return 1
-    began = monotonic()
     chosen = [outage for outage in OUTAGES if outage.name in args.only]
     with ThreadPoolExecutor(args.at_once) as pool:
         calls = [(outage, pool.submit(run_once, outage)) for _ in range(args.times) for outage in chosen]
         called = [(outage.name, call.result()) for outage, call in calls]
     results = [(name, each) for name, each in called if each is not None]
-    took_s = monotonic() - began
     if args.results is not None:
-        results, took_s = merge_results(args.results, results, took_s)
+        results = merge_results(args.results, results)
     table = ["| outage | expected alerts | runs with that number | correct cause | delay: median, longest |"]
     table.append("|---|---|---|---|---|")
     for outage in OUTAGES:
         if outcomes := [each for name, each in results if name == outage.name]:
             table.append(format_row(outage, outcomes))
-    text = "\n".join([doc_tables.describe_run(took_s), "", *table])
+    text = "\n".join([doc_tables.describe_host(), "", *table])
     print(text)
     doc_tables.write_table(args.write, "outages", text)
     return 0

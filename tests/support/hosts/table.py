@@ -11,7 +11,6 @@ import shutil
 import sys
 from collections.abc import Sequence
 from math import inf
-from time import monotonic
 from typing import NamedTuple
 
 from gossip.util import doc_tables
@@ -99,7 +98,6 @@ def main(argv: Sequence[str]) -> int:
         print(f"hosts: {reason}", file=sys.stderr)
         return 1
     serf = Serf() if shutil.which("serf") and not args.no_serf else None
-    began = monotonic()
     table = [
         f"| scenario | gossipd | target (at most) | {serf.name if serf else 'Serf'} |",
         "|---|---|---|---|",
@@ -110,7 +108,7 @@ def main(argv: Sequence[str]) -> int:
             ours = measure(row, hosts, Gossipd())
             theirs = measure(row, hosts, serf) if serf and row.for_serf else ()
             table += format_rows(row.what.format(hosts), ours, theirs)
-    text = "\n".join([doc_tables.describe_run(monotonic() - began), "", *table])
+    text = "\n".join([doc_tables.describe_host(), "", *table])
     print(text)
     doc_tables.write_table(args.write, "hosts", text)
     return 0
