@@ -24,7 +24,6 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from gossip.config.arguments import CommandLineParser, bounded_int
 from gossip.core import events as ev
 from gossip.core.effects import SendRequest
 from gossip.core.settings import Settings
@@ -35,6 +34,7 @@ from gossip.sim.clock import EPOCH, NodeClock
 from gossip.sim.node import Endpoint, SimNode
 from gossip.sim.simulation import reduced_gc
 from gossip.sim.world import SimulatedWorld
+from gossip.usage.arguments import CommandLineParser, bounded_int
 from gossip.util.terminal import print_lines
 from tools.search_invariants import reachable_objects
 

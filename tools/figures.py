@@ -10,7 +10,6 @@ import sys
 from collections.abc import Callable, Sequence
 from random import Random
 
-from gossip.config.arguments import CommandLineParser
 from gossip.core.events import Event, MemberAdded
 from gossip.core.settings import Settings
 from gossip.sim.node import SimNode
@@ -19,6 +18,7 @@ from gossip.sim.roster import Roster
 from gossip.sim.scenario import Freeze, Links, Scenario, Stop
 from gossip.sim.simulation import reduced_gc, run_scenario
 from gossip.sim.world import SimulatedWorld
+from gossip.usage.arguments import CommandLineParser
 from gossip.util.terminal import print_lines
 
 _INTERVAL_S = Settings().gossip.interval_s

@@ -22,13 +22,13 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from gossip.config.arguments import CommandLineParser, bounded_int
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.settings import Settings
 from gossip.sim import workers
 from gossip.sim.invariants import InvariantViolation
 from gossip.sim.scenario import FAULTS, Clocks, Fault, Links, Scenario
 from gossip.sim.simulation import reduced_gc, run_scenario
+from gossip.usage.arguments import CommandLineParser, bounded_int
 from gossip.util.progress import ProgressLine
 from gossip.util.terminal import print_lines, print_note
 from tools.search_cluster import ATTACK_STEPS, BINDING_STEPS, STEP_HANDLERS, SearchCluster, SearchStep

@@ -11,11 +11,11 @@ import gevent
 
 from gossip.alerts.delivery import NotDelivered, send_alert
 from gossip.alerts.formatting import AlertMessage, escape_for_chat
-from gossip.config.arguments import CommandLineParser, print_warnings
 from gossip.config.lint import find_setting_warnings
 from gossip.config.receivers import parse_receiver
 from gossip.core.redaction import redact_to_hosts
 from gossip.core.settings import Settings
+from gossip.usage.arguments import CommandLineParser, print_warnings
 from gossip.util.terminal import print_lines
 
 _EXAMPLE = "--set notify.urls=https://ntfy.sh/TOPIC, or add it to the settings file and give --config FILE"

@@ -36,7 +36,6 @@ from gossip.api import Problem
 from gossip.cli.doctor_health import check_alerts, check_receivers, check_redirects, check_service
 from gossip.cli.doctor_stopped import StoppedNode, find_stopped_nodes, find_stopped_service
 from gossip.cli.findings import Finding, Severity, read_problem, report_problem
-from gossip.config.arguments import CommandLineParser
 from gossip.config.lint import find_setting_warnings
 from gossip.config.loader import ConfigError, advertised_address, load_settings, with_values
 from gossip.config.sinks import needs_spool
@@ -74,6 +73,7 @@ from gossip.problems.remedies import (
     find_refusal_remedy,
     quote_command,
 )
+from gossip.usage.arguments import CommandLineParser
 from gossip.util.program import adapt_references, manual_page_reference
 from gossip.util.terminal import print_lines
 

@@ -1,6 +1,6 @@
 """The command line: dispatch a subcommand, or else run a node.
 
-`gossip.util.subcommands` is the table of subcommands. Only the chosen one is imported: `call` must start
+`gossip.usage.subcommands` is the table of subcommands. Only the chosen one is imported: `call` must start
 quickly, and modules that block must be imported after gevent's monkey patches.
 
 Exit statuses:
@@ -23,8 +23,8 @@ from pkgutil import resolve_name
 
 from gossip.cli.interrupts import accept_sigterm, defer_interrupt
 from gossip.cli.node import is_legacy_invocation, parse_node_arguments, run_node
-from gossip.util.command_names import PROMPT_COMMANDS, is_shell_command
-from gossip.util.subcommands import CLI_SUBCOMMANDS, SUBCOMMANDS, Needs
+from gossip.usage.command_names import PROMPT_COMMANDS, is_shell_command
+from gossip.usage.subcommands import CLI_SUBCOMMANDS, SUBCOMMANDS, Needs
 from gossip.util.terminal import print_error
 
 _FREE_TEXT_COMMANDS = {"event", "ask", "drain"}  # their free text may contain "#"

@@ -13,11 +13,11 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from gossip.cli.interrupts import defer_interrupt
-from gossip.config.arguments import CommandLineParser, print_warnings
 from gossip.core.text import normalize_text, printable, split_key_value
+from gossip.usage.arguments import CommandLineParser, print_warnings
+from gossip.usage.command_names import PROMPT_COMMANDS, is_shell_command
+from gossip.usage.subcommands import SUBCOMMANDS, group_subcommands
 from gossip.util import program
-from gossip.util.command_names import PROMPT_COMMANDS, is_shell_command
-from gossip.util.subcommands import SUBCOMMANDS, group_subcommands
 from gossip.util.terminal import print_error, print_lines
 
 if TYPE_CHECKING:

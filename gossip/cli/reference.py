@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from gossip.cli.interrupts import defer_interrupt
-from gossip.config.arguments import CommandLineParser
 from gossip.core.text import printable
+from gossip.usage.arguments import CommandLineParser
 from gossip.util import program
 from gossip.util.terminal import print_lines
 

@@ -1,7 +1,7 @@
 """The command registry, and the parser that turns a typed line into a call of a handler.
 
 To add a command, write a function under `@command` in one of the modules that the package
-imports. Then list its name in `gossip.util.command_names`. The handler receives the `NodeApi`, the list of
+imports. Then list its name in `gossip.usage.command_names`. The handler receives the `NodeApi`, the list of
 arguments, and each option as a keyword argument of the same name. It returns a `CommandResult` or raises
 `CommandError`, and never prints. Help and completion are derived from the registration.
 """
@@ -20,12 +20,12 @@ from gossip.api import NodeApi
 from gossip.commands import as_text
 from gossip.commands.completion import ArgumentCompleter
 from gossip.commands.tokens import Token, begins_comment, find_unsupported_syntax, scan_tokens, unquote_word
-from gossip.config.arguments import looks_like_option, suggest_option
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import try_parse_address
 from gossip.presentation.phrases import escape_text
+from gossip.usage.arguments import looks_like_option, suggest_option
+from gossip.usage.subcommands import CLI_SUBCOMMANDS
 from gossip.util.program import program_command
-from gossip.util.subcommands import CLI_SUBCOMMANDS
 
 LINE_MAX = 4096  # characters; only list-valued settings need long lines
 CommandLine = str | Sequence[str]  # a line, or its words already split, which may contain spaces

@@ -19,12 +19,12 @@ from threading import Thread
 from types import SimpleNamespace
 from typing import Any
 
-from gossip.config.arguments import CommandLineParser
 from gossip.control.client import ControlClient, InvalidRequestError, join_if_plain, require_subscription
 from gossip.control.progress import progress_note
 from gossip.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
 from gossip.core.text import printable
-from gossip.util.command_names import is_shell_command
+from gossip.usage.arguments import CommandLineParser
+from gossip.usage.command_names import is_shell_command
 from gossip.util.folding import fold_departed
 from gossip.util.terminal import print_error, print_lines_to, redirect_to_null, write_lines
 

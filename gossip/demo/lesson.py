@@ -16,7 +16,6 @@ from urllib.parse import urljoin, urlsplit
 
 import msgspec
 
-from gossip.config.arguments import CommandLineParser
 from gossip.config.loader import ConfigError
 from gossip.core.settings import (
     GossipSettings,
@@ -32,6 +31,7 @@ from gossip.sim.plot import predict_flood_spread
 from gossip.sim.recorder import Recorder
 from gossip.sim.scenario import Links
 from gossip.sim.world import SimulatedWorld
+from gossip.usage.arguments import CommandLineParser
 from gossip.util import program
 from gossip.util.terminal import print_lines
 from gossip.web import standalone

@@ -19,7 +19,6 @@ from pathlib import Path
 from threading import Lock
 from typing import Final
 
-from gossip.config.arguments import CommandLineParser
 from gossip.config.loader import ConfigError
 from gossip.core.wire.address import DEFAULT_PORT, Address, normalize_ip_port, parse_port, try_parse_address
 from gossip.deploy import DeployError, local_install
@@ -32,6 +31,7 @@ from gossip.deploy.secret_passes import HostCredential, credential_for_remote_ho
 from gossip.deploy.settings_file import TLS_MODE_BY_PHASE, read_secret_text
 from gossip.deploy.ssh import BootstrapSession, HostFacts
 from gossip.deploy.target import InstallTarget
+from gossip.usage.arguments import CommandLineParser
 from gossip.util.formatting import abbreviate
 from gossip.util.paths import expand_path
 from gossip.util.terminal import print_error, print_lines, print_note

@@ -7,7 +7,6 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from gossip.config.arguments import CommandLineParser
 from gossip.control.sockets import SocketError
 from gossip.deploy import DeployError
 from gossip.deploy.fleet import Fleet
@@ -16,6 +15,7 @@ from gossip.deploy.routes import choose_routes
 from gossip.deploy.ssh import Destination
 from gossip.discovery.host_names import hostname_for_address
 from gossip.discovery.members import Member, members_from_view
+from gossip.usage.arguments import CommandLineParser
 from gossip.util.terminal import print_lines
 
 _DOTTED_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]*\.[A-Za-z0-9._-]*")

@@ -11,7 +11,6 @@ from functools import partial
 from threading import Event
 from typing import Any, Final
 
-from gossip.config.arguments import CommandLineParser
 from gossip.control import credentials, sockets
 from gossip.control.call import NODE_ARGUMENT_HELP
 from gossip.control.client import ControlClient
@@ -21,6 +20,7 @@ from gossip.deploy import DeployError
 from gossip.deploy.bootstrap import REPLY_TIMEOUT_S
 from gossip.deploy.fleet import Fleet
 from gossip.discovery.members import REDISCOVERY_S, may_be_undiscovered
+from gossip.usage.arguments import CommandLineParser
 from gossip.util.terminal import print_error, print_note
 
 USAGE: Final = 2

@@ -23,7 +23,6 @@ from functools import partial
 from itertools import takewhile
 from typing import Final
 
-from gossip.config.arguments import CommandLineParser
 from gossip.control.client import LIVE_STATUSES
 from gossip.control.sockets import SocketError
 from gossip.core.wire.address import Address
@@ -46,6 +45,7 @@ from gossip.deploy.roll_watch import GroupWatch
 from gossip.deploy.routes import choose_routes
 from gossip.discovery.members import Member
 from gossip.presentation.member_text import join_with_and
+from gossip.usage.arguments import CommandLineParser
 from gossip.util.terminal import print_error, print_note
 from gossip.util.typos import find_tag_typo
 

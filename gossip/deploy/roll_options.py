@@ -7,9 +7,9 @@ import shlex
 from collections.abc import Sequence
 from typing import Any, Final
 
-from gossip.config.arguments import CommandLineParser
 from gossip.config.shell_operators import find_shell_operator_warning_in_words
 from gossip.deploy.member_list import add_node_arguments
+from gossip.usage.arguments import CommandLineParser
 
 _DAY_S: Final = 86_400
 # The options that a later roll over other hosts of the group should repeat.

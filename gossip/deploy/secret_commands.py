@@ -16,7 +16,6 @@ from ipaddress import IPv6Address
 from typing import Final
 
 from gossip.config import secret_file
-from gossip.config.arguments import CommandLineParser
 from gossip.config.loader import ConfigError, load_settings, validate_setting
 from gossip.config.own_address import to_ascii_hostname
 from gossip.config.secret_file import format_secrets, next_rotation_step, rotation_step_number
@@ -28,6 +27,7 @@ from gossip.deploy.host_list import hosts_from_args
 from gossip.deploy.issued_bindings import EARLIER_PASS_NOTE, IssuedBindings
 from gossip.deploy.secret_rotation import SecretRotation, load_secrets, matches_host, save_secrets
 from gossip.net.tls.secret import issue_pass as issue_node_certificate
+from gossip.usage.arguments import CommandLineParser
 from gossip.util.formatting import abbreviate
 from gossip.util.terminal import print_lines, print_note
 

@@ -26,7 +26,6 @@ from secrets import token_hex
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
-from gossip.config.arguments import CommandLineParser
 from gossip.config.shell_operators import find_shell_operator_warning
 from gossip.control.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE
 from gossip.control.client import LIVE_STATUSES, ControlClient, open_client, require_subscription
@@ -37,6 +36,7 @@ from gossip.core.text import format_count, printable
 from gossip.discovery import FollowError
 from gossip.discovery.follow_command import ExecError, FollowCommand
 from gossip.discovery.members import find_view_lifetime_s, may_be_undiscovered
+from gossip.usage.arguments import CommandLineParser
 from gossip.util.paths import expand_path
 from gossip.util.program import list_shipped_directory
 from gossip.util.terminal import print_error, redirect_to_null

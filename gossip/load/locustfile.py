@@ -14,12 +14,12 @@ import gevent
 from locust import User, events, task
 from locust.env import Environment
 
-from gossip.config.arguments import CommandLineParser
 from gossip.core.wire.address import Address
 from gossip.load.clients import CLIENT_KINDS, PULLING_CLIENTS, LoadContext
 from gossip.load.locust_precision import keep_fractions_of_milliseconds
 from gossip.load.options import add_client_arguments, distribute_clients, parse_mix, parse_target
 from gossip.load.tally import ERROR_PAUSE_S, BadReply, error_reason
+from gossip.usage.arguments import CommandLineParser
 
 
 class Client(User):

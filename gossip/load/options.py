@@ -10,7 +10,6 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
-from gossip.config.arguments import CommandLineParser, bounded_int
 from gossip.config.loader import load_settings
 from gossip.config.own_address import detect_own_ip
 from gossip.config.setting_types import parse_seconds
@@ -18,6 +17,7 @@ from gossip.control.sockets import SocketError, find_node_address
 from gossip.core.wire.address import Address, AddressError, parse_user_address
 from gossip.load.clients import CLIENT_KINDS, MISBEHAVING_CLIENTS, PULLING_CLIENTS, ClientCredentials
 from gossip.load.summary import MS_PER_UNIT, Expectation, LoadOptions
+from gossip.usage.arguments import CommandLineParser, bounded_int
 
 _DEFAULT_PULLS = 100_000
 _DEFAULT_MEMBERS = 250

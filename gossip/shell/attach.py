@@ -13,11 +13,11 @@ import signal
 import sys
 from collections.abc import Sequence
 
-from gossip.config.arguments import CommandLineParser
 from gossip.control.call import EXIT_OK, NODE_ARGUMENT_HELP, report_socket_error
 from gossip.control.client import ControlClient, open_client
 from gossip.control.progress import progress_note
 from gossip.control.sockets import SocketError
+from gossip.usage.arguments import CommandLineParser
 from gossip.util.program import program_command
 
 _ATTACH_EPILOG = "quit and Ctrl-D leave the node running; stop shuts it down."

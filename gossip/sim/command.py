@@ -16,7 +16,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from gossip.config.arguments import CommandLineParser, bounded_int
 from gossip.config.loader import ConfigError
 from gossip.sim import plot, results, scorecard, workers
 from gossip.sim.recorder import record_scenario
@@ -33,6 +32,7 @@ from gossip.sim.scenario import (
 )
 from gossip.sim.simulation import run_scenario
 from gossip.sim.student import grading
+from gossip.usage.arguments import CommandLineParser, bounded_int
 from gossip.util import progress
 from gossip.util.formatting import abbreviate
 from gossip.util.paths import expand_path

@@ -14,7 +14,6 @@ from typing import Annotated, Any, Literal, cast
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gossip.config.arguments import print_warnings
 from gossip.config.files import ConfigPaths
 from gossip.config.loader import ConfigError, flatten_tables, load_config
 from gossip.config.setting_types import setting_types_of
@@ -22,6 +21,7 @@ from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.settings import Range, Settings
 from gossip.core.text import normalize_text, printable
 from gossip.core.wire.address import Address, AddressError
+from gossip.usage.arguments import print_warnings
 from gossip.util import program
 from gossip.util.formatting import abbreviate, format_choices, format_value
 from gossip.util.text_file import UnreadableError

@@ -18,7 +18,6 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from gossip.config.arguments import CommandLineParser, bounded_int
 from gossip.config.loader import ConfigError
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.settings import Settings, TrustMode
@@ -26,6 +25,7 @@ from gossip.sim import workers
 from gossip.sim.results import RunResult, RunSummary, quantile, round_for_json
 from gossip.sim.scenario import NODES_MAX, Scenario
 from gossip.sim.simulation import run_scenario
+from gossip.usage.arguments import CommandLineParser, bounded_int
 from gossip.util import terminal
 from gossip.util.formatting import format_choices, format_value
 from gossip.util.progress import make_progress_callback

@@ -10,8 +10,8 @@ from multiprocessing import parent_process
 from signal import SIG_DFL, SIGINT, signal
 from threading import Thread
 
-from gossip.config.arguments import bounded_int
 from gossip.config.loader import ConfigError
+from gossip.usage.arguments import bounded_int
 from gossip.util.formatting import abbreviate, format_value
 from gossip.util.program import install_extra_command
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from gossip.config.arguments import CommandLineParser
 from gossip.config.loader import ConfigError
+from gossip.usage.arguments import CommandLineParser
 from gossip.util.formatting import abbreviate
 from gossip.util.terminal import print_note
 from gossip.util.text_file import UnreadableError, read_lines

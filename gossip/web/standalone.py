@@ -23,12 +23,12 @@ import gevent
 from gevent import subprocess
 from gevent.event import AsyncResult
 
-from gossip.config.arguments import bounded_int
 from gossip.config.loader import ConfigError
 from gossip.core.settings import HttpSettings
 from gossip.monitoring.cross_site import reject_cross_site
 from gossip.monitoring.http_pages import HttpResponse
 from gossip.monitoring.http_server import HttpServer
+from gossip.usage.arguments import bounded_int
 from gossip.util.paths import expand_path
 from gossip.util.terminal import print_lines, redirect_to_null
 from gossip.web.site import Environ

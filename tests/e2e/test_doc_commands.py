@@ -16,9 +16,9 @@ import pytest
 import gossip.commands  # noqa: F401  registers the commands
 from gossip.cli.main import _normalize_argv, main
 from gossip.commands import registry
-from gossip.config.arguments import CommandLineParser
 from gossip.config.loader import load_reloadable_settings
-from gossip.util.subcommands import SUBCOMMANDS
+from gossip.usage.arguments import CommandLineParser
+from gossip.usage.subcommands import SUBCOMMANDS
 from tests.support import launch
 from tests.support.doc_sessions import follow_in, needs, typed_steps
 from tests.support.processes import GOSSIPD, HOST, ROOT, Node, free_ports, starting

@@ -23,8 +23,8 @@ from gossip.discovery import dns
 from gossip.monitoring import http_server
 from gossip.net import bounded_response, reply_memory
 from gossip.net.tls import connection
+from gossip.usage.subcommands import SUBCOMMANDS
 from gossip.util import text_file
-from gossip.util.subcommands import SUBCOMMANDS
 from tests.support.processes import ROOT
 
 PAGES = (

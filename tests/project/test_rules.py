@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.util.subcommands import SUBCOMMANDS
+from gossip.usage.subcommands import SUBCOMMANDS
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGE = sorted((ROOT / "gossip").rglob("*.py"))
@@ -28,29 +28,30 @@ MAY_IMPORT = {
     "util": "core",
     "presentation": "core util",
     "config": "core util",
+    "usage": "core util config",
     "net": "core util config",
     "log": "core util config net",
     "api": "core",
     "problems": "core presentation util config api",
-    "commands": "core presentation util config api problems",
-    "control": "core presentation util config api commands",
-    "shell": "core presentation util config log api commands control",
+    "commands": "core presentation util config usage api problems",
+    "control": "core presentation util config usage api commands",
+    "shell": "core presentation util config usage log api commands control",
     "monitoring": "core presentation util net log api problems",
-    "discovery": "core util config net api commands control",
+    "discovery": "core util config usage net api commands control",
     "health": "core util config net",
-    "alerts": "core presentation util config net",
-    "web": "core presentation util config log api problems commands monitoring",
+    "alerts": "core presentation util config usage net",
+    "web": "core presentation util config usage log api problems commands monitoring",
     "agent": "core util config net log api problems commands control shell monitoring discovery health "
     "alerts web",
-    "deploy": "core presentation util config net control discovery",
+    "deploy": "core presentation util config usage net control discovery",
     "client": "core util config control",
     "aio": "client",
-    "sim": "core util config net log",
-    "load": "core util config net control agent client",
-    "demo": "core util config net log web agent sim",
+    "sim": "core util config usage net log",
+    "load": "core util config usage net control agent client",
+    "demo": "core util config usage net log web agent sim",
     "testing": "core util config api commands client sim",
-    "cli": "core presentation util config net log commands control shell discovery alerts web agent deploy "
-    "api problems sim load demo",
+    "cli": "core presentation util config usage net log commands control shell discovery alerts web agent "
+    "deploy api problems sim load demo",
 }
 # Modules that may import one more layer. /members has the JSON of the `members` command.
 MAY_ALSO_IMPORT = {"gossip.monitoring.http_pages": "commands"}

@@ -15,8 +15,8 @@ from unittest import mock
 
 from gossip.cli.main import main
 from gossip.commands.registry import CHANGE, READ_ONLY, SHELL, Command, sorted_commands
-from gossip.config.arguments import CommandLineParser
-from gossip.util.subcommands import CLI_SUBCOMMANDS, group_subcommands
+from gossip.usage.arguments import CommandLineParser
+from gossip.usage.subcommands import CLI_SUBCOMMANDS, group_subcommands
 from tools.reference.markdown import (
     DOCS_DIR,
     code,

@@ -32,7 +32,6 @@ from gevent import subprocess
 from gevent.event import Event
 
 from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
-from gossip.config.arguments import CommandLineParser, bounded_int
 from gossip.core.settings import PullSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import decode_reply
@@ -42,6 +41,7 @@ from gossip.load.replies import DECODE_RULES
 from gossip.load.target import HOST, TargetError, free_ports, process_group
 from gossip.load.usage import read_usage
 from gossip.net.client import send_request
+from gossip.usage.arguments import CommandLineParser, bounded_int
 from gossip.util.terminal import print_error, print_lines, print_note
 from tools.soak.verdict import ResourceLevel, SoakNodeReport, SoakVerdict
 

@@ -28,7 +28,7 @@ from gossip.control import call as call_command
 from gossip.control.client import ControlClient
 from gossip.control.sockets import SocketError
 from gossip.shell import attach
-from gossip.util.command_names import OTHER_COMMANDS, PROMPT_COMMANDS, READ_ONLY_COMMANDS
+from gossip.usage.command_names import OTHER_COMMANDS, PROMPT_COMMANDS, READ_ONLY_COMMANDS
 from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import (

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from gossip.config.arguments import CommandLineParser
 from gossip.config.loader import ConfigError, get_setting_value, load_settings
+from gossip.usage.arguments import CommandLineParser
 
 MEANT = {
     "interval_s": [

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from gossip.commands.registry import sorted_commands
-from gossip.util.subcommands import CLI_SUBCOMMANDS
+from gossip.usage.subcommands import CLI_SUBCOMMANDS
 from tools.reference.commands import PAGE_FILE
 
 # Runs in a subprocess, because the generator imports every subcommand and `load` applies monkey patches.

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from gossip.util.command_names import READ_ONLY_COMMANDS
+from gossip.usage.command_names import READ_ONLY_COMMANDS
 
 
 class Needs(Enum):
