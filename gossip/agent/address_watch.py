@@ -18,11 +18,11 @@ from collections.abc import Sequence
 
 import gevent
 
+from gossip.addressing import own_address
+from gossip.addressing.listen import ListenRule
 from gossip.agent.daemon import Daemon
 from gossip.agent.standard_error import queue_standard_error
 from gossip.agent.tls_setup import load_tls
-from gossip.config import own_address
-from gossip.config.listen import ListenRule
 from gossip.config.loader import ConfigError, ConfigSource
 from gossip.core.wire.address import Address, is_loopback
 from gossip.log.daemon_events import AddressOutdated, ConfigWarning

@@ -10,10 +10,10 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
+from gossip.addressing import own_address
+from gossip.addressing.listen import Addresses, ListenRule
+from gossip.addressing.own_address import Warn
 from gossip.agent.standard_error import queue_standard_error
-from gossip.config import own_address
-from gossip.config.files import Warn
-from gossip.config.listen import Addresses, ListenRule
 from gossip.util.terminal import print_error
 
 SERVICE_WAIT_S = 60.0  # shorter than systemd's start timeout

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from gossip.addressing.own_address import is_own_ip
 from gossip.agent.machine import read_origin
 from gossip.agent.snapshot_store import DamagedSnapshotError, SnapshotStore, SnapshotStoreError
 from gossip.config.data_dir import (
@@ -24,7 +25,6 @@ from gossip.config.data_dir import (
     set_files_aside,
 )
 from gossip.config.loader import advertised_address
-from gossip.config.own_address import is_own_ip
 from gossip.core.events import Event
 from gossip.core.origin import find_copy_evidence
 from gossip.core.settings import Settings

@@ -260,7 +260,7 @@ def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Se
 
     With `may_wait`, block until the interface or network in `node.listen` has an address.
     """
-    from gossip.config.listen import ListenRule
+    from gossip.addressing.listen import ListenRule
     from gossip.config.loader import (
         AddressChooser,
         PartialConfigError,

@@ -10,11 +10,11 @@ from collections.abc import Generator, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from gossip.addressing.listen import ListenRule, normalize_listen, parse_listen_rule
+from gossip.addressing.own_address import detect_own_ip, wildcard_addresses
 from gossip.client.callbacks import LOG
 from gossip.client.members import NodeFailed
-from gossip.config.listen import ListenRule, normalize_listen, parse_listen_rule
-from gossip.config.own_address import detect_own_ip, normalize_node_address, wildcard_addresses
-from gossip.core.wire.address import Address, normalize_host_port
+from gossip.core.wire.address import Address, normalize_host_port, normalize_ip_port
 
 if TYPE_CHECKING:
     pass
@@ -38,7 +38,7 @@ def bind_candidates(
     address will do. Raise NodeFailed if an interface or network gets no address within a minute.
     """
     listen = normalize_listen(str(node.get("listen", "")))
-    advertise = normalize_node_address(str(node.get("advertise", "")))
+    advertise = normalize_ip_port(str(node.get("advertise", "")))
     seeds = node.get("join") or ()
     seeds = seeds if isinstance(seeds, list | tuple) else [seeds]
     join = [normalize_host_port(seed) for text in seeds for seed in re.findall(r"[^,;\s]+", str(text))]

@@ -10,7 +10,7 @@ from urllib.parse import unquote
 
 from msgspec import Struct
 
-from gossip.config.own_address import to_ascii_hostname
+from gossip.config.hostnames import to_ascii_hostname
 from gossip.config.urls import parse_command_line, parse_url
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.views.selection import is_tag_in_scope

@@ -23,6 +23,7 @@ from typing import Any, Final, NamedTuple, get_origin, get_type_hints
 
 from msgspec.structs import replace
 
+from gossip.addressing.listen import Addresses, ListenRule, parse_listen_rule
 from gossip.config.checks import redact_check
 from gossip.config.errors import PROBLEMS_MAX, list_messages
 from gossip.config.errors import ConfigError as ConfigError
@@ -34,7 +35,6 @@ from gossip.config.files import (
     list_config_files,
 )
 from gossip.config.hooks import split_hooks
-from gossip.config.listen import Addresses, ListenRule, parse_listen_rule
 from gossip.config.setting_types import (
     CHECK_KEYS,
     CHECKS_PREFIX,

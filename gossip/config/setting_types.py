@@ -19,12 +19,12 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, get_args, get_ori
 
 from msgspec import Struct
 
+from gossip.addressing.listen import normalize_listen, parse_listen_rule
 from gossip.config.checks import parse_check
 from gossip.config.errors import ItemErrors
 from gossip.config.hooks import parse_hook
-from gossip.config.listen import normalize_listen, parse_listen_rule
+from gossip.config.hostnames import to_ascii_hostname
 from gossip.config.log_fields import check_field_name
-from gossip.config.own_address import to_ascii_hostname
 from gossip.config.receivers import parse_receiver, redact_receiver
 from gossip.config.secret_file import SECRET_PREFIX
 from gossip.config.sinks import parse_sink, sink_identity

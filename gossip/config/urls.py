@@ -12,7 +12,7 @@ from collections.abc import Collection
 from typing import Final
 from urllib.parse import SplitResult, quote, urlsplit
 
-from gossip.config.own_address import to_ascii_hostname
+from gossip.config.hostnames import to_ascii_hostname
 from gossip.util.paths import expand_path, to_filesystem_text
 
 _IPV6: Final = re.compile(r"\[([^%]*)(%.*)?\](?::.*)?")

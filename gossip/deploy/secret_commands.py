@@ -16,8 +16,8 @@ from ipaddress import IPv6Address
 from typing import Final
 
 from gossip.config import secret_file
+from gossip.config.hostnames import to_ascii_hostname
 from gossip.config.loader import ConfigError, load_settings, validate_setting
-from gossip.config.own_address import to_ascii_hostname
 from gossip.config.secret_file import format_secrets, next_rotation_step, rotation_step_number
 from gossip.core.text import normalize_text, split_key_value
 from gossip.core.wire.address import split_host_port

@@ -18,6 +18,7 @@ from typing import Any, Final
 import tomlkit
 from tomlkit.exceptions import TOMLKitError
 
+from gossip.addressing.own_address import detect_own_ip, wildcard_addresses
 from gossip.config import secret_file
 from gossip.config.loader import (
     ConfigError,
@@ -28,7 +29,6 @@ from gossip.config.loader import (
     parse_setting,
     validate_setting,
 )
-from gossip.config.own_address import detect_own_ip, wildcard_addresses
 from gossip.config.setting_types import WILDCARD
 from gossip.config.variables import Expansion
 from gossip.core.settings import Settings

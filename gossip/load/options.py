@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
+from gossip.addressing.own_address import detect_own_ip
 from gossip.config.loader import load_settings
-from gossip.config.own_address import detect_own_ip
 from gossip.config.setting_types import parse_seconds
 from gossip.control.sockets import SocketError, find_node_address
 from gossip.core.wire.address import Address, AddressError, parse_user_address

@@ -16,7 +16,7 @@ from gevent import Greenlet, socket
 from gevent.lock import BoundedSemaphore
 from gevent.monkey import get_original
 
-from gossip.config.own_address import is_own_hostname
+from gossip.addressing.own_address import is_own_hostname
 from gossip.core.text import describe_error
 from gossip.core.wire.address import Address, AddressError, split_host_port, try_parse_address
 from gossip.net.name_service import is_hidden_outage

@@ -26,10 +26,11 @@ FUNCTION_LINES_MAX = 70
 MAY_IMPORT = {
     "core": "",
     "util": "core",
+    "addressing": "core",
     "presentation": "core util",
-    "config": "core util",
+    "config": "core util addressing",
     "usage": "core util config",
-    "net": "core util config",
+    "net": "core util addressing config",
     "log": "core util config net",
     "api": "core",
     "problems": "core presentation util config api",
@@ -41,17 +42,17 @@ MAY_IMPORT = {
     "health": "core util config net",
     "alerts": "core presentation util config usage net",
     "web": "core presentation util config usage log api problems commands monitoring",
-    "agent": "core util config net log api problems commands control shell monitoring discovery health "
-    "alerts web",
-    "deploy": "core presentation util config usage net control discovery",
-    "client": "core util config control",
+    "agent": "core util addressing config net log api problems commands control shell monitoring discovery "
+    "health alerts web",
+    "deploy": "core presentation util addressing config usage net control discovery",
+    "client": "core util addressing config control",
     "aio": "client",
     "sim": "core util config usage net log",
-    "load": "core util config usage net control agent client",
+    "load": "core util addressing config usage net control agent client",
     "demo": "core util config usage net log web agent sim",
     "testing": "core util config api commands client sim",
-    "cli": "core presentation util config usage net log commands control shell discovery alerts web agent "
-    "deploy api problems sim load demo",
+    "cli": "core presentation util addressing config usage net log commands control shell discovery alerts "
+    "web agent deploy api problems sim load demo",
 }
 # Modules that may import one more layer. /members has the JSON of the `members` command.
 MAY_ALSO_IMPORT = {"gossip.monitoring.http_pages": "commands"}
@@ -362,7 +363,7 @@ OPENS_OTHER_FILES = {
     "gossip.agent.snapshot_store": "a node's data directory",
     "gossip.agent.requirements": "a script's first line, which must be read as the kernel reads it",
     "gossip.agent.machine": "the machine ID",
-    "gossip.config.ipv6_addresses": "/proc",
+    "gossip.addressing.ipv6_addresses": "/proc",
     "gossip.net.name_service": "the C library's settings",
     "gossip.health.boot": "/proc, and a node's data directory",
     "gossip.health.sandbox": "/proc",

@@ -11,7 +11,7 @@ import gevent
 from gevent import Timeout
 from gevent.pool import Pool
 
-from gossip.config.own_address import is_own_hostname, is_own_ip
+from gossip.addressing.own_address import is_own_hostname, is_own_ip
 from gossip.core.wire.address import Address, AddressError
 from gossip.net.name_service import may_synthesize_own_name
 from gossip.net.resolver import SharedLookups, is_temporary_failure, resolve

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from gossip.addressing import own_address
+from gossip.addressing.listen import ListenRule
 from gossip.agent.address_watch import find_better_ip
-from gossip.config import own_address
-from gossip.config.listen import ListenRule
 
 LAN = "192.168.1.20"
 VPN = "100.64.0.2"

@@ -12,9 +12,9 @@ import pytest
 from gevent import Greenlet
 from msgspec.structs import replace
 
+from gossip.addressing.listen import Addresses
 from gossip.agent.check_config import find_exposed_keys
 from gossip.cli.main import main
-from gossip.config.listen import Addresses
 from gossip.config.loader import ConfigError, load_reloadable_settings, load_settings
 from gossip.config.secret_file import (
     ROTATION_UNFINISHED_COMMENT,

@@ -5,8 +5,8 @@ import threading
 
 import pytest
 
-from gossip.config import own_address
-from gossip.config.own_address import detect_own_ip
+from gossip.addressing import own_address
+from gossip.addressing.own_address import detect_own_ip
 from tests.support.processes import DEADLINE_S
 
 DEFAULT = "192.168.1.20"

@@ -1,4 +1,4 @@
-"""Detect the IP at which other hosts can reach this one, and validate host names.
+"""Detect the IP at which other hosts can reach this one.
 
 The kernel's source address selection makes the choice. Connecting a UDP socket reveals the source IP for a
 destination, and sends nothing.
@@ -7,36 +7,28 @@ destination, and sends nothing.
 from __future__ import annotations
 
 import ipaddress
-import re
 import socket
 import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import takewhile, tee
 from typing import NamedTuple
 
-from gossip.config import ipv6_addresses
-from gossip.config.files import Warn
+from gossip.addressing import ipv6_addresses
 from gossip.core.wire.address import (
     AddressError,
     is_loopback,
-    normalize_ip_port,
     split_host_port,
     try_parse_address,
 )
 
-normalize_node_address = normalize_ip_port  # for the library: normalizes `ip:port` as a node does
+Warn = Callable[[str], None]
 _DOCUMENTATION_ADDRESSES = ("192.0.2.1:9", "[2001:db8::1]:9")  # RFC 5737, RFC 3849; to find the default route
 LOOPBACK = "127.0.0.1"
 _DEBIAN_HOSTNAME_IP = "127.0.1.1"  # where /etc/hosts maps the host's own name on Debian and Ubuntu
 _LOOPBACK_INTERFACES = ("lo", "lo0")
 _NEIGHBOURS = 7  # the other addresses of an IPv4 /29
 RESOLVE_TIMEOUT_S = 6.0  # the system's resolver turns to its second name server after 5 s
-_NAME = re.compile(r"(?=.{1,253}\.?\Z)[\w-]{1,63}(?:\.[\w-]{1,63})*\.?", re.ASCII)
-_NAME_EXPECTED = (
-    "expected a hostname of letters, digits, '-' and '_': at most 63 between dots, and at most 253 in all"
-)
-_IDNA_DEVIATIONS = re.compile("[ßẞς\u200c\u200d]")  # Python's IDNA 2003 maps these differently from browsers
 
 
 def ignore_warning(_text: str) -> None:
@@ -238,16 +230,3 @@ def wildcard_addresses(port: str, peers: Sequence[str] = (), ip: str = "") -> tu
     if ip == LOOPBACK:
         return f"{ip}:{port}", f"{ip}:{port}"
     return (f"[::]:{port}", f"[{ip}]:{port}") if ":" in ip else (f"0.0.0.0:{port}", f"{ip}:{port}")
-
-
-def to_ascii_hostname(host: str) -> str:
-    """Return a host name in its ASCII (IDNA) form; raise ValueError if it is invalid or ambiguous."""
-    if _IDNA_DEVIATIONS.search(host):
-        raise ValueError("expected the hostname as browsers send it, which begins with xn--")
-    try:
-        name = host if host.isascii() else host.encode("idna").decode("ascii")
-    except UnicodeError:
-        name = ""
-    if not _NAME.fullmatch(name):
-        raise ValueError(_NAME_EXPECTED)
-    return name

@@ -7,14 +7,14 @@ import sys
 
 import pytest
 
+from gossip.addressing import own_address
 from gossip.agent import network_wait
 from gossip.cli import main
-from gossip.config import own_address
 from tests.support.hosts.network import find_skip_reason
 from tests.support.processes import ROOT
 
 LOOK = """
-from gossip.config.own_address import is_offline, wildcard_addresses
+from gossip.addressing.own_address import is_offline, wildcard_addresses
 print(*wildcard_addresses("5001"), is_offline())
 """
 LAN = "ip link add lan0 type bridge; ip addr add 10.77.0.7/24 dev lan0; ip link set lan0 up"
@@ -59,8 +59,8 @@ def test_a_node_prefers_the_kernels_source_address() -> None:
         ip addr add fd00::99/64 dev lan1 nodad preferred_lft 0
         ip addr add fd01::99/64 dev lan1 nodad preferred_lft 0"""
     program = """
-from gossip.config.listen import ListenRule
-from gossip.config.own_address import detect_own_ip
+from gossip.addressing.listen import ListenRule
+from gossip.addressing.own_address import detect_own_ip
 print(*(ListenRule(each, 5001).matching_ips()[0] for each in ("lan1", "fd00::/8", "lan0", "10.9.0.0/24")))
 print(*(detect_own_ip(seeds) for seeds in ([], ["10.9.0.100:5001"], ["10.9.0.200:5001"])))
 """
@@ -79,8 +79,8 @@ def test_a_service_without_a_network_exits_to_be_restarted(monkeypatch: pytest.M
 
 CHOOSE = """
 import socket
-from gossip.config.listen import ListenRule
-from gossip.config.own_address import list_interface_ips
+from gossip.addressing.listen import ListenRule
+from gossip.addressing.own_address import list_interface_ips
 
 def getaddrinfo(name, port, **_):  # as with nss-myhostname
     if name != socket.gethostname():
@@ -130,7 +130,7 @@ def test_a_name_for_all_of_the_hosts_ips_does_not_choose_the_network() -> None:
         ip link add vpn0 type bridge; ip addr add 100.64.0.2/24 dev vpn0; ip link set vpn0 up
         {LAN}; ip route add default via 10.77.0.1"""
     program = """
-from gossip.config.own_address import find_source_ip
+from gossip.addressing.own_address import find_source_ip
 choose("", "web-1", "100.64.0.3")
 choose("", "web-1")
 print(find_source_ip(["web-1:1", "web-2:1"]))  # so an outage does not move a running node

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from gossip.config import ipv6_addresses, own_address
-from gossip.config.files import Warn
+from gossip.addressing import ipv6_addresses, own_address
+from gossip.addressing.own_address import Warn
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import DEFAULT_PORT, Address, normalize_ip_port, parse_port
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from gossip.addressing import own_address
 from gossip.cli.main import main
 from gossip.client.addresses import bind_candidates
-from gossip.config import own_address
 from gossip.config.loader import load_config, load_settings
 from tests.support.config_helpers import error_of
 
@@ -34,7 +34,7 @@ def test_every_source_gives_the_same_addresses(
     monkeypatch.setattr(
         own_address, "list_interface_ips", lambda: [("lo", "127.0.0.1"), ("wg0", "127.0.0.9")]
     )
-    monkeypatch.setattr("gossip.config.listen._is_bindable", lambda ip: True)
+    monkeypatch.setattr("gossip.addressing.listen._is_bindable", lambda ip: True)
     file = tmp_path / "a.toml"
     file.write_text(f'node = {{listen = "{listen}", advertise = "{advertise}"}}')
     options = {"node.listen": ("--listen", listen), "node.advertise": ("--advertise", advertise)}
