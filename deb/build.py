@@ -18,7 +18,8 @@ from gossip.deploy.layout import PACKAGE_DIR, Resource
 from gossip.deploy.local_install import ProgramLocation
 from gossip.deploy.program_files import pinned_requirements, program_fingerprint
 from gossip.deploy.target import InstallTarget
-from gossip.util.program import ROOT, full_version
+from gossip.util.program import ROOT
+from gossip.version import full_version
 
 HERE: Final = Path(__file__).parent
 HOME: Final = Path(PACKAGE_DIR)

@@ -19,6 +19,7 @@ from gossip.usage.command_names import PROMPT_COMMANDS, is_shell_command
 from gossip.usage.subcommands import SUBCOMMANDS, group_subcommands
 from gossip.util import program
 from gossip.util.terminal import print_error, print_lines
+from gossip.version import full_version
 
 if TYPE_CHECKING:
     from gossip.config.loader import ConfigSource
@@ -68,7 +69,7 @@ class _PrintVersion(argparse.Action):
     """Prints the version and exits. Unlike argparse's action, it asks git only if the option is given."""
 
     def __call__(self, parser: argparse.ArgumentParser, *_: object, **__: object) -> None:
-        print_lines([f"gossipd {program.full_version()}"])
+        print_lines([f"gossipd {full_version()}"])
         parser.exit()
 
 

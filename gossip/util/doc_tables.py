@@ -12,7 +12,7 @@ from argparse import ArgumentParser, ArgumentTypeError
 from importlib.metadata import version
 from pathlib import Path
 
-from gossip.util.program import full_version
+from gossip.version import full_version
 
 
 def add_write_option(parser: ArgumentParser, name: str) -> None:

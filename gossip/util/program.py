@@ -1,9 +1,9 @@
-"""How this program was started, which version it is, and where its bundled files are.
+"""How this program was started, and where its bundled files are.
 
 Messages that name a command, an option or a file get the name from here, because it differs between a clone,
 an installed package, a container image and a Python program that embeds a node.
 
-The build (pyproject.toml) loads this file to call `full_version`, so it must not import third-party packages.
+`gossip/cli/preflight.py` reports a missing package with this module, so it imports no third-party package.
 """
 
 from __future__ import annotations
@@ -13,13 +13,10 @@ import re
 import shlex
 import shutil
 import sys
-from contextlib import suppress
 from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
-
-from gossip import __version__
 
 _PACKAGE: Final = Path(__file__).resolve().parents[1]
 _INSTALLED: Final = _PACKAGE / "shipped"  # where pyproject.toml puts these files in a wheel
@@ -207,44 +204,3 @@ def _install_command(requirement: str) -> str:
     if os.environ.get("VIRTUAL_ENV") == sys.prefix:
         return f"pip install {requirement}"
     return f"{shlex.quote(sys.executable)} -m pip install {requirement}"
-
-
-# The version: the number in `gossip/__init__.py` and, for a later commit, a suffix.
-#
-# The commit that changes the `__version__` line is the release; to redo a release, change the date in that
-# line. Later commits get their commit time as a suffix, so that pip and apt sort them after the release
-# and before the next one.
-
-# Prints HEAD if it changed the version, also as a merge; prints nothing in a clone without history.
-_GIT_VERSION_CHANGED: Final = (
-    *("log", "--first-parent", "-m", "--format=%h", "-G^__version__", "HEAD~..HEAD", "--"),
-    f"{_PACKAGE.name}/__init__.py",
-)
-_GIT_COMMIT_TIME: Final = ("log", "-1", "--format=%cd", "--date=format-local:+%Y%m%d%H%M%S")
-
-
-def full_version() -> str:
-    """Return the version number, with a `+TIMESTAMP` suffix for a commit after the release.
-
-    Asks git in a clone, and the package metadata otherwise. Falls back to the bare number.
-    """
-    from importlib.metadata import PackageNotFoundError, distribution
-
-    if (ROOT / ".git").exists():
-        return __version__ if _git(*_GIT_VERSION_CHANGED) else __version__ + _git(*_GIT_COMMIT_TIME)
-    with suppress(PackageNotFoundError):
-        installed = distribution("gossipd")
-        if Path(str(installed.locate_file(_PACKAGE.name))).resolve() == _PACKAGE:
-            return installed.version
-    return __version__
-
-
-def _git(*arguments: str) -> str:
-    """Return the output of a git command in ROOT, even if another user owns it; return "" on failure."""
-    import subprocess
-
-    command = ("git", "-C", str(ROOT), "-c", "safe.directory=*", *arguments)
-    with suppress(OSError, subprocess.CalledProcessError):
-        done = subprocess.run(command, env=os.environ | {"TZ": "UTC"}, check=True, capture_output=True)
-        return done.stdout.decode().strip()
-    return ""

@@ -24,6 +24,7 @@ FUNCTION_LINES_MAX = 70
 
 # The layers of gossip/ from the bottom up, and the layers that each may import.
 MAY_IMPORT = {
+    "version": "",
     "core": "",
     "util": "core",
     "addressing": "core",
@@ -52,7 +53,7 @@ MAY_IMPORT = {
     "demo": "core util config usage net log web agent sim",
     "testing": "core util config api commands client sim",
     "cli": "core presentation util addressing config usage net log commands control shell discovery alerts "
-    "web agent deploy api problems sim load demo",
+    "web agent deploy api problems sim load demo version",
 }
 # Modules that may import one more layer. /members has the JSON of the `members` command.
 MAY_ALSO_IMPORT = {"gossip.monitoring.http_pages": "commands"}

@@ -15,7 +15,8 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from gossip.util.program import full_version, read_bundled_file
+from gossip.util.program import read_bundled_file
+from gossip.version import full_version
 from hatch_build import for_pypi
 from tests.support.processes import HOST, ROOT, free_ports
 
@@ -114,7 +115,7 @@ def test_make_install_brings_the_program_and_the_library_to_any_folder(tmp_path:
     assert f"now run:  . {venv}/bin/activate" in made.stdout, made.stderr
     for command in (
         "gossipd --version",
-        "python -c 'import gossip.util.program as own; print(\"gossipd\", own.full_version())'",
+        "python -c 'import gossip.version as own; print(\"gossipd\", own.full_version())'",
     ):
         script = f". {venv}/bin/activate; {command}"
         ran = subprocess.run(["sh", "-c", script], cwd=tmp_path, capture_output=True, text=True)

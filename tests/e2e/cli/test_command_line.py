@@ -20,7 +20,7 @@ from gossip.cli.main import main
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.usage.subcommands import CLI_SUBCOMMANDS
 from gossip.util.formatting import format_choices, format_value
-from gossip.util.program import full_version
+from gossip.version import full_version
 from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import (

@@ -15,7 +15,7 @@ from packaging.version import Version
 from gossip import __version__
 from tests.support.processes import ROOT
 
-ASK = "from gossip.util.program import full_version; print(full_version())"
+ASK = "from gossip.version import full_version; print(full_version())"
 
 
 def _git(folder: Path, *arguments: str, at: str = "2026-12-24T09:00:05+02:00") -> None:
@@ -35,8 +35,7 @@ def _version(folder: Path) -> str:
 def clone(tmp_path: Path) -> Path:
     """The parts of a clone that the version needs, with a release that merges a branch."""
     (tmp_path / "gossip").mkdir()
-    (tmp_path / "gossip" / "util").mkdir()
-    shutil.copy(ROOT / "gossip" / "util" / "program.py", tmp_path / "gossip" / "util")
+    shutil.copy(ROOT / "gossip" / "version.py", tmp_path / "gossip")
     own = tmp_path / "gossip" / "__init__.py"
     own.write_text('__version__ = "1.9.0"\n')
     _git(tmp_path, "init")
