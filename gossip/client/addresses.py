@@ -8,16 +8,13 @@ import socket
 import time
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from gossip.addressing.listen import ListenRule, normalize_listen, parse_listen_rule
 from gossip.addressing.own_address import detect_own_ip, wildcard_addresses
 from gossip.client.callbacks import LOG
 from gossip.client.members import NodeFailed
 from gossip.core.wire.address import Address, normalize_host_port, normalize_ip_port
-
-if TYPE_CHECKING:
-    pass
 
 _PORT_TRIES = 5
 _ADDRESS_WAIT_S = 60.0

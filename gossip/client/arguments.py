@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from os import PathLike, fspath
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from gossip.client.members import Refused
 
 # Signals.
-
-if TYPE_CHECKING:
-    pass
 
 
 SettingsBySection = Mapping[str, Mapping[str, Any]]  # by section, as in config/gossipd.toml

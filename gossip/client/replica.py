@@ -10,7 +10,6 @@ from __future__ import annotations
 import weakref
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from gossip.client.events import Events
 from gossip.client.members import (
@@ -27,10 +26,6 @@ from gossip.client.members import (
 )
 from gossip.client.snapshot import MemberSnapshot
 from gossip.control.client import LIVE_STATUSES, ControlMessage
-
-if TYPE_CHECKING:
-    pass
-
 
 _LEFT_STATUSES = ("left", "blocked", "unknown")
 _REPLACEMENTS = {"key_changed": "restarted", "member_displaced": "address_taken"}  # by the node's event

@@ -3,16 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from gossip.client.members import (
     Member,
 )
 from gossip.client.rendezvous import MemberSelection, OwnerCache
-
-if TYPE_CHECKING:
-    pass
-
 
 _CACHED_FILTERS_MAX = 100  # how many different tag filters are cached
 _TagFilter = tuple[tuple[str, str], ...]

@@ -6,11 +6,7 @@ import os
 import subprocess
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    pass
-
+from typing import Any, Final
 
 GOSSIPD_SCRIPT: Final = Path(__file__).resolve().parents[2] / "gossipd.py"
 

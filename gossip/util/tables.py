@@ -1,4 +1,4 @@
-"""Lay out tables for terminals and for Markdown documents."""
+"""Lay out tables for terminals."""
 
 from __future__ import annotations
 
@@ -35,8 +35,3 @@ def format_numeric_row(row: Iterable[str], widths: Sequence[int]) -> str:
     """Return a row with fixed column `widths`: the first cell left-aligned, the others right-aligned."""
     name, *others = row
     return f"{name:{widths[0]}}" + "".join(map(str.rjust, others, widths[1:]))
-
-
-def markdown_table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
-    """Return the lines of a Markdown table. Cells are not escaped."""
-    return [f"| {' | '.join(row)} |" for row in (head, ["---"] * len(head), *rows)]

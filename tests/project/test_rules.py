@@ -347,7 +347,6 @@ def test_a_plain_node_imports_no_disabled_feature() -> None:
 OPENS_OTHER_FILES = {
     "gossip.util.program": "comes with gossipd",
     "gossip.config.reference": "comes with gossipd",
-    "gossip.util.doc_tables": "rewrites tables in the manual",
     "gossip.util.text_file": "is the reader for text from users",
     "gossip.deploy.bootstrap": "runs alone, on another machine",
     "gossip.deploy.program_files": "comes with gossipd, or was installed for it",

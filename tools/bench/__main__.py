@@ -15,7 +15,8 @@ from pathlib import Path
 from time import monotonic
 
 from gossip.load.target import TargetError
-from gossip.util import doc_tables, terminal
+from gossip.util import terminal
+from tools import doc_tables
 from tools.bench import events, fleet, idle, large_table, library, listener
 from tools.bench.rows import BenchRow, format_manual_table, format_table
 from tools.bench.servers import BenchError, compile_program

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from statistics import median
 from typing import Literal
 
-from gossip.util.tables import markdown_table
+from tools.doc_tables import markdown_table
 
 _HEAD = ("measurement", "result", "compared with", "ratio (range)", "target", "")
 Formatter = Callable[[float], str]

@@ -32,7 +32,8 @@ from time import monotonic, sleep, time
 from gossip.client.subprocesses import last_line
 from gossip.load.target import HOST, free_ports, process_group
 from gossip.load.usage import ProcessUsage, read_usage
-from gossip.util import doc_tables, terminal
+from gossip.util import terminal
+from tools import doc_tables
 from tools.race.systems import (
     BASELINE_COMMITS,
     DEAD_EVENTS,

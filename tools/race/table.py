@@ -12,8 +12,8 @@ from pathlib import Path
 from statistics import median
 from typing import Final, NamedTuple
 
-from gossip.util import doc_tables, tables
 from gossip.util.program import ROOT
+from tools import doc_tables
 from tools.race.systems import BASELINE_VERSION, DETECTION_BASELINE_VERSION, SystemUnderTest
 
 PERFORMANCE_PAGE: Final = ROOT / "docs" / "PERFORMANCE.md"
@@ -140,7 +140,7 @@ def _format_table(
             ]
             lines.append((row.label, *cells, *([_format_limits(row)] if has_targets else [])))
     head = (title, *names, *(["target"] if has_targets else []))
-    return "\n".join(tables.markdown_table(head, lines)) if lines else ""
+    return "\n".join(doc_tables.markdown_table(head, lines)) if lines else ""
 
 
 def _compute_ratios(result: RaceResult, results: Sequence[RaceResult]) -> Measurements:

@@ -14,9 +14,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from statistics import median
 
-from gossip.util import doc_tables
 from tests.support.alerts.outage_scenarios import OUTAGES, OutageScenario, ScenarioOutcome, run_scenario
 from tests.support.hosts.network import create_network, find_skip_reason
+from tools import doc_tables
 
 
 def run_once(outage: OutageScenario) -> ScenarioOutcome | None:

@@ -13,11 +13,11 @@ from collections.abc import Sequence
 from math import inf
 from typing import NamedTuple
 
-from gossip.util import doc_tables
 from tests.support.hosts import scenarios
 from tests.support.hosts.network import create_network, find_skip_reason
 from tests.support.hosts.scenarios import HostScenario, Measurement
 from tests.support.hosts.systems import Gossipd, MembershipSystem, Serf
+from tools import doc_tables
 
 
 class Row(NamedTuple):

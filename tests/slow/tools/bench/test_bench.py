@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from gossip.load.target import HOST
-from gossip.util import doc_tables
 from tests.support.processes import ROOT
+from tools import doc_tables
 from tools.bench import events, fleet, idle, library, listener, tls
 from tools.bench.__main__ import main
 from tools.bench.rows import BenchRow, for_manual, format_ms, format_table, row_with_limit

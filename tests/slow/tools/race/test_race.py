@@ -12,8 +12,8 @@ from shutil import which
 
 import pytest
 
-from gossip.util import doc_tables, tables
 from tests.support.processes import ROOT
+from tools import doc_tables
 from tools.race import runner
 from tools.race import table as race_table
 from tools.race.runner import (
@@ -307,7 +307,7 @@ def expected_summary(report):
         for row in rows
         if row[0] in shown
     ]
-    return "\n".join(tables.markdown_table(titles, lines))
+    return "\n".join(doc_tables.markdown_table(titles, lines))
 
 
 def test_writing_the_performance_page_updates_the_readme(tmp_path, monkeypatch):
