@@ -7,14 +7,14 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from gossip.control.host_names import hostname_for_address
+from gossip.control.members import Member, members_from_view
 from gossip.control.sockets import SocketError
 from gossip.deploy import DeployError
 from gossip.deploy.fleet import Fleet
 from gossip.deploy.member_list import add_node_arguments, fetch_cluster_view, report_fetch_error
 from gossip.deploy.routes import choose_routes
 from gossip.deploy.ssh import Destination
-from gossip.discovery.host_names import hostname_for_address
-from gossip.discovery.members import Member, members_from_view
 from gossip.usage.arguments import CommandLineParser
 from gossip.util.terminal import print_lines
 

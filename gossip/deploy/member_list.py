@@ -14,12 +14,12 @@ from typing import Any, Final
 from gossip.control import credentials, sockets
 from gossip.control.call import NODE_ARGUMENT_HELP
 from gossip.control.client import ControlClient
+from gossip.control.members import REDISCOVERY_S, may_be_undiscovered
 from gossip.control.sockets import SERVICE_SOCKET, AmbiguousNodeError, SocketError, connect_to_node
 from gossip.core.text import printable
 from gossip.deploy import DeployError
 from gossip.deploy.bootstrap import REPLY_TIMEOUT_S
 from gossip.deploy.fleet import Fleet
-from gossip.discovery.members import REDISCOVERY_S, may_be_undiscovered
 from gossip.usage.arguments import CommandLineParser
 from gossip.util.terminal import print_error, print_note
 

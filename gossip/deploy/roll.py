@@ -24,6 +24,7 @@ from itertools import takewhile
 from typing import Final
 
 from gossip.control.client import LIVE_STATUSES
+from gossip.control.members import Member
 from gossip.control.sockets import SocketError
 from gossip.core.wire.address import Address
 from gossip.deploy import DeployError, roll_report
@@ -43,7 +44,6 @@ from gossip.deploy.roll_plan import (
 )
 from gossip.deploy.roll_watch import GroupWatch
 from gossip.deploy.routes import choose_routes
-from gossip.discovery.members import Member
 from gossip.presentation.member_text import join_with_and
 from gossip.usage.arguments import CommandLineParser
 from gossip.util.terminal import print_error, print_note

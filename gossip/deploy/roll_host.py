@@ -23,6 +23,7 @@ from threading import Event
 from typing import Any, Final, TypeVar
 
 from gossip.control.client import LIVE_STATUSES
+from gossip.control.members import Member, find_view_policy, is_advisory, members_from_view
 from gossip.deploy import DeployError
 from gossip.deploy.fleet import Fleet
 from gossip.deploy.job import Command, Job, JobLostError, JobResult, JobSession, TerminalMode
@@ -36,7 +37,6 @@ from gossip.deploy.roll_connection import (
 )
 from gossip.deploy.roll_plan import DRAIN_REASON, find_exposure
 from gossip.deploy.ssh import UnansweredPromptError
-from gossip.discovery.members import Member, find_view_policy, is_advisory, members_from_view
 
 _HOST_DOWN_TIMEOUT_S: Final = 600.0  # for a reboot or a network outage
 _PROPAGATION_TIMEOUT_S: Final = 30.0

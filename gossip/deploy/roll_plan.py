@@ -11,10 +11,10 @@ from itertools import product
 from typing import Any, Final
 
 from gossip.control.client import LIVE_STATUSES
+from gossip.control.members import Member, members_from_view
 from gossip.core.text import normalize_text
 from gossip.core.views.selection import Policy, Query, Tier, find_served, find_tier, list_services, select
 from gossip.core.wire.record import matches_tags
-from gossip.discovery.members import Member, members_from_view
 from gossip.presentation.member_text import join_with_and
 
 DRAIN_REASON: Final = "gossipd roll"  # `roll` undrains only hosts drained with this reason

@@ -9,10 +9,10 @@ import shlex
 from collections.abc import Mapping, Sequence
 
 from gossip.control.client import LIVE_STATUSES
+from gossip.control.members import Member
 from gossip.deploy.roll_host import HostUpdate
 from gossip.deploy.roll_options import format_command_for
 from gossip.deploy.roll_plan import DRAIN_REASON, describe_outage, order_by_rack, select_members
-from gossip.discovery.members import Member
 from gossip.presentation.member_text import join_with_and
 from gossip.util.tables import align_columns
 

@@ -11,10 +11,10 @@ from threading import Event, Lock
 from typing import Final
 
 from gossip.control.client import LIVE_STATUSES
+from gossip.control.members import Member
 from gossip.deploy import DeployError
 from gossip.deploy.roll_host import HostUpdate, RollControl
 from gossip.deploy.roll_plan import describe_outage, read_members
-from gossip.discovery.members import Member
 
 _WATCH_INTERVAL_S: Final = 1.0
 _RETRY_INTERVAL_S: Final = 0.25

@@ -17,13 +17,13 @@ from contextlib import closing, suppress
 from ipaddress import ip_address
 from typing import Any, Final, NamedTuple
 
+from gossip.control.members import Member
 from gossip.core.wire.address import Address
 from gossip.deploy import DeployError
 from gossip.deploy.bootstrap import resolve_names
 from gossip.deploy.fleet import Fleet
 from gossip.deploy.member_list import is_listed_node
 from gossip.deploy.ssh import Destination, destination_args
-from gossip.discovery.members import Member
 from gossip.presentation.member_text import join_with_and
 from gossip.util.terminal import print_note
 

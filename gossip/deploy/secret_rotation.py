@@ -35,6 +35,7 @@ from gossip.config.secret_file import (
     rotation_step_number,
 )
 from gossip.control.client import LIVE_STATUSES
+from gossip.control.members import members_from_view
 from gossip.core.text import format_count
 from gossip.deploy import DeployError
 from gossip.deploy.bootstrap import hash_secret, replace_file
@@ -44,7 +45,6 @@ from gossip.deploy.issued_bindings import IssuedBindings
 from gossip.deploy.member_list import wait_for_complete_view
 from gossip.deploy.secret_passes import HostPass, reissue_pass
 from gossip.deploy.ssh import BootstrapSession
-from gossip.discovery.members import members_from_view
 from gossip.net.tls.certificates import SecretName
 from gossip.net.tls.secret import identify_secret
 from gossip.util.formatting import abbreviate

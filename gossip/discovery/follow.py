@@ -30,12 +30,12 @@ from gossip.config.shell_operators import find_shell_operator_warning
 from gossip.control.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE
 from gossip.control.client import LIVE_STATUSES, ControlClient, open_client, require_subscription
 from gossip.control.finder import NodeFinder
+from gossip.control.members import find_view_lifetime_s, may_be_undiscovered
 from gossip.control.progress import progress_note
 from gossip.control.sockets import AmbiguousNodeError, SocketError
 from gossip.core.text import format_count, printable
 from gossip.discovery import FollowError
 from gossip.discovery.follow_command import ExecError, FollowCommand
-from gossip.discovery.members import find_view_lifetime_s, may_be_undiscovered
 from gossip.usage.arguments import CommandLineParser
 from gossip.util.paths import expand_path
 from gossip.util.program import list_shipped_directory

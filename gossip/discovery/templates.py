@@ -17,19 +17,11 @@ from typing import Any
 import jinja2
 from jinja2.loaders import split_template_path
 
+from gossip.control.members import Member, find_view_policy, list_departed, members_from_view
 from gossip.core.text import printable
 from gossip.core.views.selection import Policy
 from gossip.discovery import FollowError
-from gossip.discovery.members import (
-    Member,
-    at_port,
-    find_view_policy,
-    labels,
-    list_departed,
-    list_service,
-    members_from_view,
-    tagged,
-)
+from gossip.discovery.filters import at_port, labels, list_service, tagged
 from gossip.util.paths import expand_path
 from gossip.util.program import list_shipped_directory
 from gossip.util.text_file import TEMPLATE_MAX, UnreadableError, read_text

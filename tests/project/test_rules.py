@@ -45,7 +45,7 @@ MAY_IMPORT = {
     "web": "core presentation util config usage log api problems commands monitoring",
     "agent": "core util addressing config net log api problems commands control shell monitoring discovery "
     "health alerts web",
-    "deploy": "core presentation util addressing config usage net control discovery",
+    "deploy": "core presentation util addressing config usage net control",
     "client": "core util addressing config control",
     "aio": "client",
     "sim": "core util config usage net log",

@@ -15,9 +15,9 @@ from unittest.mock import ANY
 import pytest
 
 from gossip.cli.main import main
+from gossip.control.members import Member
 from gossip.deploy.roll_options import build_parser, format_command_for, parse_arguments
 from gossip.deploy.roll_plan import find_blocker, order_by_rack, plan_batches, read_members, select_members
-from gossip.discovery.members import Member
 from tests.support.deploy.ssh_site import SshSite, ssh_site
 from tests.support.processes import GOSSIPD, HeadlessNode, Spawn, environment, free_ports
 from tests.support.terminal.emulator import Terminal

@@ -21,11 +21,11 @@ from msgspec.structs import replace
 from gossip.client.cluster import Members
 from gossip.client.replica import Replica
 from gossip.commands.registry import run_command
+from gossip.control.members import find_view_lifetime_s, find_view_policy
 from gossip.core.views.selection import DEPARTED_S, Policy
 from gossip.core.wire.address import Address
 from gossip.deploy.roll_plan import find_blocker, find_exposure, read_members
 from gossip.discovery.dns import DnsZone
-from gossip.discovery.members import find_view_lifetime_s, find_view_policy
 from gossip.discovery.templates import Template
 from gossip.monitoring.http_pages import HttpEndpoints
 from tests.support.core.harness import OWN, NodeHarness

@@ -14,11 +14,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from gossip.control.members import Member, members_from_view
 from gossip.deploy import DeployError, bootstrap, member_list, routes
 from gossip.deploy.fleet import Fleet
 from gossip.deploy.inventory import build_inventory
 from gossip.deploy.ssh import Destination
-from gossip.discovery.members import Member, members_from_view
 from gossip.discovery.templates import Template
 
 

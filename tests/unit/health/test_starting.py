@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from gossip.control.members import members_from_view
 from gossip.core import events as ev
 from gossip.core.settings import HealthSettings
 from gossip.core.views.history import History
@@ -24,7 +25,7 @@ from gossip.core.wire.health_tags import (
     parse_health_tags,
 )
 from gossip.discovery.dns import NameIndex
-from gossip.discovery.members import members_from_view, tagged
+from gossip.discovery.filters import tagged
 from gossip.health import boot
 from gossip.health import checks as checks_module
 from gossip.health.boot import BootMarker

@@ -11,10 +11,11 @@ from msgspec.structs import replace
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 from gossip.commands.registry import run_command
+from gossip.control.members import members_from_view
 from gossip.core.settings import LiveSettings
 from gossip.core.views.models import MemberView
 from gossip.core.wire.health_tags import FailingCheck
-from gossip.discovery.members import labels, members_from_view
+from gossip.discovery.filters import labels
 from gossip.monitoring.health import NodeHealth
 from gossip.monitoring.http_pages import HttpEndpoints, HttpResponse
 from gossip.monitoring.metrics import EventMetrics, build_registry
