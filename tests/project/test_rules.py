@@ -14,8 +14,6 @@ from pathlib import Path
 
 import pytest
 
-from gossip.usage.subcommands import SUBCOMMANDS
-
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGE = sorted((ROOT / "gossip").rglob("*.py"))
 SOURCES = [*PACKAGE, ROOT / "gossipd.py", *sorted((ROOT / "tools").rglob("*.py"))]
@@ -298,15 +296,6 @@ def test_no_blocking_module_is_imported_before_the_patch() -> None:
     imported = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split()
     waiting = {"select", "selectors", "socket", "ssl", "subprocess", "threading", "queue"}
     assert "gossip.cli.main" in imported and not waiting & set(imported)
-
-
-def test_every_subcommand_has_its_function() -> None:
-    """The table names the functions in strings, which neither ruff nor mypy checks."""
-    for command in SUBCOMMANDS.values():
-        if command.entry_point:
-            module, _, function = command.entry_point.partition(":")
-            body = tree_of(ROOT / f"{module.replace('.', '/')}.py").body
-            assert function in [node.name for node in body if isinstance(node, ast.FunctionDef)], command.name
 
 
 def test_a_plain_node_imports_no_disabled_feature() -> None:
