@@ -41,6 +41,7 @@ class HostRow(msgspec.Struct, frozen=True):
     """One row of the table of hosts. The browser reads the fields by their encoded names.
 
     Attributes:
+        address: The `HostId`, which is `ADDRESS/NAME` if another host has taken the address.
         health: One of `member_text.LABELS_BY_SEVERITY`, which scripts match on.
         health_text: The word to show for `health`. It fits after "has been".
         mark: The symbol to draw for `health`; see `member_text.choose_mark`.
@@ -124,7 +125,7 @@ class ClusterFeed:
             self._refresh()
             now = time.monotonic()
             if version != self._version:
-                first = {"is_all": True, "invitation": self._invitation} if version < 0 else {}
+                first = self._describe_node() if version < 0 else {}
                 before = hosts
                 past = lines
                 version = self._version
@@ -145,6 +146,11 @@ class ClusterFeed:
                 sent_at = now
                 yield self._encode_event({})
             gevent.sleep(_POLL_S)
+
+    def _describe_node(self) -> dict[str, object]:
+        """Return the fields of the first event, which cannot change while the node runs."""
+        cluster = self._node.config.current.node.cluster
+        return {"is_all": True, "invitation": self._invitation, "cluster": cluster}
 
     def _refresh(self) -> None:
         """Rebuild the state that all browsers share, if its inputs have changed. Rate-limited."""

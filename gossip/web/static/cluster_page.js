@@ -2,8 +2,8 @@
 import { renderChecks, renderStrip } from "./details.js";
 import { renderHistoryLine, renderHistory } from "./history.js";
 import { renderServices } from "./services.js";
-import { renderRows, refresh, updateRow, updateColumns, view } from "./table.js";
-import { count, duration, byId, formatClock, joinWithAnd, makeElement, renderRemedy, typeset, setText, setUnbrokenText } from "./format.js";
+import { addressOf, renderRows, refresh, updateRow, updateColumns, view } from "./table.js";
+import { count, duration, byId, formatClock, joinWithAnd, linkTo, makeElement, renderRemedy, typeset, setText, setUnbrokenText } from "./format.js";
 
 const TICK_MS = 1000;
 const SILENT_S = 12; // the node sends a heartbeat every 5 seconds
@@ -17,6 +17,7 @@ let lines = []; // the history, newest first
 let latest = new Map(); // the latest history line of each host
 let own = ""; // the address of the node that serves this page
 let invitation = "";
+let cluster = ""; // the cluster's name, if it has one
 let lastMessage = null; // when the latest message arrived: `at` by the node's clock, `here` by the browser's
 let source = null;
 let triedAt = 0;
@@ -39,6 +40,7 @@ function applyUpdate(update) {
   summary = update.verdict;
   if (update.services || update.is_all) renderServices(update.services ?? []);
   if (update.is_all) {
+    cluster = update.cluster;
     hosts.clear();
     lines = [];
   }
@@ -114,6 +116,7 @@ async function pollPeers() {
 
 // The summary.
 
+const ruler = document.createElement("canvas").getContext("2d"); // measures text
 const isOnLoopback = (address) => /^(127\.|\[::1\])/.test(address);
 
 /** Show the headline's remedy and list the other problems. Unless they have changed, a text selection survives. */
@@ -129,13 +132,22 @@ function showProblems({ remedy = "", problems = [], more_problems: more = 0 }) {
   byId("problems").replaceChildren(...items);
 }
 
+/** Show the headline, and give the style sheet its width in ems, so that the type can shrink to fit one line. */
+function showHeadline(text) {
+  const element = byId("headline");
+  const { fontWeight, fontFamily } = getComputedStyle(element);
+  ruler.font = `${fontWeight} 100px ${fontFamily}`;
+  element.style.setProperty("--ems", ruler.measureText(text).width / 100);
+  setUnbrokenText(element, text);
+}
+
 /** Show the summary on the page and in the tab. Screen readers announce it only when `what` changes. */
 function showSummary({ headline, detail, title, isUnhealthy = false, ...rest }, what = headline) {
-  showProblems(rest);
-  setUnbrokenText(byId("headline"), headline);
-  setUnbrokenText(byId("detail"), typeset(detail.join(" ")));
-  setText(document.querySelector("title"), `${title} · gossipd`);
   document.body.classList.toggle("ill", isUnhealthy);
+  showProblems(rest);
+  showHeadline(headline);
+  setUnbrokenText(byId("detail"), typeset(detail.join(" ")));
+  setText(document.querySelector("title"), [title, cluster, "gossipd"].filter(Boolean).join(" · "));
   if (what !== announcedKey) {
     byId("icon").href = isUnhealthy ? "page/ill.svg" : "page/icon.svg";
     setText(byId("said"), headline);
@@ -147,7 +159,8 @@ function show() {
   setText(byId("clock"), `${formatClock(now())} UTC`);
   if (!lastMessage) return;
   const me = hosts.get(own);
-  setText(byId("from"), `gossipd, as seen from ${me.name}`);
+  setText(byId("cluster"), cluster ? `Cluster ${cluster}` : "gossipd");
+  setText(byId("from"), `, as seen from ${me.name}`);
   const isAlone = hosts.size === 1 && !summary.is_ill && me.health === "well"; // the invitation must not hide a problem or a drain
   document.querySelector("main").hidden = isAlone;
   byId("invitation").hidden = !isAlone;
@@ -198,7 +211,7 @@ function renderDetails(host) {
     ...renderChecks(report.checks, now()),
     ...renderStrip(report.strip, now()),
     makeElement("ol", { class: "events" }, ...hostLines.map((line) => renderHistoryLine(line, false, confirmationsOf(line), false))),
-    makeElement("p", { class: "soft" }, [host.address, tags].filter(Boolean).join(": ") + (certified && `. Certified: ${certified}`))));
+    makeElement("p", { class: "soft" }, [addressOf(host), tags].filter(Boolean).join(": ") + (certified && `. Certified: ${certified}`))));
 }
 
 const renderTable = () => renderRows(all(), (host) => updateRow(host, latest.get(host.address), now()), renderDetails);
@@ -210,7 +223,7 @@ function choose(what) {
 
 /** Expand a host, or none for "". The selection goes into the URL, so that it can be shared. */
 function expandHost(address) {
-  history.pushState(null, "", address ? `#${address}` : location.pathname + location.search);
+  history.pushState(null, "", address ? linkTo(address) : location.pathname + location.search);
   followHash();
 }
 

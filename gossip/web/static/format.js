@@ -10,6 +10,7 @@ export const formatNumber = (value) => value.toLocaleString("en");
 export const count = (value, unit) => `${formatNumber(value)} ${unit}${value === 1 ? "" : "s"}`;
 export const capitalize = (text) => text.slice(0, 1).toUpperCase() + text.slice(1);
 export const joinWithAnd = (words) => (words.length < 2 ? words.join() : `${words.slice(0, -1).join(", ")} and ${words.at(-1)}`);
+export const linkTo = (hostId) => `#${encodeURI(hostId)}`;
 export const formatClock = (at) => new Date(at * 1000).toISOString().slice(11, 16);
 
 /** Replace the ASCII apostrophes in the node's text with typographic ones. */
@@ -45,7 +46,7 @@ export function groupBy(items, keyOf) {
 }
 
 /** Return the nodes for a remedy: "Fix: ", then its text, with the parts in backquotes as code. */
-export const renderRemedy = (text) => ["Fix: ", ...text.split("`").map((part, index) => (index % 2 ? makeElement("code", {}, part) : typeset(part)))];
+export const renderRemedy = (text) => [makeElement("b", {}, "Fix:"), " ", ...text.split("`").map((part, index) => (index % 2 ? makeElement("code", {}, part) : typeset(part)))];
 
 /** Create an element. Strings become text nodes, because members control their own names and tags. */
 export function makeElement(tag, attributes = {}, ...children) {

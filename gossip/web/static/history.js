@@ -1,12 +1,12 @@
 // The history of the last 24 hours, newest first.
-import { DAY, byId, count, formatClock, makeElement, typeset } from "./format.js";
+import { DAY, byId, count, formatClock, linkTo, makeElement, typeset } from "./format.js";
 
 /**
  * Return the list item for a history line. `isKnown` makes the name a link, `confirmations` is the number of peers
  * that agree, and `hasName` is false in a host's own details.
  */
 export function renderHistoryLine({ at, who, what, about }, isKnown, confirmations = 0, hasName = true) {
-  const name = isKnown && about.length === 1 ? makeElement("a", { href: `#${about[0]}` }, who) : who;
+  const name = isKnown && about.length === 1 ? makeElement("a", { href: linkTo(about[0]) }, who) : who;
   const text = hasName ? [name, ` ${typeset(what)}`] : [typeset(what)];
   if (confirmations) text.push(" ", makeElement("small", {}, `confirmed by ${count(confirmations, "peer")}`));
   return makeElement("li", {}, makeElement("time", { datetime: new Date(at * 1000).toISOString() }, formatClock(at)), makeElement("span", {}, ...text));

@@ -1,12 +1,12 @@
 // The named services of the node, each with its instances and why service discovery leaves any out.
-import { byId, count, makeElement, typeset } from "./format.js";
+import { byId, count, linkTo, makeElement, typeset } from "./format.js";
 
 const MARKS = ["healthy", "unhealthy", "drained", "dead"]; // any other health is drawn as a ring
 const toggled = new Map(); // whether the user has opened or closed a service, by name
 
 function renderInstance({ name, member, address, is_listed: isListed, health, reason }) {
   return makeElement("li", {},
-    makeElement("a", { href: `#${member}` }, name),
+    makeElement("a", { href: linkTo(member) }, name),
     makeElement("span", { class: "soft" }, address),
     makeElement("span", { "data-mark": MARKS.includes(health) ? health : "other" }, health),
     makeElement("span", {}, [isListed ? "listed" : "left out", typeset(reason)].filter(Boolean).join(": ")));

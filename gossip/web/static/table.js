@@ -1,5 +1,5 @@
 // The table of hosts, with sorting, grouping and filtering. Unhealthy hosts are always on top.
-import { MINUTE, count, byId, groupBy, healthWithDuration, makeElement, formatNumber, typeset, setText } from "./format.js";
+import { MINUTE, count, byId, groupBy, healthWithDuration, linkTo, makeElement, formatNumber, typeset, setText } from "./format.js";
 
 const FIELDS = ["name", "health", "address", "state", "note"]; // all other columns are tags
 const TAGS = 4; // at most this many tags get a column
@@ -11,7 +11,9 @@ const rows = new Map(); // by address
 let columns = [];
 let listedHosts = []; // the hosts that have a row in the table
 
-const valueOf = (host, column) => String((FIELDS.includes(column) ? host[column] : host.tags[column]) ?? "");
+/** Return a host's address. In `host.address`, the name follows it if another host has taken the address. */
+export const addressOf = (host) => host.address.split("/")[0];
+const valueOf = (host, column) => (column === "address" ? addressOf(host) : String((FIELDS.includes(column) ? host[column] : host.tags[column]) ?? ""));
 const searchText = ({ name, address, health_text: health, note, tags }) =>
   [name, address, health, note, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
 
@@ -22,10 +24,12 @@ function compareRows(a, b) {
   return a.rank - b.rank || (a.is_ill && !view.sort ? newest : 0) || (view.isReversed ? -chosen : chosen) || compareNatural(a.name, b.name);
 }
 
-/** Return the columns that this cluster needs, including its most common tags. */
+/** Return the columns that this cluster needs, with its most common tags. Tags that differ between hosts come first. */
 function columnsFor(hosts) {
   const used = groupBy(hosts.flatMap(({ tags }) => Object.keys(tags)), (tag) => tag);
-  const tags = [...used.keys()].filter((tag) => !FIELDS.includes(tag)).sort((a, b) => used.get(b).length - used.get(a).length || compareNatural(a, b));
+  const tags = [...used.keys()].filter((tag) => !FIELDS.includes(tag));
+  const uniform = new Set(tags.filter((tag) => hosts.every((host) => host.tags[tag] === hosts[0].tags[tag])));
+  tags.sort((a, b) => uniform.has(a) - uniform.has(b) || used.get(b).length - used.get(a).length || compareNatural(a, b));
   const hasStates = new Set(hosts.map(({ state }) => state)).size > 1;
   return ["name", "health", ...tags.slice(0, TAGS), "address", ...(hasStates ? ["state"] : []), "note"];
 }
@@ -57,7 +61,7 @@ export function updateColumns(hosts) {
 
 function makeRow(host) {
   const cells = columns.map((column) => {
-    if (column === "name") return makeElement("th", { scope: "row", role: "rowheader" }, makeElement("a", { href: `#${host.address}` }, host.name));
+    if (column === "name") return makeElement("th", { scope: "row", role: "rowheader" }, makeElement("a", { href: linkTo(host.address) }, host.name));
     return makeElement("td", { class: FIELDS.includes(column) ? column : "tag", role: "cell", "data-tag": column });
   });
   return makeElement("tr", { id: host.address, role: "row" }, ...cells);

@@ -21,6 +21,7 @@ _OVER = "() => document.documentElement.scrollWidth - document.documentElement.c
 
 # Hyphenated names and a network, which can end up at a line break at some width.
 _HEADLINE = "gossipd on db-master-1, web-frontend-2, web-frontend-12 and network 10.0.12.0/24 is dead."
+_LONG_HEADLINE = "web-700 is dead, and health check db has been failing on db-master-1 since 15:29 UTC."
 _BROKEN = """() => [...document.querySelectorAll("h1 .whole")].filter((each) => {
     const range = document.createRange();
     range.selectNodeContents(each);
@@ -57,10 +58,12 @@ _SYMBOLS = """(marks) => marks.map((mark) => {
 
 def _host_row(number: int) -> dict[str, Any]:
     health = "dead" if number == _DEAD else "well"
+    displaced = "/web%20700" if number == _DEAD else ""
     return {
-        "address": f"10.0.{number // 250}.{number % 250 + 1}:5001",
+        "address": f"10.0.{number // 250}.{number % 250 + 1}:5001{displaced}",
         "name": f"web-{number}",
-        "tags": {"http": "8080", "rack": f"r{number // 40}", "role": "web", "version": "1.4.2"},
+        "tags": {"http": "8080", "rack": f"r{number // 40}", "role": "web", "version": "1.4.2"}
+        | {"zone": f"z{number % 2}"},
         "state": number % 10,
         "health": health,
         "health_text": "dead" if number == _DEAD else "healthy",
@@ -81,9 +84,11 @@ def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
     """The cluster page, served with a fixed event stream. An indirect parameter gives the hosts' numbers."""
     machines = [_host_row(number) for number in getattr(request, "param", range(_MEMBERS))]
     news = {"now": 1000, "own": machines[0]["address"], "is_all": True, "invitation": "gossipd"}
-    verdict = {"headline": f"web-{_DEAD} is dead.", "detail": [], "title": "1 unhealthy", "is_ill": True}
+    news["cluster"] = "shop-eu"
+    verdict = {"headline": _LONG_HEADLINE, "detail": [], "title": "1 unhealthy", "is_ill": True}
     verdict["problems"] = [{"severity": "error", "message": text, "remedy": "run `it`"} for text in "AB"]
-    machines[-1]["tags"] = {"role": "db"}
+    if len(machines) == 2:
+        machines[-1]["tags"] = {"role": "db"}
     seen = {"verdict": verdict, "machines": machines, "gone": [], "lines": [], "past": []}
     seen["services"] = [] if len(machines) == _MEMBERS else [_SERVICE]
     told = json.dumps(news | seen)
@@ -186,3 +191,26 @@ def test_a_service_shows_why_an_instance_is_left_out(page: Page) -> None:
     )
     page.get_by_role("link", name="<web-1>").click()
     expect(page.locator("tr.story")).to_contain_text("10.0.0.2:5001")
+
+
+@pytest.mark.parametrize("page", [[1, _DEAD]], indirect=True)
+def test_the_header_names_the_cluster_and_its_headline_takes_one_line(page: Page) -> None:
+    expect(page.locator("#place")).to_contain_text("Cluster shop-eu, as seen from web-1")
+    assert page.title() == "1 unhealthy · shop-eu · gossipd"
+    count_lines = "(h1) => Math.round(h1.offsetHeight / parseFloat(getComputedStyle(h1).lineHeight))"
+    for width in (1100, 1280, 1920):
+        page.set_viewport_size({"width": width, "height": 900})
+        assert page.locator("h1").evaluate(count_lines) == 1, width
+
+
+@pytest.mark.parametrize("page", [[1, 2, 41]], indirect=True)
+def test_tags_that_differ_between_hosts_get_the_first_columns(page: Page) -> None:
+    tags = ["rack", "zone", "http", "role"]
+    expect(page.locator("thead th")).to_have_text(["name", "health", *tags, "address", "state", "note"])
+
+
+@pytest.mark.parametrize("page", [[1, _DEAD]], indirect=True)
+def test_a_displaced_host_shows_its_plain_address_and_opens(page: Page) -> None:
+    expect(page.locator("tr.ill .address")).to_have_text("10.0.2.201:5001")
+    page.click("tbody a:text('web-700')")
+    expect(page.locator("tr.story")).to_contain_text("10.0.2.201:5001: role db")
