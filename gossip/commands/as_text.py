@@ -40,6 +40,7 @@ OWN = "own"
 BAD = "bad"
 SUSPECT = "suspect"
 DATA = "data"
+HEALTHY = "healthy"  # the health column of a member without a problem; JSON has the status "ok"
 _DAY_S = 86_400
 _INPUT_MAX = 40  # characters of user input to quote in an error
 _RECENT_DEPARTURES = 5  # a terminal shows this many deaths, and as many leaves, of the last hour
@@ -194,7 +195,7 @@ def member_line_kind(member: MemberView) -> str:
         return ""
     if member.tombstone_status is not None:
         return BAD
-    if member.failures or format_health(member) != "ok":
+    if member.failures or format_health(member) != HEALTHY:
         return SUSPECT
     return OWN if member.is_own else ""
 
@@ -205,7 +206,7 @@ def format_last_contact(member: MemberView) -> str:
 
 
 def format_health(member: MemberView) -> str:
-    """Format the `health` column for a member or a tombstone: `ok`, `suspect (2)`, `dead for 3m05s`."""
+    """Format the `health` column for a member or a tombstone: `healthy`, `suspect (2)`, `dead for 3m05s`."""
     if member.tombstone_status == "left" and member.blacklisted not in (None, "", "left"):
         return escape_text(member.blacklisted)  # names the node that replaced it
     if member.tombstone_status is not None:
@@ -216,7 +217,7 @@ def format_health(member: MemberView) -> str:
 
 
 def format_live_health(member: MemberView) -> str:
-    """Describe a live member's most serious problem in a few words, or return `ok`.
+    """Describe a live member's most serious problem in a few words, or return `HEALTHY`.
 
     Failed probes are not considered here; `format_health` covers them.
     """
@@ -233,7 +234,7 @@ def format_live_health(member: MemberView) -> str:
         clock = "%H:%M" if time() - at < _DAY_S else "%Y-%m-%d %H:%M"
         reason = escape_invisible(member_text.format_unhealthy_reason(member))
         return f"{reason}, since {strftime(clock, localtime(at))}"
-    return "lies about this node" if member.contradicts else "ok"
+    return "lies about this node" if member.contradicts else HEALTHY
 
 
 def urgency_key(member: MemberView) -> tuple[int, float]:
@@ -246,7 +247,7 @@ def urgency_key(member: MemberView) -> tuple[int, float]:
         return 0, member.gone_s or 0.0
     if member.status in ("left", "blocked"):
         return 3, member.gone_s or 0.0
-    return (1 if member.failures or format_live_health(member) != "ok" else 2), 0.0
+    return (1 if member.failures or format_live_health(member) != HEALTHY else 2), 0.0
 
 
 def format_blacklist_table(rows: Sequence[MemberView]) -> Sequence[str]:

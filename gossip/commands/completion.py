@@ -132,7 +132,7 @@ def _describe_node(view: MemberView) -> str:
         return f"this node, {state}"
     if view.failures:
         return f"suspect, {state}, {format_count(view.failures, 'failed pull', 'failed pulls')}"
-    if (health := as_text.format_live_health(view)) != "ok":
+    if (health := as_text.format_live_health(view)) != as_text.HEALTHY:
         return f"member, {state}, {health}"
     contact = "" if view.contact_s is None else f", answered {format_duration(view.contact_s)} ago"
     return f"member, {state}{contact}"

@@ -146,10 +146,7 @@ def _members(
         members = [view for view in in_slices(members) if has_tag(view, key, value)]
     for text in map(normalize_text, args):
         members = select_members(members, text) or [
-            view
-            for view in in_slices(members)
-            if as_text.format_health(view).startswith(_HEALTH_SYNONYMS.get(text, text))
-            or text == view.tombstone_status
+            view for view in in_slices(members) if _has_health(view, text)
         ]
     if not members and (typo := next(filter(None, [find_quote_typo(name), *map(find_tag_typo, tag)]), "")):
         wanted = " and ".join(map(as_text.escape_input, filter(None, [name, *tag])))
@@ -340,6 +337,17 @@ def _blacklist(
     if blocked and not rows:
         return CommandResult(("no node is blocked manually",))
     return CommandResult(tuple(as_text.format_blacklist_table(rows)))
+
+
+def _has_health(view: MemberView, text: str) -> bool:
+    """Return whether `text` is a member's tombstone status, or the start of its health column.
+
+    A healthy member needs the whole word, or `ok`, because `members health` looks for a failing check.
+    """
+    health = as_text.format_health(view)
+    if health == as_text.HEALTHY:
+        return text == health or "ok".startswith(text)
+    return health.startswith(_HEALTH_SYNONYMS.get(text, text)) or text == view.tombstone_status
 
 
 def _filter_by_state(members: Iterable[MemberView], states: Sequence[str]) -> list[MemberView]:

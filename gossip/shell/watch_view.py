@@ -327,7 +327,9 @@ def _render_row(row: MemberView, view: WatchState, widths: Mapping[str, int], wi
         "fails": "-" if row.blacklisted is not None else str(row.failures),
     }
     last = as_text.format_tags(row.tags) if "health" in widths else _health_text(row, is_long=True)
-    has_problem = row.blacklisted is None and (row.failures > 0 or as_text.format_live_health(row) != "ok")
+    has_problem = row.blacklisted is None and (
+        row.failures > 0 or as_text.format_live_health(row) != as_text.HEALTHY
+    )
     style = "suspect" if has_problem else "blacklisted" if row.blacklisted is not None else "row"
     style = f"{style}.selected" if is_selected else style
     return _render_line(style, _join_cells(">" if is_selected else " ", cells, last, widths), width)

@@ -18,7 +18,7 @@ def test_cluster_is_secured_and_its_secret_rotated_despite_a_host_failure() -> N
         said = site.run_as_operator(f"gossipd install --secret secret root@{one.ip} root@{two.ip}", status=1)
         assert "still accepts plain text, because 10.9.0.3:5001 cannot connect over TLS" in said
         site.run_as_operator(f"gossipd install --secret secret {hosts}")
-        assert one.run("gossipd members").count(" ok") == 3
+        assert one.run("gossipd members").count(" healthy") == 3
         log = one.run("journalctl --output=cat -u gossipd")
         assert '"level":"warning","event":"member_blacklisted"' not in log
 
@@ -36,7 +36,9 @@ def test_cluster_is_secured_and_its_secret_rotated_despite_a_host_failure() -> N
         assert f"step 1 of 3 is missing on root@{two.ip}." in site.run_as_operator(replace, status=1)
         two.switch_on()
         assert site.run_as_operator(replace).count("accepts only secret 2 (") == 3
-        wait_until(lambda: one.run("gossipd members").count(" ok") == 3, lambda: one.run("gossipd members"))
+        wait_until(
+            lambda: one.run("gossipd members").count(" healthy") == 3, lambda: one.run("gossipd members")
+        )
 
         seeds = " ".join(f"--join {machine.ip}" for machine in site)
         told = site.run_as_operator(
@@ -48,4 +50,6 @@ def test_cluster_is_secured_and_its_secret_rotated_despite_a_host_failure() -> N
         said = site.run_as_operator(f"gossipd install --secret secret root@{guest.ip}")
         assert f"gets a new pass for {guest.ip} instead of the secret" in said
         assert guest.run("head -1 /etc/gossipd/cluster.secret").strip() == f"# A pass for {guest.ip}"
-        wait_until(lambda: one.run("gossipd members").count(" ok") == 3, lambda: one.run("gossipd members"))
+        wait_until(
+            lambda: one.run("gossipd members").count(" healthy") == 3, lambda: one.run("gossipd members")
+        )

@@ -81,7 +81,7 @@ def test_different_hosts_form_a_cluster_and_each_password_is_typed_once(
         said = terminal.lines()
     assert sum("password for" in line for line in said) == 2
     assert [line.split()[1:] for line in said[-3:]] == [["joined", "the", "cluster"]] * 3
-    assert bash.run("gossipd call members").count(" ok") == 3
+    assert bash.run("gossipd call members").count(" healthy") == 3
 
 
 @pytest.mark.parametrize(

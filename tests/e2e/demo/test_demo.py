@@ -87,8 +87,8 @@ def test_a_demo_shows_a_cluster_that_gossips(terminal: Open) -> None:
     shell.wait_line(_toolbar(own))
     shell.type("members\r")
     for name, address in zip(("web-1", "web-2", "db-1", "db-2"), others, strict=True):
-        shell.wait_line(rf"{name}  +{address}  \d  +ok +rack=[bc] role=\w+")
-    shell.wait_line(rf"lb-1  +{own}  1  +ok +rack=a role=lb")
+        shell.wait_line(rf"{name}  +{address}  \d  +healthy +rack=[bc] role=\w+")
+    shell.wait_line(rf"lb-1  +{own}  1  +healthy +rack=a role=lb")
 
     _wait_for_notifications(shell, others)
 
@@ -267,7 +267,7 @@ def test_a_first_node_tells_how_to_join_a_second_and_that_works(terminal: Open) 
     other.wait_line(_toolbar(second, state=0, members=2))
     shell.wait_line(AT + f"{second} has joined with state 0")
     shell.type("members\r")
-    shell.wait_line(rf"{second}  0 +ok")
+    shell.wait_line(rf"{second}  0 +healthy")
     other.type("8\r")
     shell.wait_line(AT + f"{second} --> 8")
     shell.wait_line(_toolbar(first, state=0, members=2))

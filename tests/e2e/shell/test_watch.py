@@ -65,7 +65,7 @@ def test_in_the_nodes_own_shell(spawn: Spawn, terminal: Callable[..., Terminal])
     _watch(screen)
     _shows(screen, 0, f"^{node} --> 0  2 members  round ")
     _shows(screen, 3, f"^>{node} +0 .* own$")
-    _shows(screen, 4, rf"^ {peer} +4 +\d+s +\d+s +(<1|\d+)ms +0 +ok$")
+    _shows(screen, 4, rf"^ {peer} +4 +\d+s +\d+s +(<1|\d+)ms +0 +healthy$")
     # A change is followed.
     other.type(b"7\n")
     _shows(screen, 1, f"^{peer} --> 7, .s ago: all 2 known to have it")

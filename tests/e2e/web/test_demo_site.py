@@ -158,7 +158,7 @@ def test_states_change_only_once_the_ring_view_is_open(tmp_path: Path, browser: 
         visitor.page.wait_for_timeout(1000 * (_RING_CHANGE_EVERY_S + 1))
         visitor.terminal.type("members\r")
         for name, state in (("web-1", 2), ("web-2", 3), ("db-1", 4), ("db-2", 5)):
-            visitor.terminal.wait_line(rf"{name} +\S+ +{state} +ok .*")
+            visitor.terminal.wait_line(rf"{name} +\S+ +{state} +healthy .*")
         visitor.page.click("text=Ring view")
         visitor.terminal.wait_line(change)
     finally:

@@ -41,7 +41,7 @@ def expect(machine: ContainerHost, count: int) -> None:
 
     def members() -> int:
         said = machine.run("gossipd call members", status=None)
-        return sum("ok" in line.split() for line in said.splitlines())
+        return sum("healthy" in line.split() for line in said.splitlines())
 
     wait_until(lambda: members() == count, lambda: f"{count}, not {members()}")
     print(f"{count} members", flush=True)

@@ -69,16 +69,16 @@ def test_member_table_is_aligned() -> None:
     ]
     assert as_text.format_member_table(members) == [
         "address            state  health",
-        "127.0.0.1:5001     1      ok",
-        "[::1]:5002         2      ok",
+        "127.0.0.1:5001     1      healthy",
+        "[::1]:5002         2      healthy",
         "10.10.10.10:50000  9      suspect (2)",
         "10.10.10.11:7      9      1 strike",
         "10.10.10.12:7      9      distrusted",
     ]
     assert as_text.format_member_table(members, has_times=True) == [
         "address            state  health       age    contact  round-trip",
-        "127.0.0.1:5001     1      ok           1h02m  -        -",
-        "[::1]:5002         2      ok           9s     never    -",
+        "127.0.0.1:5001     1      healthy      1h02m  -        -",
+        "[::1]:5002         2      healthy      9s     never    -",
         "10.10.10.10:50000  9      suspect (2)  1d01h  1m05s    1.2s",
         "10.10.10.11:7      9      1 strike     1s     1s       -",
         "10.10.10.12:7      9      distrusted   1s     1s       -",

@@ -303,8 +303,8 @@ def test_comments_are_not_stripped_from_a_word_list(fake_node: FakeNodeApi) -> N
 def test_members_and_blacklist_are_aligned(fake_node: FakeNodeApi) -> None:
     assert run_command(fake_node, "members").lines == (
         "address             state  health",
-        "127.0.0.1:5001      3      ok",
-        "128.84.213.13:5678  1      ok",
+        "127.0.0.1:5001      3      healthy",
+        "128.84.213.13:5678  1      healthy",
     )
     assert (
         run_command(fake_node, "blacklist").lines[1] == "127.0.0.1:5009  dead: refused  1m05s  7s          2"

@@ -71,6 +71,9 @@ def _addresses(fake_node: FakeNodeApi, line: str) -> list[str]:
         ("table --state 7 --state=3", [OWN, FAR]),
         ("members --state 9", []),
         ("members --suspect", [FAR]),
+        ("members healthy", [OWN, PEER]),
+        ("members ok", [OWN, PEER]),
+        ("members health", []),
         ("members --gone", [LOST]),
         ("members --state 7 --gone --sort age", [LOST]),
         ("members --state 6 --gone", []),
@@ -98,9 +101,9 @@ def test_listings_are_filtered_and_sorted(
 def test_the_text_is_filtered_and_sorted_as_the_json(fake_node: FakeNodeApi) -> None:
     assert run_command(fake_node, "members --sort age --reverse").lines == (
         "address             state  health              age    contact  round-trip",
-        "127.0.0.1:5001      3      ok                  1h02m  -        -",
+        "127.0.0.1:5001      3      healthy             1h02m  -        -",
         "10.0.0.10:5001      7      unreachable for 4s  4m09s  -        -",
-        "128.84.213.13:5678  1      ok                  2m05s  3s       12ms",
+        "128.84.213.13:5678  1      healthy             2m05s  3s       12ms",
         "10.0.0.9:5001       7      suspect (2)         49s    never    -",
     )
     assert run_command(fake_node, "members --gone").lines == (
@@ -179,8 +182,8 @@ def test_names_and_tags_have_a_column_once_a_member_has_any(fake_node: FakeNodeA
     assert run_command(fake_node, "members --alive").lines == (
         "name     address             state  health       tags",
         "-        10.0.0.9:5001       7      suspect (2)",
-        "-        127.0.0.1:5001      3      ok",
-        r"web\x1b  128.84.213.13:5678  1      ok           role=db zone=eu",
+        "-        127.0.0.1:5001      3      healthy",
+        r"web\x1b  128.84.213.13:5678  1      healthy      role=db zone=eu",
     )
 
 

@@ -69,8 +69,8 @@ def test_a_screen_of_80_by_24() -> None:
         ">10.0.0.4:7000   -      -        -        -           -      dead for 9s: refus~",
         " 10.0.0.2:7000   7      5s       1s       5ms         2      suspect",
         " 127.0.0.1:5001  7      9s       -        -           0      own",
-        " 10.0.0.1:7000   3      50s      never    -           0      ok",
-        " 10.0.0.3:7000   1      8m20s    3s       250ms       0      ok",
+        " 10.0.0.1:7000   3      50s      never    -           0      healthy",
+        " 10.0.0.3:7000   1      8m20s    3s       250ms       0      healthy",
         " 10.0.0.5:7000   2      7s       -        -           -      blocked manually",
         *[""] * 7,
         "1 to 6 of 6 | by health",
@@ -112,7 +112,7 @@ def test_names_and_tags_take_the_place_of_the_least_important_columns() -> None:
         ">web-03   10.0.0.3:7000   3      dead for 1m05s   role=web zone=eu",
         r" web\x1b  10.0.0.2:7000   3      suspect          rack=b-12 role=web zone=eu",
         "          127.0.0.1:5001  7      own",
-        " web-01   10.0.0.1:7000   3      ok               role=web zone=eu",
+        " web-01   10.0.0.1:7000   3      healthy          role=web zone=eu",
         " web-04   10.0.0.4:7000   3      left 1m05s ago   role=web zone=eu",
     ]
     assert "  state  age      health " in _text(WatchState(sort="age"), _overview(*named))[2]
