@@ -93,9 +93,9 @@ class Victim:
         self._sure_blocks |= _blocked(before)
         self._sure_nodes |= _known(before)
         self._latest = before["identity"]["latest_ms"] // 1000
-        node = Node(
-            self._home, self._port, "--join", self.companion.address, *PATIENT, *_keeping(self._folder)
-        )
+        # Without names, a victim that starts late would take the other's snapshot for its own at an old port.
+        options = ["--name", f"victim-{self._port}", "--join", self.companion.address]
+        node = Node(self._home, self._port, *options, *PATIENT, *_keeping(self._folder))
         self.logs.append(node)
         try:
             block = ("10.0.0.1", 7000 + self._blocks)

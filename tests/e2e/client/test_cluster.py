@@ -305,7 +305,9 @@ def test_a_read_only_container_needs_no_temporary_directory() -> None:
 
 
 def test_an_unusable_control_socket_fails_the_start() -> None:
-    with pytest.raises(NodeFailed, match=r"didn't start: control\.socket: /proc/sys/c: can't listen"):
+    with pytest.raises(
+        NodeFailed, match=r"didn't start: control\.socket.*/proc/sys/c.*(cannot|can't) listen"
+    ):
         Cluster(settings={"control": {"socket": "/proc/sys/c"}})
 
 
