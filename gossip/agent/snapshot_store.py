@@ -24,6 +24,7 @@ from gossip.core.text import describe_error
 from gossip.core.wire.address import Address
 from gossip.log import daemon_events
 from gossip.log.logger import NodeLog
+from gossip.util.atomic_file import replace_atomically
 from gossip.util.exhaustion import run_in_thread
 
 _FORMAT = "gossipd snapshot"
@@ -106,12 +107,8 @@ class SnapshotStore:
         header = msgspec.json.encode(_Header(_FORMAT, _VERSION, hashlib.sha256(body).hexdigest()))
         temporary = self.path.with_suffix(".tmp")
         temporary.unlink(missing_ok=True)  # another user may hold open a file that a crash left behind
-        fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-        with os.fdopen(fd, "wb") as file:
+        with replace_atomically(self.path, temporary, 0o600) as file:
             file.write(header + b"\n" + body + b"\n")
-            file.flush()
-            os.fsync(file.fileno())
-        os.replace(temporary, self.path)
         directory_fd = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             os.fsync(directory_fd)

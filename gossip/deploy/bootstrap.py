@@ -306,7 +306,10 @@ class RollLock:
 
 
 def replace_file(path: str, text: str) -> None:
-    """Atomically replace the content of an existing file, keeping its owner and mode. Raises OSError."""
+    """Atomically replace the content of an existing file, keeping its owner and mode. Raises OSError.
+
+    This script runs alone, so it cannot use `gossip.util.atomic_file`.
+    """
     before = os.stat(path)
     with tempfile.TemporaryDirectory(prefix=".gossipd-", dir=os.path.dirname(path)) as private:
         with open(f"{private}/new", "w", encoding="utf-8") as file:

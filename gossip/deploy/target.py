@@ -141,7 +141,11 @@ class InstallTarget:
             raise DeployError(_describe_error(resource.path, error)) from None
 
     def _write(self, resource: Resource) -> None:
-        """Create a directory and fix its ownership, or atomically replace a file or symlink."""
+        """Create a directory and fix its ownership, or atomically replace a file or symlink.
+
+        Unlike `gossip.util.atomic_file`, this handles symlinks, and sets owners by path. It therefore
+        prepares the new entry in a private directory, where the service's user cannot exchange it.
+        """
         path = self._real_path(resource)
         path.parent.mkdir(parents=True, exist_ok=True)
         if resource.kind == "folder":

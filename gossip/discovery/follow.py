@@ -37,6 +37,7 @@ from gossip.core.text import format_count, printable
 from gossip.discovery import FollowError
 from gossip.discovery.follow_command import ExecError, FollowCommand
 from gossip.usage.arguments import CommandLineParser
+from gossip.util.atomic_file import replace_atomically
 from gossip.util.paths import expand_path
 from gossip.util.program import list_shipped_directory
 from gossip.util.terminal import print_error, redirect_to_null
@@ -393,7 +394,7 @@ def write_file(path: Path, data: bytes) -> None:
     A file that cannot be replaced, such as a container's bind-mounted /etc/hosts, is overwritten in place.
     """
     try:
-        _replace_atomically(path, data)
+        _replace_keeping_owner(path, data)
     except OSError as error:
         if error.errno not in _IN_PLACE_ERRNOS or not path.exists():
             raise
@@ -402,19 +403,11 @@ def write_file(path: Path, data: bytes) -> None:
             file.truncate()
 
 
-def _replace_atomically(path: Path, data: bytes) -> None:
-    """Write and sync a temporary file with the mode and owner of `path`, then rename it to `path`."""
-    temporary = path.with_name(f".{path.name}.{token_hex(4)}.tmp")
-    handle = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
-    try:
-        with os.fdopen(handle, "wb") as file:
-            with suppress(FileNotFoundError):
-                old = path.stat()
-                os.chown(handle, old.st_uid, old.st_gid)
-                os.chmod(handle, stat.S_IMODE(old.st_mode))
-            file.write(data)
-            file.flush()
-            os.fsync(handle)
-        os.replace(temporary, path)
-    finally:
-        temporary.unlink(missing_ok=True)
+def _replace_keeping_owner(path: Path, data: bytes) -> None:
+    """Replace `path` atomically, with its mode and owner if it exists. Other writers may do the same."""
+    with replace_atomically(path, path.with_name(f".{path.name}.{token_hex(4)}.tmp"), 0o666) as file:
+        with suppress(FileNotFoundError):
+            old = path.stat()
+            os.chown(file.fileno(), old.st_uid, old.st_gid)
+            os.chmod(file.fileno(), stat.S_IMODE(old.st_mode))
+        file.write(data)
