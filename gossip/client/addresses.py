@@ -14,6 +14,7 @@ from gossip.addressing.listen import ListenRule, normalize_listen, parse_listen_
 from gossip.addressing.own_address import detect_own_ip, wildcard_addresses
 from gossip.client.callbacks import LOG
 from gossip.client.members import NodeFailed
+from gossip.config.lists import split_words
 from gossip.core.wire.address import Address, normalize_host_port, normalize_ip_port
 
 _PORT_TRIES = 5
@@ -38,7 +39,7 @@ def bind_candidates(
     advertise = normalize_ip_port(str(node.get("advertise", "")))
     seeds = node.get("join") or ()
     seeds = seeds if isinstance(seeds, list | tuple) else [seeds]
-    join = [normalize_host_port(seed) for text in seeds for seed in re.findall(r"[^,;\s]+", str(text))]
+    join = [normalize_host_port(seed) for text in seeds for seed in split_words(str(text))]
     if not listen:
         ip = detect_own_ip(join, resolve_timeout_s) if join or has_secret else "127.0.0.1"
         yield from ((pick_free_address(ip), advertise) for _ in range(_PORT_TRIES))

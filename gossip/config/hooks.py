@@ -47,7 +47,7 @@ def split_hooks(text: str) -> list[str]:
             hooks[-1] += f",{part}"
         else:
             hooks.append(part)
-    return hooks
+    return [hook.strip() for hook in hooks if hook.strip()]
 
 
 def split_event_filter(text: str) -> tuple[tuple[str, ...], str]:

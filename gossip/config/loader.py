@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import difflib
 import os
-import re
 import tomllib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -35,6 +34,7 @@ from gossip.config.files import (
     list_config_files,
 )
 from gossip.config.hooks import split_hooks
+from gossip.config.lists import split_at_commas
 from gossip.config.setting_types import (
     CHECK_KEYS,
     CHECKS_PREFIX,
@@ -81,9 +81,6 @@ _SECRET_FILE = "GOSSIPD_SECRET_FILE"
 _CREDENTIAL = "cluster.secret"
 # A URL or a command may contain commas, so in their lists a comma separates only before the start of an item.
 _URL_LISTS: Final = ("log.sinks", "notify.urls")
-_COMMA_BEFORE_ITEM: Final = re.compile(
-    r",(?=\s*+(?:-?\s*(?:,|$)|[~.]?/|\$\{?HOME|std(?:out|err)\b|(?:file|exec|syslog\+unix):|[\w+]+://))"
-)
 # Validation does not split these settings at commas, so `_split_string` does when a file gives one string.
 _SPLIT_IN_FILES: Final = (_SECRET, "log.sinks", "log.fields")
 # Settings of earlier versions, and the error message for each.
@@ -633,7 +630,7 @@ def _split_string(given: _RawValue) -> _RawValue:
     if setting.key not in _SPLIT_IN_FILES or os.path.exists(expand_path(text)):
         return given
     if setting.key in _URL_LISTS:  # any other comma is part of a URL or a file's name
-        return given._replace(value=[item.strip() for item in _COMMA_BEFORE_ITEM.split(text) if item.strip()])
+        return given._replace(value=split_at_commas(text, has_urls=True))
     return given._replace(value=_split_list(setting.key, text) or text)
 
 
@@ -710,12 +707,8 @@ def _parse_assigned_value(setting: SettingType, raw: str) -> object:
 def _split_list(key: str, text: str) -> list[str]:
     """Return the items of a comma-separated list for the setting `key`."""
     if key == "hooks.run":
-        items = split_hooks(text)
-    elif key in _URL_LISTS and ("://" in text or "exec:" in text):
-        items = _COMMA_BEFORE_ITEM.split(text)
-    else:
-        items = text.split(",")
-    return [item.strip() for item in items if item.strip()]
+        return split_hooks(text)
+    return split_at_commas(text, has_urls=key in _URL_LISTS and ("://" in text or "exec:" in text))
 
 
 def _validate(given: _RawValue) -> object:

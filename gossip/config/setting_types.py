@@ -24,6 +24,7 @@ from gossip.config.checks import parse_check
 from gossip.config.errors import ItemErrors
 from gossip.config.hooks import parse_hook
 from gossip.config.hostnames import to_ascii_hostname
+from gossip.config.lists import split_receivers, split_sinks, split_words
 from gossip.config.log_fields import check_field_name
 from gossip.config.receivers import parse_receiver, redact_receiver
 from gossip.config.secret_file import SECRET_PREFIX
@@ -396,7 +397,6 @@ def _parse_quantity(key: str, token: str) -> float | None:
 
 # Addresses and networks.
 
-_SEPARATOR: Final = re.compile(r"[,;\s]+")
 _STAR_HOST: Final = re.compile(r"^\*(?=:)")
 _HOST: Final = re.compile(r"[A-Za-z0-9._-]{1,253}", re.ASCII)
 _HOST_IS_IPV4: Final = re.compile(r"[0-9.]+", re.ASCII)
@@ -526,9 +526,6 @@ def _check_secret(text: str) -> None:
 
 # Other settings.
 
-_SEPARATORS: Final = r"(?<![,;\s])[,;\s]++"  # tried once per run, so that a long run takes linear time
-_BEFORE_SINK: Final = re.compile(_SEPARATORS + r"(?=std(?:out|err)\b|file:|[a-z+]+://)")
-_BEFORE_RECEIVER: Final = re.compile(_SEPARATORS + r"(?=(?:ntfy\+)?https?://|exec:)", re.IGNORECASE)
 # Long enough for any domain, and short enough to leave room for the names in it.
 _DOMAIN: Final = re.compile(
     r"(?=.{1,100}\Z)[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})*", re.ASCII | re.IGNORECASE
@@ -572,7 +569,7 @@ _TLS_PATH: Final = TextRule(normalize=_normalize_path, coerced_types=(bool,))
 _NETWORKS: Final = TextRule(
     "networks and IPs, comma-separated",
     _check_network,
-    split=_SEPARATOR.split,
+    split=split_words,
     items_max=_ADDRESS_LIST_MAX,
     off_is_empty=False,
 )
@@ -588,7 +585,7 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
         "host:port, comma-separated",
         _check_member,
         normalize_host_port,
-        split=_SEPARATOR.split,
+        split=split_words,
         items_max=_ADDRESS_LIST_MAX,
     ),
     "node.cluster": TextRule(
@@ -622,7 +619,7 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
         "hostnames, comma-separated",
         _require(_HOST.fullmatch, "expected a name without scheme and port, such as members.example.org"),
         lambda text: normalize_host_port(text, None),
-        split=_SEPARATOR.split,
+        split=split_words,
     ),
     "dns.listen": TextRule(_SERVER_ALLOWED, _check_dns, _normalize_server, (bool, int)),
     "dns.domain": TextRule(
@@ -641,9 +638,7 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
     "notify.urls": TextRule(
         "URLs and exec:PROGRAM; use a TOML list for several",
         parse_receiver,
-        split=lambda text: (
-            [text] if normalize_text(text).startswith("exec:") else _BEFORE_RECEIVER.split(text)
-        ),
+        split=split_receivers,
         unique_by=("recipient", str),
     ),
     "log.file": TextRule(check=_check_log_file, normalize=_normalize_log_file, coerced_types=(bool,)),
@@ -652,14 +647,14 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
         "MODULE=LEVEL, comma-separated",
         parse_module_level,
         _normalize_level,
-        split=lambda text: _SEPARATOR.split("=".join(map(str.strip, text.split("=")))),
+        split=lambda text: split_words("=".join(map(str.strip, text.split("=")))),
         unique_by=("module", lambda text: text.partition("=")[0]),
     ),
-    "log.leave_out": TextRule(normalize=lambda text: normalize_text(text).lower(), split=_SEPARATOR.split),
+    "log.leave_out": TextRule(normalize=lambda text: normalize_text(text).lower(), split=split_words),
     "log.sinks": TextRule(
         check=parse_sink,
         normalize=_normalize_sink,
-        split=_BEFORE_SINK.split,
+        split=split_sinks,
         unique_by=("sink", sink_identity),
     ),
     "log.spool_dir": _PATH,
