@@ -103,7 +103,8 @@ def _read_stdin_commands() -> Iterator[tuple[int, str | None]]:
     Blank lines and comments are skipped. The text is None if the line is too long or not valid UTF-8.
     """
     from gossip.commands.registry import LINE_MAX, strip_comment
-    from gossip.util.text_file import UnreadableError, split_lines
+    from gossip.util.text_file import UnreadableError
+    from gossip.util.text_lines import split_lines
 
     if sys.stdin is None or sys.stdin.isatty():
         return

@@ -16,7 +16,8 @@ from gevent.util import wrap_errors
 from gossip.api import NodeApi
 from gossip.commands.registry import LINE_MAX, CommandResult, run_command, terminal_required_message
 from gossip.util.terminal import make_encodable
-from gossip.util.text_file import UnreadableError, split_lines
+from gossip.util.text_file import UnreadableError
+from gossip.util.text_lines import split_lines
 
 _CHUNK_BYTES = 65_536
 

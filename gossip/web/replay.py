@@ -12,7 +12,8 @@ from gossip.config.loader import ConfigError
 from gossip.usage.arguments import CommandLineParser
 from gossip.util.formatting import abbreviate
 from gossip.util.terminal import print_note
-from gossip.util.text_file import UnreadableError, read_lines
+from gossip.util.text_file import UnreadableError
+from gossip.util.text_lines import read_lines
 from gossip.web import standalone
 from gossip.web.log_parser import LogExcerpt, normalize_timestamp, parse_log_events
 from gossip.web.standalone import bundle_page

@@ -337,6 +337,8 @@ OPENS_OTHER_FILES = {
     "gossip.util.program": "comes with gossipd",
     "gossip.config.reference": "comes with gossipd",
     "gossip.util.text_file": "is the reader for text from users",
+    "gossip.util.text_lines": "is the reader for logs from users",
+    "gossip.util.compression": "wraps a file that one of the two has opened",
     "gossip.deploy.bootstrap": "runs alone, on another machine",
     "gossip.deploy.program_files": "comes with gossipd, or was installed for it",
     "gossip.deploy.ssh": "comes with gossipd, or was packed",

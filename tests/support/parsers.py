@@ -46,7 +46,8 @@ from gossip.log.ship.http_transport import retry_after_s
 from gossip.monitoring.consul import api as consul_api
 from gossip.net.http_messages import Response
 from gossip.net.signatures import Ed25519
-from gossip.util.text_file import LINE_MAX, UnreadableError, split_lines
+from gossip.util.text_file import UnreadableError
+from gossip.util.text_lines import LINE_MAX, split_lines
 from gossip.util.toml_file import parse_toml
 from gossip.web.log_parser import LogEvent, parse_log_events
 from tests.support.fake_node import FakeNodeApi
