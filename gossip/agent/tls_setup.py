@@ -25,6 +25,12 @@ class AddressNotCoveredError(ConfigError):
     """The node's certificate or pass is for another IP than the node advertises."""
 
 
+class CertificateNotPreparedError(ConfigError):
+    """The child process that reads the secret or pass has failed, perhaps for lack of memory."""
+
+    exit_status = 1  # the settings may be valid, so systemd should retry
+
+
 def load_tls(
     settings: TlsSettings,
     address: Address,
@@ -40,7 +46,7 @@ def load_tls(
     """
     if settings.mode == "off":
         return None
-    from gossip.net.tls.files import TlsFileError, WrongAddressError
+    from gossip.net.tls.files import IssuerFailedError, TlsFileError, WrongAddressError
     from gossip.net.tls.policy import TlsPolicy
 
     try:
@@ -49,6 +55,8 @@ def load_tls(
         )
     except WrongAddressError as error:
         raise AddressNotCoveredError(str(error)) from None
+    except IssuerFailedError as error:
+        raise CertificateNotPreparedError(str(error)) from None
     except TlsFileError as error:
         raise ConfigError(str(error)) from None
 

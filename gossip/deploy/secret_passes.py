@@ -23,8 +23,7 @@ from gossip.deploy import DeployError
 from gossip.deploy.issued_bindings import EARLIER_PASS_NOTE, IssuedBindings
 from gossip.deploy.ssh import BootstrapSession
 from gossip.net.tls.certificates import TEXT_MAX, SecretName, parse_secret_name
-from gossip.net.tls.files import split_pass
-from gossip.net.tls.parsing import PARSE_ERRORS, is_issued_by, load_certificate
+from gossip.net.tls.parsing import PARSE_ERRORS, is_issued_by, load_certificate, split_pass
 from gossip.net.tls.secret import derive_ca, identify_secret, issue_pass
 
 

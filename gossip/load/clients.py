@@ -73,7 +73,7 @@ class LoadContext:
         self.tally = Tally()
         self.transport: Transport | None = None
         if credentials is not None:
-            from gossip.load.tls_transport import make_tls_transport  # deferred: it loads `cryptography`
+            from gossip.load.tls_transport import make_tls_transport  # deferred: only TLS needs it
 
             self.transport = make_tls_transport(*credentials)
         # Unlike a node, wait out a pause within a reply, and read a table of any number of lines.

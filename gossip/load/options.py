@@ -169,7 +169,7 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
 
 def _load_credentials(secret: str, target: Address | None) -> ClientCredentials:
     """Return TLS credentials for this host from a file with a secret or a pass. Raise ValueError."""
-    from gossip.net.tls.files import TlsFileError, export_pem  # loads `cryptography`
+    from gossip.net.tls.files import TlsFileError, export_pem  # deferred: only TLS needs it
 
     try:
         return ClientCredentials(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import signal
 import socket
 import ssl
 import time
@@ -13,12 +14,23 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.control.sockets import connect
+from gossip.net.tls.secret import issue_pass
 from tests.support import launch
 from tests.support.control_socket import RawControlClient
 from tests.support.hosts.network import Host, create_network, find_skip_reason
 from tests.support.polling import wait_until
-from tests.support.processes import GOSSIPD, HOST, LONG_TIMEOUTS, HeadlessNode, fetch, free_ports, starting
+from tests.support.processes import (
+    GOSSIPD,
+    HOST,
+    LONG_TIMEOUTS,
+    HeadlessNode,
+    ImportLoggingNode,
+    fetch,
+    free_ports,
+    starting,
+)
 
 HOSTS = 4
 
@@ -58,6 +70,27 @@ def read_with(file: Path, port: int) -> bytes:
             return b"".join(iter(lambda: tls.recv(65_536), b""))
     except OSError:
         return b""
+
+
+def test_a_node_with_a_secret_or_a_pass_never_imports_cryptography(tmp_path: Path) -> None:
+    """That includes the end of a key rotation, when each open connection is checked against the last CA."""
+    old, new = generate_secret(1), generate_secret(2)
+    secret, own_pass = tmp_path / "cluster.secret", tmp_path / "host.pass"
+    secret.write_text(format_secrets([new, old]))
+    own_pass.write_text(issue_pass([HOST], [new, old]))
+    ports = free_ports(2)
+    with starting(tmp_path) as start:
+        holder = start(ImportLoggingNode, ports[0], "--secret", str(secret))
+        holder.wait_event("listener_started")
+        guest = start(ImportLoggingNode, ports[1], "--secret", str(own_pass), "--join", holder.address)
+        holder.wait_event("member_added", member=guest.address)
+        guest.wait_event("tls_certificate", count=2)  # it has dropped the old CA
+        secret.write_text(format_secrets([new]))
+        holder.popen.send_signal(signal.SIGHUP)
+        holder.wait_event("settings_reloaded", changed=["tls.secret"])
+        for node in (holder, guest):
+            assert "gossip.net.tls.policy" in node.imported()
+            assert "cryptography" not in node.imported()
 
 
 def test_only_the_secret_or_a_pass_grants_access(tmp_path: Path) -> None:

@@ -194,6 +194,15 @@ class HeadlessNode(Node):
         return self._out
 
 
+class ImportLoggingNode(HeadlessNode):
+    """A node that reports its imports on stderr."""
+
+    program = (sys.executable, "-X", "importtime", *GOSSIPD[1:])
+
+    def imported(self) -> list[str]:
+        return [line.rpartition("|")[2].strip() for line in self.stderr.splitlines() if "|" in line]
+
+
 @contextlib.contextmanager
 def starting(home: Path) -> Iterator[Spawn]:
     """Yield a `Spawn` function, and kill all processes that it started when the block ends."""

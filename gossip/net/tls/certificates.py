@@ -46,6 +46,46 @@ class Certificate(Struct, frozen=True):
     binding: Binding = UNBOUND
 
 
+class LoadedCertificate(Struct, frozen=True):
+    """A certificate in DER, with its parsed fields."""
+
+    der: bytes
+    parsed: Certificate
+
+
+class Pass(NamedTuple):
+    """A private key in PEM, its certificate, and the CAs to trust. None of them is verified."""
+
+    key: str
+    leaf: LoadedCertificate
+    cas: tuple[LoadedCertificate, ...]
+
+
+class Crl(Struct, frozen=True):
+    """A CRL with a verified signature."""
+
+    issuer: str  # for display, so possibly shortened
+    issuer_id: str  # from `_comparable_name`
+    serial_numbers: frozenset[int]
+    this_update: datetime
+    next_update: datetime | None
+
+    @property
+    def next_update_text(self) -> str:
+        """`next_update` in ISO 8601, or "" if the list has none."""
+        return format_utc(self.next_update) if self.next_update else ""
+
+    @property
+    def summary(self) -> str:
+        """A short description, for reporting what a reload changed."""
+        until = f", until {self.next_update_text}" if self.next_update else ""
+        return f"{len(self.serial_numbers)} revoked by {self.issuer}{until}"
+
+    def is_expired(self, now: float) -> bool:
+        """Return whether the CA promised a newer list by the Unix time `now`."""
+        return self.next_update is not None and self.next_update.timestamp() <= now
+
+
 def format_utc(when: datetime) -> str:
     """Format a datetime that is already in UTC as ISO 8601, to the second."""
     return f"{when:%Y-%m-%dT%H:%M:%SZ}"

@@ -14,10 +14,16 @@ import gevent
 from gevent import socket
 
 from gossip.net.connection import PeerOverloadedError
-from gossip.net.tls.certificates import Certificate, format_utc, parse_secret_name, verification_error
+from gossip.net.tls.certificates import (
+    Certificate,
+    LoadedCertificate,
+    format_utc,
+    parse_secret_name,
+    verification_error,
+)
+from gossip.net.tls.description import describe_peer
 from gossip.net.tls.errors import PlaintextPeerError, TlsError, TlsReason
 from gossip.net.tls.identity import TlsIdentity, describe_ssl_error
-from gossip.net.tls.parsing import describe_peer
 from gossip.util.system import seconds_left, try_setsockopt
 
 _CHUNK = 16_384  # at worst (all key updates) this takes 5 ms to process
@@ -52,6 +58,11 @@ class TlsConnection:
         self._is_aborted = False
         self.has_peer_closed = False  # `decrypt` has seen the peer's close_notify
         self._deadline = inf
+
+    @property
+    def peer_certificate(self) -> LoadedCertificate:
+        """`certificate_der` together with `certificate`."""
+        return LoadedCertificate(self.certificate_der, self.certificate)
 
     def settimeout(self, timeout_s: float) -> None:
         """Set one deadline for all later operations together, in seconds from now."""

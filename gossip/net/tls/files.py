@@ -3,13 +3,13 @@
 They come from three PEM files, from the cluster secret, or from a pass (a node certificate issued in advance
 from the secret). A node that has both PEM files and a secret presents the certificate in its files, and
 trusts the CAs of both.
+
+Only a node with PEM files imports `cryptography`; `issuer` explains why.
 """
 
 from __future__ import annotations
 
-import re
 import ssl
-from binascii import a2b_base64
 from collections.abc import Sequence
 from typing import Final
 
@@ -19,15 +19,12 @@ from msgspec.structs import replace
 from gossip.config.secret_file import PASS_PREFIX, ROTATION_UNFINISHED_COMMENT, parse_secrets
 from gossip.core.settings import TlsSettings
 from gossip.core.text import printable
-from gossip.net.tls.certificates import TEXT_MAX, Certificate, is_newer_secret
-from gossip.net.tls.parsing import parse_certificate
-from gossip.net.tls.revocation import Crl, parse_crls
-from gossip.net.tls.secret import issue_pass
+from gossip.net.tls.certificates import TEXT_MAX, Crl, LoadedCertificate, is_newer_secret
+from gossip.net.tls.issuer import IssuerError, run_issuer
+from gossip.net.tls.pem import CERTIFICATE_BEGIN, find_private_keys, normalize_pem
 from gossip.util.text_file import SECRET_MAX, UnreadableError, read_pem, read_text
 
 _CRL_BYTES_MAX: Final = 32 << 20  # about 600,000 entries in PEM
-_CERTIFICATE_BEGIN: Final = "-----BEGIN CERTIFICATE-----"
-_BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
 
 
 class TlsFileError(Exception):
@@ -38,11 +35,8 @@ class WrongAddressError(TlsFileError):
     """This node's certificate is not valid for its advertised IP."""
 
 
-class LoadedCertificate(Struct, frozen=True):
-    """A certificate in DER, with its parsed fields."""
-
-    der: bytes
-    parsed: Certificate
+class IssuerFailedError(TlsFileError):
+    """The child process that reads a secret or pass has failed. The file may be fine, so a retry may work."""
 
 
 class Credentials(Struct, frozen=True):
@@ -96,7 +90,7 @@ def _credentials_from_pem_files(settings: TlsSettings) -> Credentials:
 def credentials_from_secret(path: str, host: str) -> Credentials:
     """Read a file that holds cluster secrets or a pass. Raise TlsFileError.
 
-    With secrets, issue a new key and certificate for the IP `host`.
+    With secrets, get a key and certificate for the IP `host`.
     """
     origin = _describe_setting("tls.secret", path)
     expected = "expected what `gossipd secret` or `gossipd pass` printed"
@@ -104,7 +98,9 @@ def credentials_from_secret(path: str, host: str) -> Credentials:
     try:
         text = read_text(path, SECRET_MAX)
         secrets = () if PASS_PREFIX in text else parse_secrets(text)
-        key, leaf, cas = split_pass(issue_pass([host], secrets, is_pass=False) if secrets else text)
+        key, leaf, cas = run_issuer(text, host)
+    except IssuerError as error:
+        raise IssuerFailedError(f"{origin}: {error}") from None
     except (UnreadableError, ValueError) as error:
         why = (
             error
@@ -121,7 +117,7 @@ def credentials_from_secret(path: str, host: str) -> Credentials:
         expected=expected,
         chain=(leaf,),
         key=key,
-        cas=tuple(cas),
+        cas=cas,
         retiring_cas=tuple((issuer, ca) for ca in retiring),
     )
 
@@ -140,68 +136,35 @@ def encode_pem(certificates: Sequence[LoadedCertificate]) -> str:
     return "".join(ssl.DER_cert_to_PEM_cert(each.der) for each in certificates)
 
 
-def split_pass(text: str) -> tuple[str, LoadedCertificate, Sequence[LoadedCertificate]]:
-    """Return the private key (PEM), the certificate and the CAs of a pass, none of them verified.
-
-    Raise ValueError if the key or the certificate is missing, or a certificate is malformed.
-    """
-    pem = _normalize_pem(text.encode())
-    (key,) = _find_private_keys(pem)
-    leaf, *cas = _parse_certificates(pem, has_leaf=True)
-    return key, leaf, cas
-
-
-def _parse_certificates(text: str, *, has_leaf: bool) -> tuple[LoadedCertificate, ...]:
-    """Parse all certificates in a PEM text. Raise ValueError if there is none, or if one is malformed.
-
-    With `has_leaf`, the first one is a node's. All others are CAs, whose addresses do not matter.
-    """
-    found = [data for kind, data in _BLOCK.findall(text) if kind == "CERTIFICATE"]
-    if not found or len(found) != text.count(_CERTIFICATE_BEGIN):
-        raise ValueError("no certificates in PEM")
-    certificates = []
-    for number, data in enumerate(found, 1):
-        try:
-            der = a2b_base64(data)
-            parsed = parse_certificate(der, with_addresses=has_leaf and number == 1)
-        except ValueError as error:
-            raise ValueError(f"certificate {number} cannot be read ({error})") from None
-        certificates.append(LoadedCertificate(der, parsed))
-    return tuple(certificates)
-
-
-def _normalize_pem(data: bytes) -> str:
-    """Strip blank lines, indentation and non-ASCII bytes, which mail and editors add and OpenSSL rejects."""
-    return "\n".join(filter(None, map(str.strip, data.decode("ascii", "ignore").splitlines())))
-
-
-def _find_private_keys(text: str) -> list[str]:
-    """Return the private key blocks in a PEM text."""
-    return [f"{found[0]}\n" for found in _BLOCK.finditer(text) if found[1].endswith("PRIVATE KEY")]
-
-
 def _read_certificates(
     name: str, path: str, mode: str, *, has_leaf: bool = False
 ) -> tuple[LoadedCertificate, ...]:
     """Read the certificates at `path`. Raise TlsFileError, which mentions the setting `name` and `mode`."""
+    from gossip.net.tls.parsing import parse_certificates
+
     try:
-        return _parse_certificates(_read_pem_setting(name, path, mode), has_leaf=has_leaf)
+        return parse_certificates(_read_pem_setting(name, path, mode), has_leaf=has_leaf)
     except ValueError as error:
         raise TlsFileError(
-            f"{_describe_setting(name, path)}: {error}; expected {_CERTIFICATE_BEGIN}"
+            f"{_describe_setting(name, path)}: {error}; expected {CERTIFICATE_BEGIN}"
         ) from None
 
 
 def _read_crls(settings: TlsSettings, cas: Sequence[bytes]) -> tuple[Crl, ...]:
     """Read `tls.crl`, if it is set, and verify that `cas` (DER) signed its lists. Raise TlsFileError."""
-    if not settings.crl:
-        return ()
     origin = _describe_setting("tls.crl", settings.crl)
     if not settings.ca:
-        raise TlsFileError(f"{origin}: a CRL needs tls.ca; to lock out a pass, rotate the secret instead")
+        if settings.crl:
+            raise TlsFileError(f"{origin}: a CRL needs tls.ca; to lock out a pass, rotate the secret instead")
+        return ()
+    # Imported even without a CRL: a reload may add one after an upgrade has replaced this package's files.
+    from gossip.net.tls.revocation import parse_crls
+
+    if not settings.crl:
+        return ()
     try:
         data = read_pem(settings.crl, _CRL_BYTES_MAX)
-        return parse_crls(data, _normalize_pem(data), cas)
+        return parse_crls(data, normalize_pem(data), cas)
     except (UnreadableError, ValueError) as error:
         expected = (
             f"expected complete CRLs, in PEM or DER, from CAs in {_describe_setting('tls.ca', settings.ca)}"
@@ -212,7 +175,7 @@ def _read_crls(settings: TlsSettings, cas: Sequence[bytes]) -> tuple[Crl, ...]:
 def _read_private_key(settings: TlsSettings) -> str:
     """Return the first private key in `tls.key`. Raise TlsFileError if it is missing or encrypted."""
     origin = _describe_setting("tls.key", settings.key)
-    keys = _find_private_keys(_read_pem_setting("tls.key", settings.key, settings.mode))
+    keys = find_private_keys(_read_pem_setting("tls.key", settings.key, settings.mode))
     if not keys:
         block = "-----BEGIN PRIVATE KEY-----"
         raise TlsFileError(f"{origin}: no private key in PEM; expected {block}")
@@ -226,7 +189,7 @@ def _read_pem_setting(name: str, path: str, mode: str) -> str:
     if not path:
         raise TlsFileError(f'{name} = "": expected the path of a PEM file, for tls.mode = "{mode}"')
     try:
-        return _normalize_pem(read_pem(path))
+        return normalize_pem(read_pem(path))
     except UnreadableError as error:
         raise TlsFileError(f"{_describe_setting(name, path)}: {error}; expected a PEM file") from None
 

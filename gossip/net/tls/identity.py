@@ -1,4 +1,7 @@
-"""Build this node's SSL contexts from its credentials, and test them with a handshake in memory."""
+"""Build this node's SSL contexts from its credentials, and test them with a handshake in memory.
+
+Modules that need `cryptography` are imported where only PEM files lead; `files` has loaded them by then.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +16,15 @@ from msgspec.structs import replace
 
 from gossip.core.settings import TlsSettings
 from gossip.core.text import describe_error, printable
-from gossip.net.tls.certificates import TEXT_MAX, Certificate, parse_secret_name, verification_error
+from gossip.net.tls.certificates import (
+    TEXT_MAX,
+    Certificate,
+    LoadedCertificate,
+    parse_secret_name,
+    verification_error,
+)
 from gossip.net.tls.errors import TlsError, TlsReason
-from gossip.net.tls.files import Credentials, LoadedCertificate, TlsFileError, encode_pem, read_credentials
-from gossip.net.tls.parsing import is_issued_by
-from gossip.net.tls.revocation import find_revocation
+from gossip.net.tls.files import Credentials, TlsFileError, encode_pem, read_credentials
 
 _FLIGHTS_MAX = 8  # a handshake takes three
 _DESCRIPTORS = "/proc/self/fd"
@@ -43,28 +50,40 @@ class TlsIdentity(Struct, frozen=True):
 
     def find_revocation(self, certificate: bytes) -> TlsError | None:
         """Return the error with which `tls.crl` refuses a verified certificate (DER), or None."""
+        if not self.credentials.crls:
+            return None
+        from gossip.net.tls.revocation import find_revocation
+
         return find_revocation(certificate, self.credentials.crls, self.credentials.known_cas)
 
-    def is_from_secret(self, certificate: bytes) -> bool:
-        """Return whether the CA of a trusted cluster secret signed `certificate` (DER).
+    def is_from_secret(self, peer: LoadedCertificate, verifier: TlsIdentity) -> bool:
+        """Return whether a trusted secret's CA signed `peer`, which OpenSSL accepted under `verifier`."""
+        secret_cas = [ca for ca in self.credentials.cas if parse_secret_name(ca.parsed.subject)]
+        return verifier.is_signed_by_any(peer, secret_cas)
 
-        The signature decides, because any other CA could create an intermediate CA with a secret's name.
+    def still_trusts(self, peer: LoadedCertificate, before: TlsIdentity) -> bool:
+        """Return whether a peer certificate that OpenSSL accepted under `before` is still trusted.
+
+        After a CA has been removed, a certificate stays trusted only if a CA that remains has signed it. A
+        peer whose chain has an intermediate CA reconnects, and OpenSSL decides.
         """
-        secret_cas = (ca for ca in self.credentials.cas if parse_secret_name(ca.parsed.subject))
-        return any(is_issued_by(certificate, ca.der) for ca in secret_cas)
-
-    def still_trusts(self, certificate: bytes, before: TlsIdentity) -> bool:
-        """Return whether a peer certificate (DER) that OpenSSL accepted under `before` is still trusted.
-
-        After a CA has been removed, a certificate stays trusted only if it carries the signature of a CA
-        that remains. Its issuer name proves nothing: the signer chooses that text, and OpenSSL accepts many
-        spellings of one name. A peer whose chain has an intermediate CA reconnects, and OpenSSL decides.
-        """
-        if self.find_revocation(certificate):
+        if self.find_revocation(peer.der):
             return False
-        if before.trusted <= self.trusted:
-            return True
-        return any(is_issued_by(certificate, ca.der) for ca in self.credentials.cas)
+        return before.trusted <= self.trusted or before.is_signed_by_any(peer, self.credentials.cas)
+
+    def is_signed_by_any(self, peer: LoadedCertificate, cas: Sequence[LoadedCertificate]) -> bool:
+        """Return whether one of `cas` directly signed `peer`, which OpenSSL accepted under this identity.
+
+        In general only the signature proves that, because a CA can create an intermediate CA of any name. A
+        secret's CA cannot (its path length is 0), and is named after its key. So if this identity trusts only
+        secrets, OpenSSL has verified the signature of the very CA that `peer` names as its issuer. Names are
+        compared exactly; OpenSSL accepts other spellings too, which then match no CA.
+        """
+        if all(parse_secret_name(ca.subject) for ca in self.cas):
+            return any(ca.parsed.subject == peer.parsed.issuer for ca in cas)
+        from gossip.net.tls.parsing import is_issued_by
+
+        return any(is_issued_by(peer.der, ca.der) for ca in cas)
 
     def finish_rotation(self, peer_cert: Certificate) -> TlsIdentity:
         """Finish a key rotation once a peer has presented a verified certificate of the new CA.
@@ -172,8 +191,11 @@ def _chain_with_issuer(credentials: Credentials) -> Sequence[LoadedCertificate]:
     """
     leaf = credentials.chain[0]
     issuers = [ca for ca in credentials.cas if ca.parsed.subject == leaf.parsed.issuer and ca.der != leaf.der]
-    # A CA keeps its name when it is renewed, with the same key or a new one.
-    issuers.sort(key=lambda ca: (is_issued_by(leaf.der, ca.der), ca.parsed.not_after))
+    if not parse_secret_name(leaf.parsed.issuer):  # a secret's CA is named after its key
+        from gossip.net.tls.parsing import is_issued_by
+
+        # Any other CA keeps its name when it is renewed, with the same key or a new one.
+        issuers.sort(key=lambda ca: (is_issued_by(leaf.der, ca.der), ca.parsed.not_after))
     return credentials.chain if len(credentials.chain) > 1 else (*credentials.chain, *issuers[-1:])
 
 

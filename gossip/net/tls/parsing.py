@@ -1,27 +1,22 @@
-"""Describe certificates: those in files with `cryptography`, and a verified peer's with what `ssl` reports.
+"""Parse certificates and check their signatures, with `cryptography`.
 
 OpenSSL alone decides whether a chain is valid.
 """
 
 from __future__ import annotations
 
-import re
-import ssl
 import warnings
-from collections.abc import Iterable, Sequence
-from datetime import UTC, datetime
-from functools import lru_cache
-from ipaddress import ip_address
-from typing import Any, Final
+from binascii import a2b_base64
+from typing import Final
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.utils import CryptographyDeprecationWarning
 
 from gossip.core.text import printable
-from gossip.core.wire.binding import parse_binding
-from gossip.net.tls.certificates import ANY_ADDRESS, TEXT_MAX, Certificate
-from gossip.net.tls.errors import TlsError, TlsReason
+from gossip.net.tls.certificates import TEXT_MAX, Certificate, LoadedCertificate, Pass
+from gossip.net.tls.description import build_description, printable_name
+from gossip.net.tls.pem import find_certificates, find_private_keys, normalize_pem
 
 # What `cryptography` raises for malformed or unsupported input.
 PARSE_ERRORS: Final = (
@@ -33,18 +28,6 @@ PARSE_ERRORS: Final = (
     x509.DuplicateExtension,
     x509.UnsupportedGeneralNameType,
 )
-_RFC4514_NAMES: Final = {
-    "commonName": "CN",
-    "countryName": "C",
-    "localityName": "L",
-    "stateOrProvinceName": "ST",
-    "streetAddress": "STREET",
-    "organizationName": "O",
-    "organizationalUnitName": "OU",
-    "userId": "UID",
-    "domainComponent": "DC",
-}
-_RFC4514_SPECIAL: Final = re.compile(r'[\\",+;<>]|\A[# ]| \Z')
 
 
 def load_certificate(der: bytes) -> x509.Certificate:
@@ -68,7 +51,7 @@ def parse_certificate(der: bytes, *, with_addresses: bool = True) -> Certificate
             if isinstance(extension.value, x509.SubjectAlternativeName)
             for name in extension.value
         ]
-        return _build_description(
+        return build_description(
             subject=format_name(cert.subject),
             issuer=format_name(cert.issuer),
             ips=[str(name.value) for name in names if isinstance(name, x509.IPAddress)],
@@ -80,22 +63,28 @@ def parse_certificate(der: bytes, *, with_addresses: bool = True) -> Certificate
         raise ValueError(printable(str(error), TEXT_MAX)) from None
 
 
-def describe_peer(endpoint: ssl.SSLObject) -> Certificate:
-    """Describe the certificate that OpenSSL verified in a handshake. Raise TlsError if it is malformed."""
-    try:
-        report: Any = endpoint.getpeercert()
-        names = report.get("subjectAltName", ())
-        return _build_description(
-            subject=_format_reported_name(report["subject"]),
-            issuer=_format_reported_name(report["issuer"]),
-            ips=[value.strip() for kind, value in names if kind == "IP Address"],
-            dns=[value for kind, value in names if kind == "DNS"],
-            uris=[value for kind, value in names if kind == "URI"],
-            validity=(_parse_reported_time(report["notBefore"]), _parse_reported_time(report["notAfter"])),
-        )
-    except (ValueError, ssl.SSLError) as error:
-        why = printable(str(error), TEXT_MAX)
-        raise TlsError(TlsReason.BAD_CERTIFICATE, f"its certificate cannot be read: {why}") from None
+def parse_certificates(text: str, *, has_leaf: bool) -> tuple[LoadedCertificate, ...]:
+    """Parse all certificates in a PEM text. Raise ValueError if there is none, or if one is malformed.
+
+    With `has_leaf`, the first one is a node's. All others are CAs, whose addresses do not matter.
+    """
+    certificates = []
+    for number, data in enumerate(find_certificates(text), 1):
+        try:
+            der = a2b_base64(data)
+            parsed = parse_certificate(der, with_addresses=has_leaf and number == 1)
+        except ValueError as error:
+            raise ValueError(f"certificate {number} cannot be read ({error})") from None
+        certificates.append(LoadedCertificate(der, parsed))
+    return tuple(certificates)
+
+
+def split_pass(text: str) -> Pass:
+    """Parse a pass. Raise ValueError if its key or certificate is missing, or a certificate is malformed."""
+    pem = normalize_pem(text.encode())
+    (key,) = find_private_keys(pem)
+    leaf, *cas = parse_certificates(pem, has_leaf=True)
+    return Pass(key, leaf, tuple(cas))
 
 
 def is_issued_by(certificate: bytes, ca: bytes) -> bool:
@@ -113,46 +102,4 @@ def is_issued_by(certificate: bytes, ca: bytes) -> bool:
 
 def format_name(name: x509.Name) -> str:
     """Format a distinguished name as in RFC 4514, shortened and made printable."""
-    return _printable_name(name.rfc4514_string())
-
-
-def _format_reported_name(name: Sequence[Sequence[tuple[str, str]]]) -> str:
-    """Format a distinguished name from `getpeercert` like `format_name`."""
-
-    def format_attribute(kind: str, value: str) -> str:
-        escaped = _RFC4514_SPECIAL.sub(r"\\\g<0>", value)
-        return f"{_RFC4514_NAMES.get(kind, kind)}={escaped}"
-
-    parts = ("+".join(format_attribute(*attribute) for attribute in part) for part in reversed(name))
-    return _printable_name(",".join(parts))
-
-
-def _printable_name(text: str) -> str:
-    return printable(text, TEXT_MAX) or "(no name)"
-
-
-@lru_cache(maxsize=256)  # strptime is slow, and all certificates of a secret have the same dates
-def _parse_reported_time(text: str) -> datetime:
-    return datetime.fromtimestamp(ssl.cert_time_to_seconds(text), UTC)
-
-
-def _build_description(
-    *,
-    subject: str,
-    issuer: str,
-    ips: Iterable[str],
-    dns: Sequence[str],
-    uris: Iterable[str],
-    validity: tuple[datetime, datetime],
-) -> Certificate:
-    """Normalise the IPs and set wildcards apart. Raise ValueError for a malformed IP or binding."""
-    return Certificate(
-        subject=subject,
-        issuer=issuer,
-        ips=frozenset(str(ip_address(ip)) for ip in ips),
-        dns=tuple(name for name in dns if "*" not in name),
-        has_wildcard=ANY_ADDRESS in dns,
-        not_before=validity[0],
-        not_after=validity[1],
-        binding=parse_binding(uris),
-    )
+    return printable_name(name.rfc4514_string())

@@ -228,7 +228,7 @@ class TlsPolicy:
     def has_secret_credential(self, connection: Connection) -> bool:
         """Return whether the peer of `connection` presented a certificate from a secret, or a pass."""
         return isinstance(connection, TlsConnection) and self._identity.is_from_secret(
-            connection.certificate_der
+            connection.peer_certificate, connection.identity
         )
 
     def log_refusal(self, client_ip: str, problem: TlsError) -> None:
@@ -275,7 +275,7 @@ class TlsPolicy:
         if connection.identity is not self._identity:
             if connection.is_server and connection.identity.cert.binding != self.binding:
                 return False
-            if not self._identity.still_trusts(connection.certificate_der, connection.identity):
+            if not self._identity.still_trusts(connection.peer_certificate, connection.identity):
                 return False
             connection.identity = self._identity  # verify once per change, not at every request
         return self._wall() < connection.certificate.not_after.timestamp()
@@ -383,7 +383,6 @@ class TlsPolicy:
             return str(error)
         self._renewal_failed_at = None
         current = self._identity
-        # A certificate that the node issues to itself differs at each load, but its description does not.
         is_new = identity.chain != current.chain or identity.credentials.crls != current.credentials.crls
         if is_new and files is self._files:  # a reload that finished in the meantime takes precedence
             self._activate(identity)

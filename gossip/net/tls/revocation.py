@@ -16,44 +16,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from datetime import datetime
 from typing import Final
 
 from cryptography import x509
-from msgspec import Struct
 
-from gossip.net.tls.certificates import format_utc
+from gossip.net.tls.certificates import Crl
 from gossip.net.tls.errors import TlsError, TlsReason
 from gossip.net.tls.parsing import PARSE_ERRORS, format_name, is_issued_by, load_certificate
 from gossip.util.slices import in_slices
 
 _PEM_BEGIN: Final = "-----BEGIN X509 CRL-----"
 _PEM_BLOCK: Final = re.compile(f"{_PEM_BEGIN}[^-]*-----END X509 CRL-----")
-
-
-class Crl(Struct, frozen=True):
-    """A CRL with a verified signature."""
-
-    issuer: str  # for display, so possibly shortened
-    issuer_id: str  # from `_comparable_name`
-    serial_numbers: frozenset[int]
-    this_update: datetime
-    next_update: datetime | None
-
-    @property
-    def next_update_text(self) -> str:
-        """`next_update` in ISO 8601, or "" if the list has none."""
-        return format_utc(self.next_update) if self.next_update else ""
-
-    @property
-    def summary(self) -> str:
-        """A short description, for reporting what a reload changed."""
-        until = f", until {self.next_update_text}" if self.next_update else ""
-        return f"{len(self.serial_numbers)} revoked by {self.issuer}{until}"
-
-    def is_expired(self, now: float) -> bool:
-        """Return whether the CA promised a newer list by the Unix time `now`."""
-        return self.next_update is not None and self.next_update.timestamp() <= now
 
 
 def parse_crls(data: bytes, pem: str, cas: Sequence[bytes]) -> tuple[Crl, ...]:
@@ -82,10 +55,8 @@ def parse_crls(data: bytes, pem: str, cas: Sequence[bytes]) -> tuple[Crl, ...]:
 def find_revocation(certificate: bytes, crls: Sequence[Crl], cas: Sequence[bytes]) -> TlsError | None:
     """Return the error with which `crls` refuse a verified certificate, or None if they allow it.
 
-    `cas` are the known CAs. All certificates are in DER. Without CRLs, every certificate is allowed.
+    `cas` are the known CAs. All certificates are in DER.
     """
-    if not crls:
-        return None
     chain = [certificate]
     for der in chain:  # grows by each known issuer
         chain += [ca for ca in cas if ca not in chain and is_issued_by(der, ca)]

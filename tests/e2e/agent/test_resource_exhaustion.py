@@ -19,12 +19,12 @@ from gossip.control.client import ControlClient
 from gossip.control.sockets import connect
 from tests.support.polling import wait_until
 from tests.support.processes import (
-    GOSSIPD,
     HOST,
     LONG_TIMEOUTS,
     ROOT,
     RUNTIME,
     HeadlessNode,
+    ImportLoggingNode,
     Spawn,
     free_ports,
     settings,
@@ -173,15 +173,6 @@ def test_cluster_recovers_after_each_kind_of_exhaustion(tmp_path: Path) -> None:
         for node in cluster.nodes:
             assert not node.events("greenlet_crashed") + node.events("hub_error")
             assert node.stop() == 0
-
-
-class ImportLoggingNode(HeadlessNode):
-    """A node that reports its imports on stderr."""
-
-    program = (sys.executable, "-X", "importtime", *GOSSIPD[1:])
-
-    def imported(self) -> list[str]:
-        return [line.rpartition("|")[2].strip() for line in self.stderr.splitlines() if "|" in line]
 
 
 def test_a_running_node_imports_nothing_more(tmp_path: Path) -> None:

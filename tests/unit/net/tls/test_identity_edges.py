@@ -10,9 +10,9 @@ from cryptography import x509
 from gossip.config.secret_file import ROTATION_UNFINISHED_COMMENT, format_secrets, generate_secret
 from gossip.core.settings import TlsSettings
 from gossip.net.tls.certificates import is_for_any_address, parse_secret_name
-from gossip.net.tls.files import TlsFileError, export_pem, split_pass
+from gossip.net.tls.files import TlsFileError, export_pem
 from gossip.net.tls.identity import load_identity
-from gossip.net.tls.parsing import parse_certificate
+from gossip.net.tls.parsing import parse_certificate, split_pass
 from gossip.net.tls.secret import derive_ca, issue_certificate, issue_pass
 from tests.support.tls import HOST
 

@@ -18,8 +18,9 @@ from hypothesis import strategies as st
 
 from gossip.core.text import printable
 from gossip.net.tls.certificates import TEXT_MAX
+from gossip.net.tls.description import describe_peer
 from gossip.net.tls.identity import load_identity
-from gossip.net.tls.parsing import describe_peer, parse_certificate
+from gossip.net.tls.parsing import parse_certificate
 from tests.support.tls import HOST, write_tls_files
 
 KEY = ec.generate_private_key(ec.SECP256R1())

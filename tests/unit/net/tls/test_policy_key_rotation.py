@@ -13,6 +13,8 @@ from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.core.settings import StreamSettings, TlsSettings
 from gossip.net.client import connect
 from gossip.net.stream import PeerStream
+from gossip.net.tls.files import TlsFileError
+from gossip.net.tls.identity import load_identity
 from gossip.net.tls.parsing import is_issued_by
 from gossip.net.tls.secret import derive_ca, issue_certificate
 from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S
@@ -105,3 +107,24 @@ def test_the_signature_decides_who_issued_a_certificate():
     assert not is_issued_by(genuine, derive_ca(OLD).der)
     assert not is_issued_by(forged, derive_ca(NEW).der)
     assert not is_issued_by(genuine[:-5], derive_ca(NEW).der)
+
+
+def test_the_old_secret_cannot_sign_through_an_intermediate_ca_with_the_new_name(tmp_path):
+    """A node that trusts only secrets relies on this, when it reads the signer from the issuer's name."""
+    ca_key, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
+    intermediate = (
+        x509.CertificateBuilder(
+            common_name(ca_name(OLD)), common_name(ca_name(NEW)), ca_key.public_key(), 2, PAST, FUTURE
+        )
+        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        .sign(derive_ca(OLD).key, hashes.SHA256())
+    )
+    chain = (issue(key, ca_name(NEW), ca_key), intermediate, ca_certificate(OLD))
+    own_key = key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    (tmp_path / "chain").write_bytes(own_key + b"".join(cert.public_bytes(PEM) for cert in chain))
+    (tmp_path / "ca").write_bytes(ca_certificate(OLD).public_bytes(PEM))
+    chain_file = str(tmp_path / "chain")
+    with pytest.raises(TlsFileError, match="path length constraint exceeded"):
+        load_identity(
+            TlsSettings(mode="require", cert=chain_file, key=chain_file, ca=str(tmp_path / "ca")), HOST
+        )
