@@ -48,12 +48,10 @@ from gossip.core.effects import (
 from gossip.core.events import RequestPurpose
 from gossip.core.host import HostId
 from gossip.core.liveness import LivenessExchange
-from gossip.core.membership.bindings import NO_DIGEST
 from gossip.core.membership.descriptions import health_events
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
-from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.merge import Merged, RecordMerger
 from gossip.core.redaction import redact_setting
 from gossip.core.replies import ReplyHandler
@@ -207,11 +205,6 @@ class Node:
         """Start the node: join immediately, and schedule the first round at a random phase."""
         self._next_round_at = now.mono + self._rng.uniform(0, self._settings.current.gossip.interval_s)
         out = Output([Schedule(Timer.ROUND, self._next_round_at)])
-        for member in self.table.members.values() if self._settings.current.tls.mode == "require" else ():
-            if member.binding is None:  # an older release saved it, or this node has not used TLS before
-                probe = PendingProbe(member.address, None, ProbeReason.HINT, now.mono, record=member.record)
-                probe.binding_digest = NO_DIGEST
-                self.membership.queue_probe(probe)
         if self._join_schedule.begin_round(now.mono):
             out.effects.append(ResolveJoinNames())
         return self._finish(out, now)
