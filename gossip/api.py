@@ -194,7 +194,10 @@ class RunningNode(NodeApi, Protocol):
     """The wider interface for services in the node's own process: HTTP, DNS, the web UI and systemd."""
 
     stopping: Flag  # set once the node has been asked to stop
-    exit_status: int  # becomes 1 after an internal error
+
+    @property
+    def exit_status(self) -> int:
+        """0, or 1 after an internal error."""
 
     @property
     def address(self) -> Address:

@@ -93,7 +93,7 @@ class AddressWatch:
         self.new_ip = address.host
         daemon.emit(AddressOutdated(address))
         if "NOTIFY_SOCKET" in self._environment:
-            daemon.exit_status = 1
+            daemon.supervisor.exit_status = 1
         daemon.stop()
 
     def cancel_restart(self) -> None:

@@ -193,7 +193,7 @@ def _open_event_log(opened: ExitStack, router: LogRouter | None, settings: Setti
 def _abort_start(error: Exception, started: Sequence[Daemon], opened: ExitStack) -> int:
     """Stop what has been started, print `error` and return the exit status."""
     for daemon in started:  # `node_stopped` reports the exit status
-        daemon.exit_status = 1
+        daemon.supervisor.exit_status = 1
     opened.close()
     print_error(error)  # no node runs any more, so this may wait for the terminal
     return 1
@@ -241,7 +241,7 @@ def _start_log_shipping(
 ) -> SinkStatus:
     """Start shipping events to the log sinks, and return the object that tracks which of them fail."""
     sink_status = SinkStatus(log, (lambda _: None) if logs_to_stdio(settings.log) else _print_warning)
-    first.register(Feature(failing_sinks=lambda: sink_status.failing))
+    first.failing_sinks = sink_status.failing
     if router is not None:
         first.register(Feature(problems=LogLossWatch(router, sink_status.failing).list_problems))
         router.start_shipping(sink_status.emit, first.report_crash)
@@ -352,7 +352,7 @@ def _crash_at_eof(first: Daemon, log: NodeLog) -> None:
             wait_read(0)
     if not first.stopping.is_set():
         log.emit(ParentProgramExited())
-        first.crash()
+        first.stop_without_leaving()
 
 
 def _run_stdin_commands(first: Daemon) -> None:
@@ -417,7 +417,7 @@ def report_hub_errors(first: Daemon, log: NodeLog) -> None:
             first.report_exhaustion(resource)
             return
         text = "".join(traceback.format_exception(kind, error, trace))
-        first.exit_status = 1
+        first.supervisor.exit_status = 1
         log.emit(HubError(str(context), text))
 
     gevent.get_hub().print_exception = report

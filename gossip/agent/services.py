@@ -292,14 +292,8 @@ def _register_checker(daemon: Daemon, open_files: int) -> HealthChecker:
         if isinstance(event, MemberUnhealthy) and event.member != daemon.address:
             checks.expedite(event.failing)
 
-    daemon.register(
-        Feature(
-            on_event=expedite,
-            run_health_checks=checks.run_all,
-            redirected_checks=checks.redirects.copy,
-            close=checks.close,
-        )
-    )
+    daemon.checker = checks
+    daemon.register(Feature(on_event=expedite, close=checks.close))
     return checks
 
 
@@ -307,15 +301,13 @@ def _open_notifier(daemon: Daemon, open_files: int) -> Callable[[Settings], None
     """Register alerting with its saved state, and return the function that applies settings to it."""
     from gossip.alerts.notifier import Notifier
 
-    notifier = Notifier(daemon, daemon.report_crash, open_files, daemon.features.alert_state())
+    notifier = Notifier(daemon, daemon.report_crash, open_files, daemon.saved_alert_state)
+    daemon.notifier = notifier
     daemon.register(
         Feature(
             on_event=notifier.handle_event,
-            alert_state=notifier.snapshot,
-            before_shutdown=notifier.finish,
-            close=notifier.close,
             on_reload=lambda _: notifier.clear_failures(),
-            failing_receivers=notifier.failing_receivers,
+            close=notifier.close,
         )
     )
     return lambda settings: notifier.configure(settings.notify.urls, settings.notify.left_after_s)
@@ -326,9 +318,8 @@ def open_systemd_notifier(daemon: Daemon, log: NodeLog) -> None:
     if manager := pop_service_manager(os.environ, os.getpid()):
         service = SystemdNotifier(daemon, daemon.health, manager, log)
         service.start().link_exception(daemon.report_crash)
-        daemon.register(
-            Feature(around_reload=service.reloading, problems=service.list_problems, close=service.close)
-        )
+        daemon.config.add_reload_context(service.reloading)
+        daemon.register(Feature(problems=service.list_problems, close=service.close))
 
 
 def forward_query_to_programs(

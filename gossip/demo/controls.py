@@ -43,7 +43,7 @@ class DemoControls:
             "pace": self._set_interval,
         }
         for node in cluster:
-            node.is_partitioned_from = partial(self._is_partitioned, node.address)
+            node.transport.is_partitioned_from = partial(self._is_partitioned, node.address)
         self._first.watch(self._handle_event)
 
     def act(self, name: str, params: ActionParams) -> None:
@@ -113,7 +113,7 @@ class DemoControls:
         if node is self._first:
             raise ValueError(f"{node.display_name} runs the shell and the web UI; kill another host")
         self._killed.add(node.address)
-        node.halt()
+        node.driver.halt()
 
     def _revive(self, params: ActionParams) -> None:
         """Restart a dead node. Raise ValueError if it is running or cannot listen."""
@@ -162,7 +162,7 @@ class DemoControls:
         if params.get("on") == "yes":
             self._partitions |= {node.address: rack or "half" for node in targets}
             for node in nodes:
-                node.break_streams()
+                node.driver.break_streams()
         else:
             for node in nodes if rack is None else targets:
                 self._partitions.pop(node.address, None)

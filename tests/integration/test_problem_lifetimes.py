@@ -143,7 +143,7 @@ def test_a_loss_of_events_is_listed_until_it_has_stopped(monkeypatch):
 def test_an_exhausted_listener_is_a_problem_and_is_logged_once(start: StartDaemon):
     node = start(free_addresses(1)[0])
     for _ in range(3):
-        node.daemon._on_listener_exhausted(OSError(errno.EMFILE, "Too many open files"))
+        node.daemon.driver.listeners._on_exhausted(OSError(errno.EMFILE, "Too many open files"))
     assert [each.subject for each in node.daemon.own_problems()] == ["descriptors"]
     assert len(node.log.named("listener_exhausted")) == 1
 

@@ -55,7 +55,13 @@ MAY_IMPORT = {
 }
 # Modules that may import one more layer. /members has the JSON of the `members` command.
 MAY_ALSO_IMPORT = {"gossip.monitoring.http_pages": "commands"}
-MAY_IMPORT_NODE = {"gossip.core.adversarial_node", "gossip.agent.daemon", "gossip.sim", "tools"}
+MAY_IMPORT_NODE = {
+    "gossip.core.adversarial_node",
+    "gossip.agent.daemon",
+    "gossip.agent.driver",
+    "gossip.sim",
+    "tools",
+}
 
 # The same for gossip/core/. Every layer above the foundation may import all of the foundation.
 FOUNDATION = {

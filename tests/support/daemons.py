@@ -13,7 +13,8 @@ import gevent
 import pytest
 from gevent import Greenlet
 
-from gossip.agent.daemon import Daemon, listener_factory
+from gossip.agent.daemon import Daemon
+from gossip.agent.driver.listeners import listener_factory
 from gossip.core import events as ev
 from gossip.core.settings import (
     AttentionSettings,
@@ -108,15 +109,18 @@ class RunningDaemon:
         daemon = self.daemon
         daemon._is_down = True
         daemon.stopping.set()
-        greenlets = [*daemon._timers.values(), *daemon._requests._latest.values(), daemon._joining]
+        driver = daemon.driver
+        greenlets = [
+            *driver._timers.values(),
+            *driver.requests.queues._latest.values(),
+            driver._joiner.attempt,
+        ]
         if daemon._snapshot_writer is not None:
             greenlets.append(daemon._snapshot_writer._saver)
             daemon._snapshot_writer.abandon()
-        for listener in daemon._listeners.values():
-            listener.stop()
-            listener.close_clients()
-        for number in list(daemon._streams):
-            daemon._close_stream(number)
+        driver.listeners.stop()
+        driver.listeners.close_clients()
+        driver.streams.close_all()
         gevent.killall([greenlet for greenlet in greenlets if greenlet is not None])
 
     def states(self) -> dict[Address, int]:

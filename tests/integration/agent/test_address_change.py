@@ -87,7 +87,7 @@ def addresses_on_three_ips(monkeypatch: pytest.MonkeyPatch) -> Place:
 
 
 def key(node: RunningDaemon) -> bytes:
-    return node.daemon._node.local_record.key
+    return node.daemon.driver.node.local_record.key
 
 
 def files(directory: Path) -> list[str]:

@@ -2,7 +2,7 @@
 
 import threading
 
-from gossip.agent.daemon import _now
+from gossip.agent.driver.handlers import now
 from gossip.core import events as ev
 from gossip.core.effects import CancelRequest, Output
 from tests.support.peers import ON_LOOPBACK, FakePeer, discard_until_closed, free_addresses
@@ -22,9 +22,9 @@ def test_a_cancelled_request_is_closed_and_has_no_result(start):
     with FakePeer(wait_for_close) as peer:
         # The peer is no seed, because a node would send its seed another request.
         node = start(address, interval_s=3600.0, pull_timeout_s=DEADLINE_S)
-        node.daemon._execute(node.daemon._node.connect(peer.address, _now()))
+        node.daemon.driver.execute(node.daemon.driver.node.connect(peer.address, now()))
         wait_until(lambda: peer.client_ips, "the request")
-        node.daemon._execute(Output([CancelRequest(peer.address)]))
+        node.daemon.driver.execute(Output([CancelRequest(peer.address)]))
         wait_until(closed.is_set, "the end of the connection")
-    assert peer.address not in node.daemon._node._requests
+    assert peer.address not in node.daemon.driver.node._requests
     assert node.log.of_type(ev.PullFailed) == node.log.of_type(ev.PullFinished) == []

@@ -45,7 +45,7 @@ class Image:
 
     def is_inherited_by(self, node: RunningDaemon) -> bool:
         """Return whether `node` has the original's key, drain, state and tags; it must have all or none."""
-        record = node.daemon._node.local_record
+        record = node.daemon.driver.node.local_record
         (answer,) = {
             record.key == self.key,
             record.health_failure is not None,
@@ -56,7 +56,7 @@ class Image:
 
 
 def key(node: RunningDaemon) -> bytes:
-    return node.daemon._node.local_record.key
+    return node.daemon.driver.node.local_record.key
 
 
 @pytest.fixture(autouse=True)

@@ -269,7 +269,7 @@ def test_a_stream_that_opens_while_the_node_stops_is_closed(start: StartDaemon) 
 
     with FakePeer(behave) as peer:
         node = start(one)
-        dialling = gevent.spawn(node.daemon._dial, peer.address, b"#stream")
+        dialling = gevent.spawn(node.daemon.driver.streams.dial, peer.address, b"#stream")
         wait_until(asked.is_set, "the call")
         node.daemon.shut_down()
         go_on.set()
@@ -282,7 +282,7 @@ def test_crash_in_a_round_is_logged_and_stops_the_node(
 ) -> None:
     (one,) = free_addresses(1)
     node = start(one)
-    monkeypatch.setattr(node.daemon._node, "handle_timer", lambda timer, now: 1 / 0)
+    monkeypatch.setattr(node.daemon.driver.node, "handle_timer", lambda timer, now: 1 / 0)
     assert node.daemon.stopping.wait(WAIT_TIMEOUT_S)
     node.may_crash = True
     assert node.daemon.exit_status == 1
@@ -296,7 +296,7 @@ def test_crash_in_one_pull_is_logged_and_the_node_continues(
     one, other = free_addresses(2)
     node, peer = start(one, other), start(other, one)
     wait_until(lambda: other in node.states() and one in peer.states())
-    monkeypatch.setattr(node.daemon._node, "handle_reply", lambda *_: 1 / 0)
+    monkeypatch.setattr(node.daemon.driver.node, "handle_reply", lambda *_: 1 / 0)
     wait_until(lambda: node.log.named("greenlet_crashed"), "the report")
     monkeypatch.undo()
     node.may_crash = True
@@ -315,7 +315,7 @@ def test_crash_while_replying_is_logged_and_the_node_continues(
     monkeypatch.setattr(gevent.get_hub(), "print_exception", None)  # restored after the test
     report_hub_errors(node.daemon, node.log)
     with monkeypatch.context() as broken:
-        broken.setattr(node.daemon._node, "reply_to", lambda *args: 1 / 0)
+        broken.setattr(node.daemon.driver.node, "reply_to", lambda *args: 1 / 0)
         with connect_client(one) as sock:
             assert in_thread(read_to_end, sock) == b""
     node.may_crash = True

@@ -10,7 +10,7 @@ from gevent import socket
 from gevent.event import AsyncResult
 
 from gossip.agent.features import Feature
-from gossip.agent.queries import handle_retire
+from gossip.agent.retire_query import handle_retire
 from gossip.agent.services import forward_query_to_programs
 from gossip.api import QueryResponse
 from gossip.commands.registry import run_command

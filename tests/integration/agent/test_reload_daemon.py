@@ -54,9 +54,9 @@ def test_reconfigured_listener_equals_one_opened_with_those_settings(one: Runnin
     assert one.daemon.set_adversary("frame") is None  # it listens at four aliases too
     set_(one, f"{key}={other_value(key)}")
     (port,) = free_addresses(1)
-    fresh = one.daemon._listen_at(*port)
+    fresh = one.daemon.driver.listeners._bind(*port)
     try:
-        listeners: list[Any] = list(one.daemon._listeners.values())
+        listeners: list[Any] = list(one.daemon.driver.listeners.by_address.values())
         assert len(listeners) > 1
         for listener in listeners:
             for name in ("_timeout_s", "_send_buffer", "_max_clients"):
@@ -100,7 +100,7 @@ def test_reply_uses_the_current_timeout(one: RunningDaemon) -> None:
 def test_clients_beyond_a_new_limit_are_evicted(one: RunningDaemon) -> None:
     one.daemon.set_adversary("silent")
     clients = [connect_client(one.address) for _ in range(4)]
-    wait_until(lambda: len(one.daemon._listeners[one.address]._clients) == 4, "callers")
+    wait_until(lambda: len(one.daemon.driver.listeners.by_address[one.address]._clients) == 4, "callers")
     set_(one, "listener.max_callers=1")
     clients.append(connect_client(one.address))
     wait_until(lambda: all(map(has_ended, clients[:-1])), "the end of the first ones")
@@ -137,7 +137,7 @@ def test_y_command_starts_the_currently_configured_strategy(one: RunningDaemon) 
 def test_a_change_does_not_start_a_stopped_node_again(one: RunningDaemon) -> None:
     one.shut_down()
     set_(one, "gossip.interval_s=0.02")
-    assert all(timer.ready() for timer in one.daemon._timers.values())
+    assert all(timer.ready() for timer in one.daemon.driver._timers.values())
 
 
 # The control socket.

@@ -49,7 +49,7 @@ def on_disk(directory: str, address: Address) -> Snapshot | None:
 
 def served_timestamp_ms(node: RunningDaemon) -> int:
     """Return the timestamp of the record that clients see, in milliseconds."""
-    return int(node.daemon._node.table.legacy.render().split(b"\n")[1].split()[2])
+    return int(node.daemon.driver.node.table.legacy.render().split(b"\n")[1].split()[2])
 
 
 def members_on_disk(directory: str, address: Address) -> set[Address]:

@@ -14,7 +14,6 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from gevent.event import Event
 from msgspec.structs import replace
 
-from gossip.agent import daemon
 from gossip.agent.features import Feature
 from gossip.core.effects import BufferedReply
 from gossip.core.settings import ListenerSettings, StreamSettings
@@ -186,7 +185,7 @@ def test_slow_clients_are_dropped_only_if_they_hold_too_much(monkeypatch, wrap, 
 
 
 def test_queries_beyond_the_limit_are_refused_until_others_are_answered(start, monkeypatch):
-    monkeypatch.setattr(daemon, "PENDING_QUERIES_MAX", 2)
+    monkeypatch.setattr("gossip.agent.driver.queries.PENDING_QUERIES_MAX", 2)
     first, second = free_addresses(2)
     asked, asking = start(first), start(second, first)
     wait_until(lambda: len(asked.states()) == len(asking.states()) == 2, "the cluster")

@@ -9,7 +9,7 @@ import pytest
 from gevent import Greenlet
 from gevent.event import Event as Flag
 
-from gossip.agent.peer_requests import PeerRequests
+from gossip.agent.driver.peer_requests import PeerRequests
 from gossip.core.wire.address import Address
 
 PEER, OTHER = Address("10.0.0.2", 7000), Address("10.0.0.3", 7000)

@@ -278,7 +278,7 @@ def test_a_node_is_watched_over_http(start: StartDaemon) -> None:
         wait_until(  # the peer's record may still be added to the table
             lambda: (
                 parse_samples(get(port, "/metrics")[1].decode())["gossipd_table_bytes"]
-                == len(node.daemon._node.table.legacy.render())
+                == len(node.daemon.driver.node.table.legacy.render())
             ),
             "the size of the table",
         )

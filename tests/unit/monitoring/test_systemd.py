@@ -147,7 +147,7 @@ def test_unhealthy_node_does_not_feed_the_watchdog(start: StartDaemon, tmp_path:
     one, path = start(at(free_ports(1)[0])), str(tmp_path / "n")
     with listening(path) as notifications, informing(one, ServiceManager(path, 0.02)):
         notifications.wait_for("WATCHDOG", "1")
-        one.daemon.exit_status = 1
+        one.daemon.supervisor.exit_status = 1
         notifications.wait_for("STATUS", "not ready: an internal task crashed")
         fed, begun = len(notifications.messages), one.daemon.status().round
         wait_until(lambda: one.daemon.status().round >= begun + 2)  # about ten times the watchdog's
@@ -173,7 +173,7 @@ def test_reload_start_and_end_are_reported_whatever_the_result(start: StartDaemo
     with listening(path) as notifications, informing(one, ServiceManager(path)) as service:
         notifications.wait_for("READY", "1")
         notifications.messages.clear()
-        one.daemon.register(Feature(around_reload=service.reloading))
+        one.daemon.config.add_reload_context(service.reloading)
         before = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
         assert one.daemon.config.reload().problem == ""
         notifications.wait_for("READY", "1")

@@ -1,50 +1,13 @@
-"""Fan a user's query out to members, and answer the built-in `retire` query."""
+"""Answer the built-in `retire` query."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from time import monotonic
-
-from gevent.pool import Pool
-
-from gossip.api import QueryResponse, RunningNode
+from gossip.api import RunningNode
 from gossip.core.host import DisplacedHost, HostId, parse_host_id
 from gossip.core.user_messages import RETIRE_FORGOTTEN, RETIRE_UNKNOWN
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address, AddressError, is_in_networks
 from gossip.net.queries import QueryError
-
-_CONCURRENT_QUERIES_MAX = 256
-
-
-def query_members(
-    members: Sequence[MemberView],
-    ask: Callable[[Address, float], str],
-    timeout_s: float,
-    on_response: Callable[[QueryResponse], None],
-) -> None:
-    """Query `members` concurrently, and pass each outcome to `on_response` as it arrives. Blocks until done.
-
-    `ask(address, seconds)` returns a member's answer within that time, or raises QueryError. All queries
-    share one deadline, `timeout_s` from now.
-    """
-    began = monotonic()
-
-    def ask_one(view: MemberView) -> None:
-        address = view.entry.address
-        text = ""
-        problem = ""
-        try:
-            text = ask(address, max(0.001, began + timeout_s - monotonic()))
-        except QueryError as error:
-            problem = str(error)
-        on_response(QueryResponse(address, view.name or "", text, problem, round(monotonic() - began, 3)))
-
-    pool = Pool(_CONCURRENT_QUERIES_MAX)
-    try:
-        pool.map(ask_one, members)
-    finally:
-        pool.kill()  # cancel the remaining queries if the caller was interrupted
 
 
 def handle_retire(node: RunningNode, sender: Address, text: str, has_secret: bool) -> bytes:
