@@ -45,33 +45,36 @@ def format_report(report: MemberReport, condition: Condition | None = None) -> l
     if not head:
         return format_provenance(report)
     row = report.row
-    details = (
-        [] if row is None or row.state is None else [f"state {row.state}", format_name_and_tags("", row.tags)]
-    )
+    lines = [StyledLine(head, "" if row is None else member_line_kind(row)), *more]
+    if row is not None and row.state is not None:
+        tags = format_name_and_tags("", row.tags)
+        lines.append(f"state {row.state}, {tags}" if tags else f"state {row.state}")
     latest = report.history[-_HISTORY_LINES:]
-    earlier = len(report.history) - len(latest)
-    history_lines = align_columns(
-        [(_format_time(each.at), member_text.format_history_entry(each)) for each in latest] or [("", "")]
+    if earlier := len(report.history) - len(latest):
+        lines.append(f"  ({earlier} earlier; history {report.address} --all shows them)")
+    return lines + _indent_table(
+        [(_format_time(each.at), member_text.format_history_entry(each)) for each in latest]
     )
-    if earlier:
-        history_lines.insert(0, f"({earlier} earlier; history {report.address} --all shows them)")
-    return [
-        StyledLine(head, "" if row is None else member_line_kind(row)),
-        *more,
-        *filter(None, [", ".join(filter(None, details))]),
-        *(f"  {line}" for line in history_lines if line),
-    ]
+
+
+def _indent_table(rows: Sequence[Sequence[str]]) -> list[str]:
+    """Align rows in columns, below a heading."""
+    return [f"  {line}" for line in align_columns(rows)]
 
 
 def report_fields(report: MemberReport, condition: Condition | None) -> as_json.JsonObject:
     """Return the JSON object for `explain --json`. `story` holds sentences, `happened` the history."""
-    is_tombstone = report.row is not None and report.row.tombstone_status is not None
+    row = report.row
+    member = None
+    tombstone = None
+    if row is not None and row.tombstone_status is None:
+        member = as_json.member_fields(row)
+    elif row is not None:
+        tombstone = as_json.tombstone_fields(row)
     return {
         "address": str(report.address),
-        "member": None if report.row is None or is_tombstone else as_json.member_fields(report.row),
-        "blacklisted": as_json.tombstone_fields(report.row)
-        if report.row is not None and is_tombstone
-        else None,
+        "member": member,
+        "blacklisted": tombstone,
         "records": [
             {
                 "first_timestamp": record.first,
@@ -122,34 +125,44 @@ def format_provenance(report: MemberReport) -> list[str]:
     elif row.tombstone_status is None:
         head = StyledLine(_format_member_summary(row, report.wall), member_line_kind(row))
     else:
-        what = f"blocked manually {_format_ago(row.gone_s)}"
-        if row.tombstone_status != "blocked":
-            why = "" if row.blacklisted == row.status else f": {escape_text(row.blacklisted or '')}"
-            ended = as_text.format_status_age(row.status, row.gone_s)
-            retry = "" if row.displaced else f"; next retry in {format_duration(row.retry_in_s)}"
-            what = f"{ended}{why}{retry}"
-        was = format_name_and_tags(row.name or "", row.tags)
-        head = StyledLine(f"{report.address}: {was and f'{was}; '}{what}", member_line_kind(row))
-    rows = [_provenance_row(report, record) for record in report.provenance]
-    return [head, *([f"  {line}" for line in align_columns(rows)] if rows else [])]
+        head = StyledLine(f"{report.address}: {_format_tombstone_summary(row)}", member_line_kind(row))
+    return [head, *_indent_table([_provenance_row(report, record) for record in report.provenance])]
+
+
+def _format_tombstone_summary(row: MemberView) -> str:
+    """Summarise a tombstone in one line: its name and tags, how it ended, and when it is retried."""
+    if row.tombstone_status == "blocked":
+        summary = f"blocked manually {_format_ago(row.gone_s)}"
+    else:
+        summary = as_text.format_status_age(row.status, row.gone_s)
+        if row.blacklisted != row.status:
+            summary += f": {escape_text(row.blacklisted or '')}"
+        if not row.displaced:
+            summary += f"; next retry in {format_duration(row.retry_in_s)}"
+    identity = format_name_and_tags(row.name or "", row.tags)
+    return f"{identity}; {summary}" if identity else summary
 
 
 def _format_member_summary(member: MemberView, wall: float) -> str:
     """Summarise a live member in one line: its record, where that came from, and its recent probes."""
-    parts = [
-        format_name_and_tags(member.name or "", member.tags),
-        "" if member.distrusted_s is None else f"distrusted for {format_duration(member.distrusted_s)}",
-        format_count(member.strikes, "strike", "strikes") if member.strikes else "",
-        "this node itself" if member.is_own else f"learned from {escape_text(member.learned_from or '')}",
-    ]
+    facts = []
+    if identity := format_name_and_tags(member.name or "", member.tags):
+        facts.append(identity)
+    if member.distrusted_s is not None:
+        facts.append(f"distrusted for {format_duration(member.distrusted_s)}")
+    if member.strikes:
+        facts.append(format_count(member.strikes, "strike", "strikes"))
+    facts.append(
+        "this node itself" if member.is_own else f"learned from {escape_text(member.learned_from or '')}"
+    )
     source = f" ({format_source(member.told_by)})" if member.told_by else ""
-    more = [f"announced {_format_ago(member.age_s)}{source}"]
+    parts = ["; ".join(facts), f"announced {_format_ago(member.age_s)}{source}"]
     if not member.is_own:
         failed = f"{format_count(member.failures, 'failed pull', 'failed pulls')} in a row"
-        more += [f"last contact {_format_ago(member.contact_s)}", failed if member.failures else "answering"]
+        parts += [f"last contact {_format_ago(member.contact_s)}", failed if member.failures else "answering"]
     if member.started is not None:
-        more.append(f"running for {format_duration(max(0.0, wall - member.started))}")
-    return f"{as_text.format_state(member.entry)}: {', '.join(['; '.join(filter(None, parts)), *more])}"
+        parts.append(f"running for {format_duration(max(0.0, wall - member.started))}")
+    return f"{as_text.format_state(member.entry)}: {', '.join(parts)}"
 
 
 def _provenance_row(report: MemberReport, record: ProvenanceEntry) -> tuple[str, ...]:
@@ -159,12 +172,12 @@ def _provenance_row(report: MemberReport, record: ProvenanceEntry) -> tuple[str,
     when = began if began == ended else f"{began} to {ended}"
     if record.count > 1:
         when = f"{when}, {record.count} times"
-    source = "from the node itself" if record.source == str(report.address) else format_source(record.source)
-    return (
-        when,
-        record.what,
-        ", ".join(filter(None, [escape_text(record.detail), source if record.source else ""])),
-    )
+    details = [escape_text(record.detail)] if record.detail else []
+    if record.source == str(report.address):
+        details.append("from the node itself")
+    elif record.source:
+        details.append(format_source(record.source))
+    return when, record.what, ", ".join(details)
 
 
 def _format_ago(seconds: float | None) -> str:

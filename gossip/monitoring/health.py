@@ -171,13 +171,14 @@ class NodeHealth:
             return _STOPPING
         if self._seeds and self._node.status().members < 2:
             names = format_count(len(self._seeds), "name", "names")
+            why = f"the node knows no other member yet; node.join has {names}"
             error = self._join_error or self._tls_error
-            return f"the node knows no other member yet; node.join has {names}{error and f': {error}'}"
-        if self._seeds and self._joined_round is None:
-            return (
-                f"no member from the snapshot has responded yet{self._tls_error and f': {self._tls_error}'}"
-            )
-        return None
+        elif self._seeds and self._joined_round is None:
+            why = "no member from the snapshot has responded yet"
+            error = self._tls_error
+        else:
+            return None
+        return f"{why}: {error}" if error else why
 
     def why_incomplete(self) -> str | None:
         """Return why the member list may still be incomplete, or None.

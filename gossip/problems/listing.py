@@ -187,7 +187,7 @@ def _describe_own_drain(own: MemberView, state: ClusterState) -> Problem:
     """Describe the drain of this host, and whether the host still gets traffic."""
     traffic = "; ".join(list_drain_warnings(state.members))
     effect = f"it causes no alerts, but {traffic}" if traffic else "it gets no traffic and causes no alerts"
-    summary = f"This host is drained{own.drained and f' ({escape_text(own.drained)})'}"
+    summary = f"This host is drained ({escape_text(own.drained)})" if own.drained else "This host is drained"
     remedy = f"when the work is done, run {quote_command('undrain')}"
     return Problem("drained", "warning", own.name or own.address, summary, effect, remedy, own.ill_since)
 
