@@ -103,7 +103,7 @@ def test_strikes_and_distrust_come_first(strikes: int, distrusted_s: float | Non
     ("row", "line"),
     [
         (tombstone_view(A, "refused", 65, 7.5, 2), "dead for 1m05s: refused; next retry in 7s"),
-        (tombstone_view(A, "blocked", 1, None), "blocked manually 1s ago"),
+        (tombstone_view(A, "blocked", 1, None, status="blocked"), "blocked manually 1s ago"),
         (tombstone_view(A, "bad\x1b", 0, 0.0), r"dead for 0s: bad\x1b; next retry in 0s"),
     ],
 )
