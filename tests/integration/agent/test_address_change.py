@@ -13,7 +13,7 @@ from gossip.core.wire.address import Address
 from tests.compat.released_version import ALL_RELEASED
 from tests.support.daemons import RunningDaemon, StartDaemon
 from tests.support.peers import ON_LOOPBACK, free_addresses
-from tests.support.polling import wait_until
+from tests.support.polling import DEADLINE_S, wait_until
 from tests.support.processes import HOST, Node, Spawn, free_ports, settings
 
 pytestmark = ON_LOOPBACK
@@ -43,7 +43,8 @@ def wait_saved(directory: Path, *texts: str) -> None:
 def test_node_with_a_new_ip_keeps_its_state_and_its_old_entry_is_removed(
     spawn: Spawn, tmp_path: Path, kind: type[Node]
 ) -> None:
-    never = settings(suspicion__refused_s=60)  # so that it does not detect the death by itself
+    # It must not detect the death by itself, however long the restart takes.
+    never = settings(suspicion__refused_s=DEADLINE_S, suspicion__silent_s=DEADLINE_S)
     other: Node = spawn(kind, free_ports(1)[0], *never)
     port, sink, blocked = free_ports(3)
     data = tmp_path / "data"
