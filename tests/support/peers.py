@@ -34,9 +34,6 @@ ON_LOOPBACK = [
 ]
 
 
-until = wait_until  # the former name, until its last users are converted
-
-
 def in_thread(function: Callable[..., Any], *args: object) -> Any:
     """Call a blocking function in a real thread while gevent runs, and return what it returns."""
     results: list[tuple[Any, Exception | None]] = []

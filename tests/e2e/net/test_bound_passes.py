@@ -13,18 +13,9 @@ import pytest
 
 from gossip import Cluster, Refused
 from tests.compat.released_version import Version080
-from tests.support import fork_server
-from tests.support.processes import (
-    GOSSIPD,
-    HOST,
-    LONG_TIMEOUTS,
-    ROOT,
-    Node,
-    free_ports,
-    settings,
-    starting,
-    wait_until,
-)
+from tests.support import launch
+from tests.support.polling import wait_until
+from tests.support.processes import GOSSIPD, HOST, LONG_TIMEOUTS, ROOT, Node, free_ports, settings, starting
 
 ATTACKER_IP = "127.0.0.66"
 IGNORE_THE_PASS = f"""
@@ -51,7 +42,7 @@ def issue(tmp_path: Path):
     """Return a function that writes a pass for these arguments, and returns the options of a node with it."""
 
     def run(file: str, *command: str) -> None:
-        done = fork_server.run([*GOSSIPD, *command], cwd=tmp_path)
+        done = launch.run([*GOSSIPD, *command], cwd=tmp_path)
         assert done.returncode == 0, done.stderr
         (tmp_path / file).write_text(done.stdout)
 
@@ -93,7 +84,7 @@ class Observer:
             with urlopen(f"http://{HOST}:{self._http}{path}", timeout=30) as page:
                 answers.append(page.read().decode())
         follow = ["follow", "--template", "hosts", "--tag", "role=db", "--output", "-"]
-        answers.append(fork_server.run([*GOSSIPD, *follow, "--socket", self.socket]).stdout)
+        answers.append(launch.run([*GOSSIPD, *follow, "--socket", self.socket]).stdout)
         with Cluster.attach(self.socket) as cluster:
             answers.append(repr([*cluster.members(role="db"), *cluster.instances("db")]))
             answers.append(repr([each for each in cluster.members() if each.name == "db-1"]))
