@@ -264,7 +264,7 @@ def test_a_client_may_claim_only_its_own_ip(start: StartDaemon) -> None:
         FakePeer(sends(f"{forged},{int(time.time())},3\n".encode()), forged.host, forged.port) as aimed_at,
         FakePeer(sends(record.line + b"\n"), honest.host, honest.port),
     ):
-        with pytest.raises(OSError, match="the peer closed the connection"):
+        with pytest.raises(OSError, match="forged_address"):
             calls_as(forged)
         refused = node.log.of_type(ev.ClientRefused)
         assert [(event.caller, event.reason) for event in refused] == [(honest.host, "forged_address")]
