@@ -1,12 +1,14 @@
 """Regenerate the README's screenshots: `python -m tests.support.web.screenshots`.
 
-Needs Debian's `chromium`.
+Needs `make install` and Debian's `chromium`.
 """
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
+import sys
 import tempfile
 from io import BytesIO
 from pathlib import Path
@@ -30,10 +32,13 @@ def _save(page: Page, name: str) -> None:
 
 def take_cluster(browser: Browser, home: Path) -> None:
     """Show what `make run` opens, after a check has failed, a host has died and the alerts have been sent."""
-    demo = Terminal(home, (*GOSSIPD, "demo", "--listen", f"{HOST}:5001", "--change-every-s", "0"))
+    # The installed command, because the remedies would otherwise show the path of this clone.
+    scripts = Path(sys.executable).parent
+    command = (str(scripts / "gossipd"), "demo", "--listen", f"{HOST}:5001", "--change-every-s", "0")
+    demo = Terminal(home, command, PATH=f"{scripts}{os.pathsep}{os.environ['PATH']}")
     try:
         page = browser.new_page(
-            viewport={"width": 1280, "height": 730}, device_scale_factor=1.5, color_scheme="light"
+            viewport={"width": 1280, "height": 750}, device_scale_factor=1.5, color_scheme="light"
         )
         page.goto(demo.wait_line(r"web UI:  (\S+)")[1])
         page.wait_for_selector("text=All 5 hosts are healthy")
