@@ -2,7 +2,7 @@
 
 Most are read from the node when they are asked for. Those that only events reveal, such as a refused peer,
 are stored until another event or a timeout ends them. `gossip.problems.own_problems` has the wording,
-and `gossip.log.problem_events` says which events open a problem.
+and `tests/support/log/problem_events.py` lists which events open a problem.
 """
 
 from __future__ import annotations

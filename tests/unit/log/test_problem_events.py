@@ -6,11 +6,11 @@ from typing import get_args
 
 from gossip.api import ProblemKind
 from gossip.log.catalogue import CATALOGUE
-from gossip.log.problem_events import MOMENTARY_EVENTS, PROBLEM_EVENTS
+from tests.support.log.problem_events import MOMENTARY_EVENTS, PROBLEM_EVENTS
 
 WARNINGS = {name for name, spec in CATALOGUE.items() if spec.level in ("warning", "error")}
 HOW_TO_DECLARE = """\
-{name} is a warning or an error. Add one line to gossip/log/problem_events.py:
+{name} is a warning or an error. Add one line to tests/support/log/problem_events.py:
 - If nothing is left to repair after the event, to MOMENTARY_EVENTS:  "{name}": "why not",
 - If its cause can last, to PROBLEM_EVENTS:  "{name}": ("KIND",),
   and make `status` list KIND until the cause ends. Detect it in gossip/monitoring/problem_tracker.py, which
