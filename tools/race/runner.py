@@ -1,8 +1,8 @@
 """Compare gossipd with other membership programs: `python -m tools.race.runner [--write FILE]`.
 
 The others are kinship, a library in Python and Rust, and Serf, if it is installed. The idle cost and the
-speed are also compared with those of gossipd 0.5.1, and failure detection with that of 0.8.0. All run as real
-processes on loopback with default settings. Timings come from the logs, so observing costs almost nothing.
+speed are also compared with those of gossipd 0.5.1, and detection and memory with those of 0.8.0. All run as
+real processes on loopback with default settings. Timings come from the logs, so observing costs little.
 With `--write`, tables for users replace the text between `<!-- race -->` and `<!-- end of race -->` in FILE.
 If FILE is docs/PERFORMANCE.md, the summary in README.md is rewritten from the same run.
 """

@@ -100,7 +100,7 @@ def alive_to_all_since(observations: Iterable[Observation], observers: Iterable[
 KINSHIP_PYTHON: Final = Path(".venv-race/bin/python")
 KINSHIP_PROGRAMS: Final = Path(__file__).with_name("kinship_programs.py")
 BASELINE_VERSION: Final = "0.5.1"  # the reference for idle cost and speed
-DETECTION_BASELINE_VERSION: Final = "0.8.0"  # a second reference for failure detection
+DETECTION_BASELINE_VERSION: Final = "0.8.0"  # the reference for failure detection and memory
 BASELINE_COMMITS: Final = {BASELINE_VERSION: "22c545da", DETECTION_BASELINE_VERSION: "5e872c5a"}
 _ARCHIVES: Final = GOSSIPD_SCRIPT.parent / "tests/compat/released"
 # How gossipd's nodes authenticate, and what that adds to the name of the column.

@@ -50,7 +50,11 @@ def _ratio_row(subject: str, limit: float, version: str = BASELINE_VERSION) -> R
 # For each release, the rows that divide one measurement by that release's, and the key of that measurement.
 _BASELINE_RATIOS: Final = {
     BASELINE_VERSION: {f"{key}_x": key for key in ("changed", "killed", "stopped", "cpu", "start_cpu")},
-    DETECTION_BASELINE_VERSION: {f"{key}_detection_x": key for key in ("killed", "stopped")},
+    DETECTION_BASELINE_VERSION: {
+        "killed_detection_x": "killed",
+        "stopped_detection_x": "stopped",
+        "rss_x": "rss_mib",
+    },
 }
 _LIFECYCLE_ROWS: Final = {
     "joined": RaceRow("convergence after all nodes have started"),
@@ -62,7 +66,7 @@ _LIFECYCLE_ROWS: Final = {
     "half_stopped": RaceRow("half of the nodes frozen at once: all declared dead"),
     "cpu": RaceRow("idle CPU, share of a core", "{:.2%}".format),
     "wake_ups": RaceRow("idle wake-ups per second", "{:.1f}".format),
-    "rss_mib": RaceRow("idle memory (RSS)", "{:.0f} MiB".format, (42, 52)),
+    "rss_mib": RaceRow("idle memory (RSS)", "{:.0f} MiB".format),
     "shell_rss_mib": RaceRow("idle memory with the interactive shell", "{:.0f} MiB".format),
     "start_cpu": RaceRow("CPU time to start a node", "{:.2f} s".format),
     "disk_mb": RaceRow("disk, with all packages", "{:.1f} MB".format),
@@ -83,6 +87,8 @@ _RATIO_ROWS: Final = {
     "stopped_x": _ratio_row("detection of a frozen process", 1),
     "killed_detection_x": _ratio_row("detection of `kill -9`", 1.1, DETECTION_BASELINE_VERSION),
     "stopped_detection_x": _ratio_row("detection of a frozen process", 1.1, DETECTION_BASELINE_VERSION),
+    "rss_x": _ratio_row("idle memory", 1, DETECTION_BASELINE_VERSION),
+    "rss_added": RaceRow("idle memory, in addition to plaintext", "{:.1f} MiB".format, (inf, 3)),
     "cpu_x": _ratio_row("idle CPU", 1.3),
     "start_cpu_x": _ratio_row("CPU time to start", 2),
     "crowd_cpu_x": RaceRow("CPU time of the mass start, relative to plaintext", "{:.1f}".format, (inf, 4)),
@@ -146,7 +152,7 @@ def _format_table(
 def _compute_ratios(result: RaceResult, results: Sequence[RaceResult]) -> Measurements:
     """Return a column's ratios of medians: to its baselines, and to the mass start in plaintext.
 
-    A ratio is missing if the run did not include the other column.
+    For TLS, add the memory that it costs. A figure is missing if the run did not include the other column.
     """
 
     def divide(key: str, other: RaceResult) -> list[float]:
@@ -161,6 +167,9 @@ def _compute_ratios(result: RaceResult, results: Sequence[RaceResult]) -> Measur
                 ratios |= {name: divide(key, other) for name, key in _BASELINE_RATIOS[version].items()}
         if other.system.limit_index == 0 and "crowd_cpu" in other.measurements:
             ratios["crowd_cpu_x"] = divide("crowd_cpu", other)
+        if (other.system.limit_index, result.system.limit_index, other.size) == (0, 1, result.size):
+            ours, plain = (each.measurements.get("rss_mib") for each in (result, other))
+            ratios["rss_added"] = [median(ours) - median(plain)] if ours and plain else []
     return ratios
 
 

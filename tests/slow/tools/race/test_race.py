@@ -141,13 +141,12 @@ def test_the_terminal_shows_medians_worst_values_and_missed_targets() -> None:
         "| a change reaches all nodes | 0.02 s (0.5 s) | - | 0.02 s (0.5 s) | - |  |",
         "| `kill -9`: declared dead by all nodes | 2.5 s | - | 2.5 s | timed out (timed out) |  |",
         "| idle CPU, share of a core | 0.12% | 0.06% | 0.12% | 0.12% |  |",
-        "| idle memory (RSS) | 45 MiB MISSED | - | 45 MiB | 45 MiB "
-        "| at most 42 MiB; with TLS at most 52 MiB |",
+        "| idle memory (RSS) | 45 MiB | - | 45 MiB | 45 MiB |  |",
         "| live nodes wrongly declared dead | 0 | - | 0 | 3 | at most 0 |",
         "| mass start of 200 nodes | gossipd | kinship 0.4.0 | target |",
         "| failed requests | 20.0% MISSED | - | at most 10.0% |",
         "| convergence after 20 s of CPU starvation | 2 s | timed out | at most 30 s |",
-        "| CPU time of the mass start, relative to plaintext | 1.0 | 0.1 | with TLS at most 4.0 |",
+        "| CPU time of the mass start, relative to plaintext | 1.0 | - | 0.1 | with TLS at most 4.0 |",
     ):
         assert row in rows
 
@@ -199,6 +198,17 @@ def test_ratios_need_the_other_column_in_the_same_run() -> None:
     )
     assert "| convergence after the last start | timed out MISSED | - |  |" in rows
     assert "relative" not in format_report([stuck], 200)
+
+
+def test_memory_is_compared_with_0_8_0_and_with_plaintext() -> None:
+    results = [
+        RaceResult(system("gossipd", 0)._replace(baselines={"0.8.0": "old"}), 20, {"rss_mib": [42]}),
+        RaceResult(system("old"), 20, {"rss_mib": [40]}),
+        RaceResult(system("gossipd with a secret", 1), 20, {"rss_mib": [45.5]}),
+    ]
+    rows = format_report(results, 0).split("\n")
+    assert "| idle memory, relative to release 0.8.0 | 1.05 MISSED | - | at most 1.00 |" in rows
+    assert "| idle memory, in addition to plaintext | - | 3.5 MiB MISSED | with TLS at most 3.0 MiB |" in rows
 
 
 def test_detection_is_compared_with_0_8_0(monkeypatch, capsys):
