@@ -6,6 +6,7 @@ import shutil
 import signal
 import socket
 import ssl
+import sys
 import time
 from pathlib import Path
 
@@ -91,6 +92,15 @@ def test_a_node_with_a_secret_or_a_pass_never_imports_cryptography(tmp_path: Pat
         for node in (holder, guest):
             assert "gossip.net.tls.policy" in node.imported()
             assert "cryptography" not in node.imported()
+
+
+def test_the_issuer_ignores_the_packages_that_its_node_ignores(tmp_path: Path) -> None:
+    (tmp_path / "cryptography.py").write_text("raise SystemExit('the wrong package')")
+    secret = tmp_path / "cluster.secret"
+    secret.write_text(format_secrets([generate_secret()]))
+    check = [*GOSSIPD[1:], "--check-config", "--listen", HOST, "--secret", str(secret)]
+    done = launch.run(["env", f"PYTHONPATH={tmp_path}", sys.executable, "-I", *check])
+    assert (done.returncode, done.stderr) == (0, "")
 
 
 def test_only_the_secret_or_a_pass_grants_access(tmp_path: Path) -> None:

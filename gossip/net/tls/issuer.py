@@ -47,7 +47,7 @@ def run_issuer(text: str, host: str) -> Pass:
     """
     try:
         child = subprocess.run(
-            [sys.executable, str(ROOT / "gossipd.py"), "--issue-certificate", host],
+            [sys.executable, *_interpreter_options(), str(ROOT / "gossipd.py"), "--issue-certificate", host],
             input=text.encode(errors="replace"),
             capture_output=True,
             env=_environment_without_secrets(),
@@ -72,6 +72,12 @@ def run_issuer(text: str, host: str) -> Pass:
     if isinstance(reply, str):
         raise ValueError(reply)
     return reply
+
+
+def _interpreter_options() -> list[str]:
+    """Return the options of this interpreter that limit where it finds packages, such as those of `-I`."""
+    options = {"-E": sys.flags.ignore_environment, "-s": sys.flags.no_user_site, "-S": sys.flags.no_site}
+    return [option for option, is_set in options.items() if is_set]
 
 
 def _environment_without_secrets() -> dict[str, str]:
