@@ -214,7 +214,8 @@ def _describe_values(settings: Settings, loaded: LoadedConfig | None) -> Iterato
         if origin.template is not None and not key.startswith("notify."):
             value = tuple(origin.template) if isinstance(origin.template, list) else origin.template
         comment = f"{source}, overrides {' and '.join(overridden)}" if overridden else source
-        yield f"{key} = {format_setting(value)}{comment and f'  # {comment}'}"
+        line = f"{key} = {format_setting(value)}"
+        yield f"{line}  # {comment}" if comment else line
 
 
 def describe_exposed_key(key: KeyExposed) -> str:

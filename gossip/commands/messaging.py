@@ -131,7 +131,8 @@ def _ask(
 def _no_match_error(tag: Sequence[str]) -> CommandError:
     """Return the error for `--tag` filters that match no member, pointing out a likely typo."""
     typo = next(filter(None, map(find_tag_typo, tag)), "")
-    return CommandError(f"no member has {_format_tag_filters(tag)}{typo and f': {typo}'}")
+    message = f"no member has {_format_tag_filters(tag)}"
+    return CommandError(f"{message}: {typo}" if typo else message)
 
 
 def _format_tag_filters(tag: Sequence[str]) -> str:

@@ -44,7 +44,9 @@ class LieMonitor:
         caught = self._format_accused(self._liars) or "nobody"
         framed = self._format_accused([one.address for one in self._honest])
         true = f"{len(believed) - len(false)} of {len(believed)} member states are correct{''.join(examples)}"
-        accused = f"caught lying: {caught}{framed and f'; wrongly accused: {framed}'}"
+        accused = f"caught lying: {caught}"
+        if framed:
+            accused += f"; wrongly accused: {framed}"
         return printable(f"cluster: {true}; {accused}")
 
     def _is_false(self, entry: Entry) -> bool:

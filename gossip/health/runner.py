@@ -62,7 +62,9 @@ def run_check(
             response = _send_request(check, monotonic() + _BODY_TIME_SHARE * timeout_s)
             if 300 <= response.status < 400:
                 location = printable(redact_secrets(response.headers.get("Location", "")), _REASON_CHARS_MAX)
-                on_redirect(f"HTTP {response.status}{location and f' to {location}'}")
+                on_redirect(
+                    f"HTTP {response.status} to {location}" if location else f"HTTP {response.status}"
+                )
             return f"HTTP {response.status}" if response.status >= 400 else None
     except Timeout:
         return f"no answer within {timeout_s:g} s"

@@ -171,7 +171,9 @@ class HttpClient:
             **credentials,
             **content_headers,
         }
-        target = f"{url.path or '/'}{url.query and f'?{url.query}'}"
+        target = url.path or "/"
+        if url.query:
+            target += f"?{url.query}"
         self._stage = Stage.RECEIVER
         try:
             response, is_reusable = self._exchange(

@@ -240,9 +240,13 @@ def _format_member_failures(view: MemberView) -> str:
     return format_failing_checks(_explain_checks(list_failing_checks(view)), unnamed)
 
 
+def _add_reason(what: str, why: str) -> str:
+    return f"{what}: {why}" if why else what
+
+
 def format_unhealthy_reason(view: MemberView) -> str:
     """Describe why a host should not be used: "drained: new disk", "web fails: HTTP 503"."""
-    drained = "" if view.drained is None else f"drained{view.drained and f': {view.drained}'}"
+    drained = "" if view.drained is None else _add_reason("drained", view.drained)
     view = replace(view, failing=tuple(each for each in view.failing if each.name not in view.excused))
     failing = get_failure_reasons(view)
     waiting = {each.name: each.why for each in view.starting if each.name not in failing}
@@ -258,7 +262,7 @@ def format_failing_checks(failing: Mapping[str, str], more: int = 0) -> str:
     if not failing:
         return format_count(more, "service fails", "services fail") if more else ""
     if len(failing) == 1 and not more:
-        return "".join(f"{name} fails{why and f': {why}'}" for name, why in failing.items())
+        return "".join(_add_reason(f"{name} fails", why) for name, why in failing.items())
     named = [f"{name} ({why})" if why else name for name, why in failing.items()]
     if more:
         named.append(format_count(more, "other service", "others"))
@@ -296,7 +300,7 @@ def format_health_change(change: MemberUnhealthy | HistoryEntry, *, plural: bool
     """Return a predicate for a host: "is drained: new disk", "is failing health check web (HTTP 503)"."""
     verb = "are" if plural else "is"
     drained = change.drained
-    parts = [] if drained is None else [f"{verb} drained{drained and f': {drained}'}"]
+    parts = [] if drained is None else [_add_reason(f"{verb} drained", drained)]
     if change.undrained:
         parts.append(f"{verb} no longer drained")
     if change.failing or change.more_failing:
