@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from queue import Empty, SimpleQueue
+from queue import Empty, Queue
 from threading import BoundedSemaphore, Event, Lock, current_thread, main_thread
 from typing import Final, TypeVar
 
@@ -139,7 +139,8 @@ class Fleet:
         self._sessions: list[SshSession] = []
         self._abort_callbacks: list[Callable[[], None]] = []
         self._signals: deque[int] = deque()  # received, but not handled yet
-        self._main_thread_calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()  # None only wakes it
+        # Not a SimpleQueue: its `get` blocks for ever if the timeout passes while a signal is handled.
+        self._main_thread_calls: Queue[Callable[[], None] | None] = Queue()  # None only wakes it
         self._cached_answers: dict[str, str] = {}
         self.is_interactive = sys.stdin is not None and sys.stdin.isatty()
         self._may_prompt = self.is_interactive
