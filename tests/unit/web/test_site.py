@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Generator, Iterator
+from itertools import islice
 from math import inf
 from typing import Any
 
@@ -14,6 +15,7 @@ import gevent
 import pytest
 from msgspec.structs import replace
 
+from gossip.config.loader import load_settings
 from gossip.core.events import HintReceived, MemberBlacklisted, MemberSuspected, StateChanged
 from gossip.monitoring.http_pages import HttpResponse
 from gossip.web import cluster_feed, event_feed
@@ -198,3 +200,10 @@ def test_the_ring_counts_as_open_only_while_its_stream_is_read() -> None:
         assert site.is_ring_open == is_ring
         batches.close()
         assert not site.is_ring_open
+
+
+def test_the_first_event_names_the_cluster() -> None:
+    node = FakeNodeApi()
+    node.config.live.current = load_settings(sets=["node.cluster=shop-eu"])
+    _, first = islice(cluster_feed.ClusterFeed(node, "gossipd").stream(), 2)
+    assert json.loads(first[6:])["cluster"] == "shop-eu"
