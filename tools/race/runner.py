@@ -340,7 +340,7 @@ def measure_mass_start(system: SystemUnderTest, size: int, keep_logs_in: Path | 
             cluster.start(address, addresses[0], wrapper=_LOW_PRIORITY, options=system.mass_start_options)
         started = time()
         joined_s = cluster.wait(cluster.converged_since, _MASS_START_TIMEOUT_S, _MASS_START_POLL_S) - started
-        cpu_s = sum(used.cpu_s for used in cluster.usages())
+        cpu_s = cluster.total_cpu_s()
         mistakes = cluster.count_false_positives()
         requests = cluster.answered_requests + cluster.failed_requests
         failed = [cluster.failed_requests / requests] if requests else []
@@ -386,7 +386,7 @@ def _start_nodes(cluster: RaceCluster, addresses: Sequence[str]) -> float:
             cluster.start(address, seed)
         if cluster.wait(cluster.all_listen_at) == inf:
             raise RaceError(f"not all nodes listened within {_WAIT_S:.0f} s")
-        cpu_s = cpu_s or sum(used.cpu_s for used in cluster.usages())
+        cpu_s = cpu_s or cluster.total_cpu_s()
     return cpu_s
 
 
@@ -404,6 +404,15 @@ def _measure_idle(cluster: RaceCluster, rest_s: float) -> tuple[float, float, fl
     after_s, woken_after, rss_bytes = usage()
     took_s = monotonic() - began
     return (after_s - cpu_s) / took_s, (woken_after - woken) / took_s, rss_bytes
+
+
+def _read_children_cpu_s(pid: int) -> float:
+    """Return the CPU time of the children that a process has waited for, or 0 if the process has gone."""
+    with suppress(OSError):
+        fields = Path(f"/proc/{pid}/stat").read_text("utf-8").rpartition(")")[2].split()
+        user, system = fields[13:15]  # cutime and cstime in proc(5)
+        return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+    return 0.0
 
 
 def _count_wake_ups(pid: int) -> int:
@@ -536,6 +545,11 @@ class RaceCluster:
     def usages(self) -> list[ProcessUsage]:
         """Return the resource usage of each running node."""
         return [usage for node in self.nodes.values() if (usage := read_usage(node.pid))]
+
+    def total_cpu_s(self) -> float:
+        """Return the CPU time of the running nodes, and of their finished children, such as the issuer."""
+        children_s = sum(_read_children_cpu_s(node.pid) for node in self.nodes.values())
+        return children_s + sum(used.cpu_s for used in self.usages())
 
     def _file(self, address: str, kind: str) -> Path:
         """Return the path of a node's file with the extension `kind`."""

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import re
 import signal
+import subprocess
+import sys
 from argparse import ArgumentParser
 from math import inf
 from pathlib import Path
@@ -198,6 +201,13 @@ def test_ratios_need_the_other_column_in_the_same_run() -> None:
     )
     assert "| convergence after the last start | timed out MISSED | - |  |" in rows
     assert "relative" not in format_report([stuck], 200)
+
+
+def test_the_cpu_time_of_finished_children_counts() -> None:
+    subprocess.run([sys.executable, "-c", "import time\nwhile time.process_time() < 0.1: pass"], check=True)
+    times = os.times()
+    expected_s = times.children_user + times.children_system
+    assert runner._read_children_cpu_s(os.getpid()) == pytest.approx(expected_s)
 
 
 def test_memory_is_compared_with_0_8_0_and_with_plaintext() -> None:
