@@ -58,8 +58,9 @@ lesson: $(VENV)/.installed
 	@$(BIN)/python gossipd.py lesson $(ARGS)
 
 # A test's directory decides which target runs it. Test paths in ARGS replace these directories.
+# Tests that mostly wait come first, so that the run does not end with idle cores.
 FAST_TESTS := tests/smoke tests/integration tests/project tests/unit
-SLOW_TESTS := tests/slow tests/compat tests/e2e
+SLOW_TESTS := tests/e2e tests/compat tests/slow
 unless_named = $(if $(findstring tests/,$(ARGS)),,$(1))
 # Use six processes, because many tests mostly wait. A module's tests stay together, as they may share a cluster.
 PARALLEL := --no-header -n 6 --dist loadfile --no-loadscope-reorder
