@@ -15,9 +15,11 @@ from gossip.core.wire.address import Address
 
 # The attributes of `NodeApi` that a read-only client may use.
 _READABLE = (
+    "absent",
     "blacklist",
     "certificate_problem",
     "convergence",
+    "dead",
     "explain",
     "failing_receivers",
     "failing_sinks",
@@ -26,6 +28,7 @@ _READABLE = (
     "own_problems",
     "plaintext_members",
     "redirected_checks",
+    "refused_by",
     "save_error",
     "secrets",
     "status",

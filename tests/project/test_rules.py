@@ -257,7 +257,8 @@ def test_the_core_is_pure() -> None:
                 assert banned not in CORE_BANNED, f"{path}:{node.lineno}: {banned}(): {CORE_BANNED[banned]}"
 
 
-def test_the_tests_of_the_core_do_without_gevent() -> None:
+def test_the_tests_of_the_core_do_without_gevent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("COVERAGE_PROCESS_CONFIG", raising=False)  # `make coverage` would import gevent
     modules = [module_name(path) for path in TESTS if path.is_relative_to(ROOT / "tests" / "unit" / "core")]
     command = [sys.executable, "-c", f"import sys, {', '.join(modules)}; print(*sys.modules)"]
     imported = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split()

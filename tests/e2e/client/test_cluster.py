@@ -595,9 +595,9 @@ print(*(name for name in sys.modules if name.startswith("gossip")))
 gossip.Cluster
 print(*sys.modules)
 """
-    run = subprocess.run(
-        [sys.executable, "-c", text], env=ENVIRONMENT, capture_output=True, text=True, check=True
-    )
+    env = {**ENVIRONMENT}
+    env.pop("COVERAGE_PROCESS_CONFIG", None)  # `make coverage` would import gevent
+    run = subprocess.run([sys.executable, "-c", text], env=env, capture_output=True, text=True, check=True)
     at_first, imported = map(str.split, run.stdout.splitlines())
     assert at_first == ["gossip"]
     assert not {"gevent", "prompt_toolkit", "msgspec", "structlog", "asyncio"} & set(imported)

@@ -15,11 +15,13 @@ from typing import cast
 import gevent
 import pytest
 
+from gossip.api import NodeApi
 from gossip.client import connection
-from gossip.commands.registry import CHANGE, REGISTRY
+from gossip.commands.registry import CHANGE, REGISTRY, CommandError
 from gossip.control import server, sockets
 from gossip.control.client import ControlClient
 from gossip.control.credentials import has_write_access, user_name
+from gossip.control.read_only import read_only_node
 from gossip.control.sockets import SocketError, connect_to_node, listen_at
 from tests.support.control_socket import ControlFactory, ControlFixture, RawControlClient
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
@@ -124,6 +126,30 @@ def test_service_is_the_fallback_after_the_users_own_node(service: Path, serve: 
     with closing(sockets.listen_for(PEER)[0]) as own, closing(connect_to_node(None)):
         own.settimeout(DEADLINE_S)
         own.accept()[0].close()
+
+
+def test_everything_in_the_api_is_readable_or_known_to_act() -> None:
+    """A reader that is missing from the allowlist fails only in the state that needs it."""
+    actions = {
+        "ask",
+        "block",
+        "drain",
+        "join",
+        "resolve",
+        "retire",
+        "run_health_checks",
+        "save",
+        "send_event",
+    }
+    actions |= {"set_adversary", "set_state", "set_tags", "stop", "unblock", "watch"}
+    node = read_only_node(FakeNodeApi())
+    refused = set()
+    for name in (name for name in vars(NodeApi) if not name.startswith("_")):
+        try:
+            getattr(node, name)
+        except CommandError:
+            refused.add(name)
+    assert refused == actions
 
 
 def test_read_only_client_can_run_every_read_only_command(reader: RawControlClient) -> None:

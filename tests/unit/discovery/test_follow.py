@@ -345,7 +345,8 @@ def test_wrong_usage_is_one_line(args: list[str], error: str, capsys: pytest.Cap
     assert capsys.readouterr().err == f"gossipd: {error}; see --help\n"
 
 
-def test_follow_imports_no_node_dependencies() -> None:
+def test_follow_imports_no_node_dependencies(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("COVERAGE_PROCESS_CONFIG", raising=False)  # `make coverage` would import gevent
     command = "import gossip.discovery.follow, gossip.discovery.templates, sys; print(*sys.modules)"
     imported = subprocess.run([sys.executable, "-c", command], capture_output=True, text=True, check=True)
     assert not {"gevent", "msgspec", "structlog", "nacl", "prompt_toolkit"} & set(imported.stdout.split())
