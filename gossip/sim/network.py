@@ -180,7 +180,6 @@ def _run_pull(
     if target.generation != generation or not target.alive:
         yield arrives
         return RequestFailure("reset")
-    target.inbound_requests += 1
     is_late = bool(request.payload) and network.draw_loss(network.links.late_hello)
     first_line = b"" if is_late else request.payload
     reply = target.build_reply(client.address.host, first_line, target.clock.read(scheduler.now))

@@ -29,7 +29,6 @@ class Endpoint:
     alive: bool = True
     silent: bool = False
     generation: int = 1
-    inbound_requests: int = 0
     frozen_until: float = 0.0  # virtual time
     binding: Binding = UNBOUND  # of the certificate that it presents
 
