@@ -372,7 +372,7 @@ class ReplyHandler:
         """Return why a candidate's own record or entry was rejected, for the operator, or None."""
         for record in map(parse_record, reply.decoded.messages):
             if record and record.address == reply.peer and self._merger.is_from_future(record, reply.now):
-                return "its clock is ahead of this node's"
+                return ev.CLOCK_AHEAD
         prefix = f"{reply.peer},".encode("ascii")
         refused = [line for line in reply.decoded.seen if line.startswith(prefix)]
         if refused and not has_entry:

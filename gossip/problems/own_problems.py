@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from gossip.api import Problem
 from gossip.config.sinks import is_local_sink
+from gossip.core.events import CLOCK_AHEAD
 from gossip.core.text import printable
 from gossip.core.user_messages import describe_rejection
 from gossip.core.wire.address import Address, is_loopback
@@ -34,9 +35,10 @@ def describe_failed_seed(name: str, reason: str, detail: str | None) -> Problem:
     """Describe an entry of `node.join` that leads to no member. The arguments are those of `JoinFailed`."""
     why = _describe_cause(reason, detail)
     summary = f"This node cannot join its seed {escape_text(name)}"
-    return Problem(
-        "seed_failing", "warning", name, summary, why, remedies.find_join_remedy(reason), reason=reason
-    )
+    remedy = remedies.find_join_remedy(reason)
+    if detail == CLOCK_AHEAD:
+        remedy = f"set the clocks of both hosts {remedies.SET_CLOCK}"
+    return Problem("seed_failing", "warning", name, summary, why, remedy, reason=reason)
 
 
 def describe_no_peers(own: Address, tls_error: str, *, had_peers: bool) -> Problem:

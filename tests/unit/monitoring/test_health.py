@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.core.events import (
+    CLOCK_AHEAD,
     HintReceived,
     JoinFailed,
     JoinRecovered,
@@ -248,3 +249,10 @@ def test_the_wait_for_a_first_peer_ends(remembers_a_member: bool) -> None:
     assert health.why_not_discoverable() is None
     assert (health.why_incomplete() is None) is remembers_a_member
     assert health.why_not_ready()
+
+
+def test_a_seed_whose_clock_is_ahead_gets_the_remedy_for_clocks() -> None:
+    health = NodeHealth(alone(), settings_with_seeds(str(PEER)))
+    health.handle_event(JoinFailed(str(PEER), "no_own_entry", CLOCK_AHEAD))
+    (problem,) = health.find_readiness_problems()
+    assert "NTP" in problem.remedy
