@@ -250,10 +250,11 @@ def test_call_imports_few_modules(spawn: Spawn, tmp_path: Path) -> None:
     ours = set(re.findall(r"^import 'gossip\.(\S+)'", ended.stderr, re.MULTILINE))
     expected_by_package = {
         "cli": ("interrupts", "main", "node"),
-        "config": ("arguments",),
         "control": ("call", "client", "credentials", "progress", "sockets"),
         "core": ("redaction", "text", "wire", "wire.address"),
-        "util": ("command_names", "folding", "journal", "program", "subcommands", "terminal"),
+        "usage": ("arguments", "command_names", "subcommands"),
+        "util": ("folding", "journal", "program", "terminal"),
+        "version": (),
     }
     modules = {f"{package}.{name}" for package, names in expected_by_package.items() for name in names}
     assert ours == {*expected_by_package, *modules}
