@@ -216,6 +216,8 @@ class Hooks:
         match event:
             case ev.UserEventReceived(sender, name, text):
                 self._dispatch_message("user", sender, name, text)
+            case ev.MemberDisplaced(address, unconfirmed=True):
+                self._forget(address)
             case ev.MemberDisplaced():
                 self._displace(event.host)
             case ev.DisplacedHostSettled(outcome="expired") if event.host in self._tombstones:

@@ -658,9 +658,11 @@ class Membership:
         return [ev.MemberFlapping(member, changes, self.name_of(member))] if changes else []
 
 
-def _has_left_no_trace(member: Member) -> bool:
-    """Return whether only the snapshot knows of a member. It may have been retired long ago."""
-    return member.state is MemberState.RESTORED and not member.is_listed
+def _has_left_no_trace(host: Member | Tombstone) -> bool:
+    """Return whether only the snapshot knows of a host. It may have been retired long ago."""
+    if isinstance(host, Tombstone):
+        return host.state is MemberState.MISSING
+    return host.state is MemberState.RESTORED and not host.is_listed
 
 
 def _stays_in_place(before: MemberState, after: MemberState) -> bool:
@@ -696,6 +698,8 @@ def _build_event(
             return ev.MemberBlacklisted(address, reason, round(retry_at - now.mono, 3), record_name(record))
         case ev.MemberMissing, _, Tombstone(reason=reason, record=record):
             return ev.MemberMissing(address, reason, record_name(record))
-        case ev.MemberDisplaced, Member(record=record) | Tombstone(record=record), _:
-            return ev.MemberDisplaced(address, record_name(record) or "", record_name(details.record) or "")
+        case ev.MemberDisplaced, Member() | Tombstone() as former, _:
+            name = record_name(former.record) or ""
+            by = record_name(details.record) or ""
+            return ev.MemberDisplaced(address, name, by, unconfirmed=_has_left_no_trace(former))
     return kind(address)  # all other events have no further field

@@ -73,6 +73,15 @@ def test_a_member_that_is_replaced_at_once_dies_and_the_newcomer_joins():
     assert (status.tombstones, status.blacklisted) == ({"dead": 1}, 0)
 
 
+def test_a_member_that_only_the_snapshot_knows_is_displaced_without_a_death():
+    world = with_database()
+    world.node = world.new_node(saved=world.node.snapshot(world.now))
+    events = take_address(world).events
+    assert ev.MemberDisplaced(A, "db-1", "web-2", unconfirmed=True) in events
+    assert not any(isinstance(event, ev.MemberBlacklisted) for event in events)
+    assert world.node.views.recently_dead(world.now) == []
+
+
 def test_a_newcomer_does_not_inherit_flapping():
     world = with_database()
     for life in (1, 2, 3):

@@ -610,12 +610,23 @@ def test_a_newcomer_ends_the_deferral_for_a_flapping_predecessor(node: HookedNod
     assert node.read().splitlines() == ["member-failed old", "member-join new"]
 
 
-def test_a_missing_member_runs_no_hook(node: HookedNode) -> None:
+@pytest.mark.parametrize(
+    "ending",
+    [
+        [ev.MemberForgotten(WEB)],
+        [
+            ev.MemberDisplaced(WEB, "old", "new", unconfirmed=True),
+            ev.DisplacedHostSettled(WEB, "old", "expired"),
+        ],
+    ],
+)
+def test_a_missing_member_runs_no_hook(node: HookedNode, ending: list[ev.Event]) -> None:
     node.set(WEB, name="old")
     node.run(node.script(_RECORD))
     del node.members[WEB]
     node.take(ev.MemberMissing(WEB, "timeout", "old"))
-    node.take(ev.MemberForgotten(WEB))
+    for event in ending:
+        node.take(event)
     node.join(WEB, "new")
     node.wait(1)
     assert node.read() == "member-join new\n"
