@@ -10,7 +10,7 @@ An incident opens only when the host is overdue, so an ordinary restart leaves n
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from math import inf
 
@@ -18,16 +18,12 @@ from gossip.alerts.incidents import IncidentTracker
 from gossip.core.effects import Instant
 from gossip.core.host import HostId
 from gossip.core.views.models import MemberView
+from gossip.presentation.outage import filter_overdue
 
 
 def derive_departure_fingerprint(receiver: str) -> str:
     """Return the fingerprint for claims and saved state about departures, given that of their receiver."""
     return blake2b(f"{receiver} left".encode(), digest_size=3).hexdigest()
-
-
-def filter_overdue(absent: Iterable[MemberView], after_s: float) -> list[MemberView]:
-    """Return the absent members that left at least `after_s` seconds ago."""
-    return [view for view in absent if (view.gone_s or 0.0) >= after_s]
 
 
 def update_departures(

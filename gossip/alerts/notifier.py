@@ -25,7 +25,7 @@ from gossip.alerts import claims
 from gossip.alerts.budget import BudgetCharge
 from gossip.alerts.claims import AlertKind, DeliveryClaim
 from gossip.alerts.delivery import MaybeDelivered, NotDelivered, send_alert
-from gossip.alerts.departures import derive_departure_fingerprint, filter_overdue, update_departures
+from gossip.alerts.departures import derive_departure_fingerprint, update_departures
 from gossip.alerts.formatting import AlertContext, AlertMessage, compose_alert
 from gossip.alerts.incidents import Delivery, Incident, IncidentTracker
 from gossip.alerts.recorder import HostSource, IncidentRecorder
@@ -37,7 +37,7 @@ from gossip.core.user_messages import INTERNAL_NAME_PREFIX
 from gossip.core.views.models import MemberView, filter_former_members
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import FINGERPRINT_SEPARATOR, fingerprint_receivers
-from gossip.presentation.outage import NO_RESPONSE_REASONS
+from gossip.presentation.outage import NO_RESPONSE_REASONS, filter_overdue
 
 _STALL_S = 2.0  # waking this late means that the process was stalled
 _PAUSE_S = 0.1

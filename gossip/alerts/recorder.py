@@ -49,7 +49,8 @@ class IncidentRecorder:
 
     def handle_event(self, event: ev.Event, now: Instant) -> bool:
         """Apply one of the node's events. Return whether it concerns a host; if so, call `reconcile` soon."""
-        self._update(lambda incidents: incidents.follow_hosts(event))
+        if isinstance(event, ev.MemberDisplaced | ev.MemberAdded):
+            self._update(lambda incidents: incidents.follow_hosts(event))
         match event:
             case ev.MemberDisplaced(member):
                 self._failing.pop(member, None)

@@ -265,6 +265,11 @@ def is_host_flapping(view: MemberView) -> bool:
     return view.unsteady_s is not None and not is_calm
 
 
+def filter_overdue(absent: Iterable[MemberView], after_s: float) -> list[MemberView]:
+    """Return the absent members that left at least `after_s` seconds ago."""
+    return [view for view in absent if (view.gone_s or 0.0) >= after_s]
+
+
 def filter_unresponsive(tombstones: Iterable[MemberView]) -> list[MemberView]:
     """Return the dead members that timed out or had no route. Their hosts may still be up."""
     return [

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from gossip.api import NodeApi
 from gossip.core.views.models import MemberView, filter_former_members
-from gossip.presentation.outage import HostProblem, Outage, detect_outages, group_outages
+from gossip.presentation.outage import HostProblem, Outage, detect_outages, filter_overdue, group_outages
 
 
 class ClusterState(NamedTuple):
@@ -50,7 +50,7 @@ def read_alerting_state(node: NodeApi, wall: float) -> ClusterState:
 def find_overdue(node: NodeApi) -> list[MemberView]:
     """Return the hosts that left gracefully and have not returned within `notify.left_after_s`."""
     after_s = node.config.current.notify.left_after_s
-    return [view for view in node.absent() if (view.gone_s or 0.0) >= after_s] if after_s else []
+    return filter_overdue(node.absent(), after_s) if after_s else []
 
 
 def _without_excused_checks(view: MemberView) -> MemberView:

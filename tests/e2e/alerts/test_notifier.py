@@ -209,7 +209,7 @@ class RecordingOutbox:
         calls = [
             (name.removeprefix("incidents."), *[arg for arg in args if not isinstance(arg, Instant)])
             for name, args, _ in self.scheduler.mock_calls
-            if name != "incidents.follow_hosts"  # it gets every event
+            if name != "incidents.follow_hosts"  # it precedes every admission
         ]
         self.scheduler.reset_mock()
         return calls
