@@ -1,6 +1,6 @@
 """Search for mistaken identities among replaceable hosts: `python -m tools.search --only hosts`.
 
-Hosts come and go at a few addresses, so most launches reuse one. Some start from the image of another host,
+Hosts start and stop at a few addresses, so most launches reuse one. Some use the image of another host,
 and some return, with or without their data. Two permanent nodes record incidents as a notifier does. A third,
 the balancer, restarts from an old snapshot. The search knows which host is which, and checks:
 

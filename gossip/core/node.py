@@ -575,8 +575,8 @@ class Node:
         if problem := check_tags_size(tags, self.local_record.name):
             raise ValueError(problem)
         binding = self._local.binding
-        meant = {name: value for name, value in changes.items() if value or name in binding.tags}
-        if problem := binding.explain_conflict("", meant):
+        claimed = {name: value for name, value in changes.items() if value or name in binding.tags}
+        if problem := binding.explain_conflict("", claimed):
             raise ValueError(f"{problem}; only a new pass or certificate can change that")
         out = Output()
         if tags != before:

@@ -485,9 +485,11 @@ class ReplyHandler:
             merged.events += membership.handle_probe_failure(peer, reason, reply.now)
         else:
             last = membership.last_record_of(peer)
-            is_kept = last is not None and bindings.may_accept(last, binding)
+            is_permitted = last is not None and bindings.may_accept(last, binding)
             details = (
-                Details(entry=last.entry, record=last) if last and is_kept else Details(entry=record.entry)
+                Details(entry=last.entry, record=last)
+                if last and is_permitted
+                else Details(entry=record.entry)
             )
             merged.events.append(ev.RecordRejected(peer, detail))
             merged.events += membership.change_state(peer, Evidence.CONTRADICTION, reply.now, details)

@@ -35,15 +35,15 @@ class IssuedBindings:
             with os.fdopen(os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644), "w") as file:
                 file.write(_HEADER + lines if is_new else "\n" + lines)  # an editor may drop the last newline
 
-    def verify(self, addresses: Iterable[str], shown: Binding) -> bool:
-        """Return whether the list confirms the binding that a host has `shown`, and False if it is silent.
+    def verify(self, addresses: Iterable[str], presented: Binding) -> bool:
+        """Return whether the list confirms the binding that a host `presented`, and False if it is silent.
 
         Raises DeployError if the list has another binding for one of the host's `addresses`.
         """
         issued = self._read()
         listed = sorted(address for address in addresses if issued.get(address))
         for address in listed:
-            if issued[address] != shown:
+            if issued[address] != presented:
                 raise DeployError(
                     f"the latest pass for {address} binds {issued[address]}, but this host does not have it; "
                     f"install it with `--secret PASS`, or delete the lines for {address} from {self.path}"

@@ -141,8 +141,8 @@ def open_log_router(
     sinks = [parse_sink(text) for text in log.sinks]
     routes: list[_Route] = []
     if above_prompt is not None:
-        shown = _ReformattingSink(above_prompt, choose_line_format(log.format))
-        routes.append(_Route(shown, find_terminal_levels(log) or {""}))
+        prompt_sink = _ReformattingSink(above_prompt, choose_line_format(log.format))
+        routes.append(_Route(prompt_sink, find_terminal_levels(log) or {""}))
     if (log.file or not sinks) and not (above_prompt is not None and is_on_terminal(log.file)):
         with _translate_open_errors(f"log.file = {log.file!r}"):
             writer = open_log_writer(

@@ -120,13 +120,13 @@ def parse_binding(uris: Iterable[str]) -> Binding:
     """
     values: dict[str | None, str] = {}  # by tag; None stands for the name
     for uri in (each for each in uris if each.lower().startswith(_SCHEME)):
-        shown = printable(uri, _QUOTED_MAX)
+        quoted = printable(uri, _QUOTED_MAX)
         found = re.fullmatch(_URI, uri)
         if found is None:
-            raise ValueError(f"{shown}: expected gossipd://name/NAME or gossipd://tag/KEY=VALUE")
+            raise ValueError(f"{quoted}: expected gossipd://name/NAME or gossipd://tag/KEY=VALUE")
         name, tag, value = (printable(normalize_text(unquote(each or ""))) for each in found.groups())
         if not (name or tag) or len(name) > MAX_NAME_CHARS or tag.startswith("gossipd."):
-            raise ValueError(f"{shown}: no member can have this {'name' if found[1] else 'tag'}")
+            raise ValueError(f"{quoted}: no member can have this {'name' if found[1] else 'tag'}")
         if values.setdefault(tag or None, name or value) != (name or value):
-            raise ValueError(f"{shown}: expected only one value for {tag or 'the name'}")
+            raise ValueError(f"{quoted}: expected only one value for {tag or 'the name'}")
     return Binding(values.get(None, ""), {tag: value for tag, value in values.items() if tag})
