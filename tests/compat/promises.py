@@ -1,6 +1,6 @@
 """What programs around gossipd rely on, as one finds it from outside: in help, answers and signatures.
 
-`released/promises.json` records what version 0.8.0 (commit 5e872c5a) offers, which includes everything that
+`released/promises.json` records what version 0.9.0 (commit 1f04671e) offers, which includes everything that
 the earlier releases did. To record a release, copy this file into a checkout of that release and run
 `python -m tests.compat.promises > promises.json` there. Never record it from unreleased code.
 

@@ -108,4 +108,11 @@ class Version080(Released):
     program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
-ALL_RELEASED = (Released, LaterReleased, Version030, Version051, Version070, Version080)
+class Version090(Released):
+    """A node of version 0.9.0."""
+
+    commit = "1f04671e"
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
+
+
+ALL_RELEASED = (Released, LaterReleased, Version030, Version051, Version070, Version080, Version090)

@@ -27,7 +27,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.record import fingerprint_receivers
 from gossip.presentation import member_text
-from tests.compat.released_version import Released, Version030, Version051, Version070, Version080
+from tests.compat.released_version import Released, Version030, Version051, Version070, Version080, Version090
 from tests.support import launch
 from tests.support.alerts import webhook_receiver
 from tests.support.alerts.scripted_http import scripted_servers
@@ -104,7 +104,9 @@ def test_one_death_causes_one_alert_and_the_webhook_secret_stays_hidden(spawn: S
 
 def test_mixed_versions_send_one_failure_alert_and_one_recovery_alert(tmp_path: Path) -> None:
     """The clusters run concurrently, because each mostly waits for its alerts."""
-    ports = {released: free_ports(5) for released in (Version030, Version051, Version070, Version080)}
+    ports = {
+        released: free_ports(5) for released in (Version030, Version051, Version070, Version080, Version090)
+    }
 
     def run_cluster(released: type[Released]) -> list[object]:
         home = tmp_path / released.commit
