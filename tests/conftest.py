@@ -16,6 +16,7 @@ from gevent import get_hub
 
 from tests.support import isolation, strict_skips
 from tests.support.control_socket import ControlFactory, control_sockets
+from tests.support.crashes import CRASHED
 from tests.support.daemons import StartDaemon, running_daemons
 from tests.support.hypothesis_profiles import load_profiles
 from tests.support.log import line_schema
@@ -50,6 +51,16 @@ def pytest_configure(config: pytest.Config) -> None:
     if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
         signal.signal(signal.SIGHUP, signal.SIG_DFL)
     line_schema.check_all_rendered()
+
+
+@pytest.fixture(autouse=True)
+def no_greenlet_crashes() -> Iterator[None]:
+    """Fail if any greenlet or callback raised, which a node would report as an internal error."""
+    get_hub().print_exception = lambda context, *_: CRASHED.append(context)
+    yield
+    crashed = [(each, getattr(each, "exception", None)) for each in CRASHED]
+    CRASHED.clear()
+    assert not crashed
 
 
 @pytest.fixture(autouse=True)

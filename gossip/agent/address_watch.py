@@ -61,7 +61,7 @@ class AddressWatch:
         """Watch in the background until `daemon` stops. Does nothing if its IP is given in the settings."""
         rule = self._rule
         if rule is not None and (rule.selector or not rule.advertise):
-            gevent.spawn(self._watch, daemon, rule).link_exception(daemon.report_crash)
+            gevent.spawn(self._watch, daemon, rule)
 
     def _watch(self, daemon: Daemon, rule: ListenRule) -> None:
         own = Address.parse(daemon.config.current.node.listen) if rule.selector else daemon.address

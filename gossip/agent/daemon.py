@@ -13,6 +13,7 @@ from functools import partial
 from random import Random, SystemRandom
 from typing import TYPE_CHECKING
 
+import gevent
 from msgspec.structs import replace
 
 from gossip.agent.driver.driver import Driver
@@ -87,7 +88,6 @@ class Daemon:
         self._log = log
         self.report_exhaustion = exhaustion_reporter(self._log_fault)
         self.supervisor = Supervisor(log, self.report_exhaustion)
-        self.report_crash = self.supervisor.report_crash
         self.stopping = self.supervisor.stopping
         self.config = ConfigReloader(
             settings, reread, lambda changed: self.driver.apply_settings(changed), self.status, log
@@ -127,9 +127,7 @@ class Daemon:
         log.set_name_lookup(address, lambda member: self._node.membership.name_of(member) or "")
         self.history = self._restore_history(address, snapshot)
         self.saved_alert_state = snapshot.alert_state if snapshot is not None else {}
-        self._snapshot_writer = (
-            None if store is None else SnapshotWriter(store, self._snapshot, log, self.report_crash)
-        )
+        self._snapshot_writer = None if store is None else SnapshotWriter(store, self._snapshot, log)
         self._watchers: list[Callable[[Event], None]] = [
             self.health.handle_event,
             self._problems.handle_event,
@@ -216,7 +214,7 @@ class Daemon:
         """Start listening and gossiping. If listening fails, release the snapshot lock and raise OSError."""
         self._start_driver()
         if self.tls is not None:
-            self.supervisor.spawn(watch_expiry, self.tls, self.stopping)
+            gevent.spawn(watch_expiry, self.tls, self.stopping)
 
     def _start_driver(self) -> None:
         try:

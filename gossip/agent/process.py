@@ -10,15 +10,12 @@ import gc
 import os
 import signal
 import sys
-import traceback
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
-from types import TracebackType
 from typing import TYPE_CHECKING
 
 import gevent
-from gevent import Greenlet
 from gevent.socket import wait_read
 
 from gossip.agent import services
@@ -48,16 +45,15 @@ from gossip.config.loader import ConfigSource, advertised_address, with_values
 from gossip.core.events import Event
 from gossip.core.settings import Settings, parse_log_levels
 from gossip.core.text import printable
-from gossip.log.daemon_events import ConfigWarning, HubError, OpenToAll, ParentProgramExited
+from gossip.log.daemon_events import ConfigWarning, OpenToAll, ParentProgramExited
 from gossip.log.logger import EventLog, NodeLog, create_event_log
 from gossip.log.queued_stream import QueuedStream
 from gossip.log.router import CLOSE_S, CONFIRM_LAST_S, LogRouter, find_terminal_levels, open_log_router
 from gossip.log.writer import LogOpenError
 from gossip.shell.local import LocalShell, PromptLogSink
 from gossip.shell.piped import run_piped_commands
-from gossip.util.exhaustion import exhausted_resource
 from gossip.util.program import adapt_references, program_command
-from gossip.util.system import open_files_limit, raise_open_files_limit
+from gossip.util.system import raise_open_files_limit
 from gossip.util.terminal import print_error, print_lines_to
 
 if TYPE_CHECKING:
@@ -131,7 +127,6 @@ def run_daemons(
     A signal that stops the nodes calls `on_stop_signal`. `narrate` receives a function that prints above the
     prompt. `open_site` replaces the web UI. If a log, snapshot or port is unusable, return 1.
     """
-    open_files = open_files_limit()
     raise_open_files_limit()  # every client, request and file needs a descriptor
     has_terminal = sys.stdin.isatty()  # it may close during start-up
     at_terminal = shell and has_terminal and sys.stdout.isatty()
@@ -151,12 +146,13 @@ def run_daemons(
             daemons = build(log)
             opened.callback(_shut_down, started)  # in case a later step fails
             first = daemons[0]
+            gevent.get_hub().print_exception = first.supervisor.report_error
             opened.callback(first.features.close)
-            services.open_checks(first, settings, open_files)
+            services.open_checks(first, settings)
             _start_daemons(daemons, started)
             first_log = log.bind(str(first.address))
             first.register(Feature(on_settings=lambda changed: log.apply_settings(changed.log)))
-            services.open_programs(first, settings, open_files)
+            services.open_programs(first, settings)
             if http := services.open_http(first, settings, first_log, router, open_site):
                 settings = with_values(settings, [("http.listen", http.address)])
             services.open_dns(first, settings, first_log)
@@ -167,7 +163,6 @@ def run_daemons(
         # The nodes shut down first, so that the servers can answer "it is stopping" until the end.
         opened.callback(_shut_down, started)
         _tune_garbage_collector()
-        report_hub_errors(first, first_log)
         _warn_about_security(first, settings, log, file)
         sink_status = _start_log_shipping(first, settings, first_log, router)
         _install_signal_handlers(daemons, router, on_stop_signal, has_terminal=has_terminal)
@@ -244,7 +239,7 @@ def _start_log_shipping(
     first.failing_sinks = sink_status.failing
     if router is not None:
         first.register(Feature(problems=LogLossWatch(router, sink_status.failing).list_problems))
-        router.start_shipping(sink_status.emit, first.report_crash)
+        router.start_shipping(sink_status.emit)
     return sink_status
 
 
@@ -335,9 +330,9 @@ def _run_until_stopped(first: Daemon, log: NodeLog, *, shell: bool, until_eof: b
     interrupted = gevent.signal_handler(signal.SIGINT, first.stop) if handles_sigint else None
     try:
         if shell:
-            gevent.spawn(_run_stdin_commands, first).link_exception(first.report_crash)
+            gevent.spawn(_run_stdin_commands, first)
         if until_eof:
-            gevent.spawn(_crash_at_eof, first, log).link_exception(first.report_crash)
+            gevent.spawn(_crash_at_eof, first, log)
         first.stopping.wait()
     finally:
         if interrupted is not None:
@@ -362,7 +357,7 @@ def _run_stdin_commands(first: Daemon) -> None:
         first.stop()
 
 
-# Signals, job control and errors of the event loop.
+# Signals and job control.
 
 
 def _install_signal_handlers(
@@ -386,7 +381,7 @@ def _install_signal_handlers(
             router.reopen()  # logrotate may have moved the log files
         for daemon in daemons:
             if not daemon.stopping.is_set():
-                gevent.spawn(daemon.config.reload).link_exception(daemon.report_crash)
+                gevent.spawn(daemon.config.reload)
 
     gevent.signal_handler(signal.SIGTERM, stop)
     is_under_nohup = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
@@ -400,24 +395,3 @@ def _is_in_background() -> bool:
     with suppress(OSError):  # stdin is not the controlling terminal, so job control does not apply
         return sys.stdin.isatty() and os.tcgetpgrp(sys.stdin.fileno()) != os.getpgrp()
     return False
-
-
-def report_hub_errors(first: Daemon, log: NodeLog) -> None:
-    """Log exceptions in event loop callbacks instead of printing them, and set the exit status to 1.
-
-    Resource exhaustion is only reported as such. Greenlets are skipped, because each reports its own crash.
-    """
-
-    def report(
-        context: object, kind: type[BaseException], error: BaseException, trace: TracebackType | None
-    ) -> None:
-        if isinstance(context, Greenlet):
-            return
-        if resource := exhausted_resource(error):
-            first.report_exhaustion(resource)
-            return
-        text = "".join(traceback.format_exception(kind, error, trace))
-        first.supervisor.exit_status = 1
-        log.emit(HubError(str(context), text))
-
-    gevent.get_hub().print_exception = report

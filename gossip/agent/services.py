@@ -92,9 +92,7 @@ def open_http(
         return response
 
     try:
-        server = HttpServer(
-            endpoints.respond, settings.http, daemon.report_crash, serve_site, catalog.is_enabled
-        )
+        server = HttpServer(endpoints.respond, settings.http, serve_site, catalog.is_enabled)
     except OSError as error:
         raise listen_error("http.listen", settings.http.listen, error) from None
 
@@ -147,7 +145,7 @@ class _LazyCatalog:
             from gossip.monitoring.consul.api import ConsulApi
 
             daemon = self._daemon
-            self._api = ConsulApi(daemon, daemon.health.why_not_discoverable, daemon.report_crash)
+            self._api = ConsulApi(daemon, daemon.health.why_not_discoverable)
         return None if self._api is None else self._api.answer(environ)
 
 
@@ -161,7 +159,7 @@ def open_dns(daemon: Daemon, settings: Settings, log: NodeLog) -> DnsServer | No
         settings.dns.domain, daemon, daemon.health.why_not_discoverable, lambda: daemon.config.current.dns
     )
     try:
-        server = DnsServer(zone, settings.dns, daemon.report_crash)
+        server = DnsServer(zone, settings.dns)
     except OSError as error:
         raise listen_error("dns.listen", settings.dns.listen, error) from None
     server.start()
@@ -197,7 +195,6 @@ def open_control_socket(daemon: Daemon, settings: Settings, log: NodeLog, *, is_
         path,
         daemon,
         daemon.config.live,
-        daemon.report_crash,
         daemon.health.why_incomplete,
         on_refusal=partial(daemon.report_exhaustion, "control_clients"),
     )
@@ -208,20 +205,19 @@ def open_control_socket(daemon: Daemon, settings: Settings, log: NodeLog, *, is_
     daemon.stopping.rawlink(lambda _: control.begin_stop())
 
 
-def open_programs(daemon: Daemon, settings: Settings, open_files: int) -> None:
+def open_programs(daemon: Daemon, settings: Settings) -> None:
     """Start hooks and alerts, which may run the user's programs.
 
-    Alerts start when they are first configured, which may be after a reload. `open_files` is the limit on
-    open files for child processes: the one that this process had before it raised its own.
+    Alerts start when they are first configured, which may be after a reload.
     """
     if settings.hooks.run:
-        _open_hooks(daemon, open_files)
+        _open_hooks(daemon)
     configure_notifier: Callable[[Settings], None] | None = None
 
     def apply_settings(changed: Settings) -> None:
         nonlocal configure_notifier
         if configure_notifier is None and changed.notify.urls:
-            configure_notifier = _open_notifier(daemon, open_files)
+            configure_notifier = _open_notifier(daemon)
         if configure_notifier is not None:
             configure_notifier(changed)
 
@@ -233,7 +229,7 @@ def open_programs(daemon: Daemon, settings: Settings, open_files: int) -> None:
         reap_orphans()
 
 
-def _open_hooks(daemon: Daemon, open_files: int) -> None:
+def _open_hooks(daemon: Daemon) -> None:
     """Register the programs in `hooks.run`, which receive events and answer queries."""
     from gossip.discovery.hooks import Hooks
 
@@ -243,15 +239,13 @@ def _open_hooks(daemon: Daemon, open_files: int) -> None:
         find_member=daemon.member,
         members=daemon.members(),
         emit=daemon.emit,
-        on_crash=daemon.report_crash,
         on_exhaustion=daemon.report_exhaustion,
         tombstones=filter_former_members(daemon.blacklist()),
-        open_files=open_files,
     )
     daemon.register(Feature(on_event=hooks.handle_event, answer_query=hooks.answer_query, close=hooks.close))
 
 
-def open_checks(daemon: Daemon, settings: Settings, open_files: int) -> None:
+def open_checks(daemon: Daemon, settings: Settings) -> None:
     """Start the health checks, now or when a reload first defines one. May block for a moment.
 
     Call this before the daemon starts, so that its first record already says whether the host is starting.
@@ -262,28 +256,26 @@ def open_checks(daemon: Daemon, settings: Settings, open_files: int) -> None:
 
         failing = [] if daemon.health_failure is None else daemon.health_failure.failing
         marker = BootMarker(settings.node.data_dir, daemon.address)
-        checks = _register_checker(daemon, open_files)
+        checks = _register_checker(daemon)
         checks.start(settings.checks, settings.health, marker, [check.name for check in failing])
 
     def apply_settings(changed: Settings) -> None:
         nonlocal checks
         if checks is None and changed.checks:
-            checks = _register_checker(daemon, open_files)
+            checks = _register_checker(daemon)
         if checks is not None:
             checks.configure(changed.checks, changed.health)
 
     daemon.register(Feature(on_settings=apply_settings))
 
 
-def _register_checker(daemon: Daemon, open_files: int) -> HealthChecker:
+def _register_checker(daemon: Daemon) -> HealthChecker:
     """Register and return a health checker that has no checks yet."""
     from gossip.health.checks import HealthChecker
 
     checks = HealthChecker(
         on_result=daemon.set_check_result,
         on_exhaustion=daemon.report_exhaustion,
-        on_crash=daemon.report_crash,
-        open_files=open_files,
         on_starting=daemon.set_starting_checks,
     )
 
@@ -297,11 +289,11 @@ def _register_checker(daemon: Daemon, open_files: int) -> HealthChecker:
     return checks
 
 
-def _open_notifier(daemon: Daemon, open_files: int) -> Callable[[Settings], None]:
+def _open_notifier(daemon: Daemon) -> Callable[[Settings], None]:
     """Register alerting with its saved state, and return the function that applies settings to it."""
     from gossip.alerts.notifier import Notifier
 
-    notifier = Notifier(daemon, daemon.report_crash, open_files, daemon.saved_alert_state)
+    notifier = Notifier(daemon, daemon.saved_alert_state)
     daemon.notifier = notifier
     daemon.register(
         Feature(
@@ -317,7 +309,7 @@ def open_systemd_notifier(daemon: Daemon, log: NodeLog) -> None:
     """Report the node's state to the service manager, if the environment names one."""
     if manager := pop_service_manager(os.environ, os.getpid()):
         service = SystemdNotifier(daemon, daemon.health, manager, log)
-        service.start().link_exception(daemon.report_crash)
+        service.start()
         daemon.config.add_reload_context(service.reloading)
         daemon.register(Feature(problems=service.list_problems, close=service.close))
 

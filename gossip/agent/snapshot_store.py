@@ -148,12 +148,10 @@ class SnapshotWriter:
         store: SnapshotStore,
         take_snapshot: Callable[[], Snapshot],
         log: NodeLog,
-        on_crash: Callable[[Greenlet], None],
     ) -> None:
         self._store = store
         self._take_snapshot = take_snapshot
         self._log = log
-        self._on_crash = on_crash
         self._is_due = False
         self._is_closing = False
         self._skip_delay = Flag()  # ends the delay before a save
@@ -169,7 +167,6 @@ class SnapshotWriter:
         # Run one save at a time, or a hanging disk would use up all threads.
         if self._saver is None or self._saver.ready():
             self._saver = gevent.spawn(self._save_while_due)
-            self._saver.link_exception(self._on_crash)
 
     def save(self) -> str:
         """Save now, wait up to five seconds, and return `last_error`.

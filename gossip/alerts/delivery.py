@@ -63,16 +63,16 @@ class MaybeDelivered(NotDelivered):
     """The request was started but got no valid response, so the alert may have been delivered."""
 
 
-def send_alert(recipient: ReceiverSpec, compose: Callable[[], AlertMessage], open_files: int = 1024) -> str:
+def send_alert(recipient: ReceiverSpec, compose: Callable[[], AlertMessage]) -> str:
     """Send an alert, and return once the receiver has accepted it. Raises NotDelivered.
 
     The result is "", or a quotation of the response if that leaves a doubt about the delivery.
     `compose` is called after connecting, once per HTTP request, and may raise to cancel the delivery. The
     delivery ends after about `DELIVERY_TIMEOUT_S`. A program gets the text on standard input and the fields
-    in `GOSSIPD_JSON`, and may open `open_files` files.
+    in `GOSSIPD_JSON`.
     """
     if recipient.kind == "exec":
-        _run_receiver_program(recipient.program, compose(), open_files)
+        _run_receiver_program(recipient.program, compose())
         return ""
     deadline = time.monotonic() + DELIVERY_TIMEOUT_S
     rejections = []
@@ -85,7 +85,7 @@ def send_alert(recipient: ReceiverSpec, compose: Callable[[], AlertMessage], ope
     raise NotDelivered(f"{_REFUSED}: {'; in another format: '.join(dict.fromkeys(rejections))}")
 
 
-def _run_receiver_program(program: Sequence[str], message: AlertMessage, open_files: int) -> None:
+def _run_receiver_program(program: Sequence[str], message: AlertMessage) -> None:
     """Pass an alert to a program, and wait for it to exit. Raises NotDelivered unless it succeeds."""
     fields = {"text": message.text, **message.fields}
     payload = json.dumps(fields)
@@ -95,7 +95,7 @@ def _run_receiver_program(program: Sequence[str], message: AlertMessage, open_fi
     data = f"{message.text}\n".encode()
     try:
         problem, output = run_program(
-            program, environment, data, DELIVERY_TIMEOUT_S, _OUTPUT_BYTES, open_files, keep_tail=True
+            program, environment, data, DELIVERY_TIMEOUT_S, _OUTPUT_BYTES, keep_tail=True
         )
     except SpawnResourceError as error:
         raise NotDelivered(f"out of {error.resource}") from None

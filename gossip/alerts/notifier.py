@@ -9,7 +9,7 @@ a restart does not repeat alerts.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain, repeat
 from math import inf
@@ -96,16 +96,11 @@ class AlertingNode(HostSource, Protocol):
 class Notifier:
     """Send alerts about a node's cluster. Call `configure` to set the receivers, and pass in every event.
 
-    `on_crash` receives a greenlet that raised. `open_files` is the descriptor limit for receiver programs.
     `saved` is the result of `snapshot` before a restart; it is ignored if its format is unknown.
     """
 
-    def __init__(
-        self, node: AlertingNode, on_crash: Callable[[Greenlet], None], open_files: int, saved: Any = None
-    ) -> None:
+    def __init__(self, node: AlertingNode, saved: Any = None) -> None:
         self._node = node
-        self._on_crash = on_crash
-        self._open_files = open_files
         members = node.members()
         self._started = _now()
         self._startup_ends = self._started.wall + _startup_remaining_s(members)
@@ -151,13 +146,12 @@ class Notifier:
                 del outboxes[receiver]
         for receiver, url in wanted.items():
             if receiver not in outboxes:
-                outbox = _Outbox(self._node, receiver, url, self._open_files, is_departure=is_departure)
+                outbox = _Outbox(self._node, receiver, url, is_departure=is_departure)
                 outboxes[receiver] = outbox
                 known = self._saved.pop_incidents(outbox.fingerprint)
                 if known is None:
                     known = self._incidents_from_tombstones(is_departure=is_departure)
                 outbox.scheduler.restore(known, self._saved.pop_charges(outbox.fingerprint), _now())
-                outbox.greenlet.link_exception(self._on_crash)
 
     def _incidents_from_tombstones(self, *, is_departure: bool) -> list[Incident]:
         """Return a reported incident for each dead or overdue member, for an outbox with no saved state.
@@ -295,13 +289,10 @@ class _Outbox:
     `receiver` is the fingerprint that senders announce, and `fingerprint` the one in this outbox's claims.
     """
 
-    def __init__(
-        self, node: AlertingNode, receiver: str, url: str, open_files: int, *, is_departure: bool
-    ) -> None:
+    def __init__(self, node: AlertingNode, receiver: str, url: str, *, is_departure: bool) -> None:
         self._node = node
         self._receiver = receiver
         self.fingerprint = derive_departure_fingerprint(receiver) if is_departure else receiver
-        self._open_files = open_files
         self.url = url
         self.recipient: ReceiverSpec = parse_receiver(url)
         self.failure = ""  # why the latest alert was not delivered
@@ -386,9 +377,7 @@ class _Outbox:
             return message
 
         # gevent would report an exception that ends a greenlet as a crash.
-        request = gevent.spawn(
-            wrap_errors(NotDelivered, send_alert), self.recipient, compose, self._open_files
-        )
+        request = gevent.spawn(wrap_errors(NotDelivered, send_alert), self.recipient, compose)
         try:
             gevent.wait([sending, request], count=1)
             request.join(SEND_S)

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from random import sample
 
 from gossip.api import NodeApi, TableReadResult
+from gossip.commands.registry import CommandError
 from gossip.core.views.disagreement import LivenessSurvey
 from gossip.core.views.inspection import LineSubject
 from gossip.core.views.models import filter_former_members
@@ -39,7 +40,10 @@ def survey_members(node: NodeApi) -> LivenessSurvey:
 
     def ask(member: Address) -> frozenset[Address] | None:
         enable_time_slicing()
-        return _listed_addresses(node.read_table(member), parsed)
+        try:
+            return _listed_addresses(node.read_table(member), parsed)
+        except CommandError:  # it has just departed, and the client may only read
+            return None
 
     pool = Pool(_CONCURRENT_PULLS)
     try:

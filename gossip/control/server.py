@@ -78,7 +78,7 @@ _Encoded = tuple[bytes, ...]  # one message, in parts that other clients may sha
 class ControlServer:
     """Serve a node's control socket, given as a socket that is already listening at `path`.
 
-    `on_crash` is called with any greenlet that dies of an unexpected exception. `why_incomplete` returns why
+    `why_incomplete` returns why
     the node may not know all members yet, or None. `on_refusal` is called whenever a limit refuses a client.
     """
 
@@ -88,7 +88,6 @@ class ControlServer:
         path: Path,
         node: NodeApi,
         settings: LiveSettings,
-        on_crash: Callable[[Greenlet], None],
         why_incomplete: Callable[[], str | None] = lambda: None,
         on_refusal: Callable[[], None] = lambda: None,
     ) -> None:
@@ -97,7 +96,6 @@ class ControlServer:
         self._node = node
         self._address = str(node.status().own.address)
         self._settings = settings
-        self._on_crash = on_crash
         self._why_incomplete = why_incomplete
         self._on_refusal = on_refusal
         self._admission = Admission(settings)
@@ -105,9 +103,7 @@ class ControlServer:
         self._clients: set[_Connection] = set()
         self._is_stopping = False
         self._closed = gevent.event.Event()
-        self._server = StreamServer(
-            sock, self._serve, spawn=lambda *args: gevent.spawn(*args).link_exception(on_crash)
-        )
+        self._server = StreamServer(sock, self._serve)
         self._server.max_accept = _ACCEPT_BATCH
 
     def start(self) -> None:
@@ -175,7 +171,7 @@ class ControlServer:
             with suppress(OSError):  # the client has disconnected
                 sock.sendall(protocol.encode_message(protocol.ErrorMessage(str(error))))
             return
-        client = _Connection(sock, self._node, self._settings, self._on_crash, slot)
+        client = _Connection(sock, self._node, self._settings, slot)
         try:
             if not self._closed.is_set():  # `close` may have run during the admission
                 self._clients.add(client)
@@ -393,7 +389,6 @@ class _Connection:
         sock: socket.socket,
         node: NodeApi,
         settings: LiveSettings,
-        on_crash: Callable[[Greenlet], None],
         slot: Slot,
     ) -> None:
         self.slot = slot
@@ -408,9 +403,7 @@ class _Connection:
         self._queue: Queue[tuple[_Encoded, bool] | None] = Queue(_QUEUE_MAX)  # (parts, is_response)
         self._response_slot = Semaphore(1)  # one response at a time: it can be as large as the table
         self._sender = gevent.spawn(self._send_queued)
-        self._sender.link_exception(on_crash)
         self._live: Greenlet | None = None
-        self._on_crash = on_crash
         self._ids = count(1)
         self._pending_queries: dict[int, AsyncResult[QueryReply]] = {}
         self._has_ended = False
@@ -435,7 +428,6 @@ class _Connection:
         if self._live is not None:
             self._live.kill()
         self._live = gevent.spawn(function)
-        self._live.link_exception(self._on_crash)
         self._live.link_exception(lambda _: self._shut_down_socket())
 
     def send_response(self, response: ServerMessage | _Encoded) -> None:

@@ -108,9 +108,6 @@ class _Demo:
     def _reread_node_settings(self, index: int) -> Settings:
         return self._derive_node_settings(self._reread())[index]
 
-    def _spawn(self, task: Callable[..., None], *arguments: object) -> None:
-        gevent.spawn(task, *arguments).link_exception(self._cluster[0].report_crash)
-
     def _wants_changes(self) -> bool:
         return self._change_every_s is not None or (self._site is not None and self._site.is_ring_open)
 
@@ -124,11 +121,11 @@ class _Demo:
             cluster.append(DemoNode(own, log.bind(own.node.listen), reread=reread_own))
         if self._change_every_s != 0 and self._nodes > 1:
             every_s = self._change_every_s or _RING_CHANGE_EVERY_S
-            self._spawn(
+            gevent.spawn(
                 change_states_forever, cluster[0], cluster[1:], every_s, Random(), self._wants_changes
             )
         if self._liars:
-            self._spawn(_start_liars, cluster, self._liars, self._settings)
+            gevent.spawn(_start_liars, cluster, self._liars, self._settings)
         register_demo_commands(self._controls)
         return cluster
 
@@ -138,7 +135,7 @@ class _Demo:
             gossip = self._settings.gossip
             honest = self._cluster[: -self._liars]
             monitor = LieMonitor(honest, self._cluster[-self._liars :], hearsay=gossip.trust == "hearsay")
-            self._spawn(report_lies_forever, monitor, print_line, _REPORT_EVERY_ROUNDS * gossip.interval_s)
+            gevent.spawn(report_lies_forever, monitor, print_line, _REPORT_EVERY_ROUNDS * gossip.interval_s)
 
     def format_banner(self, first: Daemon, own: Settings) -> Sequence[str]:
         """Return the lines that the demo prints at startup."""

@@ -414,15 +414,11 @@ def address_label(address: Address) -> str:
 
 
 class DnsServer:
-    """Serves a DnsZone over UDP and TCP. The constructor binds both sockets and raises OSError if it cannot.
+    """Serves a DnsZone over UDP and TCP. The constructor binds both sockets, or raises OSError."""
 
-    `on_crash` receives every greenlet that ends with an unexpected exception.
-    """
-
-    def __init__(self, zone: DnsZone, settings: DnsSettings, on_crash: Callable[[Greenlet], None]) -> None:
+    def __init__(self, zone: DnsZone, settings: DnsSettings) -> None:
         host, port = parse_listen_address(settings.listen)
         self._zone = zone
-        self._on_crash = on_crash
         self._clients: dict[Greenlet, None] = {}  # TCP clients, oldest first
         self._sent: Counter[str] = Counter()  # UDP bytes sent in the current second, by network
         self._second = 0
@@ -433,7 +429,6 @@ class DnsServer:
             stream.close()
             raise
         self._tcp = BackoffServer(stream, self._handle_connection, spawn=self._spawn_client)
-        self._tcp.on_crash = on_crash
         zone.run_in_background = self._spawn_rebuild
         self._udp = _UdpServer(self._datagrams, self._handle_datagram, spawn=None)
 
@@ -456,9 +451,7 @@ class DnsServer:
             enable_time_slicing()
             rebuild()
 
-        greenlet = gevent.spawn(run)
-        greenlet.link_exception(self._on_crash)
-        return greenlet
+        return gevent.spawn(run)
 
     def _handle_datagram(self, query: bytes, sender: tuple[Any, ...]) -> None:
         """Answer a UDP query. The source may be spoofed, so a network over its rate limit gets no records.
@@ -485,7 +478,6 @@ class DnsServer:
             oldest.kill(block=False)
         greenlet = gevent.spawn(*args)
         self._clients[greenlet] = None
-        greenlet.link_exception(self._on_crash)
         greenlet.rawlink(lambda _: self._clients.pop(greenlet, None))
 
     def _handle_connection(self, sock: Any, _: object) -> None:

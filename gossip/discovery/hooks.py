@@ -22,7 +22,7 @@ from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
 import gevent
-from gevent import Greenlet, Timeout
+from gevent import Timeout
 from gevent.event import AsyncResult
 from gevent.queue import Queue
 
@@ -44,7 +44,6 @@ from gossip.util.terminal import make_encodable
 
 _LOGGED_MAX = 200  # characters of what a program printed
 _KILL_TIMEOUT_S = 1.0  # how long `close` waits for programs to die
-_OPEN_FILES = 1024  # default limit on a program's file descriptors
 _NOT_IN_VARIABLES = re.compile(r"[^A-Z0-9_]")
 _MEMBER_OR_HEALTH_EVENTS = (*MEMBER_EVENTS, *HEALTH_EVENTS)
 
@@ -164,9 +163,7 @@ class Hooks:
     find_member: returns the view of a live member, including this node, or None.
     members, tombstones: the nodes known at the start, for which no hook runs until they change.
     emit: receives an event for each run that finished, failed or was skipped.
-    on_crash: receives a greenlet that ended with an unexpected exception.
     on_exhaustion: receives the name of the exhausted resource each time a program cannot start.
-    open_files: each program's limit on file descriptors.
     """
 
     def __init__(
@@ -176,10 +173,8 @@ class Hooks:
         find_member: Callable[[Address], MemberView | None],
         members: Iterable[MemberView],
         emit: Callable[[ev.Event], None],
-        on_crash: Callable[[Greenlet], None],
         on_exhaustion: Callable[[str], object] = lambda _: None,
         tombstones: Iterable[MemberView] = (),
-        open_files: int = _OPEN_FILES,
     ) -> None:
         self._settings = settings
         self._own = own
@@ -196,15 +191,12 @@ class Hooks:
         }
         self._tombstones = {view.host_id: view for view in tombstones if not view.unconfirmed}
         self._runners = [
-            _HookRunner(text, settings, emit, on_exhaustion, open_files)
-            for text in settings.current.hooks.run
+            _HookRunner(text, settings, emit, on_exhaustion) for text in settings.current.hooks.run
         ]
         self._is_partitioned = False
         self._flapping: set[HostId] = set()
         self._deferred_deaths: dict[Address, str] = {}  # the reason for each deferred death
         self._ltime = 0
-        for runner in self._runners:
-            runner.greenlet.link_exception(on_crash)
 
     def close(self) -> None:
         """Kill the running programs and run no more."""
@@ -456,13 +448,11 @@ class _HookRunner:
         settings: LiveSettings,
         emit: Callable[[ev.Event], None],
         on_exhaustion: Callable[[str], object],
-        open_files: int,
     ) -> None:
         self.hook = parse_hook(text)
         self._settings = settings
         self._emit = emit
         self._on_exhaustion = on_exhaustion
-        self._open_files = open_files
         self._queue: Queue[_QueuedRun] = Queue()
         self._last_queued: dict[Address, _QueuedRun] = {}  # the newest queued run for each member
         self.greenlet = gevent.spawn(self._run)
@@ -517,7 +507,6 @@ class _HookRunner:
             stdin=hook_event.stdin,
             timeout_s=timeout_s,
             output_max=MAX_ANSWER_BYTES,
-            open_files=self._open_files,
         )
         took_ms = round(1000 * (time.monotonic() - began), 3)
         printed = output.decode("utf-8", "replace").strip()

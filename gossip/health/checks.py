@@ -55,7 +55,7 @@ class HealthChecker:
 
     `on_result(name, reason)` is called after each result that agrees with the check's status, with None for a
     success. `on_exhaustion(resource)` is called instead if a check could not run for lack of a local
-    resource. `on_crash` receives a greenlet that raised. `open_files` is the descriptor limit for programs.
+    resource.
     `on_starting` is called whenever the starting checks change.
     """
 
@@ -63,15 +63,11 @@ class HealthChecker:
         self,
         on_result: ResultCallback,
         on_exhaustion: Callable[[str], None],
-        on_crash: Callable[[Greenlet], None],
-        open_files: int,
         on_starting: StartingCallback = lambda starting: None,
     ) -> None:
         self._on_starting = on_starting
         self._on_result = on_result
         self._on_exhaustion = on_exhaustion
-        self._on_crash = on_crash
-        self._open_files = open_files
         self.redirects: dict[str, str] = {}  # for each check whose latest response was a redirect
         self._running: dict[str, _RunningCheck] = {}
         self._started_at = monotonic()
@@ -177,7 +173,6 @@ class HealthChecker:
                     self._successes_needed[name] = check.successes
                 expedited = Flag()
                 greenlet = gevent.spawn(self._run_periodically, name, check, expedited)
-                greenlet.link_exception(self._on_crash)
                 self._running[name] = _RunningCheck(check, expedited, greenlet)
 
     def expedite(self, failing: Collection[str]) -> None:
@@ -214,7 +209,7 @@ class HealthChecker:
     def _run_once(self, name: str, check: CheckSettings) -> str | None:
         """Run a check as `run_check` does, and keep `redirects` up to date."""
         redirects: list[str] = []
-        reason = run_check(parse_check(check.run), check.timeout_s, self._open_files, redirects.append)
+        reason = run_check(parse_check(check.run), check.timeout_s, redirects.append)
         self.redirects.pop(name, None)
         if redirects and name in self._running:
             self.redirects[name] = redirects[0]

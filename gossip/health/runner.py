@@ -43,16 +43,15 @@ _NOISE = re.compile(
 def run_check(
     check: CheckSpec,
     timeout_s: float,
-    open_files: int,
     on_redirect: Callable[[str], object] = lambda text: None,
 ) -> str | None:
     """Run a check, and return a short failure reason, or None if it passed.
 
-    `open_files` is the descriptor limit for a program. A redirect passes, and is described to `on_redirect`.
+    A redirect passes, and is described to `on_redirect`.
     Raises SpawnResourceError if a local resource, such as file descriptors, is exhausted.
     """
     if check.kind == "exec":
-        return _run_exec_check(check.program, timeout_s, open_files)
+        return _run_exec_check(check.program, timeout_s)
     try:
         with Timeout(timeout_s):
             if check.kind == "tcp":
@@ -93,10 +92,10 @@ def _send_request(check: CheckSpec, body_deadline: float) -> Response:
     )
 
 
-def _run_exec_check(program: Sequence[str], timeout_s: float, open_files: int) -> str | None:
+def _run_exec_check(program: Sequence[str], timeout_s: float) -> str | None:
     """Run a program, and return why it failed, or None. A hint about the sandbox precedes the reason."""
     began = monotonic()
-    problem, output = run_program(program, os.environ, b"", timeout_s, _OUTPUT_BYTES, open_files)
+    problem, output = run_program(program, os.environ, b"", timeout_s, _OUTPUT_BYTES)
     if not problem:
         return None
     if monotonic() >= began + timeout_s:  # after a timeout, the output is not the reason

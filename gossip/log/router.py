@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import gevent
-from gevent import Greenlet
 
 from gossip.config.loader import advertised_address
 from gossip.config.sinks import Sink, parse_sink, sink_display_names
@@ -73,17 +72,16 @@ class LogRouter:
                     destination.write(line if keeps_marks else line.removeprefix(VERBOSE_MARK))
                     break
 
-    def start_shipping(self, emit: Emit, on_crash: Callable[[Greenlet], None]) -> None:
-        """Start the shippers. `emit` logs delivery problems; `on_crash` gets any greenlet that crashes."""
+    def start_shipping(self, emit: Emit) -> None:
+        """Start the shippers. `emit` logs delivery problems."""
 
         def log_status(name: str, failure: OSError | None) -> None:
             emit(ShippingFailed(name, describe_error(failure)) if failure else ShippingResumed(name))
 
         for writer in self._writers:
-            writer.greenlet.link_exception(on_crash)
             writer.watch_failures(partial(log_status, writer.name))
         for shipper in self._shippers:
-            shipper.start(emit).link_exception(on_crash)
+            shipper.start(emit)
 
     def reopen(self) -> None:
         """Reopen all log files after external rotation. Call this on SIGHUP."""

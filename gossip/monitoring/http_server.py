@@ -59,15 +59,14 @@ class HttpServer:
     """Serves HTTP at `settings.listen`. The constructor binds the socket and raises OSError if it cannot.
 
     `site` sees each request's WSGI environment first. If it returns None, `respond` is called with the
-    method, path, query string and Accept header. `on_crash` receives every greenlet that ends with an
-    unexpected exception. `expects_long_polls` returns whether hundreds of clients may connect at once.
+    method, path, query string and Accept header.
+    `expects_long_polls` returns whether hundreds of clients may connect at once.
     """
 
     def __init__(
         self,
         respond: Callable[[str, str, str, str], HttpResponse],
         settings: HttpSettings,
-        on_crash: Callable[[Greenlet], None],
         site: SiteHandler | None = None,
         expects_long_polls: Callable[[], bool] = lambda: False,
     ) -> None:
@@ -77,7 +76,7 @@ class HttpServer:
         self._server = _Server(
             sock,
             _make_application(respond, site),
-            spawn=_ClientPool(settings.max_callers, on_crash, expects_long_polls),
+            spawn=_ClientPool(settings.max_callers, expects_long_polls),
             log=None,
             error_log=None,
             handler_class=_Handler,
@@ -85,15 +84,12 @@ class HttpServer:
         )
         self.address = str(Address(*sock.getsockname()[:2]))  # with the port, if the kernel chose it
         self._server.timeout_s = settings.timeout_s
-        self._server.on_crash = on_crash
-        self._on_crash = on_crash
         self._ticker: Greenlet | None = None
 
     def start(self, on_tick: Callable[[float], None]) -> None:
         """Start serving, and call `on_tick` every `TICK_S` with the event loop's lag in seconds."""
         self._server.start()
         self._ticker = gevent.spawn(_tick_forever, on_tick)
-        self._ticker.link_exception(self._on_crash)
 
     def close(self) -> None:
         """Stop serving, after a short grace period for unfinished responses."""
@@ -151,14 +147,12 @@ class _ClientPool(Pool):  # type: ignore[misc]
     def __init__(
         self,
         max_clients: int,
-        on_crash: Callable[[Greenlet], None],
         expects_long_polls: Callable[[], bool],
     ) -> None:
         super().__init__()
         self._expects_long_polls = expects_long_polls
         self._polling: set[Greenlet] = set()
         self._max_clients = max_clients
-        self._on_crash = on_crash
         self._sending: dict[Greenlet, None] = {}  # the oldest first, as in `_reading`
         self._reading: dict[Greenlet, None] = {}
 
@@ -173,7 +167,6 @@ class _ClientPool(Pool):  # type: ignore[misc]
         super().add(greenlet, *args, **kwargs)
         self._sending[greenlet] = None
         greenlet.rawlink(self._forget)
-        greenlet.link_exception(self._on_crash)
 
     def has_sent(self, greenlet: Greenlet) -> None:
         """Record that a client has sent its whole request and is now reading the response."""

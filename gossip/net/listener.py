@@ -48,8 +48,7 @@ class Listener(BackoffServer):
     line that starts with `#`. If the reply is None, `on_stream(connection, ip, line, certificate_ips)` takes
     ownership of the connection; `certificate_ips` is None without TLS. Neither callback may block.
 
-    `on_crash` receives any greenlet that dies of an exception. `on_exhausted` is called whenever
-    file descriptors or memory run out.
+    `on_exhausted` is called whenever file descriptors or memory run out.
     """
 
     max_accept = 64  # per event loop iteration
@@ -60,11 +59,9 @@ class Listener(BackoffServer):
         settings: ListenerSettings,
         handle_request: Callable[[str, bytes], ListenerReply | None],
         on_stream: StreamHandler,
-        on_crash: Callable[[Greenlet], None],
         on_exhausted: Callable[[OSError], None],
     ) -> None:
         super().__init__(sock, spawn=self.spawn_handler)
-        self.on_crash = on_crash
         self._handle_request = handle_request
         self._on_stream = on_stream
         self._on_exhausted = on_exhausted
@@ -116,12 +113,7 @@ class Listener(BackoffServer):
         """Run `handler(*args)` in a greenlet that `close_clients` ends."""
         greenlet = gevent.spawn(handler, *args)
         self._handlers.add(greenlet)
-        greenlet.rawlink(self._forget_handler)
-
-    def _forget_handler(self, greenlet: Greenlet) -> None:
-        self._handlers.discard(greenlet)
-        if not greenlet.successful():
-            greenlet.link_exception(self.on_crash)
+        greenlet.rawlink(self._handlers.discard)
 
     # Serving one client. These methods run in the client's greenlet.
 

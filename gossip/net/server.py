@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import gevent
-from gevent import Greenlet, socket
+from gevent import socket
 from gevent.server import StreamServer
 
 _ACCEPT_BACKOFF_S = 0.1
@@ -62,12 +62,7 @@ def parse_listen_address(listen: str) -> tuple[str, int]:
 
 
 class BackoffServer(StreamServer):  # type: ignore[misc]
-    """A server that pauses accepting after a non-fatal error, such as running out of file descriptors.
-
-    The owner must set `on_crash`, which receives any greenlet that dies of an exception.
-    """
-
-    on_crash: Callable[[Greenlet], None]
+    """A server that pauses accepting after a non-fatal error, such as running out of file descriptors."""
 
     def do_read(self) -> Any:
         """Accept one connection as gevent does. Return None if there is none, or after a non-fatal error."""
@@ -82,7 +77,7 @@ class BackoffServer(StreamServer):  # type: ignore[misc]
     def handle_accept_error(self, error: OSError) -> None:
         """Pause accepting for a moment. Runs in the event loop."""
         self.stop_accepting()
-        gevent.spawn_later(_ACCEPT_BACKOFF_S, self._resume_accepting).link_exception(self.on_crash)
+        gevent.spawn_later(_ACCEPT_BACKOFF_S, self._resume_accepting)
 
     def _resume_accepting(self) -> None:
         if self.started:

@@ -22,6 +22,7 @@ from gevent.monkey import get_original
 from gevent.os import nb_read
 
 from gossip.util.exhaustion import exhausted_resource
+from gossip.util.system import INITIAL_OPEN_FILES
 
 _BAD_SCRIPT = "its interpreter is missing, or it has Windows line ends"
 _CHUNK_BYTES = 65_536
@@ -46,15 +47,14 @@ def run_program(
     stdin: bytes,
     timeout_s: float,
     output_max: int,
-    open_files: int,
     *,
     keep_tail: bool = False,
 ) -> tuple[str, bytes]:
     """Run a program without a shell, and return an error message ("" on success) and its output.
 
     The output is the first `output_max` bytes of stdout and stderr combined, or the last with `keep_tail`.
-    `stdin` must fit a pipe buffer. `open_files` is the program's descriptor limit. On a timeout its process
-    group is killed. After a normal exit, background children live on but their output is lost.
+    `stdin` must fit a pipe buffer. On a timeout the program's process group is killed.
+    After a normal exit, background children live on but their output is lost.
 
     Blocks only the calling greenlet. Raises SpawnResourceError if a retry may succeed.
     """
@@ -71,7 +71,7 @@ def run_program(
     try:
         with Timeout(timeout_s):
             get_hub().loop.install_sigchld()  # before the end of a quick program
-            with _open_files_limit(open_files):
+            with _open_files_limit(INITIAL_OPEN_FILES):
                 pid = _spawn(program, environment, stdin, write_fd)
             ended = _watch_exit(pid)
             code = ended.get()

@@ -104,3 +104,6 @@ def open_files_limit() -> int:
     """Return this process's soft limit on open files, or `sys.maxsize` if there is none."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return sys.maxsize if soft == resource.RLIM_INFINITY else soft
+
+
+INITIAL_OPEN_FILES = open_files_limit()  # before `raise_open_files_limit`; child processes get this limit

@@ -139,7 +139,7 @@ def write_or_serve(
     ended: AsyncResult[int] = AsyncResult()
     try:
         listen = HttpSettings(listen=f"{_HOST}:{args.port}")
-        server = HttpServer(lambda *_: _NOT_FOUND, listen, lambda _: ended.set(1), private.answer)
+        server = HttpServer(lambda *_: _NOT_FOUND, listen, private.answer)
     except OSError as error:
         raise ConfigError(f"--port {args.port}: {error.strerror}") from None
     server.start(lambda _: None)

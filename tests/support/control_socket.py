@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from gevent import Greenlet, socket
+from gevent import socket
 from gevent.event import Event as Flag
 
 from gossip.control.client import ControlClient
@@ -27,10 +27,9 @@ class ControlFixture:
 
     def __init__(self, path: Path, fake_node: Any, **settings: Any) -> None:
         self.path, self.console = path, fake_node
-        self.crashes: list[Greenlet] = []
         sock = to_gevent_socket(listen_at(path, is_default=False))
         self.settings = LiveSettings(Settings(control=ControlSettings(**settings)))
-        self.server = ControlServer(sock, path, fake_node, self.settings, self.crashes.append)
+        self.server = ControlServer(sock, path, fake_node, self.settings)
         self.server.start()
         self._opened: list[Any] = []
 
@@ -106,4 +105,3 @@ def control_sockets(path: Path) -> Iterator[ControlFactory]:
         yield start
         for one in opened:
             one.close()
-    assert not [crash for one in opened for crash in one.crashes]

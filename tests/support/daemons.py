@@ -11,7 +11,6 @@ from typing import Any
 
 import gevent
 import pytest
-from gevent import Greenlet
 
 from gossip.agent.daemon import Daemon
 from gossip.agent.driver.listeners import listener_factory
@@ -96,7 +95,6 @@ class RunningDaemon:
             pull=PullSettings(pull_timeout_s=pull_timeout_s, quiet_s=quiet_s),
         )
         self.log = RecordingLog()
-        self.may_crash = False
         self.daemon = Daemon(settings, self.log, Random(address.port))  # type: ignore[arg-type]
         self.address = self.daemon.address
         self.daemon.start()
@@ -141,7 +139,7 @@ StartDaemon = Callable[..., RunningDaemon]
 
 @contextmanager
 def running_daemons() -> Iterator[StartDaemon]:
-    """Yield a function that starts daemons. Stop them at the end; fail if a greenlet crashed."""
+    """Yield a function that starts daemons. Stop them at the end."""
     started: list[RunningDaemon] = []
 
     def start(address: Address, *join: object, **settings: Any) -> RunningDaemon:
@@ -150,8 +148,6 @@ def running_daemons() -> Iterator[StartDaemon]:
 
     yield start
     gevent.joinall([gevent.spawn(one.daemon.shut_down) for one in started], raise_error=True)
-    crashes = [one.log.named("greenlet_crashed") for one in started if not one.may_crash]
-    assert not any(crashes), crashes
 
 
 @contextmanager
@@ -161,23 +157,17 @@ def running_listener(
     host: str = "127.0.0.1",
     *,
     on_stream: Callable[..., None] = pytest.fail,
-    crashes: list[Greenlet] | None = None,
     tls: TlsPolicy | None = None,
 ) -> Iterator[Address]:
-    """Run a listener, with TLS if `tls` is given, and yield its address.
-
-    Fail if a client's greenlet crashes, unless `crashes` collects such greenlets.
-    """
-    found = crashes if crashes is not None else []
+    """Run a listener, with TLS if `tls` is given, and yield its address."""
     sock = open_listening_socket(host, 0, settings.backlog)
-    listener = listener_factory(tls)(sock, settings, answer, on_stream, found.append, pytest.fail)
+    listener = listener_factory(tls)(sock, settings, answer, on_stream, pytest.fail)
     listener.start()
     try:
         yield Address(host, listener.server_port)
     finally:
         listener.stop()
         listener.close_clients()
-    assert crashes is not None or not found
 
 
 def pull_once(

@@ -160,7 +160,7 @@ def _run_logging_node(for_s: float, sets: Sequence[str]) -> tuple[int, float, in
     daemon = Daemon(settings, log)
     daemon.start()
     if router is not None:
-        router.start_shipping(log.emit, daemon.report_crash)
+        router.start_shipping(log.emit)
     before_s = process_time()
     logged = _log_events(log, for_s)
     used_s = process_time() - before_s

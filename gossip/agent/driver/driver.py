@@ -71,7 +71,7 @@ class Driver:
         """Start gossiping."""
         self.execute(self.node.handle_start(now()))
         if self._settings.current.node.join:
-            self._supervisor.spawn(self._joiner.retry)
+            gevent.spawn(self._joiner.retry)
 
     def shut_down(self, deadline: float, *, announce_leave: bool) -> None:
         """Cancel timers and close all connections. Requests may continue until the monotonic `deadline`."""
@@ -109,7 +109,7 @@ class Driver:
                     self.requests.queues.cancel(peer)
                 case effects.OpenStream(peer, hello):
                     if not stopping.is_set():
-                        self._supervisor.spawn(self.streams.dial, peer, hello)
+                        gevent.spawn(self.streams.dial, peer, hello)
                 case effects.CloseStream(stream_id):
                     self.streams.close(stream_id)
                 case effects.ListenOnAliases(addresses):
@@ -129,7 +129,7 @@ class Driver:
         if earlier is not None and earlier is not gevent.getcurrent():
             earlier.kill(block=False)
         self._timers[timer] = gevent.spawn_later(max(0.0, at - time.monotonic()), self._on_timer, timer)
-        self._timers[timer].link_exception(self._supervisor.stop_after_crash)
+        self._timers[timer].link_exception(lambda _: self._supervisor.stopping.set())
 
     def _on_timer(self, timer: Timer) -> None:
         self.execute(self.node.handle_timer(timer, now()))
@@ -148,6 +148,6 @@ class Driver:
         `certificate_ips` are the IPs that the client's certificate covers, or None without TLS.
         """
         if hello.startswith(QUERY_PREFIX):
-            self._supervisor.spawn(self.queries.serve, connection, client_ip, hello, certificate_ips)
+            gevent.spawn(self.queries.serve, connection, client_ip, hello, certificate_ips)
         else:
             self.streams.accept(connection, client_ip, hello, certificate_ips)

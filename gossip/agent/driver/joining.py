@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gevent
 from gevent import Greenlet
 
 from gossip.agent.driver.handlers import Execute, now
@@ -39,7 +40,7 @@ class Joiner:
     def begin(self) -> None:
         """Start an attempt unless one is still running; resolving a name may take longer than a round."""
         if self.attempt is None or self.attempt.ready():
-            self.attempt = self._supervisor.spawn(self._join)
+            self.attempt = gevent.spawn(self._join)
 
     def _join(self) -> None:
         own = self._node.local_record.address

@@ -82,9 +82,7 @@ class Listeners:
         """Bind a plaintext or TLS listener, and return it without starting it. Raise OSError."""
         settings = self._settings.current.listener
         sock = open_listening_socket(host, port, settings.backlog)
-        return listener_factory(self._tls)(
-            sock, settings, self._reply, self._on_stream, self._supervisor.report_crash, self._on_exhausted
-        )
+        return listener_factory(self._tls)(sock, settings, self._reply, self._on_stream, self._on_exhausted)
 
     def _reply(self, client_ip: str, request: bytes) -> bytes | Iterator[ReplyStep] | None:
         """Return the core's reply to a request line, or None if the line opens a stream or query."""

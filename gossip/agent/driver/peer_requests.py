@@ -13,10 +13,9 @@ from gossip.core.wire.address import Address
 
 
 class PeerRequests:
-    """A queue of requests for each peer. `on_crash` receives any greenlet that dies of an exception."""
+    """A queue of requests for each peer."""
 
-    def __init__(self, on_crash: Callable[[Greenlet], None]) -> None:
-        self._on_crash = on_crash
+    def __init__(self) -> None:
         self._last_queued: dict[Address, Greenlet] = {}
         self._latest: dict[Address, Greenlet] = {}  # as above, but without reads
         self._cancellable: dict[Address, Greenlet] = {}
@@ -34,7 +33,6 @@ class PeerRequests:
     def start_read(self, peer: Address, request: Callable[[], object]) -> Greenlet:
         """Like `start`, for a request whose result only the caller wants: `latest` does not return it."""
         greenlet = self._unfinished.spawn(self._run, peer, self._last_queued.get(peer), request)
-        greenlet.link_exception(self._on_crash)
         self._last_queued[peer] = greenlet
         return greenlet
 

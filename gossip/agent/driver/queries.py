@@ -66,7 +66,7 @@ class Queries:
         self._node.messages.create_query(self._node.local_record.address, name, text, now())  # validates it
         began = monotonic()
 
-        def ask_one(view: MemberView) -> None:
+        def ask_one(view: MemberView) -> QueryResponse:
             address = view.entry.address
             answer = ""
             problem = ""
@@ -75,12 +75,15 @@ class Queries:
             except QueryError as error:
                 problem = str(error)
             took_s = round(monotonic() - began, 3)
-            on_response(QueryResponse(address, view.name or "", answer, problem, took_s))
+            return QueryResponse(address, view.name or "", answer, problem, took_s)
 
         pool = Pool(_CONCURRENT_QUERIES_MAX)
+        responses = pool.imap_unordered(ask_one, members)
         try:
-            pool.map(ask_one, members)
+            for response in responses:
+                on_response(response)
         finally:
+            responses.kill()
             pool.kill()  # cancel the remaining queries if the caller was interrupted
 
     def _ask_member(self, peer: Address, name: str, text: str, timeout_s: float) -> str:

@@ -28,7 +28,7 @@ class Requests:
         self._execute = execute
         self._stopping = supervisor.stopping
         self._transport = transport
-        self.queues = PeerRequests(supervisor.report_crash)
+        self.queues = PeerRequests()
         self._queued_reads: dict[Address, Greenlet] = {}  # table reads that have not begun yet
 
     def start(self, request: SendRequest) -> None:

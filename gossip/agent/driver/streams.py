@@ -6,6 +6,8 @@ from collections.abc import Callable
 from functools import partial
 from itertools import count
 
+import gevent
+
 from gossip.agent.driver.handlers import Execute, find_refusal, now
 from gossip.agent.driver.supervisor import Supervisor
 from gossip.agent.driver.transport import Transport
@@ -65,7 +67,7 @@ class Streams:
                 stream.send(REFUSAL_PREFIX + refusal.encode())
             return out
 
-        self._supervisor.spawn(self._run, stream_id, stream, announce)
+        gevent.spawn(self._run, stream_id, stream, announce)
 
     def _run(self, stream_id: int, stream: PeerStream, begin: Callable[[], Output]) -> None:
         """Register a stream, announce it to the core with `begin`, and deliver its lines until it ends."""
@@ -85,7 +87,7 @@ class Streams:
         """Queue data on a stream, if it is still open. End the stream if its send queue overflows."""
         stream = self.open.get(stream_id)
         if stream is not None and not stream.send(data):  # the peer reads too slowly
-            self._supervisor.spawn(self.end, stream_id)
+            gevent.spawn(self.end, stream_id)
 
     def end(self, stream_id: int) -> None:
         """Close a stream that failed or ended, and notify the core unless it was closed already."""

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Callable
+from types import TracebackType
 
-import gevent
 from gevent import Greenlet
 from gevent.event import Event as Flag
 
-from gossip.log.daemon_events import GreenletCrashed
+from gossip.log.daemon_events import GreenletCrashed, HubError
 from gossip.log.logger import NodeLog
 from gossip.util.exhaustion import exhausted_resource
 
@@ -23,22 +23,17 @@ class Supervisor:
         self.stopping = Flag()
         self.exit_status = 0
 
-    def spawn(self, function: Callable[..., object], *args: object) -> Greenlet:
-        """Start a greenlet whose exception, if any, goes to `report_crash`."""
-        greenlet = gevent.spawn(function, *args)
-        greenlet.link_exception(self.report_crash)
-        return greenlet
+    def report_error(
+        self, context: object, kind: type[BaseException], error: BaseException, trace: TracebackType | None
+    ) -> None:
+        """Log an uncaught exception and set the exit status to 1, unless a resource is exhausted.
 
-    def report_crash(self, greenlet: Greenlet) -> None:
-        """Log a greenlet's exception and set the exit status to 1, unless a resource is exhausted."""
-        if resource := exhausted_resource(greenlet.exception):
+        This replaces the hub's `print_exception`, and so sees every greenlet and every callback. A greenlet
+        must therefore return an expected error instead of raising it.
+        """
+        if resource := exhausted_resource(error):
             self.report_exhaustion(resource)
-            return
-        self.exit_status = 1
-        trace = "".join(traceback.format_exception(greenlet.exception))
-        self.log.emit(GreenletCrashed(str(greenlet), trace))
-
-    def stop_after_crash(self, greenlet: Greenlet) -> None:
-        """Report the crash of a greenlet without which the node cannot work, and stop the node."""
-        self.report_crash(greenlet)
-        self.stopping.set()
+        elif kind is not KeyboardInterrupt:  # gevent passes that on to the main greenlet
+            self.exit_status = 1
+            event = GreenletCrashed if isinstance(context, Greenlet) else HubError
+            self.log.emit(event(str(context), "".join(traceback.format_exception(kind, error, trace))))

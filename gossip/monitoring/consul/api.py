@@ -12,7 +12,6 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qs
 
 import msgspec
-from gevent import Greenlet
 
 from gossip.api import RunningNode
 from gossip.monitoring.consul.blocking import BlockingQueries
@@ -77,17 +76,16 @@ class ConsulApi:
     """Serves the paths under /v1/ for one node.
 
     While `why_not_discoverable` returns a reason, the catalog answers 503, so that clients keep what they
-    have. `on_crash` receives a background greenlet that raised.
+    have.
     """
 
     def __init__(
         self,
         node: RunningNode,
         why_not_discoverable: Callable[[], str | None],
-        on_crash: Callable[[Greenlet], None],
     ) -> None:
         self._why_not_discoverable = why_not_discoverable
-        self._queries = BlockingQueries(node, on_crash)
+        self._queries = BlockingQueries(node)
 
     def answer(self, environ: Mapping[str, Any]) -> HttpResponse:
         """Answer a WSGI request of `HttpServer`. A blocking query returns after a change or its `wait`."""

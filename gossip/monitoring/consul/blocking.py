@@ -53,11 +53,10 @@ class Answer:
 
 
 class BlockingQueries:
-    """The answers of one node. `on_crash` receives the background greenlet if it raises."""
+    """The answers of one node."""
 
-    def __init__(self, node: RunningNode, on_crash: Callable[[Greenlet], None]) -> None:
+    def __init__(self, node: RunningNode) -> None:
         self._node = node
-        self._on_crash = on_crash
         self._lock = Semaphore()  # rendering yields, and an older result must not replace a newer one
         self._answers: dict[Hashable, Answer] = {}  # the least recently asked first
         self._index = 0
@@ -85,7 +84,6 @@ class BlockingQueries:
                     self._render(answer, catalog, self._next_index())
             if self._follower is None:
                 self._follower = gevent.spawn(self._follow_node)
-                self._follower.link_exception(self._on_crash)
             yield answer
         finally:
             answer.clients -= 1

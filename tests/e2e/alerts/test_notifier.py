@@ -219,13 +219,13 @@ class RecordingOutbox:
 
 def make_notifier() -> tuple[NotifyingNode, Notifier, RecordingOutbox]:
     node = NotifyingNode()
-    notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
+    notifier = Notifier(node)  # type: ignore[arg-type]
     return node, notifier, RecordingOutbox(notifier)
 
 
 def failing_after(*events: ev.Event) -> list[list[str]]:
     """Return the checks with an active incident after each of `events`."""
-    notifier = Notifier(NotifyingNode(), pytest.fail, 1024)  # type: ignore[arg-type]
+    notifier = Notifier(NotifyingNode())  # type: ignore[arg-type]
     notifier.configure(["exec:true"])
     found = []
     for event in events:
@@ -269,6 +269,7 @@ def test_a_banned_member_is_an_incident() -> None:
     node.dead_members = {WEB}
     notifier.handle_event(ev.MemberBlacklisted(WEB, "misbehaving", 1.0))
     assert recorder.take() == [("record_failure", WEB)]
+    notifier.close()
 
 
 def test_a_graceful_leave_or_a_drained_death_is_no_incident() -> None:
@@ -286,7 +287,7 @@ def test_a_host_missing_at_startup_is_reported_unless_a_sender_stayed_up(
 ) -> None:
     node = NotifyingNode()
     node.other_receiver = set() if has_same_receiver else {OTHER}
-    notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
+    notifier = Notifier(node)  # type: ignore[arg-type]
     notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
     node.dead_members = {WEB}
@@ -307,14 +308,14 @@ def test_a_host_missing_at_startup_is_reported_unless_a_sender_stayed_up(
 @pytest.mark.parametrize(("away_s", "services"), [(5, ["web"]), (500, [])])
 def test_incidents_survive_a_short_restart_but_not_a_long_absence(away_s: float, services: list[str]) -> None:
     node = NotifyingNode()
-    before = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
+    before = Notifier(node)  # type: ignore[arg-type]
     before.configure(["exec:true"])
     before.handle_event(ev.MemberUnhealthy(WEB, "web fails", 1, failing={"web": ""}))
     saved = json.loads(json.dumps(before.snapshot()))
     before.close()
     node.started[OTHER] = time.time() - 1000
     node.failing = (FailingCheck("web", 1),)
-    after = Notifier(node, pytest.fail, 1024, saved | {"at": saved["at"] - away_s})  # type: ignore[arg-type]
+    after = Notifier(node, saved | {"at": saved["at"] - away_s})  # type: ignore[arg-type]
     after.configure(["exec:true"])
     after.handle_event(ev.MemberHealthy(WEB, 1.0))
     after._finish_startup()
@@ -328,9 +329,7 @@ def test_the_saved_state_of_version_0_3_0_is_restored() -> None:
     death = {"member": ["10.0.0.2", 5001], "service": "", "is_silent": True, "times": 1, "back": None}
     death |= dict.fromkeys(("began", "since", "noticed"), time.time()) | {"sent": {"lost": claims}}
     (fingerprint,) = fingerprint_receivers(("exec:true",)).split(",")
-    notifier = Notifier(
-        NotifyingNode(), pytest.fail, 1024, {"at": time.time(), "incidents": {fingerprint: [death]}}
-    )  # type: ignore[arg-type]
+    notifier = Notifier(NotifyingNode(), {"at": time.time(), "incidents": {fingerprint: [death]}})  # type: ignore[arg-type]
     notifier.configure(["exec:true"])
     ((saved,),) = notifier.snapshot()["incidents"].values()
     assert ([*saved["member"]], saved["sent"]["lost"][2]) == (["10.0.0.2", 5001], 1798073179668)
@@ -343,7 +342,7 @@ def test_a_recovery_is_reported_for_a_tombstone_without_saved_incidents(
     node = NotifyingNode()
     dead = tombstone_view(WEB, "timeout", 100.0, 1.0, 3, node.view(WEB))
     monkeypatch.setattr(node, "blacklist", lambda: [dead])
-    notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
+    notifier = Notifier(node)  # type: ignore[arg-type]
     notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
     now, alerts = Instant(time.time(), time.monotonic()), []
@@ -361,13 +360,13 @@ def test_a_stopping_node_broadcasts_the_claim_for_its_alert_in_flight(
 ) -> None:
     is_delivered = Flag()
 
-    def slowly(recipient: object, compose: Callable[[], object], open_files: int) -> None:
+    def slowly(recipient: object, compose: Callable[[], object]) -> None:
         compose()
         is_delivered.wait()
 
     monkeypatch.setattr(notifier_module, "send_alert", slowly)
     node = NotifyingNode()
-    notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
+    notifier = Notifier(node)  # type: ignore[arg-type]
     notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
     notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": ""}))
@@ -401,11 +400,11 @@ def test_no_alert_is_attempted_before_retry_after_has_passed(
         raise problem
 
     monkeypatch.setattr(notifier_module, "send_alert", refuse)
-    outbox = _Outbox(node, "1f2e3d", "http://127.0.0.1/", 1024, is_departure=False)
+    outbox = _Outbox(node, "1f2e3d", "http://127.0.0.1/", is_departure=False)
+    outbox.greenlet.kill()
     outbox.scheduler = Mock()
     outbox.scheduler.claims_to_repeat.return_value = []
     outbox.scheduler.poll.return_value = PendingAlert("lost", [Incident(WEB, "", False, 0.0, 0.0, 0.0)])
     for _ in range(2):
         outbox._poll()
-    outbox.greenlet.kill()
     assert len(tries) == times

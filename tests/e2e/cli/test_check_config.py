@@ -236,7 +236,7 @@ def test_a_script_that_cannot_start_is_not_called_missing(tmp_path: Path) -> Non
     script = tmp_path / "check"
     script.write_bytes(b"#!/bin/sh\r\n")
     script.chmod(0o700)
-    failure, _ = run_program([str(script)], {}, b"", 10, 100, 256)
+    failure, _ = run_program([str(script)], {}, b"", 10, 100)
     assert failure.endswith("or it has Windows line ends")
 
 

@@ -102,7 +102,7 @@ def test_servers_outlast_a_starting_node_but_not_an_empty_answer(tmp_path: Path,
     configure(node, "health.fail_open=false")
     why_not = None
     zone = DnsZone("gossip", node.daemon, lambda: why_not)
-    server = DnsServer(zone, DnsSettings(listen=f":{dns_port}"), node.daemon.report_crash)
+    server = DnsServer(zone, DnsSettings(listen=f":{dns_port}"))
     server.start()
     log = tmp_path / "haproxy.log"
     with closing(server), web_server(web), haproxy(tmp_path, dns_port, port):

@@ -48,7 +48,7 @@ def test_a_resolver_passes_on_all_members(
         pytest.skip(f"needs {program}; .ci/run installs it on Debian")
     behind, port = free_ports(2)
     members = [member(f"10.0.0.{number}:5001", role="web") for number in range(MEMBERS)]
-    server = DnsServer(zone_of(*members), DnsSettings(listen=f"{HOST}:{behind}"), lambda _: None)
+    server = DnsServer(zone_of(*members), DnsSettings(listen=f"{HOST}:{behind}"))
     server.start()
     (tmp_path / "conf").write_text(config(tmp_path, port).replace("5301", str(behind)))
     question = dns.message.make_query("web.role.gossip", "A")

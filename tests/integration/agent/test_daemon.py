@@ -9,7 +9,6 @@ from typing import Any
 import gevent
 import pytest
 
-from gossip.agent.process import report_hub_errors
 from gossip.core import events as ev
 from gossip.core.wire.address import Address
 from gossip.net import resolver
@@ -171,7 +170,7 @@ def test_hanging_lookup_runs_once_and_delays_neither_rounds_nor_shutdown(
     def resolve(name: str) -> list[Address]:
         lookups.append(name)
         gevent.sleep(60)
-        raise AssertionError("not reached")
+        return []
 
     monkeypatch.setattr(resolver, "resolve", resolve)
     node = start(one, "slow.example:5001")
@@ -282,9 +281,9 @@ def test_crash_in_a_round_is_logged_and_stops_the_node(
 ) -> None:
     (one,) = free_addresses(1)
     node = start(one)
+    gevent.get_hub().print_exception = node.daemon.supervisor.report_error
     monkeypatch.setattr(node.daemon.driver.node, "handle_timer", lambda timer, now: 1 / 0)
     assert node.daemon.stopping.wait(WAIT_TIMEOUT_S)
-    node.may_crash = True
     assert node.daemon.exit_status == 1
     (crash,) = node.log.named("greenlet_crashed")
     assert "ZeroDivisionError" in str(crash["traceback"])
@@ -296,10 +295,10 @@ def test_crash_in_one_pull_is_logged_and_the_node_continues(
     one, other = free_addresses(2)
     node, peer = start(one, other), start(other, one)
     wait_until(lambda: other in node.states() and one in peer.states())
+    gevent.get_hub().print_exception = node.daemon.supervisor.report_error
     monkeypatch.setattr(node.daemon.driver.node, "handle_reply", lambda *_: 1 / 0)
     wait_until(lambda: node.log.named("greenlet_crashed"), "the report")
     monkeypatch.undo()
-    node.may_crash = True
     assert (node.daemon.exit_status, node.daemon.stopping.is_set()) == (1, False)
     traces = [str(crash["traceback"]).splitlines()[-1] for crash in node.log.named("greenlet_crashed")]
     assert set(traces) == {"ZeroDivisionError: division by zero"}
@@ -312,13 +311,11 @@ def test_crash_while_replying_is_logged_and_the_node_continues(
 ) -> None:
     (one,) = free_addresses(1)
     node = start(one)
-    monkeypatch.setattr(gevent.get_hub(), "print_exception", None)  # restored after the test
-    report_hub_errors(node.daemon, node.log)
+    gevent.get_hub().print_exception = node.daemon.supervisor.report_error
     with monkeypatch.context() as broken:
         broken.setattr(node.daemon.driver.node, "reply_to", lambda *args: 1 / 0)
         with connect_client(one) as sock:
             assert in_thread(read_to_end, sock) == b""
-    node.may_crash = True
     wait_until(lambda: node.daemon.exit_status, "the report")
     (error,) = node.log.named("greenlet_crashed")
     assert "ZeroDivisionError" in str(error["traceback"])
@@ -331,8 +328,7 @@ def test_crash_in_an_event_loop_callback_is_logged(
     start: StartDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = start(free_addresses(1)[0])
-    monkeypatch.setattr(gevent.get_hub(), "print_exception", None)  # restored after the test
-    report_hub_errors(node.daemon, node.log)
+    gevent.get_hub().print_exception = node.daemon.supervisor.report_error
     gevent.get_hub().loop.run_callback(lambda: 1 / 0)
     wait_until(lambda: node.daemon.exit_status == 1, "the report")
     (error,) = node.log.named("hub_error")

@@ -8,10 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import gevent
 import pytest
 
-from gossip.agent.process import report_hub_errors
 from gossip.core import events as ev
 from gossip.core.settings import ControlSettings, LogSettings, Settings
 from gossip.log import daemon_events
@@ -112,8 +110,6 @@ def test_clients_beyond_a_new_limit_are_evicted(one: RunningDaemon) -> None:
 def test_burst_of_requests_after_lowering_the_client_limit_crashes_nothing(
     one: RunningDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(gevent.get_hub(), "print_exception", None)  # restored after the test
-    report_hub_errors(one.daemon, one.log)  # type: ignore[arg-type]
     set_(one, "listener.answer_timeout_s=300")  # so that only an eviction ends a client
     one.daemon.set_adversary("silent")  # which keeps them waiting
     clients = [connect_client(one.address) for _ in range(4)]

@@ -179,7 +179,7 @@ class SimulatedNode(FakeNodeApi):
         last_record_of = node.membership.last_record_of
         self.history = History(actor.address, last_record_of, self.now.wall, [*entries], known)
         site._patch.setattr(notifier_module, "_Outbox", Outbox)
-        self.notifier = Notifier(self, pytest.fail, 1024, saved)  # type: ignore[arg-type]
+        self.notifier = Notifier(self, saved)  # type: ignore[arg-type]
         self.notifier.configure([_CHAT], site.left_after_s.get(self.address, 0.0))
 
     @property
@@ -251,8 +251,8 @@ class SimulatedNode(FakeNodeApi):
 
 
 class Outbox(notifier_module._Outbox):
-    def __init__(self, node: Any, receiver: str, url: str, open_files: int, *, is_departure: bool) -> None:
-        super().__init__(node, receiver, url, open_files, is_departure=is_departure)
+    def __init__(self, node: Any, receiver: str, url: str, *, is_departure: bool) -> None:
+        super().__init__(node, receiver, url, is_departure=is_departure)
         assert receiver == fingerprint_receivers((_CHAT,))
         self.sending: tuple[float, Any] | None = None
 

@@ -46,9 +46,8 @@ class ShippingLog:
         self.router: LogRouter = router
         self.log = EventLog(router, "debug").bind("n")
         self.reports: list[tuple[str, dict[str, object]]] = []
-        self.crashes: list[object] = []
         self.emitted = 0
-        self.router.start_shipping(self._record_report, self.crashes.append)
+        self.router.start_shipping(self._record_report)
 
     def emit_numbered(self, count: int, text: str = "") -> None:
         """Log `count` events, each with the next number as its value."""
@@ -83,7 +82,6 @@ def shipping_logs() -> Iterator[ShippingLogFactory]:
     yield start
     for one in opened:
         one.router.close(0.2)
-    assert not [crash for one in opened for crash in one.crashes]
 
 
 def event_numbers(lines: list[bytes]) -> Numbers:

@@ -6,23 +6,18 @@ from functools import partial
 
 import gevent
 import pytest
-from gevent import Greenlet
 from gevent.event import Event as Flag
 
 from gossip.agent.driver.peer_requests import PeerRequests
 from gossip.core.wire.address import Address
+from tests.support.crashes import CRASHED
 
 PEER, OTHER = Address("10.0.0.2", 7000), Address("10.0.0.3", 7000)
 
 
 @pytest.fixture
-def crashed() -> list[Greenlet]:
-    return []
-
-
-@pytest.fixture
-def calls(crashed: list[Greenlet]) -> PeerRequests:
-    return PeerRequests(crashed.append)
+def calls() -> PeerRequests:
+    return PeerRequests()
 
 
 def test_request_waits_only_for_earlier_ones_to_the_same_peer(calls: PeerRequests) -> None:
@@ -44,19 +39,17 @@ def test_request_waits_only_for_earlier_ones_to_the_same_peer(calls: PeerRequest
     assert calls.latest(PEER) is calls.latest(OTHER) is None
 
 
-def test_crashed_request_is_reported_and_blocks_no_other(
-    calls: PeerRequests, crashed: list[Greenlet]
-) -> None:
+def test_crashed_request_is_reported_and_blocks_no_other(calls: PeerRequests) -> None:
     calls.start(PEER, lambda: {}["bug"])
     assert calls.start(PEER, lambda: "answer").get(timeout=60) == "answer"
-    assert [type(one.exception) for one in crashed] == [KeyError]
+    assert isinstance(CRASHED.pop().exception, KeyError)
 
 
-def test_finish_waits_briefly_and_then_kills_requests(calls: PeerRequests, crashed: list[Greenlet]) -> None:
+def test_finish_waits_briefly_and_then_kills_requests(calls: PeerRequests) -> None:
     soon, never = calls.start(PEER, lambda: gevent.sleep(0.01)), calls.start(OTHER, Flag().wait)
     calls.finish(0.5)
     assert soon.successful() and soon.value is None
-    assert isinstance(never.value, gevent.GreenletExit) and not crashed
+    assert isinstance(never.value, gevent.GreenletExit)
 
 
 def test_finish_kills_running_and_queued_requests_to_one_peer(calls: PeerRequests) -> None:
@@ -66,9 +59,7 @@ def test_finish_kills_running_and_queued_requests_to_one_peer(calls: PeerRequest
     assert calls.latest(PEER) is None
 
 
-def test_cancel_kills_only_the_current_request_to_that_peer(
-    calls: PeerRequests, crashed: list[Greenlet]
-) -> None:
+def test_cancel_kills_only_the_current_request_to_that_peer(calls: PeerRequests) -> None:
     answered = Flag()
 
     def request(peer: Address) -> object:
@@ -80,7 +71,7 @@ def test_cancel_kills_only_the_current_request_to_that_peer(
     calls.cancel(PEER)
     assert isinstance(current.get(timeout=60), gevent.GreenletExit)
     answered.set()
-    assert (queued.get(timeout=60), other.get(timeout=60), crashed) == (True, True, [])
+    assert (queued.get(timeout=60), other.get(timeout=60)) == (True, True)
 
 
 def test_cancel_spares_a_request_whose_reply_is_already_on_its_way(calls: PeerRequests) -> None:

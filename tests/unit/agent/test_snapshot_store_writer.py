@@ -11,10 +11,10 @@ from typing import Any
 
 import gevent
 import pytest
-from gevent import Greenlet
 
 from gossip.agent import snapshot_store
 from gossip.agent.snapshot_store import SnapshotWriter
+from tests.support.crashes import CRASHED
 from tests.support.daemons import RecordingLog
 from tests.support.peers import WAIT_TIMEOUT_S
 from tests.support.polling import wait_until
@@ -60,9 +60,8 @@ class WriterFixture:
     def __init__(self) -> None:
         self.store = FakeStore()
         self.log = RecordingLog()
-        self.crashes: list[Greenlet] = []
         self.taken = 0
-        calls: Any = (self._take, self.log, self.crashes.append)
+        calls: Any = (self._take, self.log)
         self.writer = SnapshotWriter(self.store, *calls)  # type: ignore[arg-type]
 
     def _take(self) -> Any:
@@ -178,7 +177,8 @@ def test_a_bug_in_a_save_is_reported_and_the_next_change_is_saved(rig: WriterFix
     times(0.001, NEVER)
     rig.store.error = TypeError("a bug")
     rig.ask()
-    wait_until(lambda: rig.crashes, "the report")
+    wait_until(lambda: CRASHED, "the report")
+    CRASHED.clear()
     rig.store.error = None
     rig.ask()
     wait_until(lambda: rig.store.saved, "the next save")

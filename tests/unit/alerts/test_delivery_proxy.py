@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -50,9 +50,10 @@ def proxy() -> Iterator[str]:
     """A proxy that connects to whatever it is asked for."""
 
     def pass_on(source: Any, target: Any) -> None:
-        while data := source.recv(65_536):
-            target.sendall(data)
-        target.shutdown(socket.SHUT_WR)
+        with suppress(OSError):
+            while data := source.recv(65_536):
+                target.sendall(data)
+            target.shutdown(socket.SHUT_WR)
 
     def serve(sock: Any, _: object) -> None:
         asked = b""

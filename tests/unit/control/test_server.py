@@ -35,6 +35,7 @@ from tests.support.control_socket import (
     RawControlClient,
     to_gevent_socket,
 )
+from tests.support.crashes import CRASHED
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT
@@ -217,7 +218,7 @@ def test_stalled_follower_loses_notices_and_delays_no_other_client(serve: Contro
     stuck, other = served.connect_raw(), served.connect_shell()
     assert stuck.request(b'{"do":"follow","id":1}\n')["ok"]
     notices: list[str] = []
-    other.follow(lambda line, at: notices.append(line))
+    other.follow(lambda line, at=None: notices.append(line))
     for number in range(3000):
         served.server.publish(_news(number))
         if number % 50 == 0:
@@ -326,17 +327,14 @@ def test_abandoned_join_does_not_delay_the_next_command(serve: ControlFactory) -
     assert shell.run("state 5").lines == (f"{OWN} --> 5",)
 
 
-def test_crash_in_a_command_is_reported_and_ends_only_that_connection(
-    serve: ControlFactory, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_crash_in_a_command_is_reported_and_ends_only_that_connection(serve: ControlFactory) -> None:
     fake_node = FakeNodeApi()
     served = serve(fake_node)
     fake_node.on_join = _crash
     assert served.connect_shell().run("join 10.0.0.2:7000").lines == (f"no response: {OWN} is disconnected",)
-    wait_until(lambda: bool(served.crashes))
-    assert isinstance(served.crashes.pop().exception, ValueError)
+    wait_until(lambda: bool(CRASHED))
+    assert isinstance(CRASHED.pop().exception, ValueError)
     assert served.connect_shell().run("state").ok
-    assert "ValueError" in capsys.readouterr().err  # in production this goes to the log
 
 
 def _crash(address: Address) -> None:

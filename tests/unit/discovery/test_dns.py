@@ -16,7 +16,7 @@ import dns.message
 import dns.opcode
 import pytest
 from dns.rcode import Rcode
-from gevent import Greenlet, socket
+from gevent import socket
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -309,15 +309,13 @@ def test_oversized_query_is_not_parsed() -> None:
 
 @contextmanager
 def serving(*members: MemberView) -> Iterator[tuple[int, DnsServer]]:
-    crashes: list[Greenlet] = []
     (port,) = free_ports(1)
-    server = DnsServer(zone_of(*members), DnsSettings(listen=f":{port}"), crashes.append)
+    server = DnsServer(zone_of(*members), DnsSettings(listen=f":{port}"))
     server.start()
     try:
         yield port, server
     finally:
         server.close()
-    assert not crashes
 
 
 def dial(port: int) -> socket.socket:

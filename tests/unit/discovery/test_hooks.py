@@ -37,7 +37,6 @@ class HookedNode:
         self.told: list[ev.Event] = []
         self.folder = folder
         self.hooks: Hooks | None = None
-        self.crashes: list[gevent.Greenlet] = []
         self.lacking: list[str] = []
         self.set(OWN, 0, "web-01", {"role": "web", "zone.name": "eu"})
 
@@ -51,8 +50,8 @@ class HookedNode:
         hooks = HookSettings(run=lines, **more)  # type: ignore[arg-type]
         self.settings = LiveSettings(Settings(hooks=hooks))
         known = list(self.members.values())
-        told, crashed, lacks = self.told.append, self.crashes.append, self.lacking.append
-        self.hooks = Hooks(self.settings, OWN, self.members.get, known, told, crashed, lacks)
+        told, lacks = self.told.append, self.lacking.append
+        self.hooks = Hooks(self.settings, OWN, self.members.get, known, told, lacks)
         return self.hooks
 
     def script(self, text: str, name: str = "hook") -> str:
@@ -100,7 +99,6 @@ def node(tmp_path: Path, closes_its_sockets: None) -> Iterator[HookedNode]:
     yield made
     if made.hooks is not None:
         made.hooks.close()
-    assert made.crashes == []
 
 
 def refused(ask: Callable[[], object]) -> str:
@@ -245,7 +243,7 @@ import ctypes, os
 from gossip.util.child_process import reap_orphans, run_program
 
 def run(text):
-    return run_program(["sh", "-c", text], dict(os.environ), b"", 60.0, 100, 1024)
+    return run_program(["sh", "-c", text], dict(os.environ), b"", 60.0, 100)
 
 ctypes.CDLL(None).prctl(36, 1, 0, 0, 0)  # orphans become children of this process, as of process 1
 reap_orphans()

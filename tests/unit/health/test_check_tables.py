@@ -102,7 +102,7 @@ def test_only_consecutive_results_change_the_status(monkeypatch, keys, results, 
         return "broken" if results[len(seen) - 1 : len(seen)] == "-" else None
 
     monkeypatch.setattr("gossip.health.checks.run_check", run_check)
-    checker = HealthChecker(reported.__setitem__, print, print, 1024)
+    checker = HealthChecker(reported.__setitem__, print)
     checker.configure({"web": {"run": REDIS, **keys}}, OFTEN)
     wait_until(lambda: len(seen) > len(results), "all results")
     checker.close()
@@ -111,7 +111,7 @@ def test_only_consecutive_results_change_the_status(monkeypatch, keys, results, 
 
 def test_an_advisory_check_is_never_starting():
     reports = []
-    checker = HealthChecker(print, print, print, 1024, reports.append)
+    checker = HealthChecker(print, print, reports.append)
     slow = {"run": "exec:sleep 600", "timeout_s": 600}
     checker.start({"disk": slow | {"affects": ()}, "web": slow}, OFTEN, BootMarker("", A))
     checker.configure(dict.fromkeys(["disk", "web"], slow | {"affects": ()}), OFTEN)

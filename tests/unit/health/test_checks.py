@@ -9,7 +9,6 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
 
-import gevent
 import pytest
 
 from gossip.config.checks import CheckSpec, parse_check
@@ -84,8 +83,7 @@ class ResultRecorder:
     def __init__(self, **checks: str) -> None:
         self.now: dict[str, str | None] = {}
         self.lacking: list[str] = []
-        crashes: list[gevent.Greenlet] = []
-        self.checks = HealthChecker(self.now.__setitem__, self.lacking.append, crashes.append, 1024)
+        self.checks = HealthChecker(self.now.__setitem__, self.lacking.append)
         self.checks.configure(checks, OFTEN)
 
     def wait(self, name: str, why: str | None) -> None:

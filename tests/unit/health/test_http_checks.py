@@ -35,16 +35,14 @@ def test_the_name_option_sets_the_host_header():
     with StreamServer((HOST, 0), answer) as server:
         server.start()
         port = server.server_port
-        assert (
-            run_check(parse_check(f"http://{HOST}:{port}/#name=shop.example.org"), DEADLINE_S, 1024) is None
-        )
+        assert run_check(parse_check(f"http://{HOST}:{port}/#name=shop.example.org"), DEADLINE_S) is None
     assert f"Host: shop.example.org:{port}\r\n" in requests[0]
 
 
 def test_a_redirect_passes_and_is_pointed_out_until_it_ends(answering):
     url = answering("HTTP/1.1 301 Moved\nLocation: /health/\nContent-Length: 0\n\n")
     node = FakeNodeApi()
-    with closing(HealthChecker(print, print, print, 1024)) as checker:
+    with closing(HealthChecker(print, print)) as checker:
         node.run_health_checks = checker.run_all
         node.redirected_checks = checker.redirects
         checker.configure({"shop": url}, HealthSettings())
@@ -69,5 +67,5 @@ def test_the_body_is_read_but_one_that_stalls_does_not_fail_the_check(promised, 
 
     with StreamServer((HOST, 0), answer) as server:
         server.start()
-        assert run_check(parse_check(f"http://{HOST}:{server.server_port}/"), timeout_s, 1024) is None
+        assert run_check(parse_check(f"http://{HOST}:{server.server_port}/"), timeout_s) is None
         assert end.get(timeout=DEADLINE_S) == b""

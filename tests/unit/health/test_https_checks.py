@@ -55,7 +55,7 @@ def test_the_options_decide_which_certificate_passes(
 ) -> None:
     named_ca("Shop").cert_pem.write_to_path(tmp_path / "ca.pem")
     check = parse_check(f"{url}#{options.replace('CA', str(tmp_path / 'ca.pem'))}")
-    result = run_check(check, DEADLINE_S, 1024)
+    result = run_check(check, DEADLINE_S)
     assert result is None if reason is None else (result or "").startswith(reason), result
 
 

@@ -37,10 +37,7 @@ def test_the_request_has_the_method_and_headers(options, wanted):
 
     with WSGIServer((HOST, 0), application, log=None, environ={"SERVER_NAME": HOST}) as server:
         server.start()
-        assert (
-            run_check(parse_check(f"http://{HOST}:{server.server_port}/{options}"), WAIT_TIMEOUT_S, 64)
-            is None
-        )
+        assert run_check(parse_check(f"http://{HOST}:{server.server_port}/{options}"), WAIT_TIMEOUT_S) is None
     assert wanted.items() <= seen.items()
 
 

@@ -45,7 +45,7 @@ class Host:
     def __init__(self, data_dir: Path, checks: Mapping[str, str], settings: HealthSettings, *failing: str):
         self.results: dict[str, str | None] = {}
         self.reports: list[Mapping[str, str]] = []
-        self.checker = HealthChecker(self.results.__setitem__, print, print, 1024, self.reports.append)
+        self.checker = HealthChecker(self.results.__setitem__, print, self.reports.append)
         self.checker.start(checks, settings, BootMarker(str(data_dir), A), failing)
 
     def wait_starting(self, **starting: str) -> None:

@@ -36,7 +36,7 @@ class Log:
         self.router = router
         self.events = create_event_log(router, self.settings.log)
         self._emit = self.events.bind("n").emit
-        router.start_shipping(lambda _: None, lambda crashed: pytest.fail(repr(crashed.exception)))
+        router.start_shipping(lambda _: None)
 
     def emit_each_level(self, warning: str = "") -> None:
         self._emit(StreamOpened(Address("127.0.0.1", 1), dialled=True))

@@ -12,7 +12,7 @@ from typing import Any
 
 import gevent
 import pytest
-from gevent import Greenlet, Timeout, socket
+from gevent import Timeout, socket
 from gevent.pywsgi import WSGIServer
 from msgspec.structs import replace
 
@@ -22,6 +22,7 @@ from gossip.core.settings import HttpSettings
 from gossip.monitoring.http_pages import HttpResponse
 from gossip.monitoring.http_server import HttpServer
 from tests.support.config_helpers import error_of
+from tests.support.crashes import CRASHED
 from tests.support.daemons import StartDaemon
 from tests.support.metrics import parse_samples
 from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, free_addresses
@@ -39,18 +40,16 @@ def echo(method: str, path: str, query: str, accept: str) -> HttpResponse:
 
 
 @contextmanager
-def serving(answer: Answer = echo, *, crashes: list[Greenlet] | None = None, **given: Any) -> Iterator[int]:
-    """Serve pages, and fail when a greenlet dies of a bug unless `crashes` collects these."""
-    found: list[Greenlet] = [] if crashes is None else crashes
+def serving(answer: Answer = echo, **given: Any) -> Iterator[int]:
+    """Serve pages on a free port."""
     port = free_ports(1)[0]
     settings = HttpSettings(listen=f":{port}", **{"timeout_s": 5.0, **given})
-    server = HttpServer(answer, settings, found.append)
+    server = HttpServer(answer, settings)
     server.start(lambda late_s: None)
     try:
         yield port
     finally:
         server.close()
-    assert crashes is not None or not found
 
 
 def dial(port: int) -> socket.socket:
@@ -173,19 +172,17 @@ def test_a_request_that_is_dropped_while_its_page_waits_is_not_a_crash(limit):
 
 
 def test_handler_bug_returns_500_is_reported_and_the_next_client_is_served() -> None:
-    crashes: list[Greenlet] = []
 
     def answer(method: str, path: str, query: str, accept: str) -> HttpResponse:
         if path == "/bug":
             raise OSError("a bug of ours")
         return echo(method, path, query, accept)
 
-    with serving(answer, crashes=crashes) as port:
+    with serving(answer) as port:
         assert get(port, "/bug")[0] == 500
-        wait_until(lambda: crashes)
-        assert "a bug of ours" in repr(crashes[0].exception.__cause__)
+        wait_until(lambda: CRASHED)
+        assert "a bug of ours" in repr(CRASHED.pop().exception.__cause__)
         assert get(port, "/")[0] == 200
-    assert len(crashes) == 1
 
 
 def test_a_stream_goes_on_beyond_the_deadline_and_ends_with_its_reader() -> None:
@@ -216,16 +213,15 @@ def test_a_stream_goes_on_beyond_the_deadline_and_ends_with_its_reader() -> None
 
 
 def test_bug_in_a_stream_is_reported() -> None:
-    crashes: list[Greenlet] = []
 
     def pieces() -> Iterator[bytes]:
         yield b"fine"
         raise ValueError("a bug of ours")
 
-    with serving(lambda *request: HttpResponse("200 OK", b"", stream=pieces()), crashes=crashes) as port:
+    with serving(lambda *request: HttpResponse("200 OK", b"", stream=pieces())) as port:
         assert b"fine" in ask(port)
-        wait_until(lambda: crashes)
-    assert "a bug of ours" in repr(crashes[0].exception.__cause__)
+        wait_until(lambda: CRASHED)
+    assert "a bug of ours" in repr(CRASHED.pop().exception.__cause__)
 
 
 def test_running_out_of_descriptors_passes_and_is_no_bug(
@@ -327,7 +323,7 @@ def test_valid_listen_addresses(listen: str) -> None:
 )
 def test_it_listens_there_and_nowhere_else(listen: str, host: str) -> None:
     port = free_ports(1)[0]
-    server = HttpServer(echo, HttpSettings(listen=listen.format(port)), pytest.fail)
+    server = HttpServer(echo, HttpSettings(listen=listen.format(port)))
     server.start(lambda late_s: None)
     try:
         for other in (HOST, "::1", "127.0.0.2"):

@@ -104,7 +104,7 @@ def informing(one: Any, manager: ServiceManager, *join: str) -> Iterator[Systemd
     health = NodeHealth(one.daemon, LiveSettings(Settings(node=NodeSettings(join=join))))
     one.daemon.watch(health.handle_event)
     service = SystemdNotifier(one.daemon, health, manager, one.log)
-    service.start().link_exception(one.daemon.report_crash)
+    service.start()
     try:
         yield service
     finally:

@@ -10,7 +10,6 @@ from operator import methodcaller
 
 import gevent
 import pytest
-from gevent import Greenlet
 from msgspec.structs import replace
 
 from gossip.core.effects import ReplyStep
@@ -185,7 +184,7 @@ def test_late_line_is_read_and_its_ip_always_gets_a_grace_period() -> None:
         return answer, False
 
     sock = open_listening_socket("127.0.0.1", 0, 50)
-    with FastPathListener(sock, SLOW, echo, *[pytest.fail] * 3) as listener:
+    with FastPathListener(sock, SLOW, echo, *[pytest.fail] * 2) as listener:
         listener.start()
         address = Address("127.0.0.1", listener.server_port)
         # A busy listener may find the first lines readable at accept time, so it does not count them as late.
@@ -382,13 +381,12 @@ def test_handler_crash_is_reported_and_the_next_client_is_served(
     reported: list[type[BaseException]] = []
     monkeypatch.setattr(gevent.get_hub(), "print_exception", lambda *what: reported.append(what[1]))
     answers: list[Callable[[], ListenerReply]] = [lambda: TABLE, lambda: breaks(), lambda: {}["bug"]]
-    crashes: list[Greenlet] = []
-    with running_listener(lambda *_: answers.pop()(), SLOW, crashes=crashes) as address:
+    with running_listener(lambda *_: answers.pop()(), SLOW) as address:
         assert is_answered(address, b"")
         assert is_answered(address, b"a")
         assert is_answered(address, TABLE)
-        wait_until(lambda: len(crashes) == 2, "the reports")
-    assert [type(greenlet.exception) for greenlet in crashes] == reported == [KeyError, ZeroDivisionError]
+        wait_until(lambda: len(reported) == 2, "the reports")
+    assert reported == [KeyError, ZeroDivisionError]
 
 
 def test_close_clients_interrupts_a_large_reply() -> None:
@@ -408,7 +406,7 @@ def test_restart_can_reuse_the_port_at_once(host: str) -> None:
     address = free_addresses(1, host)[0]
     for _ in range(3):
         sock = open_listening_socket(address.host, address.port, 16)
-        with Listener(sock, SLOW, lambda *_: TABLE, *[pytest.fail] * 3) as listener:
+        with Listener(sock, SLOW, lambda *_: TABLE, *[pytest.fail] * 2) as listener:
             listener.start()
             assert is_answered(address, TABLE)
             listener.close_clients()

@@ -43,7 +43,7 @@ class Exhausted:
 def test_descriptor_exhaustion_is_reported_and_the_client_is_served_later() -> None:
     reported: list[OSError] = []
     sock = open_listening_socket("127.0.0.1", 0, 16)
-    with Listener(sock, SLOW, lambda *_: LARGE, pytest.fail, pytest.fail, reported.append) as listener:
+    with Listener(sock, SLOW, lambda *_: LARGE, pytest.fail, reported.append) as listener:
         listener.start()
         address = Address("127.0.0.1", listener.server_port)
         with connect_client(address):

@@ -99,7 +99,7 @@ from gossip.util.child_process import run_program
 assert sys.getfilesystemencoding() == "iso8859-1"
 name = load_settings("東京.toml").node.name
 fit = make_encodable(name, sys.getfilesystemencoding())
-problem, output = run_program(parse_hook("sh -c 'echo $NAME 京'").program, {"NAME": fit}, b"", 30.0, 99, 99)
+problem, output = run_program(parse_hook("sh -c 'echo $NAME 京'").program, {"NAME": fit}, b"", 30.0, 99)
 assert (problem, output.decode()) == ("", "\\u6771\\u4eac 京\n"), output
 """,
         "utf-8",

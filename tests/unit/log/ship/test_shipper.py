@@ -12,6 +12,7 @@ import pytest
 from gossip.core.redaction import redact_secrets
 from gossip.log.router import open_log_router
 from gossip.log.ship.spool import load_offset
+from tests.support.crashes import CRASHED
 from tests.support.log.collectors import ShippingLogFactory, event_numbers, shipping_logs, with_sinks
 from tests.support.log.failing_collector import FAULTS, FailingCollector, running_collector
 from tests.support.polling import wait_until
@@ -317,14 +318,13 @@ def test_a_damaged_offset_is_reported_and_everything_is_resent(
 
 
 def test_a_crash_in_a_writer_is_reported(tmp_path: Path) -> None:
-    crashes: list[object] = []
     outlet = open_log_router(
         with_sinks(f"file:{tmp_path / 'log'}"), no_shell=True, at_terminal=False, above_prompt=None
     )
     assert outlet is not None
-    outlet.start_shipping(lambda event: None, crashes.append)
+    outlet.start_shipping(lambda event: None)
     (writer,) = outlet._writers
     writer.greenlet.kill(ZeroDivisionError())
-    wait_until(lambda: crashes, "the crash")
+    wait_until(lambda: CRASHED, "the crash")
     outlet.close(1)
-    assert crashes == [writer.greenlet]
+    assert CRASHED.pop() is writer.greenlet
