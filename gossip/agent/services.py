@@ -75,7 +75,7 @@ def open_http(
         or partial(WebSite, [daemon], invitation=join_command(operator_command(), daemon.address, settings))
     )
     registry = build_registry(event_metrics, _build_state_metrics(daemon, router))
-    endpoints = HttpEndpoints(daemon, health, registry, event_metrics.http_responses.add)
+    endpoints = HttpEndpoints(daemon, health, registry, event_metrics.count_response)
 
     catalog = _LazyCatalog(daemon)
 
@@ -88,7 +88,7 @@ def open_http(
         if response is None and path.startswith(CATALOG_PREFIX):
             response = catalog.answer(environ)
         if response is not None:
-            event_metrics.http_responses.add(response.status[:3])
+            event_metrics.count_response(response.status[:3])
         return response
 
     try:

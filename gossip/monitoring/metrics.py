@@ -7,23 +7,15 @@ The labels of event metrics have fixed sets of values, so peers cannot increase 
 from __future__ import annotations
 
 import time
-from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import accumulate, islice, product
-from typing import TYPE_CHECKING, Any, Final, get_args
+from itertools import islice, product
+from typing import TYPE_CHECKING, Any, Final, TypeVar, get_args
 
 import gevent
 from msgspec import Struct
-from prometheus_client import CollectorRegistry, ProcessCollector
-from prometheus_client.core import (
-    CounterMetricFamily,
-    GaugeMetricFamily,
-    HistogramMetricFamily,
-    InfoMetricFamily,
-    Metric,
-)
-from prometheus_client.utils import floatToGoString
+from prometheus_client import CollectorRegistry, Counter, Histogram, ProcessCollector, disable_created_metrics
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoMetricFamily, Metric
 
 from gossip.api import Problem, RunningNode
 from gossip.core import events as ev
@@ -40,60 +32,6 @@ if TYPE_CHECKING:
     from gossip.log.ship.shipper import ShipperView
 
 OTHER = "other"
-
-
-class CounterSeries:
-    """A cheap labelled counter. `labels` lists every value of each label, and all series start at 0."""
-
-    def __init__(self, name: str, help_text: str, **labels: Sequence[str]) -> None:
-        self._name = name
-        self._help_text = help_text
-        self._labels = tuple(labels)
-        self._totals: dict[tuple[str, ...], float] = dict.fromkeys(product(*labels.values()), 0)
-
-    def add(self, *values: str, by: float = 1) -> None:
-        """Increment the series with these label values.
-
-        An unknown value of the last label counts as `other`.
-        """
-        if values not in self._totals:
-            values = (*values[:-1], OTHER)
-        self._totals[values] += by
-
-    def family(self) -> CounterMetricFamily:
-        """Return the current totals as a Prometheus metric family."""
-        family = CounterMetricFamily(self._name, self._help_text, labels=self._labels)
-        for values, number in self._totals.items():
-            family.add_metric(values, number)
-        return family
-
-
-class HistogramSeries:
-    """A cheap labelled histogram. `bounds` are the buckets' upper bounds, in ascending order."""
-
-    def __init__(self, name: str, help_text: str, bounds: Sequence[float], **labels: Sequence[str]) -> None:
-        self._name = name
-        self._help_text = help_text
-        self._bounds = tuple(bounds)
-        self._bucket_labels = (*map(floatToGoString, bounds), "+Inf")
-        self._labels = tuple(labels)
-        self._counts = {values: [0] * len(self._bucket_labels) for values in product(*labels.values())}
-        self._sums: dict[tuple[str, ...], float] = dict.fromkeys(self._counts, 0.0)
-
-    def observe(self, value: float, *values: str) -> None:
-        """Record `value` in the series with the label values `values`, which must have been declared."""
-        self._counts[values][bisect_left(self._bounds, value)] += 1
-        self._sums[values] += value
-
-    def family(self) -> HistogramMetricFamily:
-        """Return the cumulative buckets and sums as a Prometheus metric family."""
-        family = HistogramMetricFamily(self._name, self._help_text, labels=self._labels)
-        for values, counts in self._counts.items():
-            buckets = list(zip(self._bucket_labels, accumulate(counts), strict=True))
-            family.add_metric(values, buckets, self._sums[values])
-        return family
-
-
 ANSWERED = "answered"
 FAILED = "failed"
 # Reasons for a failed pull. Rarer system errors count as `other`.
@@ -103,6 +41,8 @@ _INVALID_REPLIES = ("no_own_entry", "rejected_lines", "cluster_mismatch")
 REFUSALS = (*_INVALID_REPLIES, "table_full", "too_many_on_ip", "not_allowed", *FAILURES)
 TOMBSTONE_REASONS = ("misbehaving", "left", "cluster_mismatch", "address_reused", *FAILURES)
 
+_HTTP_CODES = ("200", "303", "400", "403", "404", "405", "409", "421", "429", "503", OTHER)
+_Metric = TypeVar("_Metric", Counter, Histogram)
 _PROBLEMS_MAX = 100  # each is a time series
 _PULL_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
 _LAG_S = (1, 2, 3, 5, 7, 10, 15, 20, 30, 60, 120, 300, 900, 3600)
@@ -205,27 +145,26 @@ _BY_REASON: tuple[tuple[type[ev.Event], str, str, tuple[str, ...]], ...] = (
 class EventMetrics:
     """A Prometheus collector of the counters and histograms that events update. `clock` returns Unix seconds.
 
-    The HTTP server's owner updates `loop_lag` and `http_responses` directly.
+    The HTTP server's owner updates `loop_lag`, and calls `count_response`.
     """
 
     def __init__(self, clock: Callable[[], float] = time.time) -> None:
         self._clock = clock
-        self._series: list[CounterSeries | HistogramSeries] = []
+        self._registry = CollectorRegistry()
+        disable_created_metrics()  # type: ignore[no-untyped-call]
         self.loop_lag = self._histogram(
             "event_loop_lag_seconds",
             "Event loop lag, measured as the delay of a one-second timer.",
             _LOOP_S,
         )
-        self.http_responses = self._counter(
-            "http_answers",
-            "Responses sent by this HTTP server.",
-            code=("200", "303", "400", "403", "404", "405", "409", "421", "429", "503", OTHER),
+        self._responses = self._counter(
+            "http_answers", "Responses sent by this HTTP server.", code=_HTTP_CODES
         )
         self._handlers: dict[type[ev.Event], Callable[[Any], None]] = {
             **self._pull_handlers(),
             **self._state_handlers(),
             **{
-                kind: partial(_count_by_reason, self._counter(name, help_text, reason=reasons))
+                kind: partial(_count_by_reason, self._counter(name, help_text, reason=reasons), reasons)
                 for kind, name, help_text, reasons in _BY_REASON
             },
             **{
@@ -241,9 +180,12 @@ class EventMetrics:
         if handler is not None:
             handler(event)
 
-    def collect(self) -> Iterator[Metric]:
+    def count_response(self, code: str) -> None:
+        self._responses.labels(_label(code, _HTTP_CODES)).inc()
+
+    def collect(self) -> Iterable[Metric]:
         """Yield all metric families; called by the registry at each scrape."""
-        return (series.family() for series in self._series)
+        return self._registry.collect()
 
     def _pull_handlers(self) -> dict[type[ev.Event], Callable[[Any], None]]:
         """Register the metrics about pulls, and return their handlers by event class."""
@@ -268,18 +210,18 @@ class EventMetrics:
 
         def finished(event: ev.PullFinished) -> None:
             """Count a pull that the peer answered, with its duration, size and rejected lines."""
-            pulls.add(event.purpose, ANSWERED)
-            durations.observe(event.duration_ms / 1000, ANSWERED)
-            size.add(by=event.bytes)
-            lines.add(by=event.lines)
-            taken.add(by=event.taken)
+            pulls.labels(event.purpose, ANSWERED).inc()
+            durations.labels(ANSWERED).observe(event.duration_ms / 1000)
+            size.inc(event.bytes)
+            lines.inc(event.lines)
+            taken.inc(event.taken)
             for reason, number in event.rejected.items():
-                rejected.add(reason, by=number)
+                rejected.labels(reason).inc(number)
 
         def failed(event: ev.PullFailed) -> None:
-            pulls.add(event.purpose, _reason_label(event.reason))
-            durations.observe(event.duration_ms / 1000, FAILED)
-            size.add(by=event.bytes)
+            pulls.labels(event.purpose, _label(event.reason, FAILURES)).inc()
+            durations.labels(FAILED).observe(event.duration_ms / 1000)
+            size.inc(event.bytes)
 
         return {ev.PullFinished: finished, ev.PullFailed: failed}
 
@@ -297,38 +239,42 @@ class EventMetrics:
         )
 
         def changed(event: ev.StateChanged) -> None:
-            changes.add()
+            changes.inc()
             lag.observe(max(0.0, self._clock() - event.timestamp))
 
         return {ev.StateChanged: changed}
 
-    def _counter(self, name: str, help_text: str, **labels: tuple[str, ...]) -> CounterSeries:
+    def _counter(self, name: str, help_text: str, **labels: Sequence[str]) -> Counter:
         """Register and return the counter `gossipd_<name>`."""
-        counter = CounterSeries(f"gossipd_{name}", help_text, **labels)
-        self._series.append(counter)
-        return counter
+        return _start_at_zero(Counter(name, help_text, labels, "gossipd", registry=self._registry), labels)
 
     def _histogram(
-        self, name: str, help_text: str, bounds: tuple[float, ...], **labels: tuple[str, ...]
-    ) -> HistogramSeries:
+        self, name: str, help_text: str, bounds: Sequence[float], **labels: Sequence[str]
+    ) -> Histogram:
         """Register and return the histogram `gossipd_<name>`."""
-        histogram = HistogramSeries(f"gossipd_{name}", help_text, bounds, **labels)
-        self._series.append(histogram)
-        return histogram
+        histogram = Histogram(name, help_text, labels, "gossipd", registry=self._registry, buckets=bounds)
+        return _start_at_zero(histogram, labels)
 
 
-def _count_event(counter: CounterSeries, event: ev.Event) -> None:
-    counter.add()
+def _start_at_zero(metric: _Metric, labels: dict[str, Sequence[str]]) -> _Metric:
+    """Create a series for each combination of label values."""
+    for values in product(*labels.values()) if labels else ():
+        metric.labels(*values)
+    return metric
 
 
-def _count_by_reason(counter: CounterSeries, event: Any) -> None:
-    """Increment the series of `counter` that is labelled with the event's `reason`."""
-    counter.add(_reason_label(event.reason))
+def _count_event(counter: Counter, event: ev.Event) -> None:
+    counter.inc()
 
 
-def _reason_label(reason: str) -> str:
-    """Return the label value for a failure reason. All TLS errors become "tls"; the log has the details."""
-    return "tls" if reason.startswith("tls_") else reason
+def _count_by_reason(counter: Counter, reasons: Sequence[str], event: Any) -> None:
+    counter.labels(_label(event.reason, reasons)).inc()
+
+
+def _label(value: str, known: Sequence[str]) -> str:
+    """Return one of the `known` label values, or `other`. All TLS errors become "tls"."""
+    value = "tls" if value.startswith("tls_") else value
+    return value if value in known else OTHER
 
 
 # Metrics that are read from the node at each scrape.

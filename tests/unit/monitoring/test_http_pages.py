@@ -216,8 +216,9 @@ def test_every_code_that_is_answered_is_counted() -> None:
     sources = [*(ROOT / "gossip" / "web").glob("*.py"), *(ROOT / "gossip" / "monitoring").rglob("*.py")]
     codes = {code for source in sources for code in re.findall(r'"([2-5]\d\d) [A-Z]', source.read_text())}
     for code in codes:
-        counters.http_responses.add(code)
-    counted = {sample.labels["code"]: sample.value for sample in counters.http_responses.family().samples}
+        counters.count_response(code)
+    (family,) = (each for each in counters.collect() if each.name == "gossipd_http_answers")
+    counted = {sample.labels["code"]: sample.value for sample in family.samples}
     assert counted == {**dict.fromkeys(codes, 1), "other": 0}
 
 

@@ -19,7 +19,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import RejectReason
 from gossip.core.wire.reply import ReplyEnd
 from gossip.monitoring import metrics as counted
-from gossip.monitoring.metrics import CounterSeries, EventMetrics, HistogramSeries, build_registry
+from gossip.monitoring.metrics import EventMetrics, build_registry
 from gossip.net import client
 from gossip.net.tls.errors import TlsReason
 from tests.support.fake_node import FakeNodeApi, tombstone_view
@@ -197,16 +197,6 @@ def test_bucket_includes_its_upper_bound_and_negative_lag_is_zero() -> None:
     bounds = ("1.0", "2.0", "3.0", "3600.0", "+Inf")
     assert [found[f'{name}_bucket{{le="{bound}"}}'] for bound in bounds] == [1, 2, 3, 3, 4]
     assert found[f"{name}_sum"] == pytest.approx(0 + 1.5 + 2.5 + 9_999.5)
-
-    spread = HistogramSeries("s", "", (1, 2))
-    spread.observe(1)
-    assert [sample.value for sample in spread.family().samples if sample.name == "s_bucket"] == [1, 1, 1]
-
-
-def test_a_value_that_was_not_declared_is_other_only_where_that_is_declared() -> None:
-    tally = CounterSeries("t", "", kind=("a", "b"))
-    with pytest.raises(KeyError):
-        tally.add("c")
 
 
 def test_scrape_reads_the_current_state() -> None:
