@@ -3,7 +3,7 @@
 # make install  install the `gossipd` command and the library into .venv
 # make run      a live demo cluster with a shell (ARGS="--nodes 9 --liars 2")
 # make lesson   a browser lesson on gossip and false reports (ARGS=--real shows simulated nodes)
-# make test     unit, integration and smoke tests, in about five minutes (ARGS=tests/e2e/web runs only those)
+# make test     unit, integration and smoke tests, in about five minutes (ARGS=tests/e2e/features/web runs only those)
 # make check    lint, formatting, types and all tests, before you submit a change
 #
 # make test-slow  the other end-to-end tests, released versions, long simulations and the tools
@@ -16,7 +16,7 @@
 # make search  search for accepted lies, false deaths and slow recovery in random clusters, until Ctrl-C (ARGS="--seeds 20" or "--help")
 # make model  check the Spin model of the security guarantees, and replay its runs against the core (needs spin and a C compiler)
 # make fuzz   coverage-guided fuzzing of the parsers (five minutes)
-# make mutate  mutation tests of the code that decides what to trust and who is dead (long; ARGS=gossip/net/tls limits it)
+# make mutate  mutation tests of the code that decides what to trust and who is dead (long; ARGS=gossip/server/net/tls limits it)
 # make soak   ten minutes of mixed load on five nodes; fails on data loss, crashes or leaks (ARGS is passed on)
 # make docs   regenerate the reference pages in docs/ and config/events.schema.json
 # make bench  relative cost of the listener, core, library, log shipping and an idle node (four minutes; needs a C compiler)

@@ -30,13 +30,13 @@ def run() -> int:
     # Blocked until the node can handle it; otherwise a reload would kill a node that is still starting.
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
     preflight.open_standard_streams()
-    if len(sys.argv) == 3 and sys.argv[1] == "--issue-certificate":  # see gossip/net/tls/issuer.py
+    if len(sys.argv) == 3 and sys.argv[1] == "--issue-certificate":  # see gossip/server/net/tls/issuer.py
         with preflight.explain_missing_package():
-            from gossip.net.tls import issuer_child
+            from gossip.server.net.tls import issuer_child
         return issuer_child.main(sys.argv[2])
     with preflight.exit_quietly_on_interrupt():
         from gossip.cli.main import main
-        from gossip.util.terminal import flush_output
+        from gossip.common.util.terminal import flush_output
 
     with preflight.explain_missing_package():
         status = main(sys.argv[1:], patch)

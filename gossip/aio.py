@@ -20,7 +20,7 @@ from typing import Any, Self, TypeVar, overload
 from gossip.client import cluster
 from gossip.client.arguments import normalize_tags
 from gossip.client.callbacks import run_callback
-from gossip.client.events import BlockingIterator
+from gossip.client.event_queue import BlockingIterator
 from gossip.client.members import Answer, Event, GossipError, Member, Move, NodeGone, Question
 from gossip.client.moves import Moves as BlockingMoves
 from gossip.client.process import install_signal_handlers

@@ -21,21 +21,17 @@ from typing import Any, cast
 
 from msgspec import to_builtins
 
-from gossip.api import NodeApi, QueryResponse
 from gossip.client.addresses import expand_port_range
 from gossip.client.arguments import merge_settings
 from gossip.client.cluster import Cluster
 from gossip.client.connection import command_output
-from gossip.client.events import Events
+from gossip.client.event_queue import Events
 from gossip.client.members import CLOSED_MESSAGE, ENDED_MESSAGE, GossipError, NodeFailed, NodeGone, Question
 from gossip.client.queries import QueryHandlers
 from gossip.client.replica import Replica
 from gossip.client.snapshot import MemberSnapshot
-from gossip.commands import overview
-from gossip.commands.as_text import line_kind
-from gossip.commands.registry import run_command
-from gossip.commands.trace import event_subject, format_event_json, is_published_event
-from gossip.config.loader import ConfigError, flatten_tables, load_settings
+from gossip.common.config.loader import ConfigError, flatten_tables, load_settings
+from gossip.common.util.program import FROM_PYTHON_OPTION
 from gossip.core.effects import Instant, Output
 from gossip.core.events import Event
 from gossip.core.text import format_significant
@@ -44,11 +40,15 @@ from gossip.core.views.models import MemberReport, MemberView, NodeStatus
 from gossip.core.wire.address import Address, is_in_networks
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import matches_tags
-from gossip.sim import world as sim
-from gossip.sim.clock import EPOCH, NodeClock
-from gossip.sim.network import block_between
-from gossip.sim.node import SimNode
-from gossip.util.program import FROM_PYTHON_OPTION
+from gossip.lab.sim import world as sim
+from gossip.lab.sim.clock import EPOCH, NodeClock
+from gossip.lab.sim.network import block_between
+from gossip.lab.sim.node import SimNode
+from gossip.server.api import NodeApi, QueryResponse
+from gossip.server.commands import overview
+from gossip.server.commands.as_text import line_kind
+from gossip.server.commands.registry import run_command
+from gossip.server.commands.trace import event_subject, format_event_json, is_published_event
 
 __all__ = ["World"]
 

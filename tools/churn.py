@@ -24,19 +24,19 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from gossip.common.usage.arguments import CommandLineParser, bounded_int
+from gossip.common.util.terminal import print_lines
 from gossip.core import events as ev
 from gossip.core.effects import SendRequest
 from gossip.core.settings import Settings
 from gossip.core.views.history import History
 from gossip.core.wire.address import Address
-from gossip.log.logger import EventLog
-from gossip.sim.clock import EPOCH, NodeClock
-from gossip.sim.node import Endpoint, SimNode
-from gossip.sim.simulation import reduced_gc
-from gossip.sim.world import SimulatedWorld
-from gossip.usage.arguments import CommandLineParser, bounded_int
-from gossip.util.terminal import print_lines
-from tools.search_invariants import reachable_objects
+from gossip.lab.sim.clock import EPOCH, NodeClock
+from gossip.lab.sim.node import Endpoint, SimNode
+from gossip.lab.sim.simulation import reduced_gc
+from gossip.lab.sim.world import SimulatedWorld
+from gossip.server.log.logger import EventLog
+from tools.search.invariants import reachable_objects
 
 _BACKGROUND_ROUND_S = 300.0
 _BACKGROUND_RENEW_S = 3600.0

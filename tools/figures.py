@@ -10,16 +10,16 @@ import sys
 from collections.abc import Callable, Sequence
 from random import Random
 
+from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.util.terminal import print_lines
 from gossip.core.events import Event, MemberAdded
 from gossip.core.settings import Settings
-from gossip.sim.node import SimNode
-from gossip.sim.results import Distribution, RunResult, summarize_values
-from gossip.sim.roster import Roster
-from gossip.sim.scenario import Freeze, Links, Scenario, Stop
-from gossip.sim.simulation import reduced_gc, run_scenario
-from gossip.sim.world import SimulatedWorld
-from gossip.usage.arguments import CommandLineParser
-from gossip.util.terminal import print_lines
+from gossip.lab.sim.node import SimNode
+from gossip.lab.sim.results import Distribution, RunResult, summarize_values
+from gossip.lab.sim.roster import Roster
+from gossip.lab.sim.scenario import Freeze, Links, Scenario, Stop
+from gossip.lab.sim.simulation import reduced_gc, run_scenario
+from gossip.lab.sim.world import SimulatedWorld
 
 _INTERVAL_S = Settings().gossip.interval_s
 _FREEZE_EVERY_S = 60.0

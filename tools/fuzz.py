@@ -12,7 +12,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from gossip.util import terminal
+from gossip.common.util import terminal
 
 CORPUS_DIR = Path(__file__).parents[1] / ".fuzz"
 MEMORY_MB = 2048

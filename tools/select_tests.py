@@ -3,8 +3,8 @@
 For each file that differs from COMMIT, the first of these rules that finds anything applies:
 
 1. A test file selects itself.
-2. A module selects its unit tests. Those of `gossip/net/stream.py` are `tests/unit/net/test_stream.py` and
-   `tests/unit/net/test_stream_*.py`.
+2. A module selects its unit tests. Those of `gossip/core/merge.py` are `tests/unit/core/test_merge.py` and
+   `tests/unit/core/test_merge_*.py`.
 3. A module selects the test files that import it.
 4. A file in a package selects all tests of that package.
 
@@ -19,7 +19,7 @@ import sys
 from functools import cache
 from pathlib import Path
 
-from gossip.util import terminal
+from gossip.common.util import terminal
 
 ROOT = Path(__file__).resolve().parents[1]
 _PACKAGE_SUITES = ("unit", "integration", "smoke", "e2e", "slow")  # each has a directory per package

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gossip.config.loader import load_settings
-from gossip.shell import attach
+from gossip.common.config.loader import load_settings
+from gossip.ops import attach
 
 
 def run_attach(argv: Sequence[str]) -> int:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gossip.agent.standard_error import queue_standard_error
 from gossip.cli.node import LOG_FILE_HELP, add_common_options, settings_from_options
-from gossip.config.loader import load_reloadable_settings
-from gossip.config.setting_types import WILDCARD
-from gossip.demo.command import MAX_DEMO_NODES, run_demo
-from gossip.usage.arguments import CommandLineParser, print_warnings
+from gossip.common.config.loader import load_reloadable_settings
+from gossip.common.config.setting_types import WILDCARD
+from gossip.common.usage.arguments import CommandLineParser, print_warnings
+from gossip.lab.demo.command import MAX_DEMO_NODES, run_demo
+from gossip.process.standard_error import queue_standard_error
 
 
 def main(argv: Sequence[str]) -> int:

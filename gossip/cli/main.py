@@ -1,7 +1,7 @@
 """The command line: dispatch a subcommand, or else run a node.
 
-`gossip.usage.subcommands` is the table of subcommands. Only the chosen one is imported: `call` must start
-quickly, and modules that block must be imported after gevent's monkey patches.
+`gossip.common.usage.subcommands` is the table of subcommands. Only the chosen one is imported: `call` must
+start quickly, and modules that block must be imported after gevent's monkey patches.
 
 Exit statuses:
 
@@ -23,9 +23,9 @@ from pkgutil import resolve_name
 
 from gossip.cli.interrupts import accept_sigterm, defer_interrupt
 from gossip.cli.node import is_legacy_invocation, parse_node_arguments, run_node
-from gossip.usage.command_names import PROMPT_COMMANDS, is_shell_command
-from gossip.usage.subcommands import CLI_SUBCOMMANDS, SUBCOMMANDS, Needs
-from gossip.util.terminal import print_error
+from gossip.common.usage.command_names import PROMPT_COMMANDS, is_shell_command
+from gossip.common.usage.subcommands import CLI_SUBCOMMANDS, SUBCOMMANDS, Needs
+from gossip.common.util.terminal import print_error
 
 _FREE_TEXT_COMMANDS = {"event", "ask", "drain"}  # their free text may contain "#"
 
@@ -64,7 +64,7 @@ def _dispatch(argv: Sequence[str], patch: Callable[[], None]) -> int:
 def _report_config_errors(run: Callable[[], int]) -> int:
     """Return the exit status of `run`, or print each problem of its ConfigError and return that status."""
     with defer_interrupt():
-        from gossip.config.loader import ConfigError
+        from gossip.common.config.loader import ConfigError
 
     try:
         return run()

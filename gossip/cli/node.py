@@ -13,16 +13,16 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from gossip.cli.interrupts import defer_interrupt
+from gossip.common.usage.arguments import CommandLineParser, print_warnings
+from gossip.common.usage.command_names import PROMPT_COMMANDS, is_shell_command
+from gossip.common.usage.subcommands import SUBCOMMANDS, group_subcommands
+from gossip.common.util import program
+from gossip.common.util.terminal import print_error, print_lines
 from gossip.core.text import normalize_text, printable, split_key_value
-from gossip.usage.arguments import CommandLineParser, print_warnings
-from gossip.usage.command_names import PROMPT_COMMANDS, is_shell_command
-from gossip.usage.subcommands import SUBCOMMANDS, group_subcommands
-from gossip.util import program
-from gossip.util.terminal import print_error, print_lines
 from gossip.version import full_version
 
 if TYPE_CHECKING:
-    from gossip.config.loader import ConfigSource
+    from gossip.common.config.loader import ConfigSource
     from gossip.core.settings import Settings
 
 # Subcommands with which other programs start a node.
@@ -185,8 +185,8 @@ def _settings_from_argv(argv: Sequence[str]) -> Settings:
 def run_node(args: argparse.Namespace) -> int:
     """Run a node until it stops, or only validate its settings (`--check-config`); return the exit status."""
     with defer_interrupt():
-        from gossip.config.lint import find_setting_warnings
-        from gossip.log.catalogue import find_shadowed_fields
+        from gossip.common.config.lint import find_setting_warnings
+        from gossip.server.log.catalogue import find_shadowed_fields
 
     settings, source = _load_node_settings(args, may_wait=not args.check_config)
     warnings = [
@@ -196,15 +196,15 @@ def run_node(args: argparse.Namespace) -> int:
         *find_shadowed_fields(settings.log.fields),
     ]
     if args.check_config:
-        from gossip.agent.check_config import check_settings
+        from gossip.server.check_config import check_settings
 
         report = check_settings(settings, args.config, source.loaded)
         print_lines(map(printable, [*report, *(f"warning: {each}" for each in warnings)]))
         return 0
     with defer_interrupt():
-        from gossip.agent import process
-        from gossip.agent.network_wait import find_offline_warning
-        from gossip.agent.tls_setup import AddressNotCoveredError
+        from gossip.process import run as process
+        from gossip.process.network_wait import find_offline_warning
+        from gossip.server.tls_setup import AddressNotCoveredError
 
     if offline := find_offline_warning(source.listen_rule):
         warnings.append(offline)
@@ -225,7 +225,7 @@ def _reject_unknown_command(parser: CommandLineParser, argv: Sequence[str]) -> N
 
     Returns if the arguments may be an attempt at `HOST PORT STATE`, which the parser then checks.
     """
-    from gossip.commands.registry import suggest_command
+    from gossip.server.commands.registry import suggest_command
 
     word = argv[0]
     if argv == ["help"]:
@@ -261,8 +261,8 @@ def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Se
 
     With `may_wait`, block until the interface or network in `node.listen` has an address.
     """
-    from gossip.addressing.listen import ListenRule
-    from gossip.config.loader import (
+    from gossip.common.addressing.listen import ListenRule
+    from gossip.common.config.loader import (
         AddressChooser,
         PartialConfigError,
         flatten_tables,
@@ -283,13 +283,13 @@ def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Se
     choose_addresses: AddressChooser = ListenRule.find_addresses
     if may_wait:
         with defer_interrupt():
-            from gossip.agent.network_wait import wait_for_addresses
+            from gossip.process.network_wait import wait_for_addresses
 
         choose_addresses = wait_for_addresses
     try:
         return load_reloadable_settings(args.config, args.set, options, choose_addresses)
     except PartialConfigError as error:
-        from gossip.agent.check_config import add_host_faults
+        from gossip.server.check_config import add_host_faults
 
         raise add_host_faults(error) from None
 
@@ -306,7 +306,7 @@ def settings_from_options(args: argparse.Namespace) -> dict[str, tuple[str, obje
 def run_doctor(argv: Sequence[str]) -> int:
     """Run `doctor`, which accepts the arguments of a node."""
     with defer_interrupt():
-        from gossip.cli import doctor
+        from gossip.ops.doctor import command as doctor
 
     words = [word for word in argv if word != "--json"]
     if len(words) == 1 and words[0].endswith(".toml") and not words[0].startswith("-"):  # not a node's name
@@ -317,6 +317,6 @@ def run_doctor(argv: Sequence[str]) -> int:
 def run_notify(argv: Sequence[str]) -> int:
     """Run `notify`, which accepts the arguments of a node."""
     with defer_interrupt():
-        from gossip.alerts import notify_command
+        from gossip.ops import notify as notify_command
 
     return notify_command.main(argv, _settings_from_argv)

@@ -30,7 +30,7 @@ def check_environment() -> None:
         sys.exit(f"gossipd needs Python 3.11 or later; this is {sys.version.split()[0]}")
     if not _is_init_file_intact():
         _import_package_by_path(run_init_file=False)
-        from gossip.util.terminal import print_error
+        from gossip.common.util.terminal import print_error
 
         print_error(
             f"another package called gossip is in {_ROOT}, so `from gossip import Cluster` fails; "
@@ -49,8 +49,8 @@ def explain_missing_package() -> "Iterator[None]":
         if missing.name is None or missing.name.partition(".")[0] == "gossip":
             raise
         _switch_to_venv()
-        from gossip.util.program import missing_module_hint
-        from gossip.util.terminal import print_error
+        from gossip.common.util.program import missing_module_hint
+        from gossip.common.util.terminal import print_error
 
         print_error(f"{missing}; {missing_module_hint(missing.name)}")
         sys.exit(1)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from gossip.cli.interrupts import defer_interrupt
+from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.util import program
+from gossip.common.util.terminal import print_lines
 from gossip.core.text import printable
-from gossip.usage.arguments import CommandLineParser
-from gossip.util import program
-from gossip.util.terminal import print_lines
 
 
 def print_settings(argv: Sequence[str]) -> int:
@@ -52,11 +52,11 @@ def _reference_lines(command: str, name: str | None) -> Iterable[str]:
         )
     if command == "events":
         with defer_interrupt():
-            from gossip.cli import events
+            from gossip.cli import event_help as events
 
         return events.list_events() if name is None else events.explain_events(name)
     with defer_interrupt():
-        from gossip.config import reference
+        from gossip.common.config import reference
 
     text = reference.read_reference() if name is None else reference.find_excerpt(name)
     return [program.adapt_references(text).rstrip("\n")]

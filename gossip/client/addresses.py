@@ -10,11 +10,11 @@ from collections.abc import Generator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from gossip.addressing.listen import ListenRule, normalize_listen, parse_listen_rule
-from gossip.addressing.own_address import detect_own_ip, wildcard_addresses
 from gossip.client.callbacks import LOG
 from gossip.client.members import NodeFailed
-from gossip.config.lists import split_words
+from gossip.common.addressing.listen import ListenRule, normalize_listen, parse_listen_rule
+from gossip.common.addressing.own_address import detect_own_ip, wildcard_addresses
+from gossip.common.config.lists import split_words
 from gossip.core.wire.address import Address, normalize_host_port, normalize_ip_port
 
 _PORT_TRIES = 5

@@ -11,7 +11,7 @@ from typing import Any, NoReturn, Self, TypeVar, overload
 
 from gossip.client.arguments import merge_settings, normalize_tags
 from gossip.client.connection import connect_to_node
-from gossip.client.events import Events
+from gossip.client.event_queue import Events
 from gossip.client.members import Answer, GossipError, Instance, Member, NoMember, NoService, Tags, TooFew
 from gossip.client.moves import Moves
 from gossip.client.process import NodeProcess
@@ -19,7 +19,7 @@ from gossip.client.queries import QueryHandler, QueryHandlers
 from gossip.client.session import NodeSession, Session
 from gossip.client.snapshot import MemberSnapshot
 from gossip.client.timeouts import Deadline
-from gossip.control.client import ControlClient
+from gossip.common.control.client import ControlClient
 from gossip.core.views.selection import build_query, select
 
 _CHANGE_VISIBLE_TIMEOUT_S = 1.0

@@ -10,9 +10,14 @@ from errno import ECONNREFUSED, ENOENT
 
 from gossip.client.callbacks import LOG
 from gossip.client.members import NodeGone, Refused
-from gossip.control.client import ClientRefusedError, ControlClient, ControlMessage, InvalidRequestError
-from gossip.control.finder import NodeFinder
-from gossip.control.sockets import SocketError, locate_node
+from gossip.common.control.client import (
+    ClientRefusedError,
+    ControlClient,
+    ControlMessage,
+    InvalidRequestError,
+)
+from gossip.common.control.finder import NodeFinder
+from gossip.common.control.sockets import SocketError, locate_node
 
 
 class NodeNotListening(NodeGone):

@@ -1,7 +1,7 @@
 """The library's public value types and exceptions.
 
 Members and events are immutable, and can be hashed, compared and pickled. `Member` is a released interface
-with other fields than the one of templates (`gossip.control.members`), so the two cannot be merged.
+with other fields than the one of templates (`gossip.common.control.members`), so the two cannot be merged.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
-from gossip.client.events import BlockingIterator, Events
+from gossip.client.event_queue import BlockingIterator, Events
 from gossip.client.members import Move
 from gossip.client.rendezvous import OwnerCache
 from gossip.client.session import Session

@@ -28,8 +28,8 @@ from gossip.client.members import NodeFailed, NodeGone
 from gossip.client.node_log import start_log_forwarding
 from gossip.client.signals import run_before_fatal_signal
 from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
-from gossip.control.client import ControlClient
-from gossip.util.program import FROM_PYTHON_OPTION
+from gossip.common.control.client import ControlClient
+from gossip.common.util.program import FROM_PYTHON_OPTION
 
 _START_TIMEOUT_S = 60.0  # starting a program on a busy host can take this long
 _POLL_S = 0.005

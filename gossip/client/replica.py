@@ -11,7 +11,7 @@ import weakref
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from gossip.client.events import Events
+from gossip.client.event_queue import Events
 from gossip.client.members import (
     Event,
     EventsLost,
@@ -25,7 +25,7 @@ from gossip.client.members import (
     member_from_row,
 )
 from gossip.client.snapshot import MemberSnapshot
-from gossip.control.client import LIVE_STATUSES, ControlMessage
+from gossip.common.control.client import LIVE_STATUSES, ControlMessage
 
 _LEFT_STATUSES = ("left", "blocked", "unknown")
 _REPLACEMENTS = {"key_changed": "restarted", "member_displaced": "address_taken"}  # by the node's event

@@ -14,14 +14,14 @@ from typing import Any, Protocol
 
 from gossip.client.callbacks import LOG
 from gossip.client.connection import create_finder
-from gossip.client.events import Events
+from gossip.client.event_queue import Events
 from gossip.client.feed import Feed
 from gossip.client.members import CLOSED_MESSAGE, NodeGone
 from gossip.client.process import NodeProcess, release_inherited_nodes
 from gossip.client.queries import QueryHandlers
 from gossip.client.snapshot import MemberSnapshot
 from gossip.client.timeouts import to_lock_timeout
-from gossip.control.client import ControlClient
+from gossip.common.control.client import ControlClient
 
 _FIRST_SYNC_TIMEOUT_S = 30.0
 

@@ -1,9 +1,9 @@
 """All settings with their bounds and defaults: one class for each section of the TOML file.
 
 Attribute names are the released TOML keys, so renaming an attribute breaks users' files.
-`gossip/config/reference.toml` documents each setting. To add one, declare it here and document it there;
-`gossip/config/` parses and validates it from its declaration. Durations end in `_s` (seconds) or `_rounds`
-(multiples of `gossip.interval_s`).
+`gossip/common/config/reference.toml` documents each setting. To add one, declare it here and document it
+there; `gossip/common/config/` parses and validates it from its declaration. Durations end in `_s` (seconds)
+or `_rounds` (multiples of `gossip.interval_s`).
 """
 
 from __future__ import annotations

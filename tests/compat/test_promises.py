@@ -7,7 +7,7 @@ import tomllib
 
 import pytest
 
-from gossip.config.loader import get_setting_value, load_settings
+from gossip.common.config.loader import get_setting_value, load_settings
 from tests.compat.promises import Offer, broken, offered
 from tests.compat.released_version import ALL_RELEASED, FOLDER, Released, unpack
 

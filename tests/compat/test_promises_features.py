@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from gossip.sim import scenario
+from gossip.lab.sim import scenario
 from tests.compat.released_version import Version051, Version070, Version080, Version090, unpack
 from tests.support import launch
 from tests.support.polling import wait_until

@@ -13,12 +13,12 @@ from typing import Any
 
 import pytest
 
-import gossip.commands  # noqa: F401  registers the commands
+import gossip.server.commands  # noqa: F401  registers the commands
 from gossip.cli.main import _normalize_argv, main
-from gossip.commands import registry
-from gossip.config.loader import load_reloadable_settings
-from gossip.usage.arguments import CommandLineParser
-from gossip.usage.subcommands import SUBCOMMANDS
+from gossip.common.config.loader import load_reloadable_settings
+from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.usage.subcommands import SUBCOMMANDS
+from gossip.server.commands import registry
 from tests.support import launch
 from tests.support.doc_sessions import follow_in, needs, typed_steps
 from tests.support.processes import GOSSIPD, HOST, ROOT, Node, free_ports, starting

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import kubernetes_validate
 import pytest
 
-from gossip.net.server import open_listening_socket, parse_listen_address
+from gossip.server.net.server import open_listening_socket, parse_listen_address
 from tests.support.hosts.network import find_skip_reason
 from tests.support.pods import USER, Pod, Pods, container, documents, pods
 from tests.support.polling import wait_until

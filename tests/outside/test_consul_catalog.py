@@ -22,7 +22,7 @@ from typing import Any
 
 import pytest
 
-from gossip.control.client import open_client
+from gossip.common.control.client import open_client
 from tests.outside.programs import conda
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, ROOT, HeadlessNode, Spawn, free_ports, settings

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.sim.test_workers import simulate
+from tests.e2e.lab.sim.test_workers import simulate
 from tests.support.processes import HOST, ROOT, free_ports
 
 

@@ -163,7 +163,7 @@ def test_the_http_client_and_the_settings_editor_work(programs, start_node, tmp_
     check = settings(http__listen=f":{http}", checks__own=f"http://{HOST}:{http}/metrics")
     start_node(*check).wait_event("member_well")
     program = (
-        "from gossip.deploy.settings_file import set_toml_values\n"
+        "from gossip.ops.deploy.settings_file import set_toml_values\n"
         "print(set_toml_values('[node]\\nstate = 1  # mine\\n', {'tags.role': 'db'}))"
     )
     edited = run(tmp_path, programs / "python", "-c", program)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.monitoring.test_prometheus_grafana import FOLDER, RULES, Prometheus
+from tests.e2e.features.http.test_prometheus_grafana import FOLDER, RULES, Prometheus
 from tests.outside.programs import CACHE_DIR, debian, fetch_once
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
 from tests.support.polling import wait_until

@@ -7,9 +7,9 @@ import json
 import re
 from pathlib import Path
 
-from gossip.load.clients import PULLING_CLIENTS
-from gossip.load.options import distribute_clients, parse_mix
-from tests.e2e.load.test_locustfile import locust, measure
+from gossip.lab.load.clients import PULLING_CLIENTS
+from gossip.lab.load.options import distribute_clients, parse_mix
+from tests.e2e.lab.load.test_locustfile import locust, measure
 from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, HOST, HeadlessNode, answers, free_ports, starting
 

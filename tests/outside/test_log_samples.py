@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.log.test_loki import alerts, panels
+from tests.e2e.server.log.test_loki import alerts, panels
 from tests.outside.programs import conda, debian, vendor
 from tests.support.log.collectors import SAMPLES
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from gossip.deploy.layout import MANUAL_INSTALL_GLOBS
-from gossip.deploy.program_files import source_files
+from gossip.ops.deploy.layout import MANUAL_INSTALL_GLOBS
+from gossip.ops.deploy.program_files import source_files
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT

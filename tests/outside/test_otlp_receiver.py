@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from gossip.log.ship import otlp
-from gossip.log.ship.event_header import parse_timestamp_ns
+from gossip.server.log.ship import otlp
+from gossip.server.log.ship.event_header import parse_timestamp_ns
 from tests.outside.programs import CACHE_DIR, fetch_once
 from tests.support.log.collectors import sample_events, send_all, shipping_logs
 from tests.support.log.otlp import attributes, decode, records

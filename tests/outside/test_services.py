@@ -12,7 +12,7 @@ from threading import Thread
 
 import pytest
 
-from tests.e2e.health.test_starting import row_of
+from tests.e2e.features.checks.test_starting import row_of
 from tests.outside.programs import debian
 from tests.outside.test_health import running
 from tests.support.polling import wait_until

@@ -9,22 +9,23 @@ from pathlib import Path
 
 import pytest
 
-import gossip.commands  # noqa: F401  registers the commands
+import gossip.server.commands  # noqa: F401  registers the commands
 from gossip.cli import main as cli
 from gossip.cli.main import main
-from gossip.commands.registry import REGISTRY
-from gossip.config.loader import SETTINGS
-from gossip.config.secret_file import format_secrets, generate_secret
-from gossip.control.sockets import LINE_MAX_BYTES
+from gossip.common.config.loader import SETTINGS
+from gossip.common.config.secret_file import format_secrets, generate_secret
+from gossip.common.control.sockets import LINE_MAX_BYTES
+from gossip.common.usage.subcommands import SUBCOMMANDS
+from gossip.common.util import text_file
 from gossip.core import user_messages
 from gossip.core.text import format_size
 from gossip.core.wire import messages
-from gossip.discovery import dns
-from gossip.monitoring import http_server
-from gossip.net import bounded_response, reply_memory
-from gossip.net.tls import connection
-from gossip.usage.subcommands import SUBCOMMANDS
-from gossip.util import text_file
+from gossip.features import dns
+from gossip.features.http import server as http_server
+from gossip.server.commands.registry import REGISTRY
+from gossip.server.net import reply_memory
+from gossip.server.net.outbound import bounded_response
+from gossip.server.net.tls import connection
 from tests.support.processes import ROOT
 
 PAGES = (

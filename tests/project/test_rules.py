@@ -24,42 +24,24 @@ FUNCTION_LINES_MAX = 70
 MAY_IMPORT = {
     "version": "",
     "core": "",
-    "util": "core",
-    "addressing": "core",
-    "presentation": "core util",
-    "config": "core util addressing",
-    "usage": "core util config",
-    "net": "core util addressing config",
-    "log": "core util config net",
-    "api": "core",
-    "problems": "core presentation util config api",
-    "commands": "core presentation util config usage api problems",
-    "control": "core presentation util config usage api commands",
-    "shell": "core presentation util config usage log api commands control",
-    "monitoring": "core presentation util net log api problems",
-    "discovery": "core util config usage net api commands control",
-    "health": "core util config net",
-    "alerts": "core presentation util config usage net",
-    "web": "core presentation util config usage log api problems commands monitoring",
-    "agent": "core util addressing config net log api problems commands control shell monitoring discovery "
-    "health alerts web",
-    "deploy": "core presentation util addressing config usage net control",
-    "client": "core util addressing config control",
+    "common": "core",
+    "server": "core common",
+    "features": "core common server",
+    "process": "core common server features",
+    "client": "core common",
     "aio": "client",
-    "sim": "core util config usage net log",
-    "load": "core util addressing config usage net control agent client",
-    "demo": "core util config usage net log web agent sim",
-    "testing": "core util config api commands client sim",
-    "cli": "core presentation util addressing config usage net log commands control shell discovery alerts "
-    "web agent deploy api problems sim load demo version",
+    "ops": "core common server features",
+    "lab": "core common server features process client",
+    "testing": "core common server client lab",
+    "cli": "core common server process ops lab version",
 }
-# Modules that may import one more layer. /members has the JSON of the `members` command.
-MAY_ALSO_IMPORT = {"gossip.monitoring.http_pages": "commands"}
+# Modules that may import one more layer. The daemon names the types of two features.
+MAY_ALSO_IMPORT = {"gossip.server.daemon": "features"}
 MAY_IMPORT_NODE = {
     "gossip.core.adversarial_node",
-    "gossip.agent.daemon",
-    "gossip.agent.driver",
-    "gossip.sim",
+    "gossip.server.daemon",
+    "gossip.server.driver",
+    "gossip.lab.sim",
     "tools",
 }
 
@@ -269,8 +251,8 @@ def test_the_tests_of_the_core_do_without_gevent(monkeypatch: pytest.MonkeyPatch
 SIM = [
     path
     for path in SOURCES
-    if module_name(path).startswith(("gossip.sim.", "tools.search", "tools.figures"))
-    and not is_within(module_name(path), "gossip.sim.student")
+    if module_name(path).startswith(("gossip.lab.sim.", "tools.search", "tools.figures"))
+    and not is_within(module_name(path), "gossip.lab.sim.student")
 ]
 
 
@@ -307,7 +289,7 @@ def test_no_blocking_module_is_imported_before_the_patch() -> None:
 
 def test_a_plain_node_imports_no_disabled_feature() -> None:
     program = (
-        "import gossipd, sys; gossipd.patch(); import gossip.agent.process; "
+        "import gossipd, sys; gossipd.patch(); import gossip.process.run; "
         "print(*(name for name, module in sys.modules.items() if module))"
     )
     run = subprocess.run(
@@ -319,20 +301,14 @@ def test_a_plain_node_imports_no_disabled_feature() -> None:
     )
     imported = run.stdout.decode().split()
     ours = (
-        "discovery",
-        "sim",
-        "load",
-        "demo",
-        "log.ship.shipper",
-        "monitoring.http_server",
-        "web",
-        "net.tls.policy",
-        "alerts",
-        "health",
-        "monitoring.consul",
+        "ops",
+        "lab",
+        *(f"features.{name}" for name in ("alerts", "checks", "consul", "dns", "hooks", "http", "web")),
+        "server.log.ship.shipper",
+        "server.net.tls.policy",
+        "server.commands.services",
         "core.views.services",
-        "commands.services",
-        "presentation.service_report",
+        "common.presentation.service_report",
     )
     others = ("cryptography", "dns", "http.client", "jinja2", "prometheus_client", "prompt_toolkit")
     off = [*(f"gossip.{name}" for name in ours), *others]
@@ -341,31 +317,31 @@ def test_a_plain_node_imports_no_disabled_feature() -> None:
 
 # The modules that may open files without `util/text_file.py`, each with the reason.
 OPENS_OTHER_FILES = {
-    "gossip.util.program": "comes with gossipd",
-    "gossip.config.reference": "comes with gossipd",
-    "gossip.util.text_file": "is the reader for text from users",
-    "gossip.util.text_lines": "is the reader for logs from users",
-    "gossip.util.compression": "wraps a file that one of the two has opened",
-    "gossip.deploy.bootstrap": "runs alone, on another machine",
-    "gossip.deploy.program_files": "comes with gossipd, or was installed for it",
-    "gossip.deploy.ssh": "comes with gossipd, or was packed",
-    "gossip.load": "the output of its own processes, and the system's statistics",
-    "gossip.demo": "comes with gossipd",
-    "gossip.sim": "writes results and recordings",
+    "gossip.common.util.program": "comes with gossipd",
+    "gossip.common.config.reference": "comes with gossipd",
+    "gossip.common.util.text_file": "is the reader for text from users",
+    "gossip.common.util.text_lines": "is the reader for logs from users",
+    "gossip.common.util.compression": "wraps a file that one of the two has opened",
+    "gossip.ops.deploy.bootstrap": "runs alone, on another machine",
+    "gossip.ops.deploy.program_files": "comes with gossipd, or was installed for it",
+    "gossip.ops.deploy.ssh": "comes with gossipd, or was packed",
+    "gossip.lab.load": "the output of its own processes, and the system's statistics",
+    "gossip.lab.demo": "comes with gossipd",
+    "gossip.lab.sim": "writes results and recordings",
     "tools": "the output of their own processes, and the system's statistics",
-    "gossip.log": "the log files and the spool of a node",
-    "gossip.web.standalone": "comes with gossipd",
-    "gossip.web.site": "comes with gossipd",
-    "gossip.deploy.job": "comes with gossipd",
-    "gossip.deploy.job_runner": "reads /proc, on a host that may not have gossipd's modules",
-    "gossip.agent.snapshot_store": "a node's data directory",
-    "gossip.agent.requirements": "a script's first line, which must be read as the kernel reads it",
-    "gossip.agent.machine": "the machine ID",
-    "gossip.addressing.ipv6_addresses": "/proc",
-    "gossip.net.name_service": "the C library's settings",
-    "gossip.health.boot": "/proc, and a node's data directory",
-    "gossip.health.sandbox": "/proc",
-    "gossip.shell.history_file": "the shell's own history",
+    "gossip.server.log": "the log files and the spool of a node",
+    "gossip.lab.replay.standalone": "comes with gossipd",
+    "gossip.features.web.site": "comes with gossipd",
+    "gossip.ops.deploy.job": "comes with gossipd",
+    "gossip.ops.deploy.job_runner": "reads /proc, on a host that may not have gossipd's modules",
+    "gossip.server.snapshot_store": "a node's data directory",
+    "gossip.server.requirements": "a script's first line, which must be read as the kernel reads it",
+    "gossip.server.machine": "the machine ID",
+    "gossip.common.addressing.ipv6_addresses": "/proc",
+    "gossip.server.net.name_service": "the C library's settings",
+    "gossip.features.checks.boot": "/proc, and a node's data directory",
+    "gossip.features.checks.sandbox": "/proc",
+    "gossip.features.shell.history_file": "the shell's own history",
     "gossip.cli.preflight": "comes with gossipd",
 }
 
@@ -380,26 +356,28 @@ def test_text_from_users_is_read_by_one_module() -> None:
             called = ast.unparse(node.func) if isinstance(node, ast.Call) else ""
             opens = called == "open" or re.search(r"(?<!\bos)\.(open|read_text|read_bytes)$", called)
             if opens and not is_within(module, "gossip.core"):  # which can't open files
-                assert allowed, f"{path}:{node.lineno}: read text from users with gossip/util/text_file.py"
+                assert allowed, (
+                    f"{path}:{node.lineno}: read text from users with gossip/common/util/text_file.py"
+                )
                 used.add(allowed)
     assert used == set(OPENS_OTHER_FILES), "one of them opens no file any more"
 
 
 # Their output goes through a pipe to another program.
-PRINTS_FOR_PROGRAMS = ("gossip.deploy.bootstrap", "tools.bench", "tools.race.kinship_programs")
+PRINTS_FOR_PROGRAMS = ("gossip.ops.deploy.bootstrap", "tools.bench", "tools.race.kinship_programs")
 
 
 def test_all_commands_print_through_one_module() -> None:
     """That module copes with any locale, and with a closed pipe."""
     for path in SOURCES:
         module = module_name(path)
-        if any(is_within(module, each) for each in ("gossip.util.terminal", *PRINTS_FOR_PROGRAMS)):
+        if any(is_within(module, each) for each in ("gossip.common.util.terminal", *PRINTS_FOR_PROGRAMS)):
             continue
         for node in nodes_of(path):
             called = ast.unparse(node.func) if isinstance(node, ast.Call) else ""
-            is_progress = module == "gossip.util.progress"  # a progress bar has no newline
+            is_progress = module == "gossip.common.util.progress"  # a progress bar has no newline
             assert called != "print" and (is_progress or not re.fullmatch(r"sys\.std\w+\.write", called)), (
-                f"{path}:{node.lineno}: write by gossip/util/terminal.py"
+                f"{path}:{node.lineno}: write by gossip/common/util/terminal.py"
             )
 
 
@@ -456,7 +434,8 @@ def test_links_lead_to_files_and_each_page_is_in_the_index() -> None:
             assert target.exists(), f"{page.name}: there is no {link}"
             assert not anchor or anchor in anchors_of(target), f"{page.name}: {link} has no #{anchor}"
         for path in re.findall(r"`((?:gossip|config|docs|tests|tools)/[\w./-]+)`", page.read_text()):
-            assert (ROOT / path).exists(), f"{page.name} names {path}, which is not there"
+            is_history = page.name == "CHANGELOG.md"
+            assert is_history or (ROOT / path).exists(), f"{page.name} names {path}, which is not there"
     index = (ROOT / "README.md").read_text().partition("\n## Manual\n")[2]
     for page in pages:
         assert f"({page.relative_to(ROOT)})" in index, f"{page.name}: add it to the index in README.md"

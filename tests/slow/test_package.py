@@ -15,7 +15,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from gossip.util.program import read_bundled_file
+from gossip.common.util.program import read_bundled_file
 from gossip.version import full_version
 from hatch_build import for_pypi
 from tests.support.processes import HOST, ROOT, free_ports
@@ -150,7 +150,7 @@ def test_an_installed_wheel_needs_no_clone(tmp_path: Path) -> None:
     assert "rolling_restart" in run(gossipd, "sim", "--list")
     text = """
 from gossip import Cluster
-from gossip.util.program import SHIPPED_DIR
+from gossip.common.util.program import SHIPPED_DIR
 with Cluster(name="web-1") as cluster:
     print(cluster.me.name, *sorted(path.name for path in SHIPPED_DIR.iterdir()))
 """

@@ -15,9 +15,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from gossip.config.secret_file import format_secrets, generate_secret
-from gossip.control.sockets import connect
-from gossip.net.tls.secret import issue_pass
+from gossip.common.config.secret_file import format_secrets, generate_secret
+from gossip.common.control.sockets import connect
+from gossip.server.net.tls.secret import issue_pass
 from tests.support import launch
 from tests.support.control_socket import RawControlClient
 from tests.support.hosts.network import Host, create_network, find_skip_reason
@@ -90,7 +90,7 @@ def test_a_node_with_a_secret_or_a_pass_never_imports_cryptography(tmp_path: Pat
         holder.popen.send_signal(signal.SIGHUP)
         holder.wait_event("settings_reloaded", changed=["tls.secret"])
         for node in (holder, guest):
-            assert "gossip.net.tls.policy" in node.imported()
+            assert "gossip.server.net.tls.policy" in node.imported()
             assert "cryptography" not in node.imported()
 
 

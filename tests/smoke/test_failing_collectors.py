@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from gossip.cli.doctor import Finding, RunningNodeStatus, examine
 from gossip.cli.main import main
-from gossip.config.loader import load_settings
+from gossip.common.config.loader import load_settings
+from gossip.ops.doctor.command import Finding, RunningNodeStatus, examine
 from tests.support.log.failing_collector import running_collector
 from tests.support.peers import free_addresses
 from tests.support.polling import wait_until

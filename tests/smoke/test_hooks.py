@@ -12,8 +12,8 @@ import pytest
 
 from gossip.core.wire.address import Address
 from gossip.core.wire.signing import encode_base64, sign_line
-from gossip.net.queries import QueryError, send_query
-from gossip.net.signatures import Ed25519
+from gossip.server.net.queries import QueryError, send_query
+from gossip.server.net.signatures import Ed25519
 from tests.support.processes import HeadlessNode, Node, Spawn, free_ports, settings
 
 HOOKS = [

@@ -16,10 +16,10 @@ import pytest
 
 import gossip.aio
 from gossip import Cluster, MemberJoined, MemberLeft, MemberUpdated, NodeFailed, Refused, TooFew
-from gossip.addressing import own_address
 from gossip.client.addresses import reserve_address
 from gossip.client.node_log import start_log_forwarding
 from gossip.client.process import NodeProcess
+from gossip.common.addressing import own_address
 from gossip.testing import World
 from tests.support.library import next_event_about, patient_joins, run_async_in_thread
 from tests.support.polling import wait_until

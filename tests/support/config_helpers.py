@@ -8,7 +8,7 @@ from typing import Annotated, Any, get_args, get_origin, get_type_hints
 
 import pytest
 
-from gossip.config.loader import ConfigError, load_settings
+from gossip.common.config.loader import ConfigError, load_settings
 from gossip.core.settings import Range, Settings
 
 KEYS = [

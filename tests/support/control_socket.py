@@ -12,11 +12,11 @@ from typing import Any
 from gevent import socket
 from gevent.event import Event as Flag
 
-from gossip.control.client import ControlClient
-from gossip.control.server import ControlServer
-from gossip.control.sockets import connect, listen_at
+from gossip.common.control.client import ControlClient
+from gossip.common.control.sockets import connect, listen_at
 from gossip.core.settings import ControlSettings, LiveSettings, Settings
-from gossip.shell.remote import RemoteShell
+from gossip.features.shell.remote import RemoteShell
+from gossip.server.control.server import ControlServer
 from tests.support.fake_node import FakeNodeApi
 from tests.support.peers import no_descriptor_leak
 from tests.support.processes import DEADLINE_S

@@ -12,8 +12,6 @@ from typing import Any
 import gevent
 import pytest
 
-from gossip.agent.daemon import Daemon
-from gossip.agent.driver.listeners import listener_factory
 from gossip.core import events as ev
 from gossip.core.settings import (
     AttentionSettings,
@@ -26,12 +24,14 @@ from gossip.core.settings import (
 )
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, RequestFailure
-from gossip.log import daemon_events
-from gossip.log.logger import EventLog
-from gossip.net.client import send_request
-from gossip.net.listener import ListenerReply
-from gossip.net.server import open_listening_socket
-from gossip.net.tls.policy import TlsPolicy
+from gossip.server.daemon import Daemon
+from gossip.server.driver.listeners import listener_factory
+from gossip.server.log import daemon_events
+from gossip.server.log.logger import EventLog
+from gossip.server.net.client import send_request
+from gossip.server.net.listener import ListenerReply
+from gossip.server.net.server import open_listening_socket
+from gossip.server.net.tls.policy import TlsPolicy
 
 QUICK_LISTENER = ListenerSettings(answer_timeout_s=0.5)
 

@@ -16,8 +16,8 @@ gossipd.patch()
 
 from gevent.threadpool import ThreadPool  # noqa: E402
 
-from gossip.net import resolver  # noqa: E402
-from gossip.net.tls import certificate_hosts  # noqa: E402
+from gossip.server.net import resolver  # noqa: E402
+from gossip.server.net.tls import certificate_hosts  # noqa: E402
 
 look_up: Any = resolver._getaddrinfo
 spawn = ThreadPool.spawn

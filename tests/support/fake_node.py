@@ -9,8 +9,6 @@ from typing import Any
 from gevent.event import Event as Flag
 from msgspec.structs import replace
 
-from gossip.agent.reload import ConfigReloader
-from gossip.api import JoinReport, Problem, QueryResponse, TableReadResult
 from gossip.core.events import Event
 from gossip.core.settings import Settings
 from gossip.core.views.history import History
@@ -29,9 +27,11 @@ from gossip.core.wire.health_tags import FailingCheck, HealthFailure
 from gossip.core.wire.legacy_table import EntryRules
 from gossip.core.wire.record import check_tags_size, merge_tags
 from gossip.core.wire.reply import RawReply, ReplyEnd
-from gossip.log.logger import EventLog
-from gossip.monitoring.health import NodeHealth
-from gossip.monitoring.problem_tracker import ProblemTracker
+from gossip.server.api import JoinReport, Problem, QueryResponse, TableReadResult
+from gossip.server.log.logger import EventLog
+from gossip.server.problems.readiness import NodeHealth
+from gossip.server.problems.tracker import ProblemTracker
+from gossip.server.reload import ConfigReloader
 
 OWN = Address("127.0.0.1", 5001)
 PEER = Address("128.84.213.13", 5678)

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import pytest
 
 from gossip import Cluster, MemberDead, MemberJoined, MemberLeft, MemberUpdated
-from gossip.client.events import Events
+from gossip.client.event_queue import Events
 from tests.support.processes import DEADLINE_S
 
 # Settings with which a node quickly suspects a silent member, and declares a killed one dead.

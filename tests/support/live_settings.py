@@ -5,7 +5,7 @@ from __future__ import annotations
 from operator import attrgetter
 from typing import Any
 
-from gossip.config.loader import SETTINGS, with_values
+from gossip.common.config.loader import SETTINGS, with_values
 from gossip.core.settings import Settings
 from tests.support.config_helpers import declared_range
 

@@ -7,8 +7,8 @@ from prometheus_client import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
-from gossip.monitoring.metrics import EventMetrics, StateMetrics, build_registry
-from gossip.monitoring.problem_tracker import ServiceCount
+from gossip.features.http.metrics import EventMetrics, StateMetrics, build_registry
+from gossip.server.problems.tracker import ServiceCount
 from tests.support.fake_node import FakeNodeApi
 
 

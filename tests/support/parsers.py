@@ -14,14 +14,14 @@ from typing import Any, NamedTuple
 import dns.message
 import msgspec
 
-from gossip.alerts import claims
-from gossip.commands.registry import run_command
-from gossip.config import secret_file
-from gossip.config.hooks import parse_hook
-from gossip.config.loader import ConfigError, validate_setting
-from gossip.config.receivers import parse_receiver
-from gossip.config.setting_types import VerbatimFloat
-from gossip.control import protocol
+from gossip.common.config import secret_file
+from gossip.common.config.hooks import parse_hook
+from gossip.common.config.loader import ConfigError, validate_setting
+from gossip.common.config.receivers import parse_receiver
+from gossip.common.config.setting_types import VerbatimFloat
+from gossip.common.util.text_file import UnreadableError
+from gossip.common.util.text_lines import LINE_MAX, split_lines
+from gossip.common.util.toml_file import parse_toml
 from gossip.core.text import printable
 from gossip.core.user_messages import parse_user_message
 from gossip.core.wire import messages
@@ -40,19 +40,19 @@ from gossip.core.wire.record import (
 )
 from gossip.core.wire.reply import ReplyEnd, ReplyReader
 from gossip.core.wire.signing import sign_line
-from gossip.deploy.settings_file import set_toml_values
-from gossip.discovery.templates import strip_managed_blocks
-from gossip.log.ship.http_transport import retry_after_s
-from gossip.monitoring.consul import api as consul_api
-from gossip.net.http_messages import Response
-from gossip.net.signatures import Ed25519
-from gossip.util.text_file import UnreadableError
-from gossip.util.text_lines import LINE_MAX, split_lines
-from gossip.util.toml_file import parse_toml
-from gossip.web.log_parser import LogEvent, parse_log_events
+from gossip.features.alerts import claims
+from gossip.features.consul import api as consul_api
+from gossip.lab.replay.log_parser import LogEvent, parse_log_events
+from gossip.ops.deploy.settings_file import set_toml_values
+from gossip.ops.follow.templates import strip_managed_blocks
+from gossip.server.commands.registry import run_command
+from gossip.server.control import protocol
+from gossip.server.log.ship.http_transport import retry_after_s
+from gossip.server.net.outbound.http_messages import Response
+from gossip.server.net.signatures import Ed25519
 from tests.support.fake_node import FakeNodeApi
-from tests.unit.discovery.test_dns import zone_of
-from tests.unit.monitoring.test_http_pages import PATHS, Site
+from tests.unit.features.http.test_pages import PATHS, Site
+from tests.unit.features.test_dns import zone_of
 
 A, B = Address("10.0.0.1", 5001), Address("2001:db8::7", 65_535)
 ED, SECRET = Ed25519(), bytes(32)

@@ -17,7 +17,7 @@ from typing import Any
 
 import yaml
 
-from gossip.config.secret_file import format_secrets, generate_secret
+from gossip.common.config.secret_file import format_secrets, generate_secret
 from tests.support.hosts.network import Host, HostNetwork, create_network
 from tests.support.processes import ROOT, environment
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 
-from gossip.commands.registry import run_command
-from gossip.problems.cluster_state import read_alerting_state
-from gossip.problems.listing import find_host_problems, list_problems
-from gossip.web.cluster_feed import build_host_rows, summarize_cluster
+from gossip.features.web.cluster_feed import build_host_rows, summarize_cluster
+from gossip.server.commands.registry import run_command
+from gossip.server.problems.cluster_state import read_alerting_state
+from gossip.server.problems.listing import find_host_problems, list_problems
 
 _ERROR_LINE = re.compile(r"  error \(\w+\): (.*?)( This host is out of service\.)? Fix: .*")
 

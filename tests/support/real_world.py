@@ -11,7 +11,7 @@ from itertools import permutations
 from typing import Any
 
 from gossip import Cluster, Member, NodeGone
-from gossip.util.program import FROM_PYTHON_OPTION
+from gossip.common.util.program import FROM_PYTHON_OPTION
 from tests.support.hosts.network import Host, HostNetwork
 from tests.support.library import FAST_DETECTION
 from tests.support.polling import wait_until

@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 
 from gevent import socket
 
-from gossip.agent.services import open_http
-from gossip.config.loader import with_values
+from gossip.common.config.loader import with_values
+from gossip.process.wiring import open_http
 from tests.support.daemons import RunningDaemon
 from tests.support.peers import WAIT_TIMEOUT_S
 from tests.support.processes import HOST, free_ports

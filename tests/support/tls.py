@@ -32,9 +32,9 @@ from gossip.core.events import Event
 from gossip.core.settings import ListenerSettings, PullSettings, TlsSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, RequestFailure
-from gossip.net.listener import ListenerReply
-from gossip.net.tls.events import TlsRefused
-from gossip.net.tls.policy import TlsPolicy
+from gossip.server.net.listener import ListenerReply
+from gossip.server.net.tls.events import TlsRefused
+from gossip.server.net.tls.policy import TlsPolicy
 from tests.support.daemons import pull_once, running_listener
 
 HOST = "127.0.0.1"

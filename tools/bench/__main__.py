@@ -14,8 +14,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from time import monotonic
 
-from gossip.load.target import TargetError
-from gossip.util import terminal
+from gossip.common.util import terminal
+from gossip.lab.load.target import TargetError
 from tools import doc_tables
 from tools.bench import events, fleet, idle, large_table, library, listener
 from tools.bench.rows import BenchRow, format_manual_table, format_table

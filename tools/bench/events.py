@@ -20,17 +20,17 @@ from gevent.event import Event
 from gevent.pywsgi import WSGIServer
 from gevent.server import StreamServer
 
-from gossip.agent.daemon import Daemon
-from gossip.config.loader import load_settings
+from gossip.common.config.loader import load_settings
 from gossip.core import events as ev
 from gossip.core.settings import LogSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import RejectReason
 from gossip.core.wire.reply import ReplyEnd
-from gossip.load.target import HOST, free_ports
-from gossip.log.logger import EventLog, NodeLog, create_event_log
-from gossip.log.router import open_log_router
-from gossip.monitoring.metrics import EventMetrics
+from gossip.features.http.metrics import EventMetrics
+from gossip.lab.load.target import HOST, free_ports
+from gossip.server.daemon import Daemon
+from gossip.server.log.logger import EventLog, NodeLog, create_event_log
+from gossip.server.log.router import open_log_router
 from tools.bench.rows import (
     BenchRow,
     for_manual,

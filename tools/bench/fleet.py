@@ -20,14 +20,14 @@ from gevent import socket
 from gevent.server import StreamServer
 
 from gossip.client.subprocesses import gossipd_command
+from gossip.common.util.system import raise_open_files_limit
 from gossip.core.membership.table import MemberTable
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import ASK, MAX_REQUEST_BYTES, SAME, parse_pull
 from gossip.core.wire.record import RECORD_PREFIX, Record, parse_record
-from gossip.load.target import HOST, free_ports, spawn_node, synthetic_members, synthetic_record
-from gossip.load.usage import read_usage
-from gossip.net.server import open_listening_socket
-from gossip.util.system import raise_open_files_limit
+from gossip.lab.load.target import HOST, free_ports, spawn_node, synthetic_members, synthetic_record
+from gossip.lab.load.usage import read_usage
+from gossip.server.net.server import open_listening_socket
 from tools.bench.rows import (
     BenchRow,
     for_manual,

@@ -16,10 +16,10 @@ from pathlib import Path
 from statistics import mean
 from time import monotonic, sleep
 
-from gossip.config.secret_file import format_secrets, generate_secret
-from gossip.load.target import HOST, free_ports, process_group
-from gossip.load.usage import read_cpu_s, read_usage
-from gossip.util import terminal
+from gossip.common.config.secret_file import format_secrets, generate_secret
+from gossip.common.util import terminal
+from gossip.lab.load.target import HOST, free_ports, process_group
+from gossip.lab.load.usage import read_cpu_s, read_usage
 from tools.bench.rows import (
     BenchRow,
     format_core_share,

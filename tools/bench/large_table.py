@@ -20,9 +20,9 @@ from gossip.core.settings import Settings, StreamSettings
 from gossip.core.snapshot import PersistedMember, Snapshot
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, ReplyEnd, ReplyReader
-from gossip.load.target import synthetic_members, synthetic_record
-from gossip.load.usage import read_usage
-from gossip.net.signatures import Ed25519
+from gossip.lab.load.target import synthetic_members, synthetic_record
+from gossip.lab.load.usage import read_usage
+from gossip.server.net.signatures import Ed25519
 from tools.bench.rows import BenchRow, for_manual, format_ms, row_with_limit, row_without_target
 from tools.bench.servers import BenchError, run_in_new_process
 

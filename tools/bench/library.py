@@ -18,7 +18,7 @@ from gossip.client.cluster import Cluster
 from gossip.client.members import Member, Tags
 from gossip.client.session import Session
 from gossip.client.snapshot import MemberSnapshot
-from gossip.util import terminal
+from gossip.common.util import terminal
 from tools.bench.rows import (
     BenchRow,
     format_ms,

@@ -14,8 +14,8 @@ from pathlib import Path
 from time import monotonic, sleep
 
 from gossip.client.subprocesses import gossipd_command
-from gossip.load.usage import read_usage
-from gossip.util.system import raise_open_files_limit
+from gossip.common.util.system import raise_open_files_limit
+from gossip.lab.load.usage import read_usage
 from tools.bench.rows import BenchRow, for_manual, format_ms, format_us, row_with_baseline, row_with_limit
 from tools.bench.servers import (
     BenchError,

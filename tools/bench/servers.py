@@ -15,9 +15,9 @@ from time import perf_counter
 from typing import NamedTuple, TypeVar
 
 from gossip.core.wire.address import Address
-from gossip.load.target import HOST, free_ports, process_group, spawn_node
-from gossip.load.usage import read_cpu_s
-from gossip.sim.workers import init_worker
+from gossip.lab.load.target import HOST, free_ports, process_group, spawn_node
+from gossip.lab.load.usage import read_cpu_s
+from gossip.lab.sim.workers import init_worker
 
 _CORES = sorted(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else []
 _CHUNK = 1 << 20

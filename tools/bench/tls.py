@@ -6,14 +6,14 @@ import tempfile
 from pathlib import Path
 from time import process_time
 
-from gossip.config.secret_file import format_secrets, generate_secret
+from gossip.common.config.secret_file import format_secrets, generate_secret
+from gossip.common.util import terminal
 from gossip.core.settings import PullSettings, TlsSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RequestFailure
-from gossip.load.target import HOST
-from gossip.net.client import send_request
-from gossip.net.tls.policy import TlsPolicy
-from gossip.util import terminal
+from gossip.lab.load.target import HOST
+from gossip.server.net.client import send_request
+from gossip.server.net.tls.policy import TlsPolicy
 from tools.bench.rows import BenchRow, format_table, format_us, row_with_baseline
 from tools.bench.servers import BenchError, BenchServer, run_node
 

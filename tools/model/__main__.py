@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import groupby
 from typing import Literal, NamedTuple
 
-from gossip.util.terminal import print_lines
+from gossip.common.util.terminal import print_lines
 from tools.model.replay import replay
 from tools.model.spin import ModelError, SearchResult, Step, search, simulate
 

@@ -40,7 +40,7 @@ from gossip.core.wire.messages import Refutation, Uptime
 from gossip.core.wire.record import Record, sign_record
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
 from gossip.core.wire.signing import sign_line
-from gossip.net.signatures import Ed25519
+from gossip.server.net.signatures import Ed25519
 from tools.model.spin import ModelError, Step
 
 _WALL = 1_700_000_000

@@ -22,7 +22,7 @@ from itertools import takewhile
 from operator import eq
 from pathlib import Path
 
-from gossip.util.terminal import print_lines
+from gossip.common.util.terminal import print_lines
 
 _MUTANTS_DIR = Path(".mutate")
 _EQUIVALENT = Path(__file__).with_name("equivalent.txt")

@@ -30,9 +30,9 @@ from statistics import fmean
 from time import monotonic, sleep, time
 
 from gossip.client.subprocesses import last_line
-from gossip.load.target import HOST, free_ports, process_group
-from gossip.load.usage import ProcessUsage, read_usage
-from gossip.util import terminal
+from gossip.common.util import terminal
+from gossip.lab.load.target import HOST, free_ports, process_group
+from gossip.lab.load.usage import ProcessUsage, read_usage
 from tools import doc_tables
 from tools.race.systems import (
     BASELINE_COMMITS,

@@ -19,7 +19,7 @@ from threading import Thread
 from typing import Final, NamedTuple
 
 from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
-from gossip.load.target import HOST
+from gossip.lab.load.target import HOST
 
 DEAD_EVENTS = ("member_blacklisted",)
 SUSPECT_EVENTS = ("member_suspected", *DEAD_EVENTS)

@@ -12,7 +12,7 @@ from pathlib import Path
 from statistics import median
 from typing import Final, NamedTuple
 
-from gossip.util.program import ROOT
+from gossip.common.util.program import ROOT
 from tools import doc_tables
 from tools.race.systems import BASELINE_VERSION, DETECTION_BASELINE_VERSION, SystemUnderTest
 

@@ -14,9 +14,9 @@ from typing import Final, NoReturn
 from unittest import mock
 
 from gossip.cli.main import main
-from gossip.commands.registry import CHANGE, READ_ONLY, SHELL, Command, sorted_commands
-from gossip.usage.arguments import CommandLineParser
-from gossip.usage.subcommands import CLI_SUBCOMMANDS, group_subcommands
+from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.usage.subcommands import CLI_SUBCOMMANDS, group_subcommands
+from gossip.server.commands.registry import CHANGE, READ_ONLY, SHELL, Command, sorted_commands
 from tools.reference.markdown import (
     DOCS_DIR,
     code,

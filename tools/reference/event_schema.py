@@ -12,9 +12,9 @@ from typing import Any, get_args, get_origin
 
 from gossip.core.settings import LEVELS
 from gossip.core.wire.address import Address
-from gossip.log.catalogue import CATALOGUE, EventSpec
-from gossip.log.daemon_events import EventsDropped
-from gossip.log.event_docs import COMMON_FIELD_DOCS, choices_of, describe_field, fields_of, unit_of
+from gossip.server.log.catalogue import CATALOGUE, EventSpec
+from gossip.server.log.daemon_events import EventsDropped
+from gossip.server.log.event_docs import COMMON_FIELD_DOCS, choices_of, describe_field, fields_of, unit_of
 from tools.reference.markdown import DOCS_DIR
 
 Schema = dict[str, Any]

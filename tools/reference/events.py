@@ -6,8 +6,8 @@ import inspect
 from collections.abc import Iterator
 from typing import Final
 
-from gossip.log.catalogue import CATALOGUE, EventSpec
-from gossip.log.event_docs import (
+from gossip.server.log.catalogue import CATALOGUE, EventSpec
+from gossip.server.log.event_docs import (
     COMMON_FIELD_DOCS,
     MODULE_DOCS,
     describe_field,

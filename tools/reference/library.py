@@ -9,7 +9,7 @@ from typing import Any, Final, get_overloads
 
 import gossip
 from gossip import aio, testing
-from gossip.client.events import BlockingIterator, Events
+from gossip.client.event_queue import BlockingIterator, Events
 from gossip.client.moves import Moves
 from tools.reference.markdown import (
     DOCS_DIR,

@@ -12,7 +12,7 @@ from unittest.mock import MagicMock
 from prometheus_client.core import Metric
 
 from gossip.core.settings import NodeSettings, Settings
-from gossip.monitoring.metrics import EventMetrics, StateMetrics
+from gossip.features.http.metrics import EventMetrics, StateMetrics
 from tools.reference.markdown import DOCS_DIR, code, escape, join_page, render_table
 
 PAGE_FILE: Final = DOCS_DIR / "METRICS.md"

@@ -1,4 +1,4 @@
-"""Generate docs/SETTINGS.md from gossip/config/reference.toml.
+"""Generate docs/SETTINGS.md from gossip/common/config/reference.toml.
 
 In that file's comments, a full stop at the end of a line ends a paragraph, and `## Title` is a heading.
 """
@@ -9,8 +9,8 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from gossip.config.loader import SETTINGS
-from gossip.config.reference import ReferenceSection, parse_sections, read_reference
+from gossip.common.config.loader import SETTINGS
+from gossip.common.config.reference import ReferenceSection, parse_sections, read_reference
 from gossip.core.settings import OPEN_TABLES
 from tools.reference.markdown import (
     DOCS_DIR,

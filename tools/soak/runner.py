@@ -32,17 +32,17 @@ from gevent import subprocess
 from gevent.event import Event
 
 from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
+from gossip.common.usage.arguments import CommandLineParser, bounded_int
+from gossip.common.util.terminal import print_error, print_lines, print_note
 from gossip.core.settings import PullSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import decode_reply
 from gossip.core.wire.reply import RequestFailure
-from gossip.load.options import positive_seconds
-from gossip.load.replies import DECODE_RULES
-from gossip.load.target import HOST, TargetError, free_ports, process_group
-from gossip.load.usage import read_usage
-from gossip.net.client import send_request
-from gossip.usage.arguments import CommandLineParser, bounded_int
-from gossip.util.terminal import print_error, print_lines, print_note
+from gossip.lab.load.options import positive_seconds
+from gossip.lab.load.replies import DECODE_RULES
+from gossip.lab.load.target import HOST, TargetError, free_ports, process_group
+from gossip.lab.load.usage import read_usage
+from gossip.server.net.client import send_request
 from tools.soak.verdict import ResourceLevel, SoakNodeReport, SoakVerdict
 
 # The load on each node. Misbehaving clients come on top of the rate.

@@ -19,8 +19,8 @@ from dataclasses import dataclass, field
 from statistics import median
 from typing import Any, NamedTuple
 
-from gossip.load.clients import PULLING_CLIENTS
-from gossip.util.tables import align_columns
+from gossip.common.util.tables import align_columns
+from gossip.lab.load.clients import PULLING_CLIENTS
 
 _RSS_SHARE = 0.10
 _RSS_SPARE_BYTES = 4 * 1024 * 1024

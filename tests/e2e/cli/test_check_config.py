@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from gossip.agent.check_config import check_settings, prepare_start
 from gossip.cli.main import main
-from gossip.config.loader import ConfigError, load_settings
-from gossip.config.secret_file import format_secrets, generate_secret
-from gossip.util.child_process import run_program
+from gossip.common.config.loader import ConfigError, load_settings
+from gossip.common.config.secret_file import format_secrets, generate_secret
+from gossip.common.util.child_process import run_program
+from gossip.server.check_config import check_settings, prepare_start
 from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD, HOST, HeadlessNode, Process, free_ports, settings, starting

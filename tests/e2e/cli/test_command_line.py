@@ -17,9 +17,9 @@ from pathlib import Path
 import pytest
 
 from gossip.cli.main import main
+from gossip.common.usage.subcommands import CLI_SUBCOMMANDS
+from gossip.common.util.formatting import format_choices, format_value
 from gossip.core.adversary.attacks import STRATEGIES
-from gossip.usage.subcommands import CLI_SUBCOMMANDS
-from gossip.util.formatting import format_choices, format_value
 from gossip.version import full_version
 from tests.support import launch
 from tests.support.polling import wait_until
@@ -334,7 +334,7 @@ def test_ctrl_c_ends_a_start_without_a_traceback(tmp_path: Path) -> None:
         ("structlog", "--no-shell"),
         ("msgspec", "events"),
         ("msgspec", "sim"),
-        ("gossip.cli.doctor", "doctor"),
+        ("gossip.ops.doctor.command", "doctor"),
     ],
 )
 def test_ctrl_c_lets_the_patch_and_the_imports_finish(tmp_path: Path, module: str, command: str) -> None:

@@ -34,9 +34,9 @@ from gossip import (
 )
 from gossip.client import cluster as cluster_module
 from gossip.client import members as members_module
-from gossip.client.events import Events
+from gossip.client.event_queue import Events
 from gossip.client.feed import Feed
-from gossip.config.secret_file import format_secrets, generate_secret
+from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.core.events import KeyChanged, OwnStateSet
 from tests.support.control_socket import ControlFactory, ControlFixture
 from tests.support.fake_node import OWN, PEER

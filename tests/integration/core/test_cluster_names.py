@@ -7,7 +7,7 @@ import pytest
 from gossip.core import events as ev
 from gossip.core.events import RequestPurpose
 from gossip.core.wire.address import Address
-from gossip.monitoring.health import NodeHealth
+from gossip.server.problems.readiness import NodeHealth
 from tests.support.core.harness import (
     OUTSIDER,
     A,

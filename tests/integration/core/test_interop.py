@@ -17,8 +17,8 @@ from gossip.core.settings import StreamSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import encode_hello
 from gossip.core.wire.record import sign_record
-from gossip.net.signatures import Ed25519
-from gossip.net.stream import open_stream
+from gossip.server.net.signatures import Ed25519
+from gossip.server.net.stream import open_stream
 from tests.support.daemons import StartDaemon
 from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, FakePeer, free_addresses, in_thread, sends
 from tests.support.polling import wait_until

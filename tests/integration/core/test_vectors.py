@@ -12,7 +12,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from gossip.config.secret_file import parse_secrets
+from gossip.common.config.secret_file import parse_secrets
 from gossip.core.detection import indirect_probe
 from gossip.core.effects import Instant
 from gossip.core.membership.table import bucket_of, hash_line
@@ -23,8 +23,8 @@ from gossip.core.wire.legacy_table import parse_entry
 from gossip.core.wire.messages import encode_hello, find_uptime
 from gossip.core.wire.record import Record, parse_record, sign_record
 from gossip.core.wire.signing import is_line_disputed
-from gossip.net.signatures import Ed25519
-from gossip.net.tls.secret import derive_ca
+from gossip.server.net.signatures import Ed25519
+from gossip.server.net.tls.secret import derive_ca
 from tests.support.core import second_implementation as second
 from tests.support.core.harness import (
     PERMISSIVE_RULES,

@@ -13,8 +13,8 @@ from datetime import datetime
 from math import inf
 from typing import NamedTuple
 
-from gossip.alerts.scheduler import rank_senders
 from gossip.core.wire.address import Address
+from gossip.features.alerts.scheduler import rank_senders
 from tests.support.alerts import webhook_receiver
 from tests.support.hosts.network import Host, HostNetwork
 from tests.support.polling import wait_until

@@ -17,9 +17,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from gossip.alerts.formatting import escape_for_chat
-from gossip.presentation import outage_text
-from gossip.problems.cluster_state import read_cluster_state
+from gossip.common.presentation import outage_text
+from gossip.features.alerts.formatting import escape_for_chat
+from gossip.server.problems.cluster_state import read_cluster_state
 from tests.support.alerts.simulated_cluster import AlertingCluster, SimulatedNode
 
 _SIZE = 5

@@ -13,11 +13,13 @@ from typing import Any, NamedTuple
 
 from msgspec import convert, to_builtins
 
-from gossip.alerts.budget import BudgetCharge
-from gossip.alerts.claims import AlertKind, incident_fingerprint
-from gossip.alerts.delivery import DELIVERY_TIMEOUT_S
-from gossip.alerts.incidents import Incident
-from gossip.alerts.scheduler import (
+from gossip.core.effects import Instant
+from gossip.core.wire.address import Address
+from gossip.features.alerts.budget import BudgetCharge
+from gossip.features.alerts.claims import AlertKind, incident_fingerprint
+from gossip.features.alerts.delivery import DELIVERY_TIMEOUT_S
+from gossip.features.alerts.incidents import Incident
+from gossip.features.alerts.scheduler import (
     CLAIM_REPLAY_S,
     HEAL_S,
     SEND_S,
@@ -26,8 +28,6 @@ from gossip.alerts.scheduler import (
     PendingAlert,
     SenderView,
 )
-from gossip.core.effects import Instant
-from gossip.core.wire.address import Address
 
 _WALL = 1_800_000_000.0
 

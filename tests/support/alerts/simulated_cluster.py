@@ -15,20 +15,20 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from gossip.alerts import notifier as notifier_module
-from gossip.alerts.formatting import compose_alert
-from gossip.alerts.notifier import Notifier
-from gossip.commands import show
-from gossip.commands.registry import run_command
-from gossip.config.loader import flatten_tables, load_settings
+from gossip.common.config.loader import flatten_tables, load_settings
+from gossip.common.util.program import FROM_PYTHON_OPTION
 from gossip.core.effects import Instant
 from gossip.core.views.history import History, HistoryEntry
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import fingerprint_receivers
-from gossip.sim.network import isolate
-from gossip.sim.node import SimNode
-from gossip.sim.world import SimulatedWorld
-from gossip.util.program import FROM_PYTHON_OPTION
+from gossip.features.alerts import notifier as notifier_module
+from gossip.features.alerts.formatting import compose_alert
+from gossip.features.alerts.notifier import Notifier
+from gossip.lab.sim.network import isolate
+from gossip.lab.sim.node import SimNode
+from gossip.lab.sim.world import SimulatedWorld
+from gossip.server.commands import show
+from gossip.server.commands.registry import run_command
 from tests.support.fake_node import FakeNodeApi
 from tests.support.problems import read_outages_in_status, summarize_page
 

@@ -47,7 +47,7 @@ from gossip.core.wire.messages import (
 from gossip.core.wire.record import Record, sign_record
 from gossip.core.wire.reply import RawReply, ReplyEnd, ReplyReader, RequestFailure
 from gossip.core.wire.signing import sign_line
-from gossip.net.signatures import Ed25519
+from gossip.server.net.signatures import Ed25519
 
 WALL = 1_700_000_000
 SKEW_S = 60

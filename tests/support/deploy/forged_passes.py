@@ -10,8 +10,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from gossip.config.secret_file import Secret, generate_secret
-from gossip.net.tls.secret import derive_ca, issue_pass
+from gossip.common.config.secret_file import Secret, generate_secret
+from gossip.server.net.tls.secret import derive_ca, issue_pass
 
 OWN_IP = "10.0.0.2"
 VICTIM_IP = "10.0.0.5"

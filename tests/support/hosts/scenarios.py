@@ -14,7 +14,7 @@ from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
-from gossip.load.usage import read_usage
+from gossip.lab.load.usage import read_usage
 from tests.support.hosts.network import Host, HostNetwork
 from tests.support.hosts.systems import PORT
 from tests.support.polling import poll, wait_until

@@ -11,7 +11,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from gossip.config.secret_file import format_secrets, generate_secret
+from gossip.common.config.secret_file import format_secrets, generate_secret
 from tests.support.processes import GOSSIPD
 
 PORT = 5001

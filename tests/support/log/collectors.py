@@ -17,9 +17,9 @@ from msgspec.structs import replace
 
 from gossip.core.events import Event, SettingChanged
 from gossip.core.settings import LogSettings, Settings
-from gossip.log.catalogue import CATALOGUE
-from gossip.log.logger import EventLog
-from gossip.log.router import LogRouter, open_log_router
+from gossip.server.log.catalogue import CATALOGUE
+from gossip.server.log.logger import EventLog
+from gossip.server.log.router import LogRouter, open_log_router
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT, free_ports
 

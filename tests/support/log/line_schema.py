@@ -12,7 +12,7 @@ from typing import Any
 
 from jsonschema import Draft202012Validator
 
-from gossip.log import logger
+from gossip.server.log import logger
 from tools.reference.event_schema import SCHEMA_FILE
 
 _ONE_DIGIT = bytes.maketrans(b"023456789", b"111111111")

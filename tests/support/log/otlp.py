@@ -7,7 +7,7 @@ from typing import Any
 from google.protobuf import json_format
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 
-from gossip.log.ship import otlp
+from gossip.server.log.ship import otlp
 
 
 def decode(body: bytes, encoding: str) -> Any:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gossip.log.ship.spool import Spool, SpoolPosition
+from gossip.server.log.ship.spool import Spool, SpoolPosition
 
 MIB = 1_048_576
 LINE = b"%062d\n"

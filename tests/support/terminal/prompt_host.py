@@ -15,12 +15,12 @@ gossipd.patch()
 
 import gevent
 
-from gossip.api import NodeApi
-from gossip.commands.registry import REGISTRY, CommandResult, command
 from gossip.core.events import StateChanged
 from gossip.core.wire.address import Address
-from gossip.shell.local import LocalShell
-from gossip.shell.prompt import Prompt
+from gossip.features.shell.local import LocalShell
+from gossip.features.shell.prompt import Prompt
+from gossip.server.api import NodeApi
+from gossip.server.commands.registry import REGISTRY, CommandResult, command
 from tests.support.fake_node import FakeNodeApi
 
 BURST = 40

@@ -13,18 +13,18 @@ import pytest
 from gevent.event import Event as Flag
 
 from gossip import Cluster, EventsLost, MemberUpdated, NodeGone, Refused, UserEvent
-from gossip.api import QueryResponse
 from gossip.client import connection
 from gossip.client import feed as feed_module
-from gossip.client.events import Events
+from gossip.client.event_queue import Events
 from gossip.client.feed import Feed
 from gossip.client.queries import QueryHandlers
 from gossip.client.session import NodeSession
-from gossip.control import server
-from gossip.control.client import InvalidRequestError
-from gossip.control.sockets import LINE_MAX_BYTES
+from gossip.common.control.client import InvalidRequestError
+from gossip.common.control.sockets import LINE_MAX_BYTES
 from gossip.core.events import OwnStateSet, UserEventReceived
 from gossip.core.wire.address import Address
+from gossip.server.api import QueryResponse
+from gossip.server.control import server
 from tests.support.control_socket import DEADLINE_S, ControlFactory, ControlFixture
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
 from tests.support.polling import wait_until

@@ -2,7 +2,7 @@
 
 from msgspec import to_builtins
 
-from gossip.client.events import Events
+from gossip.client.event_queue import Events
 from gossip.client.members import MemberDead, MemberJoined
 from gossip.client.replica import Replica
 from gossip.core.views.models import MemberView

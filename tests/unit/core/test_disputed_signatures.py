@@ -10,7 +10,7 @@ from nacl.bindings import crypto_core_ed25519_add, crypto_scalarmult_ed25519_bas
 
 from gossip.core import events as ev
 from gossip.core.wire.signing import decode_base64, encode_base64, signing_input
-from gossip.net.signatures import Ed25519
+from gossip.server.net.signatures import Ed25519
 from tests.support.core.harness import (
     WALL,
     A,

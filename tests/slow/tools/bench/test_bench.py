@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.load.target import HOST
+from gossip.lab.load.target import HOST
 from tests.support.processes import ROOT
 from tools import doc_tables
 from tools.bench import events, fleet, idle, library, listener, tls

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from gossip.config.loader import ConfigError, load_settings
+from gossip.common.config.loader import ConfigError, load_settings
 from gossip.core import events as ev
 from gossip.core.adversarial_node import AdversarialNode
 from gossip.core.adversary.attacks import STRATEGIES

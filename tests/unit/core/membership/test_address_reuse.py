@@ -7,7 +7,7 @@ import pytest
 from gossip.core import events as ev
 from gossip.core.effects import Output, ResolveJoinNames
 from gossip.core.wire.messages import ASK
-from gossip.sim.world import SimulatedWorld
+from gossip.lab.sim.world import SimulatedWorld
 from tests.support.core.harness import (
     OUTSIDER,
     OWN,

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
+from gossip.common.presentation import member_text, outage
 from gossip.core import events as ev
 from gossip.core.views.history import DAY_S, MAX_HISTORY_ENTRIES, History
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.presentation import member_text, outage
 
 OWN, A, B = (Address("10.0.0.1", port) for port in (1, 2, 3))
 BEGAN = 1_000_000.0

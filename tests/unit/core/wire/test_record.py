@@ -19,7 +19,7 @@ from gossip.core.wire.record import (
     sign_record,
 )
 from gossip.core.wire.signing import encode_base64, sign_line
-from gossip.net.signatures import Ed25519
+from gossip.server.net.signatures import Ed25519
 
 ED = Ed25519()
 SECRET = bytes(range(32))

@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from gossip.commands.registry import sorted_commands
-from gossip.usage.subcommands import CLI_SUBCOMMANDS
+from gossip.common.usage.subcommands import CLI_SUBCOMMANDS
+from gossip.server.commands.registry import sorted_commands
 from tools.reference.commands import PAGE_FILE
 
 # Runs in a subprocess, because the generator imports every subcommand and `load` applies monkey patches.

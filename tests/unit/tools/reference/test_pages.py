@@ -13,14 +13,14 @@ from prometheus_client import generate_latest
 
 import gossip
 from gossip import aio, testing
-from gossip.config import checks, sinks
-from gossip.config.hooks import HEALTH_EVENTS, MEMBER_EVENTS
-from gossip.config.loader import SETTINGS
-from gossip.config.reference import parse_sections
+from gossip.common.config import checks, sinks
+from gossip.common.config.hooks import HEALTH_EVENTS, MEMBER_EVENTS
+from gossip.common.config.loader import SETTINGS
+from gossip.common.config.reference import parse_sections
 from gossip.core.settings import CheckSettings
-from gossip.discovery.hooks import _HookEvent
-from gossip.log.catalogue import CATALOGUE
-from gossip.monitoring.metrics import EventMetrics, build_registry
+from gossip.features.hooks import _HookEvent
+from gossip.features.http.metrics import EventMetrics, build_registry
+from gossip.server.log.catalogue import CATALOGUE
 from tests.support.fake_node import FakeNodeApi
 from tests.support.metrics import FakeShipping, make_state_metrics
 from tools.reference import events, library, metrics, settings

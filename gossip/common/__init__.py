@@ -1,0 +1,1 @@
+"""What nodes and the programs that talk to them share: settings, wording, control client."""

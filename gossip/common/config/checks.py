@@ -1,0 +1,174 @@
+"""Parse the health checks in the [checks] section."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, Literal
+from urllib.parse import unquote
+
+from msgspec import Struct
+
+from gossip.common.config.hostnames import to_ascii_hostname
+from gossip.common.config.urls import parse_command_line, parse_url
+from gossip.common.util.formatting import abbreviate, format_value
+from gossip.common.util.password_redaction import redact_passwords
+from gossip.core.settings import Settings, resolve_checks
+from gossip.core.views.selection import is_tag_in_scope
+from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck, build_health_failure, parse_health_tags
+from gossip.core.wire.record import MAX_TAGS_BYTES, add_metadata, fingerprint_receivers
+
+_CHECK_EXPECTED: Final = "expected http://HOST/PATH, https://HOST/PATH, tcp://HOST:PORT or exec:PROGRAM"
+_URL_OPTIONS: Final = ("name", "ca", "verify", "method", "header")
+_OPTIONS_EXPECTED: Final = (
+    "expected name=HOST, ca=FILE or verify=false after #, separated by &; or method=METHOD, header=NAME:VALUE"
+)
+_METHODS: Final = ("GET", "HEAD", "OPTIONS", "POST")
+_HEADER: Final = re.compile(r"([\w-]+): *([!-~][ -~]*)", re.ASCII)
+_FRAMING_HEADERS: Final = ("connection", "content-length", "transfer-encoding")
+_ANY_TIME: Final = 2_000_000_000  # only the number of digits matters
+_YEAR_S: Final = 365 * 86_400
+
+
+class CheckSpec(Struct, frozen=True):
+    """A parsed health check. `target` is a URL, `HOST:PORT` for tcp, or empty for exec.
+
+    `server_name` is the name to request, and to expect in a certificate, instead of the URL's host. For
+    https, `ca_file` has the CAs to trust instead of the system's, and `verify` says whether to verify at all.
+    The values in `headers` may be secret.
+    """
+
+    kind: Literal["http", "https", "tcp", "exec"]
+    target: str = ""
+    program: tuple[str, ...] = ()
+    server_name: str = ""
+    ca_file: str = ""
+    verify: bool = True
+    method: str = "GET"
+    headers: tuple[tuple[str, str], ...] = ()
+
+
+def parse_check(text: str) -> CheckSpec:
+    """Parse an `http://`, `https://`, `tcp://` or `exec:` health check. Raises ValueError."""
+    kind, colon, rest = text.partition(":")
+    match kind.lower() if colon else "":
+        case "exec":
+            return CheckSpec("exec", "", parse_command_line(rest, _CHECK_EXPECTED))
+        case "http" | "https" | "tcp" as known:
+            url = parse_url(text, (known,), _CHECK_EXPECTED)
+            options, headers = _parse_options(known, url.fragment)
+            url = url._replace(fragment="")
+            if known != "tcp":
+                return CheckSpec(
+                    known,
+                    url.geturl(),
+                    server_name=to_ascii_hostname(options["name"]) if "name" in options else "",
+                    ca_file=options.get("ca", ""),
+                    verify=options.get("verify") != "false",
+                    method=options.get("method", "GET").upper(),
+                    headers=_parse_headers(headers, has_credentials="@" in url.netloc),
+                )
+            if url.port and not url.path.strip("/"):
+                return CheckSpec("tcp", url.netloc.rpartition("@")[2])
+    raise ValueError(_CHECK_EXPECTED)
+
+
+def redact_check(check: str | Mapping[str, Any]) -> str | dict[str, Any]:
+    """Return a valid entry of [checks] without the passwords among its program's arguments."""
+    if not isinstance(check, str):
+        return {**check, "run": redact_check(check["run"])}
+    program = parse_check(check).program if check else ()
+    return redact_passwords(check, program) if program else check
+
+
+def _parse_options(kind: str, fragment: str) -> tuple[dict[str, str], list[str]]:
+    """Parse a URL's fragment, `NAME=VALUE&…`, into the single options and the headers. Raises ValueError.
+
+    Any other fragment, such as `#/status` in a URL copied from a browser, is not part of the request.
+    """
+    items = [item.partition("=") for item in fragment.split("&") if item]
+    has_known_option = any(name in _URL_OPTIONS for name, _, _ in items)
+    if not has_known_option and ("=" not in fragment or fragment.startswith(("/", "!/"))):
+        return {}, []
+    headers = [unquote(value) for name, _, value in items if name == "header"]
+    pairs = [(name, unquote(value)) for name, _, value in items if name != "header"]
+    options = dict(pairs)
+    if kind != "https" and options.keys() & {"ca", "verify"}:
+        raise ValueError("expected https://, because ca and verify are options of TLS")
+    if kind == "tcp":
+        raise ValueError("expected http:// or https://, because a TCP check has no options")
+    is_valid = all(name in _URL_OPTIONS and value and value.isprintable() for name, value in options.items())
+    if not is_valid or len(options) < len(pairs) or options.get("verify", "true") not in ("true", "false"):
+        raise ValueError(_OPTIONS_EXPECTED)
+    if "ca" in options and options.get("verify") == "false":
+        raise ValueError("expected either ca=FILE or verify=false, not both")
+    if options.get("method", "GET").upper() not in _METHODS:
+        raise ValueError(f"expected a method out of {', '.join(_METHODS)}")
+    return options, headers
+
+
+def _parse_headers(texts: Sequence[str], *, has_credentials: bool) -> tuple[tuple[str, str], ...]:
+    """Parse `NAME:VALUE` texts. Raises ValueError, which never quotes a value.
+
+    `has_credentials` says whether the URL has a user, which makes an Authorization header.
+    """
+    headers: dict[str, tuple[str, str]] = {}
+    for text in texts:
+        found = _HEADER.fullmatch(text)
+        if found is None:
+            raise ValueError("expected header=NAME:VALUE in ASCII, with %20 for a space and %26 for &")
+        name = found[1].lower()
+        if name == "host":
+            raise ValueError("expected name=HOST instead of a Host header")
+        if name in _FRAMING_HEADERS:
+            raise ValueError(f"expected no {found[1]} header, because gossipd sets it")
+        if name == "authorization" and has_credentials:
+            raise ValueError("expected either a user in the URL or an Authorization header, not both")
+        if name in headers:
+            raise ValueError(f"expected the header {found[1]} once; separate several values with commas")
+        headers[name] = (found[1], found[2])
+    return tuple(headers.values())
+
+
+def find_scope_warnings(settings: Settings) -> Iterator[str]:
+    """Yield a warning for each item of an `affects` list that matches no tag, and so has no effect."""
+    # The certificate is not loaded here, so its binding is unknown.
+    if_bound = "" if settings.tls.mode == "off" else ", or repeat the tag there if this node's pass binds it"
+    for name, check in resolve_checks(settings.checks, settings.health).items():
+        for item in check.affects or ():
+            if not any(is_tag_in_scope(tag, value, [item]) for tag, value in settings.tags.items()):
+                yield (
+                    f"checks.{abbreviate(name)}.affects: {format_value(item)} is not in [tags], so a failure "
+                    f"would not stop any traffic for it; name a port tag, or a tag as KEY=VALUE{if_bound}"
+                )
+
+
+def find_overflow_warning(settings: Settings) -> str | None:
+    """Return a warning if the record may have no room for the scopes of the checks that do not pass.
+
+    In the worst case, some checks have been failing for long while others are starting. The record then has
+    a row for each group, and both rows name any tag that several checks affect.
+    """
+    checks = resolve_checks(settings.checks, settings.health).values()
+    scopes = [check.affects for check in checks if check.affects]
+    counts = Counter(item for scope in scopes for item in scope)
+    if not counts:
+        return None
+    shared = tuple(item for item, count in counts.items() if count > 1) or (min(counts, key=len),)
+    failing = [FailingCheck(OTHER_CHECKS, _ANY_TIME + _YEAR_S, affects=tuple(counts))]
+    starting = [FailingCheck("-", _ANY_TIME, affects=shared)] if len(scopes) > 1 else []
+    tags = add_metadata(
+        settings.tags,
+        settings.node.name,
+        started_at=_ANY_TIME,
+        health_failure=build_health_failure(failing, starting=starting),
+        receivers=fingerprint_receivers(settings.notify.urls),
+    )
+    seen = parse_health_tags(tags)
+    if seen is not None and seen.failing and seen.failing[0].affects is not None:
+        return None
+    return (
+        f"checks: the tags and the `affects` lists do not fit together in {MAX_TAGS_BYTES} bytes, so failing "
+        "checks can take the whole host out of service; shorten or remove tags"
+    )

@@ -1,0 +1,75 @@
+"""Warn about settings that are valid but probably not what the user intended."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from gossip.common.config.checks import find_overflow_warning, find_scope_warnings, parse_check
+from gossip.common.config.hooks import split_event_filter
+from gossip.common.config.loader import SETTINGS, ConfigError, get_setting_value, validate_setting
+from gossip.common.config.shell_operators import find_shell_operator_warning
+from gossip.common.config.sinks import find_misplaced_options
+from gossip.common.util.formatting import abbreviate, format_value
+from gossip.common.util.typos import find_quote_typo, find_tag_typo
+from gossip.core.redaction import redact_to_hosts
+from gossip.core.settings import Settings, resolve_checks
+from gossip.core.text import printable
+
+
+def find_setting_warnings(settings: Settings) -> Iterator[str]:
+    """Yield a warning for each likely mistake: a typo, a misleading command, or an unreachable deadline."""
+    for name, value in settings.tags.items():
+        if intended := _setting_mistaken_for_tag(name, value, settings):
+            tag = f"{abbreviate(name)} = {format_value(value)}"
+            yield f"{tag} is in the [tags] section; did you mean {intended}?"
+        if typo := find_tag_typo(f"{name}={value}"):
+            yield f"tags.{abbreviate(name)} = {format_value(value)}: {typo}"
+    yield from find_scope_warnings(settings)
+    if overflow := find_overflow_warning(settings):
+        yield overflow
+    for key, texts in {"node.name": [settings.node.name], "hooks.run": settings.hooks.run}.items():
+        for text in texts:
+            if typo := find_quote_typo(text):
+                yield f"{key} = {format_value(text)}: {typo}"
+    yield from _find_command_warnings(settings)
+    yield from find_misplaced_options(settings.log.sinks)
+    if settings.notify.left_after_s >= settings.blacklist.forget_after_s:
+        yield "notify.left_after_s: no alert is sent unless this is less than blacklist.forget_after_s"
+
+
+def _find_command_warnings(settings: Settings) -> Iterator[str]:
+    """Yield a warning for each health check, hook and receiver whose command needs a shell."""
+    for name, check in resolve_checks(settings.checks, settings.health).items():
+        is_program = parse_check(check.run).kind == "exec"
+        if is_program and (warning := find_shell_operator_warning(check.run.partition(":")[2], "exec:")):
+            yield f"checks.{abbreviate(name)}: {warning}"
+    for number, text in enumerate(settings.hooks.run, 1):
+        _, command = split_event_filter(text)
+        if warning := find_shell_operator_warning(command, printable(text.removesuffix(command))):
+            yield f"hooks.run, item {number}: {warning}"
+    for number, text in enumerate(settings.notify.urls, 1):
+        kind, _, command = text.partition(":")
+        if kind == "exec" and (warning := find_shell_operator_warning(command, "exec:", redact_to_hosts)):
+            yield f"notify.urls, item {number}: {warning}"
+
+
+def _setting_mistaken_for_tag(name: str, value: str, settings: Settings) -> str:
+    """Return the key of the setting that the tag `name = value` was probably meant to be, or "".
+
+    In TOML, a line appended after [tags] becomes a tag. A setting matches if it has the tag's name, still has
+    its default, and would accept the value.
+    """
+    for key in SETTINGS:
+        section, _, own = key.partition(".")
+        # `domain` and `level` are ordinary tags.
+        is_distinctive = section == "node" or "_" in own or own in ("allow", "trust", "sinks")
+        if (
+            own == name
+            and is_distinctive
+            and get_setting_value(settings, key) == get_setting_value(Settings(), key)
+        ):
+            with suppress(ConfigError):
+                validate_setting(key, value)
+                return key
+    return ""

@@ -1,0 +1,64 @@
+"""Parse the alert receivers in `notify.urls`: webhooks, ntfy topics and programs."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, Literal
+
+from msgspec import Struct
+
+from gossip.common.config.urls import parse_command_line, parse_url
+from gossip.core.redaction import redact_to_hosts
+
+# The longest text, in UTF-8 bytes, that all receivers accept. Discord rejects more than 2,000 characters and
+# Telegram more than 4,096. ntfy turns more than 4,096 bytes into a file. Slack and Mattermost accept more.
+ALERT_TEXT_MAX_BYTES: Final = 2000
+_RECEIVER_EXPECTED: Final = "expected the URL of a webhook, ntfy+https://HOST/TOPIC or exec:PROGRAM"
+_SCHEMES: Final = ("http", "https", "ntfy+http", "ntfy+https")
+_DISCORD: Final = re.compile(r"(?:(?:canary|ptb)\.)?discord(?:app)?\.com\.?")
+_TEAMS: Final = re.compile(r"(?:.+\.)?(?:logic\.azure|api\.powerplatform|api\.powerautomate)\.com\.?")
+
+
+class ReceiverSpec(Struct, frozen=True):
+    """A parsed alert receiver.
+
+    `kind` selects the delivery: JSON, a Teams card or plain text (ntfy) posted to `url`, or running
+    `program`. `name` is for display and contains no credentials.
+    """
+
+    kind: Literal["json", "teams", "ntfy", "exec"]
+    name: str
+    url: str = ""
+    program: tuple[str, ...] = ()
+
+
+def parse_receiver(text: str) -> ReceiverSpec:
+    """Parse one item of `notify.urls`, recognising ntfy, Discord and Teams by host. Raises ValueError."""
+    if text.startswith("exec:"):
+        expected = "expected a program, as in exec:/usr/local/bin/send-sms"
+        program = parse_command_line(text.removeprefix("exec:"), expected)
+        return ReceiverSpec("exec", f"exec:{program[0]}", "", program)
+    if "…" in text:
+        raise ValueError("expected the whole URL: … marks a redacted key")
+    url = parse_url(text, _SCHEMES, _RECEIVER_EXPECTED)._replace(fragment="")
+    kind, _, scheme = url.scheme.rpartition("+")
+    url, host = url._replace(scheme=scheme), str(url.hostname)
+    if kind or host.startswith("ntfy."):
+        if not url.path.strip("/"):
+            raise ValueError("expected a topic at the end, as in https://ntfy.sh/TOPIC")
+        return ReceiverSpec("ntfy", redact_to_hosts(text), url.geturl())
+    path = url.path.rstrip("/")
+    if _DISCORD.fullmatch(host) and not path.endswith(("/slack", "/github")):
+        url = url._replace(path=f"{path}/slack")  # this endpoint accepts Slack's format
+    return ReceiverSpec("teams" if _TEAMS.fullmatch(host) else "json", redact_to_hosts(text), url.geturl())
+
+
+def redact_receiver(text: str) -> str:
+    """Return only the scheme and host, or the program, of a possibly malformed item of `notify.urls`.
+
+    In a malformed URL the credentials may be anywhere, so the host is omitted too if there is an `@`.
+    """
+    if text.startswith("exec:"):
+        return redact_to_hosts(text)
+    begin, host, rest = re.findall(r"^((?:[\w+]*:/*)?)([^/\\?#\s]*)(.*)", text, re.DOTALL)[0]
+    return f"{begin}{host if '@' not in text else ''}{rest and '/…'}"

@@ -1,0 +1,281 @@
+"""Parse `log.sinks`: the URLs of the destinations that receive events in addition to `log.file`.
+
+A sink's options are in the query: `syslog+udp://10.0.0.9:514?facility=local3`. With `http` and `https` the
+query belongs to the collector, so the options follow a `#`, which is never sent. Values are
+percent-decoded, but a `+` stays a `+`, because keys in base64 contain it. A path may contain a `?`, so
+the options of a file begin only at `?level=`.
+
+The URL without its options identifies a sink, and names the sink's offset file in the spool.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final
+from urllib.parse import unquote, unquote_to_bytes
+
+from msgspec import Struct
+
+from gossip.common.config.urls import parse_url
+from gossip.common.util.formatting import abbreviate, format_choices, format_value
+from gossip.core.redaction import redact_secrets
+from gossip.core.settings import LEVELS
+
+FACILITIES: Final = (
+    *("kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp"),
+    *("ntp", "audit", "alert", "clock"),
+    *(f"local{number}" for number in range(8)),
+)
+LOCAL_KINDS: Final = ("stdout", "stderr", "file")
+OTLP_PATH: Final = "/v1/logs"
+_EVERY_SINK = frozenset({"level"})
+_STREAM = _EVERY_SINK | {"confirm", "confirm_s"}
+_SYSLOG = _EVERY_SINK | {"facility", "app"}
+_TLS = frozenset({"ca", "cert", "key"})
+_HTTP = _EVERY_SINK | {"type", "gzip", "authorization", "header"}
+_LOKI = _EVERY_SINK | {"label", "authorization", "header"}
+_OPTIONS: Final[Mapping[str, frozenset[str]]] = {
+    "tcp": _STREAM,
+    "syslog+unix": _SYSLOG,
+    "syslog+udp": _SYSLOG,
+    "syslog+tcp": _SYSLOG | _STREAM | {"framing"},
+    "syslog+tls": _SYSLOG | _STREAM | {"framing"} | _TLS,
+    "http": _HTTP,
+    "https": _HTTP | _TLS,
+    "loki+http": _LOKI,
+    "loki+https": _LOKI | _TLS,
+    "otlp+http": _HTTP | {"resource"},
+    "otlp+https": _HTTP | {"resource"} | _TLS,
+}
+_CHOICES: Final[Mapping[str, Sequence[str]]] = {
+    "level": LEVELS,
+    "facility": FACILITIES,
+    "confirm": ("close", "sent"),
+    "gzip": ("yes", "no"),
+    "framing": ("octet-counting", "newline"),
+}
+_OTLP_CHOICES: Final = {**_CHOICES, "type": ("application/json", "application/x-protobuf")}
+_OPTION_PATTERNS: Final[Mapping[str, tuple[re.Pattern[str], str]]] = {
+    "app": (re.compile(r"[!-~]{1,48}", re.ASCII), "1 to 48 printable ASCII characters"),
+    "type": (re.compile(r"[\w.+-]+/[\w.+-]+", re.ASCII), "a content type, such as application/json"),
+    "confirm_s": (re.compile(r"[0-9]{1,3}(\.[0-9]+)?"), "a number of seconds below 1000, such as 5"),
+    "resource": (
+        re.compile(r"[\w./-]+:[^\x00-\x1f\ud800-\udfff]+", re.ASCII),
+        "NAME:VALUE, such as deployment.environment.name:prod",
+    ),
+    "label": (
+        re.compile(r"[A-Za-z_]\w*:[^\x00-\x1f\ud800-\udfff]+", re.ASCII),
+        "NAME:VALUE, such as job:gossipd",
+    ),
+    "header": (
+        re.compile(
+            r"(?!(?:authorization|connection|host|content-\w+|transfer-encoding):)[\w!#$%&'*.^`|~+-]+:[ -~]+",
+            re.ASCII | re.IGNORECASE,
+        ),
+        "NAME:VALUE, such as X-Scope-OrgID:team-a, of a header that has no option of its own",
+    ),
+}
+_HTTP_PORTS: Final = {kind: 443 if kind.endswith("s") else 80 for kind in _OPTIONS if "http" in kind}
+_EXAMPLES: Final = (
+    "stdout, stderr, file:/var/log/gossipd/events.jsonl, tcp://host:port, syslog+udp://host:514, "
+    "syslog+tcp://host:601, syslog+tls://host:6514?ca=/path, syslog+unix:///dev/log, http://host:port/path, "
+    "otlp+http://host:4318 or loki+http://host:3100/loki/api/v1/push"
+)
+
+
+class Sink(Struct, frozen=True):
+    """A parsed log sink. `kind` is the URL's scheme; `target` is a path, with the query for HTTP."""
+
+    kind: str
+    host: str = ""
+    port: int = 0
+    target: str = ""
+    options: tuple[tuple[str, str], ...] = ()
+    user_and_password: bytes = b""  # `user:password` from the URL
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the sink is a file or standard stream, which is written directly without the spool."""
+        return self.kind in LOCAL_KINDS
+
+    @property
+    def is_tls(self) -> bool:
+        return self.kind.endswith(("tls", "https"))
+
+    @property
+    def is_http(self) -> bool:
+        return self.kind in _HTTP_PORTS
+
+    @property
+    def is_confirmed_stream(self) -> bool:
+        """Whether the sink uses plain TCP or TLS, and wants more evidence of delivery than TCP's ACKs."""
+        return "confirm" in _OPTIONS.get(self.kind, ()) and self.option("confirm") != "sent"
+
+    @property
+    def format(self) -> str:
+        """How events are encoded: "json", "syslog", "loki" or "otlp"."""
+        return self.kind.partition("+")[0] if "+" in self.kind else "json"
+
+    @property
+    def level(self) -> str:
+        """The lowest level that the sink receives, or "" if it follows `log.level` and `log.levels`."""
+        return self.option("level")
+
+    @property
+    def name(self) -> str:
+        """The URL without its options. It may contain a secret; see `sink_display_names` for display."""
+        if self.is_local:
+            return f"{self.kind}:{self.target}" if self.target else self.kind
+        if not self.host:
+            return f"{self.kind}://{self.target}"
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"{self.kind}://{host}:{self.port}{self.target}"
+
+    @property
+    def key(self) -> str:
+        """A file name that is unique to this sink and contains no secret."""
+        readable = re.sub(r"[^A-Za-z0-9.]+", "-", redact_secrets(self.name))[:60].strip("-")
+        return f"{readable}-{self.digest}"
+
+    @property
+    def digest(self) -> str:
+        """A short hash of `name`."""
+        return hashlib.sha256(self.name.encode()).hexdigest()[:8]
+
+    def option(self, name: str, default: str = "") -> str:
+        """Return the last value given for an option, or `default`."""
+        return dict(self.options).get(name, default)
+
+    def option_values(self, name: str) -> Sequence[str]:
+        """Return all values given for a repeatable option."""
+        return [value for given, value in self.options if given == name]
+
+
+def parse_sink(text: str) -> Sink:
+    """Parse one item of `log.sinks`; raise ValueError, stating the expected form, if it is invalid."""
+    stream, _, option_text = text.partition("?")
+    if stream in ("stdout", "stderr"):
+        return Sink(stream, options=_parse_options(stream, option_text))
+    if text.startswith("file:"):
+        path, *options = re.split(r"\?(?=level=)", text.removeprefix("file:"), maxsplit=1)
+        if not path or path.startswith("//") or "\0" in path:
+            raise ValueError("expected file:PATH, such as file:/var/log/gossipd/events.jsonl")
+        if path == "/dev/log":
+            raise ValueError("expected syslog+unix:///dev/log, because /dev/log is a socket")
+        return Sink("file", target=path, options=_parse_options("file", "".join(options)))
+    if text.lower().startswith("syslog+unix:"):
+        url, _, option_text = text.partition("?")
+        found = re.fullmatch(r"(?://)?(/[^/\0][^\0]*)", url.partition(":")[2])
+        if not found or not url.isprintable():
+            raise ValueError("expected syslog+unix:///PATH, such as syslog+unix:///dev/log")
+        return Sink("syslog+unix", target=found[1], options=_parse_options("syslog+unix", option_text))
+    return _parse_network_sink(text)
+
+
+def _parse_network_sink(text: str) -> Sink:
+    """Parse a collector's URL and validate its options. Raises ValueError."""
+    has_own_query = text.lower().startswith(("http:", "https:"))
+    base_url, _, option_text = text.partition("#" if has_own_query else "?")
+    url = parse_url(base_url, _OPTIONS, f"expected {_EXAMPLES}")
+    port = url.port or _HTTP_PORTS.get(url.scheme)
+    if port is None:
+        raise ValueError(f"expected {url.scheme}://host:port")
+    if url.username is not None and url.scheme not in _HTTP_PORTS:
+        raise ValueError("expected no user or password; only http, loki and otlp sinks take one")
+    if url.fragment:
+        raise ValueError(f"expected options after ?, found #{abbreviate(url.fragment)}")
+    target = ""
+    if url.scheme in _HTTP_PORTS:
+        default_path = OTLP_PATH if url.scheme.startswith("otlp") else "/"
+        target = (default_path if url.path in ("", "/") else url.path) + (url.query and f"?{url.query}")
+    elif url.path not in ("", "/"):
+        raise ValueError(f"expected {url.scheme}://host:port with no path, found {format_value(url.path)}")
+    user = b"" if url.username is None else unquote_to_bytes(f"{url.username}:{url.password or ''}")
+    sink = Sink(url.scheme, str(url.hostname), port, target, _parse_options(url.scheme, option_text), user)
+    if sink.option("key") and not sink.option("cert"):
+        raise ValueError("expected option cert too: key is the private key of that certificate")
+    if user and sink.option("authorization"):
+        raise ValueError("expected either a user and password or the option authorization, not both")
+    if sink.option("confirm_s") and not sink.is_confirmed_stream:
+        raise ValueError("expected no option confirm_s with confirm=sent, which does not wait")
+    return sink
+
+
+def _parse_options(kind: str, text: str) -> tuple[tuple[str, str], ...]:
+    """Split `NAME=VALUE&…` and validate each option for sinks with the scheme `kind`. Raises ValueError."""
+    pairs = (item.partition("=") for item in text.split("&") if item)
+    options = tuple((unquote(name), unquote(value)) for name, _, value in pairs)
+    for name, value in options:
+        _check_option(kind, name, value)
+    return options
+
+
+def _check_option(kind: str, name: str, value: str) -> None:
+    """Raise ValueError unless sinks with the scheme `kind` accept this option with this value."""
+    known = _OPTIONS.get(kind, _EVERY_SINK)
+    if name not in known:
+        raise ValueError(
+            f"{kind} has no option {format_value(name)}; expected {format_choices(sorted(known))}"
+        )
+    choices = (_OTLP_CHOICES if kind.startswith("otlp") else _CHOICES).get(name)
+    if choices and value not in choices:
+        raise ValueError(f"option {name}: expected {format_choices(choices)}, found {format_value(value)}")
+    if name in _OPTION_PATTERNS and not _OPTION_PATTERNS[name][0].fullmatch(value):
+        raise ValueError(f"option {name}: expected {_OPTION_PATTERNS[name][1]}, found {format_value(value)}")
+    if name in (*_TLS, "authorization") and (not value or "\0" in value):
+        raise ValueError(f"option {name}: expected the path of a file")
+
+
+def find_misplaced_options(items: Sequence[str]) -> Iterator[str]:
+    """Yield a warning for each of these `log.sinks` in which an option became part of a path or a query."""
+    for sink in map(parse_sink, items):
+        if sink.kind == "file" and (found := re.search(r"[?#&]\w+=[^/]*$", sink.target)):
+            yield (
+                f"log.sinks: {format_value(found[0])} is part of the file's name; "
+                "the only option of a file is ?level=LEVEL"
+            )
+        elif sink.is_http and re.search(f"[?&]level=({'|'.join(LEVELS)})(&|$)", sink.target):
+            yield (
+                f"log.sinks: the query of an {sink.kind} sink is sent to the collector; "
+                "to set the sink's level, write #level=LEVEL"
+            )
+
+
+def sink_display_names(sinks: Iterable[Sink]) -> list[str]:
+    """Return each sink's URL with secrets redacted. Names that would be equal get a number appended."""
+    seen = Counter[str]()
+    names = []
+    for name in (redact_secrets(sink.name) for sink in sinks):
+        seen[name] += 1
+        names.append(name if seen[name] == 1 else f"{name} ({seen[name]})")
+    return names
+
+
+def sink_identity(text: str) -> object:
+    """Return a value that is equal for two spellings of the same sink. Raises ValueError as `parse_sink`."""
+    sink = parse_sink(text)
+    return file_identity(sink.target) if sink.kind == "file" else sink.name
+
+
+def file_identity(path: str) -> object:
+    """Return a value that is equal for two paths of the same file, which need not exist yet."""
+    path = os.path.expanduser(path)
+    try:
+        found = os.stat(path)
+    except OSError:
+        return os.path.realpath(path)
+    return found.st_dev, found.st_ino
+
+
+def is_local_sink(name: str) -> bool:
+    """Return whether the sink with this name is a file or standard stream, which needs no spool."""
+    return name.partition(":")[0] in LOCAL_KINDS
+
+
+def needs_spool(items: Sequence[str]) -> bool:
+    """Return whether any of these `log.sinks` is remote, and so needs a spool."""
+    return not all(parse_sink(item).is_local for item in items)

@@ -1,0 +1,216 @@
+"""Expand environment variables in the string values of settings files.
+
+`${NAME}` is the variable's value. For an unset or empty variable, `${NAME:-default}` has a default, and
+`${NAME:?message}` is an error. `$${` is a literal `${`. No other `$` is special, but `$NAME` causes a
+warning. A variable's value is not expanded again.
+
+Expansion follows TOML parsing, so a value cannot inject other settings; `url_variables` does the same for the
+parts of a URL. Commands are left to the programs that they start.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+from urllib.parse import unquote
+
+from gossip.common.config.url_variables import Variable, insert_into_url
+from gossip.common.util.text_file import SETTINGS_MAX
+from gossip.core.redaction import register_secret
+from gossip.core.text import format_size, printable
+
+_REFERENCE: Final = re.compile(
+    r"\$\$\{|\$\{(?:(?P<literal>literal:)?(?P<name>[A-Za-z_]\w*)"
+    r"(?::-(?P<default>(?:\$\{[^{}]*\}|[^{}])*)|:\?(?P<message>[^{}]*))?\})?",
+    re.ASCII,
+)
+_UNBRACED: Final = re.compile(r"(?<!\$)\$(?P<name>[A-Za-z_]\w{0,99})", re.ASCII)
+_HOME_IN_PATH: Final = re.compile(r"(?<![^\s,;:=/])\$HOME(?![^/])")  # `util.paths` expands it
+_PLAIN_TEXT_SETTINGS: Final = ("tags.", "services.", "node.name", "log.fields")
+_SECRET_NAME: Final = re.compile(
+    r"(?!.*_(?:FILE|PATH|DIR|DIRECTORY)$).*(?:TOKEN|SECRET|PASS|KEY|AUTH|CREDENTIAL|WEBHOOK)", re.IGNORECASE
+)
+_SECRET_MIN_CHARS: Final = 6  # hiding every occurrence of a shorter text would garble messages
+_MESSAGE_MAX_CHARS: Final = 200
+_URL_SETTINGS: Final = ("log.sinks", "notify.urls", "checks.")
+# An empty list would open the cluster, so an empty variable must not produce one by accident.
+ACCESS_LISTS: Final = ("gossip.allow", "tls.secret")
+_COMMAND_SETTINGS: Final = ("notify.urls", "checks.")
+_COMMAND: Final = re.compile(r"(?:^\W*|[,;\s])exec:", re.IGNORECASE)  # a command runs to the string's end
+
+
+def has_reference(text: str) -> bool:
+    """Return whether `text` refers to a variable."""
+    return any(found["name"] for found in _REFERENCE.finditer(text))
+
+
+def find_unexpanded_in_option(key: str, value: object) -> Iterator[str]:
+    """Yield a warning for each apparent variable in the value of a command-line option."""
+    items = value.values() if isinstance(value, Mapping) else value if isinstance(value, list) else [value]
+    for item in items if key != "hooks.run" else ():
+        text = item[: _find_command(key, item)].replace("${", "$") if isinstance(item, str) else ""
+        for name in _find_unbraced(key, text.replace("$HOME}", "$HOME")):
+            yield f"${name} is left as it is, because variables are expanded only in settings files"
+
+
+def _find_unbraced(key: str, text: str) -> Iterator[str]:
+    """Yield the name of each `$NAME` that is probably meant as a variable, unlike that in `pa$word`.
+
+    In a URL, an unset name is replaced by `NAME`, because it may be part of a password.
+    """
+    if not key.startswith(_PLAIN_TEXT_SETTINGS):
+        text = _HOME_IN_PATH.sub("~", text)
+    for found in _UNBRACED.finditer(text):
+        name = found["name"]
+        if name in os.environ:
+            yield name
+        elif name.isupper() or not text[found.start() - 1 : found.start()].isalnum():
+            yield "NAME" if key.startswith(_URL_SETTINGS) else name
+
+
+def _find_command(key: str, text: str) -> int:
+    """Return where an `exec:` command begins in a value of the setting `key`, or else the value's length."""
+    command = _COMMAND.search(text) if key.startswith(_COMMAND_SETTINGS) else None
+    return command.start() if command else len(text)
+
+
+def hide_secrets(secrets: Sequence[str]) -> None:
+    """Redact these values from all later messages of this process, unless they are too short for that."""
+    for secret in map(str.strip, secrets):
+        if len(secret) >= _SECRET_MIN_CHARS:
+            register_secret(secret)
+
+
+class Expansion:
+    """The result of expanding the TOML value of the setting `key`.
+
+    value: the expanded value. A list loses the items that became empty.
+    names: the variables that were looked up.
+    problems: a sentence for each reference that was left as it is, or that is empty without a default.
+    error: the first of the problems that make the file invalid, or "".
+    warnings: a sentence for each reference that was expanded, but possibly not as intended.
+    secrets: the values that must not be shown, also in the form that they have in a URL.
+    room: how many more characters the variables of this file may yield.
+    """
+
+    def __init__(self, key: str, value: object, room: int = SETTINGS_MAX) -> None:
+        self._key = key
+        self.names: list[str] = []
+        self.problems: list[str] = []
+        self.error = ""
+        self.warnings: list[str] = []
+        self.secrets: list[str] = []
+        self.room = room
+        if has_reference(key):
+            self.problems.append("variables are expanded only in values, not in names")
+        self.value = value if key == "hooks.run" else self._expand(value)
+
+    @property
+    def has_secret(self) -> bool:
+        """Whether a variable's name, such as API_TOKEN, or its place in a URL suggests a secret."""
+        return bool(self.secrets) or any(map(_SECRET_NAME.match, self.names))
+
+    def _expand(self, value: object) -> object:
+        is_url = self._key.startswith(_URL_SETTINGS)
+        if isinstance(value, Mapping):
+            return {name: self._expand_entry(item, is_url=is_url) for name, item in value.items()}
+        if not isinstance(value, list):
+            return self._expand_item(value, is_url=is_url)
+        items = [self._expand_item(item, is_url=is_url) for item in value]
+        if self.problems and self._key in ACCESS_LISTS:
+            return items
+        return [item for item, original in zip(items, value, strict=True) if item != "" or original == ""]
+
+    def _expand_entry(self, item: object, *, is_url: bool) -> object:
+        """Expand one value of a table, which may itself be a list or a table of strings."""
+        if isinstance(item, list):
+            return [self._expand_item(each, is_url=False) for each in item]
+        if isinstance(item, Mapping):
+            return {name: self._expand_item(each, is_url=False) for name, each in item.items()}
+        return self._expand_item(item, is_url=is_url)
+
+    def _expand_item(self, item: object, *, is_url: bool) -> object:
+        if not isinstance(item, str) or "$" not in item:
+            return item
+        end = _find_command(self._key, item)
+        for name in _find_unbraced(self._key, item[:end]):
+            self.problems.append(f"${name} is left as it is; for a variable, write ${{{name}}}")
+        pieces = list(self._resolve_references(item[:end]))
+        if self.error:
+            return item
+        texts = self._render_url(pieces) if is_url else self._render_text(pieces)
+        return "".join(texts) + item[end:]
+
+    def _render_text(self, pieces: Sequence[str | Variable]) -> Iterator[str]:
+        """Yield the text of each piece, and record the secrets among them."""
+        for piece in pieces:
+            if isinstance(piece, Variable) and _SECRET_NAME.match(piece.name):
+                self.secrets.append(piece.value)
+            yield piece if isinstance(piece, str) else piece.value
+
+    def _render_url(self, pieces: Sequence[str | Variable]) -> Iterator[str]:
+        """Yield the text of each piece as a URL needs it, and record the secrets among them."""
+        for piece in insert_into_url(pieces):
+            if isinstance(piece, str):
+                yield piece
+                continue
+            name = piece.variable.name
+            forms = [piece.variable.value, piece.text, *([unquote(piece.text)] if piece.was_encoded else [])]
+            if piece.is_data:
+                self.secrets += forms
+            if _SECRET_NAME.match(name) and (piece.is_data or "://" not in piece.text):
+                hide_secrets(forms)
+            if piece.was_encoded:
+                self.warnings.append(
+                    f"the variable {name} looks percent-encoded, so it is decoded; "
+                    f"store the plain value, or write ${{literal:{name}}} to keep each %"
+                )
+            yield piece.text
+
+    def _resolve_references(self, text: str) -> Iterator[str | Variable]:
+        """Split `text` into plain text and the values of its variables. Ends at the first `error`."""
+        position = 0
+        for found in _REFERENCE.finditer(text):
+            if self.error:
+                return
+            yield text[position : found.start()]
+            yield from self._resolve_reference(found)
+            position = found.end()
+        yield text[position:]
+
+    def _resolve_reference(self, found: re.Match[str]) -> Iterator[str | Variable]:
+        """Yield what replaces one match of `_REFERENCE`, and record any problem with it."""
+        name = found["name"]
+        if name is None:
+            if found[0] == "${":
+                self.problems.append(
+                    "expected ${NAME} or ${NAME:-default} or ${NAME:?message}; for a literal ${, write $${"
+                )
+            yield "${"
+            return
+        self.names.append(name)
+        value = os.environ.get(name)
+        if not value and name == "HOSTNAME":  # shells set it, but do not export it
+            value = socket.gethostname()
+        if value:
+            self.room -= len(value)
+            if self.room < 0:
+                self._fail(f"the variables of this file expand to more than {format_size(SETTINGS_MAX)}")
+            yield Variable(name, value, is_literal=bool(found["literal"]))
+        elif found["default"] is not None:
+            yield from self._resolve_references(found["default"])
+        elif found["message"] is not None:
+            message = printable(found["message"].strip(), _MESSAGE_MAX_CHARS) or "it is required"
+            self._fail(f"the variable {name} is {'not set' if value is None else 'empty'}: {message}")
+        elif value is None:
+            self.problems.append(f"the variable {name} is not set, so {found[0]} is left as it is")
+            yield found[0]
+        else:
+            self.problems.append(f"the variable {name} is empty; if that is intended, write ${{{name}:-}}")
+
+    def _fail(self, error: str) -> None:
+        self.error = error
+        self.problems.append(error)

@@ -1,0 +1,160 @@
+"""The members in a node's `look` reply, as templates, the Ansible inventory and `roll` use them. No I/O.
+
+The fields of `Member` are visible to users' templates and must not be renamed. That keeps it apart from the
+library's `Member`, whose released fields differ (there, `name` may be empty and equality is by address), and
+from `MemberView`, which is the node's side of the reply, while this module must read older nodes too.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from math import inf
+from typing import Any
+
+from gossip.common.control.client import LIVE_STATUSES
+from gossip.common.control.host_names import hostname_for_address, list_aliases
+from gossip.core.views.selection import (
+    AVAILABLE,
+    Availability,
+    Policy,
+    Query,
+    find_departure_left_s,
+    read_availability,
+    read_certified_tags,
+    read_policy,
+)
+from gossip.core.wire.address import Address
+
+REDISCOVERY_S = 30.0  # peers retry a node that they have lost within this time
+_HOSTNAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
+
+
+@dataclass(frozen=True)
+class Member:
+    """A member as templates see it.
+
+    aliases: the names by which ssh may know it. None of them has a special meaning, as localhost has.
+
+    id: its gossip address. address, host, port: the gossip address too, until `at_port` substitutes a service
+    port. name: its name, or else its address, because an empty value would shift the fields of a generated
+    line. hostname: its lower-cased name if that is a valid and unique host name, otherwise derived from its
+    address. health: its status, such as "ok", "suspect" or "dead". is_usable: false for a live member that is
+    unreachable, flapping or unhealthy. ill: why it reports itself as unhealthy, or "". drained: the reason
+    for its drain, or None. is_starting: whether one of its health checks has not passed since it started.
+    is_overdue: whether a failing check is no longer excused by the member's start. service: the name of the
+    service of which it stands for an instance, or "".
+
+    The remaining fields are for the selection rule. A tombstone counts as available, so that filters can be
+    applied to `dead`. `selected_by` survives Jinja's own filters, such as `sort`, which return plain lists.
+    """
+
+    id: str
+    address: str
+    host: str
+    port: int
+    name: str
+    hostname: str
+    tags: Mapping[str, str]
+    state: int | None
+    health: str
+    aliases: tuple[str, ...] = field(default=(), kw_only=True)
+    is_usable: bool = True
+    ill: str = ""
+    drained: str | None = None
+    is_starting: bool = False
+    is_overdue: bool = False
+    service: str = field(default="", kw_only=True)
+    certified_tags: Mapping[str, str] = field(default_factory=dict, kw_only=True, repr=False)
+    availability: Availability = field(default=AVAILABLE, repr=False)
+    policy: Policy = field(default=Policy(), repr=False)
+    selected_by: Query | None = field(default=None, repr=False, compare=False)
+
+    @property
+    def instance_name(self) -> str:
+        """A name that is unique in a list of members or of instances: `web-1` or `web-1_8080`."""
+        return f"{self.hostname}_{self.port}" if self.service else self.hostname
+
+
+def members_from_view(view: Mapping[str, Any]) -> tuple[list[Member], list[Member]]:
+    """Return the live members and the tombstones in a node's `look` picture, each sorted by address."""
+    rows = _sort_rows(view["rows"])
+    policy = find_view_policy(view)
+    live = [row for row in rows if row["status"] in LIVE_STATUSES]
+    tombstones = _members_from_rows([row for row in rows if row["status"] not in LIVE_STATUSES], policy)
+    return _members_from_rows(live, policy), [replace(each, availability=AVAILABLE) for each in tombstones]
+
+
+def list_departed(view: Mapping[str, Any]) -> list[Member]:
+    """Return the members that left so recently that the selection rule may still return them."""
+    rows = _sort_rows(row for row in view["rows"] if find_departure_left_s(row))
+    return _members_from_rows(rows, find_view_policy(view))
+
+
+def find_view_lifetime_s(view: Mapping[str, Any]) -> float:
+    """Return after how long a selection from this view may change without any update from the node."""
+    return min(filter(None, map(find_departure_left_s, view["rows"])), default=inf)
+
+
+def find_view_policy(view: Mapping[str, Any]) -> Policy:
+    """Return the discovery policy of the node that sent this view."""
+    return next((read_policy(row) for row in view["rows"] if row.get("is_own")), Policy())
+
+
+def _sort_rows(rows: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    return sorted(rows, key=lambda row: Address.parse(row["address"]).sort_key)
+
+
+def may_be_undiscovered(view: Mapping[str, Any]) -> bool:
+    """Return whether a node is alone and younger than `REDISCOVERY_S`, by its own clock.
+
+    Such a node may be the cluster's restarted seed, which knows no members until they contact it.
+    """
+    if view.get("members") != 1:
+        return False
+    own = view["rows"][0]
+    return bool(own.get("started")) and own["timestamp"] + own["age_s"] - own["started"] < REDISCOVERY_S
+
+
+def _members_from_rows(rows: Sequence[Mapping[str, Any]], policy: Policy) -> list[Member]:
+    """Convert the rows of a cluster view to Members, giving each a hostname that is unique among them."""
+    addresses = [Address.parse(row["address"]) for row in rows]
+    fallbacks = [hostname_for_address(address) for address in addresses]
+    name_counts = Counter([*fallbacks, *((row["name"] or "").lower() for row in rows)])
+    members = []
+    for row, address, fallback in zip(rows, addresses, fallbacks, strict=True):
+        name = (row["name"] or "").lower()
+        is_unique = name_counts[name] == 1
+        hostname = name if is_unique and _HOSTNAME.fullmatch(name) else fallback
+        failing = sum(not is_advisory(check) for check in row.get("failing", ())) + row.get("more_failing", 0)
+        members.append(
+            Member(
+                id=str(address),
+                address=str(address),
+                host=address.host,
+                port=address.port,
+                name=row["name"] or str(address),
+                hostname=hostname,
+                aliases=list_aliases(row["name"] or "", address, hostname, is_unique=is_unique),
+                # Sorted, so that a new order is not a change. Empty tags count as absent, as in /sd.
+                tags={tag: value for tag, value in sorted(row["tags"].items()) if value},
+                state=row["state"],
+                health=row["status"],
+                is_usable=row["status"] not in LIVE_STATUSES or row.get("usable", True),
+                ill=row.get("ill") or "",
+                drained=row.get("drained"),
+                is_starting=bool(row.get("starting")),
+                is_overdue=failing > len(row.get("excused", ())),
+                certified_tags=read_certified_tags(row),
+                availability=read_availability(row),
+                policy=policy,
+            )
+        )
+    return members
+
+
+def is_advisory(check: Mapping[str, Any]) -> bool:
+    """Return whether a failing check in a member's row has no effect on discovery."""
+    return check.get("affects") in ([], ())

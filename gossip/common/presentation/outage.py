@@ -1,0 +1,358 @@
+"""Group host problems into outages, for alerts, the web UI and the shell.
+
+`find_problems` lists what is wrong with each host. `group_outages` then correlates the problems, so that one
+cause is reported once: hosts that went down in the same way at about the same time form one outage, and so do
+hosts on which the same health check fails. A failure domain is a tag value or subnet, such as `rack b`, that
+several affected hosts share and no surviving host has.
+
+A host that refuses connections is up, and only gossipd on it is down. If a host does not respond at all,
+this node cannot tell a crash from a partition. `outage_text.py` turns outages into sentences.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from ipaddress import ip_network
+from typing import Final, Literal, NamedTuple
+
+from gossip.common.presentation import member_text
+from gossip.common.presentation.member_text import Condition
+from gossip.core.detection.flapping import STABLE_S, find_flapping_start
+from gossip.core.host import HostId
+from gossip.core.views.history import HistoryEntry
+from gossip.core.views.models import MemberView
+
+NO_RESPONSE_REASONS = ("timeout", "unreachable")  # failure reasons when the host sent nothing back
+_REFUSED: Final = "refused"  # the host is up, but no process listens
+_GROUP_WINDOW_S = 20.0  # problems that begin within this time of each other form one outage
+_PARTITION_WINDOW_S = 60.0  # members that stop responding within this time may have one cause
+_WORKLOAD_TAGS = ("role", "version")  # these describe a host's job, not its location
+_MAY_RUN: Final = "The hosts may still be running."
+
+HostViews = Sequence[MemberView]
+HistoryLookup = Callable[[HostId], Iterable[HistoryEntry]]  # returns a host's history, oldest first
+OutageKind = Literal["dead", "stopped", "cut off", "silent", "unsteady", "shut out", "failing", "left"]
+
+
+class HostProblem(NamedTuple):
+    """One problem of a host since a Unix time: the failing check `service`, or if "" the host itself.
+
+    `affects` is the check's scope, as in `FailingCheck`.
+    """
+
+    host: MemberView
+    since: float
+    service: str = ""
+    is_flapping: bool = False
+    affects: tuple[str, ...] | None = None
+
+
+class Outage(NamedTuple):
+    """Hosts that have the same problem.
+
+    Attributes:
+        kind: "stopped" if the hosts are up but gossipd is not, "cut off" if a whole failure domain does not
+            respond, "silent" if the survivors may be the partitioned side, "unsteady" if the hosts are
+            flapping, "shut out" if they are banned, "failing" if a health check fails, "left" if they
+            stopped gracefully and are overdue, and otherwise "dead".
+        hosts: The affected hosts, sorted by address.
+        since: When the first problem began, in Unix seconds.
+        failure_domains: The affected hosts by failure domain, the largest domain first.
+        survivors: The members that are not affected.
+        total_hosts: The size of the cluster, including hosts that are down.
+        service: The failing health check, or "".
+        reason: The cause in a few words, or "".
+        ambiguous_names: Names that several hosts have or had.
+        is_flapping: Whether all the affected hosts or checks are flapping.
+        wall: When the outage was computed, in Unix seconds.
+        scopes: By host, what the check affects on each host where that is not the whole host.
+    """
+
+    kind: OutageKind
+    hosts: HostViews
+    since: float
+    failure_domains: Mapping[str, HostViews]
+    survivors: HostViews
+    total_hosts: int
+    service: str = ""
+    reason: str = ""
+    ambiguous_names: Collection[str] = ()
+    is_flapping: bool = False
+    wall: float = 0.0
+    scopes: Mapping[HostId, tuple[str, ...]] = {}
+
+    @property
+    def affects(self) -> tuple[str, ...] | None:
+        """What the check affects on any of the hosts, or None if that includes a whole host."""
+        if len(self.scopes) < len(self.hosts):
+            return None
+        return tuple(sorted({service for scope in self.scopes.values() for service in scope}))
+
+    @property
+    def failure_domain(self) -> str:
+        """The failure domain that contains all affected hosts, or ""."""
+        return find_covering_domain(self.failure_domains, self.hosts)
+
+
+def group_outages(
+    problems: Iterable[HostProblem],
+    alive: HostViews,
+    tombstones: HostViews,
+    wall: float,
+    *,
+    is_isolated: bool = False,
+) -> list[Outage]:
+    """Group problems into outages: hosts that are down, newest first, then checks, most widespread first.
+
+    `is_isolated` means that the `alive` hosts may be the partitioned side. All hosts that are down then form
+    a single outage of the kind "silent".
+    """
+    problems = sorted(problems, key=lambda each: (each.since, each.host.entry.address.sort_key))
+    if not problems:
+        return []
+    lost_now = {each.host.host_id for each in problems}
+    known = {view.host_id: view for view in (*alive, *tombstones, *(each.host for each in problems))}
+    total_hosts = sum(
+        view.status not in ("left", "blocked") or host in lost_now for host, view in known.items()
+    )
+    ambiguous_names = find_ambiguous_names((view.name, view.address) for view in known.values())
+    lost: list[list[HostProblem]] = []
+    services: dict[str, list[HostProblem]] = {}
+    for each in problems:
+        if each.service:
+            services.setdefault(each.service, []).append(each)
+        elif matching := [other for other in lost if is_isolated or _is_same_outage(other[-1], each)]:
+            matching[-1].append(each)
+        else:
+            lost.append([each])
+    outages = []
+    for group in (*reversed(lost), *sorted(services.values(), key=len, reverse=True)):
+        first = group[0]
+        hosts = [each.host for each in group]
+        hosts.sort(
+            key=lambda view: view.entry.address.sort_key
+        )  # so that all nodes list them in the same order
+        affected = {view.host_id for view in hosts}
+        survivors = [
+            view for host, view in known.items() if host not in affected and not view.tombstone_status
+        ]
+        outage = Outage(
+            kind="dead",  # refined below
+            hosts=hosts,
+            since=first.since,
+            failure_domains=find_failure_domains(hosts, survivors),
+            survivors=survivors,
+            total_hosts=total_hosts,
+            service=first.service,
+            ambiguous_names=ambiguous_names,
+            is_flapping=all(each.is_flapping for each in group),
+            wall=wall,
+            scopes={each.host.host_id: each.affects for each in group if each.affects is not None},
+        )
+        reasons = [
+            member_text.get_failure_reasons(view).get(first.service) for view in hosts if first.service
+        ]
+        if len(hosts) == 1 and hosts[0].tombstone_status:
+            reasons = [member_text.describe_condition(hosts[0]).note]
+        kind: OutageKind
+        if first.service:
+            kind = "failing"
+        elif is_isolated:
+            kind = "silent"
+        else:
+            kind = _classify_outage(outage)
+        outages.append(outage._replace(kind=kind, reason=next(filter(None, reasons), "")))
+    return outages
+
+
+def find_ambiguous_names(named: Iterable[tuple[str | None, str]]) -> set[str]:
+    """Return the names that occur with more than one address among (name, address) pairs."""
+    names = Counter(name for name, _ in {*named})
+    return {name for name, number in names.items() if name and number > 1}
+
+
+def _is_same_outage(one: HostProblem, other: HostProblem) -> bool:
+    """Return whether `other`, the later problem, began soon after `one` and has the same symptom."""
+    views = [each.host for each in (one, other)]
+    kinds = {
+        (view.status == "misbehaving", view.status == "left", view.blacklisted == _REFUSED) for view in views
+    }
+    is_together = other.since - one.since < _GROUP_WINDOW_S and one.is_flapping == other.is_flapping
+    return is_together and (one.is_flapping or len(kinds) == 1)
+
+
+def _classify_outage(outage: Outage) -> OutageKind:
+    """Return the kind of an outage whose hosts are down or flapping."""
+    hosts = outage.hosts
+    if outage.is_flapping:
+        return "unsteady"
+    if hosts[0].tombstone_status == "misbehaving":
+        return "shut out"
+    if hosts[0].tombstone_status == "left":
+        return "left"
+    if all(view.blacklisted == _REFUSED for view in hosts):
+        return "stopped"
+    return "cut off" if outage.failure_domain and len(filter_unresponsive(hosts)) == len(hosts) else "dead"
+
+
+def detect_outages(
+    alive: HostViews,
+    tombstones: HostViews,
+    wall: float,
+    get_history: HistoryLookup = lambda _: (),
+    *,
+    is_partitioned: bool = False,
+) -> list[Outage]:
+    """Return all current outages, given the members and tombstones of one node."""
+    found = find_problems(alive, tombstones, wall, get_history)
+    lost = [each.host for each in found if each.host.tombstone_status]
+    return group_outages(
+        found, alive, tombstones, wall, is_isolated=is_partitioned or is_probably_isolated(len(alive), lost)
+    )
+
+
+def find_problems(
+    alive: HostViews, tombstones: HostViews, wall: float, get_history: HistoryLookup
+) -> list[HostProblem]:
+    """Return the problems of all hosts, except those that are drained, blocked or missing, or have left."""
+    found = []
+    for view in (*tombstones, *alive):
+        if view.drained is not None or view.unconfirmed or view.tombstone_status in ("left", "blocked"):
+            continue
+        if not view.tombstone_status:
+            for check in member_text.list_failing_checks(view):
+                began = find_check_flapping_start(get_history(view.host_id), check.name, wall)
+                since = began or min(wall, check.since)
+                is_flapping = began is not None
+                found.append(HostProblem(view, since, check.name, is_flapping, check.affects))
+        if is_host_flapping(view):
+            found.append(HostProblem(view, wall - (view.unsteady_s or 0.0), "", is_flapping=True))
+        elif view.tombstone_status:
+            found.append(HostProblem(view, wall - (view.gone_s or 0.0)))
+    return found
+
+
+def find_check_flapping_start(history: Iterable[HistoryEntry], service: str, wall: float) -> float | None:
+    """Return when the health check `service` began to flap, or None if it is not flapping.
+
+    Each time that the check starts failing counts as one transition.
+    """
+    began: list[float] = []
+    before: frozenset[str] = frozenset()
+    for each in history:
+        if each.kind in ("ill", "well"):
+            if service in each.failing.keys() - before:
+                began.append(each.at)
+            before = frozenset(each.failing)
+    return find_flapping_start(began, wall)
+
+
+def find_check_scope(
+    view: MemberView, history: Iterable[HistoryEntry], service: str
+) -> tuple[str, ...] | None:
+    """Return what the check `service` affects; if it passes now, what its latest failure affected."""
+    if any(check.name == service for check in view.failing):
+        return view.scopes.get(service)
+    failures = [each for each in history if service in each.failing]
+    return failures[-1].affects.get(service) if failures else None
+
+
+def is_host_flapping(view: MemberView) -> bool:
+    """Return whether a host is flapping now. One that is banned or dead for a minute is not."""
+    is_calm = (view.gone_s or 0.0) >= STABLE_S or view.tombstone_status == "misbehaving"
+    return view.unsteady_s is not None and not is_calm
+
+
+def filter_overdue(absent: Iterable[MemberView], after_s: float) -> list[MemberView]:
+    """Return the absent members that left at least `after_s` seconds ago."""
+    return [view for view in absent if (view.gone_s or 0.0) >= after_s]
+
+
+def filter_unresponsive(tombstones: Iterable[MemberView]) -> list[MemberView]:
+    """Return the dead members that timed out or had no route. Their hosts may still be up."""
+    return [
+        view
+        for view in tombstones
+        if view.tombstone_status == "dead" and view.blacklisted in NO_RESPONSE_REASONS
+    ]
+
+
+def is_probably_isolated(alive_count: int, tombstones: Iterable[MemberView]) -> bool:
+    """Return whether at least `alive_count` members stopped responding within the same minute."""
+    times = [view.gone_s or 0.0 for view in filter_unresponsive(tombstones)]
+    return sum(gone_s < min(times) + _PARTITION_WINDOW_S for gone_s in times) >= max(1, alive_count)
+
+
+def find_failure_domains(
+    affected: HostViews, unaffected: Collection[MemberView]
+) -> dict[str, list[MemberView]]:
+    """Return the domains, such as `rack b`, with at least two affected hosts and no unaffected host.
+
+    Each domain maps to its affected hosts. The largest comes first, and no host appears twice.
+    """
+    if len(affected) < 2 or not unaffected:
+        return {}
+    counts = Counter(domain for view in affected for domain in _candidate_domains(view))
+    counts = Counter({domain: number for domain, number in counts.items() if number > 1})
+    for view in unaffected:
+        if not counts:  # usually after the first few hosts
+            break
+        for domain in _candidate_domains(view):
+            counts.pop(domain, None)
+    found: dict[str, list[MemberView]] = {}
+    placed: set[HostId] = set()
+    for domain, _ in sorted(counts.items(), key=lambda share: -share[1]):
+        in_domain = [
+            view for view in affected if domain in _candidate_domains(view) and view.host_id not in placed
+        ]
+        if len(in_domain) > 1:
+            found[domain] = in_domain
+            placed |= {view.host_id for view in in_domain}
+    return found
+
+
+def find_covering_domain(domains: Mapping[str, HostViews], hosts: HostViews) -> str:
+    """Return the domain that contains all of `hosts`, or ""."""
+    return next((domain for domain, in_domain in domains.items() if len(in_domain) == len(hosts)), "")
+
+
+def _candidate_domains(view: MemberView) -> Iterator[str]:
+    """Yield a host's possible failure domains: its tags except role and version, and its subnet."""
+    for tag, value in view.tags.items():
+        if tag not in _WORKLOAD_TAGS:
+            yield f"{tag} {value}"
+    host = view.entry.address.host
+    yield _format_network(host, 64) if ":" in host else _format_network(f"{host.rpartition('.')[0]}.0", 24)
+
+
+@lru_cache(maxsize=1024)
+def _format_network(host: str, bits: int) -> str:
+    return f"network {ip_network((host, bits), strict=False)}"
+
+
+def infer_conditions(outages: Iterable[Outage]) -> dict[HostId, Condition]:
+    """Return a more specific `Condition` for each former member that an outage explains.
+
+    The condition is "silent" if this node may be the partitioned one, "cut off" if the host's whole failure
+    domain is unresponsive, and "absent" if the host left and is overdue.
+    """
+    known: dict[HostId, Condition] = {}
+    for outage in outages:
+        if outage.kind == "silent":
+            condition = Condition(
+                "silent", "no response", "The node that reports this may itself be partitioned."
+            )
+            known |= dict.fromkeys((view.host_id for view in filter_unresponsive(outage.hosts)), condition)
+        if outage.kind == "left":
+            absent = Condition("absent", "left and has not returned")
+            known |= dict.fromkeys((view.host_id for view in outage.hosts), absent)
+        if outage.kind not in ("dead", "cut off"):
+            continue
+        for domain, in_domain in outage.failure_domains.items():
+            if len(filter_unresponsive(in_domain)) == len(in_domain):
+                advice = f"No host in {domain} responds: check its power and network."
+                condition = Condition("cut off", f"no response from all of {domain}", f"{advice} {_MAY_RUN}")
+                known |= dict.fromkeys((view.host_id for view in in_domain), condition)
+    return known

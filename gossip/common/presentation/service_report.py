@@ -1,0 +1,144 @@
+"""Report each named service with its instances, and why the selection rule leaves an instance out.
+
+The `services` command, `status`, `drain`, the metrics, the web UI and the Consul catalog read these reports.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec import Struct
+
+from gossip.common.presentation import member_text
+from gossip.common.util.slices import in_slices
+from gossip.core.views.models import MemberView, find_policy
+from gossip.core.views.selection import Policy, Query, Service, Tier
+from gossip.core.views.services import Instance, list_instances, select_instances
+from gossip.core.wire.address import Address
+
+
+class InstanceReport(Struct, frozen=True):
+    """One instance. The field names are keys of `services --json`.
+
+    member: the gossip address of the member that runs it.
+    address: `ip:port`, or only the IP if the service has no port tag; `port` is then 0.
+    is_listed: whether service discovery returns it.
+    health: one word, such as "healthy", "unhealthy", "drained" or "dead". `reason` gives the cause, or "".
+    """
+
+    name: str
+    member: str
+    address: str
+    port_tag: str
+    port: int
+    is_listed: bool
+    health: str
+    reason: str
+
+
+class ServiceReport(Struct, frozen=True):
+    """One service. The field names are keys of `services --json`. `summary` is a phrase for people."""
+
+    name: str
+    query: str
+    healthy: int
+    listed: int
+    summary: str
+    instances: Sequence[InstanceReport]
+
+
+def report_services(members: Sequence[MemberView], tombstones: Sequence[MemberView]) -> list[ServiceReport]:
+    """Report the services of the node that listed these members, sorted by name. May yield."""
+    policy = find_policy(members)
+    hosts = list_hosts(members, tombstones)
+    return [report_service(service, hosts, policy) for service in policy.services]
+
+
+def list_hosts(members: Sequence[MemberView], tombstones: Sequence[MemberView]) -> list[MemberView]:
+    """Return the members that can have instances: the live, the dead, and those that have just left."""
+    former = [
+        view
+        for view in in_slices(tombstones)
+        if view.state is not None and (view.status == "dead" or view.availability.base is Tier.DEPARTED)
+    ]
+    return sorted([*members, *former], key=lambda view: view.entry.address.sort_key)
+
+
+def report_service(service: Service, hosts: Sequence[MemberView], policy: Policy) -> ServiceReport:
+    """Report one service, given the result of `list_hosts`. May yield."""
+    instances = list_instances(service, in_slices(hosts))
+    listed = {(each.member.host_id, each.port_tag) for each in select_instances(service, instances, policy)}
+    healthy = sum(each.is_healthy for each in instances)
+    rows = [
+        _report_instance(service, each, is_listed=(each.member.host_id, each.port_tag) in listed)
+        for each in in_slices(instances)
+    ]
+    summary = f"{healthy} of {len(rows)} healthy" if rows else "no member matches"
+    if rows and not listed:
+        summary += ", so discovery returns nothing"
+    elif len(listed) > healthy:
+        summary += f", but discovery returns {len(listed)}"
+    return ServiceReport(service.name, str(service), healthy, len(listed), summary, rows)
+
+
+def _report_instance(service: Service, instance: Instance[MemberView], *, is_listed: bool) -> InstanceReport:
+    view = instance.member
+    host = view.entry.address.host
+    health, reason = _describe_health(service, instance)
+    return InstanceReport(
+        name=view.name or view.address,
+        member=view.address,
+        address=str(Address(host, instance.port)) if instance.port else host,
+        port_tag=instance.port_tag,
+        port=instance.port,
+        is_listed=is_listed,
+        health=health,
+        reason=reason,
+    )
+
+
+def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[str, str]:
+    """Return a word for an instance's tier, and the cause. Checks for other services are omitted.
+
+    Neither text contains an age, so both change only when the facts do.
+    """
+    view = instance.member
+    if view.tombstone_status == "dead":
+        return "dead", member_text.describe_tombstone("dead", view.blacklisted or "").note
+    query = Query(service.tags, (instance.port_tag,))
+    match instance.tier:
+        case Tier.HEALTHY:
+            return "healthy", ""
+        case Tier.DEGRADED if view.unsteady_s is not None:
+            return "flapping", "keeps dying or pausing"
+        case Tier.DEGRADED:
+            return "unreachable", "no direct connection from this node"
+        case Tier.UNHEALTHY:
+            failing = {
+                check.name: check.why for check in view.failing if query.is_affected(check.affects, view.tags)
+            }
+            cause = member_text.format_failing_checks(failing, view.more_failing)
+            return "unhealthy", cause or view.ill or ""
+        case Tier.DEPARTED:
+            return "left", ""
+        case Tier.DRAINED:
+            return "drained", view.drained or ""
+        case Tier.EXCLUDED:
+            names = [
+                check.name or "health checks"
+                for check in view.starting
+                if query.is_affected(check.affects, view.tags)
+            ]
+            return "starting", f"waiting for {member_text.join_with_and(names)}"
+
+
+def describe_unserved(members: Sequence[MemberView]) -> Iterator[str]:
+    """Yield a phrase for each service of a drained node's own host that has no healthy instance elsewhere."""
+    own = next(view.address for view in members if view.is_own)
+    for report in report_services(members, ()):
+        local = [each for each in report.instances if each.member == own]
+        if local and not report.healthy:
+            effect = "only unhealthy hosts get its traffic" if report.listed else "discovery returns no host"
+            if any(each.is_listed for each in local):
+                effect = "this host still gets its traffic"
+            yield f"service {report.name} has no other healthy instance, so {effect}"

@@ -1,0 +1,100 @@
+"""The cluster's recent history as lines for display.
+
+Consecutive history entries of the same kind within a few seconds are merged into one line, so that the loss
+of a rack reads as one event.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from gossip.common.presentation import member_text
+from gossip.common.presentation.outage import (
+    NO_RESPONSE_REASONS,
+    HostViews,
+    find_ambiguous_names,
+    find_covering_domain,
+    find_failure_domains,
+)
+from gossip.common.presentation.outage_text import capitalize_first
+from gossip.core.views.history import HistoryEntry
+
+_MERGE_WINDOW_S: Final = 10.0  # entries within this time of each other may share a line
+_MAX_NAMED_PER_LINE: Final = 3
+
+
+class TimelineLine(Struct, frozen=True):
+    """One line of the timeline. The web UI reads these field names.
+
+    Attributes:
+        number: The id of the line's first history entry.
+        at: Its time in Unix seconds.
+        who, what: The subject and the predicate of the sentence.
+        about: The `HostId` of each host concerned.
+        kind: The `HistoryKind` of the entries, or "undrained" for the end of a drain.
+    """
+
+    number: int
+    at: int
+    who: str
+    what: str
+    about: Sequence[str]
+    kind: str
+
+
+def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -> list[TimelineLine]:
+    """Return the lines for history entries given by id, oldest first.
+
+    `hosts` are all currently known hosts. They are used to name the failure domain of hosts that died or
+    returned together.
+    """
+    by_id = {str(view.host_id): view for view in hosts}
+    past_names = [(each.name, str(each.member)) for each in history.values()]
+    ambiguous_names = find_ambiguous_names([*past_names, *((view.name, view.address) for view in hosts)])
+    groups: list[list[tuple[int, HistoryEntry]]] = []
+    for number, each in history.items():
+        if groups and _can_merge(groups[-1][-1][1], each):
+            groups[-1].append((number, each))
+        else:
+            groups.append([(number, each)])
+    lines = []
+    for (number, first), *others in groups:
+        entries = [first, *(each for _, each in others)]
+        named: dict[str, str] = {}  # by `HostId`
+        for each in entries:
+            address = str(each.member)
+            named[str(each.host_id)] = (
+                f"{each.name} ({address})" if each.name in ambiguous_names else each.name or address
+            )
+        is_many = len(named) > 1
+        what = member_text.format_history_entry(first, plural=is_many)
+        who = (
+            member_text.join_with_and([*named.values()])
+            if len(named) <= _MAX_NAMED_PER_LINE
+            else f"{len(named)} hosts"
+        )
+        if is_many and first.kind in ("dead", "back") and named.keys() <= by_id.keys():
+            lost = [by_id[host] for host in named]
+            domain = find_covering_domain(
+                find_failure_domains(lost, [view for view in hosts if str(view.host_id) not in named]), lost
+            )
+            is_silent = {each.detail for each in entries} <= {*NO_RESPONSE_REASONS}
+            partitioned = f"is unresponsive: no response from {len(named)} hosts"
+            if domain:
+                who = capitalize_first(domain)
+                what = partitioned if is_silent else member_text.format_history_entry(first)
+        kind = "undrained" if first.undrained else first.kind
+        lines.append(
+            TimelineLine(number=number, at=round(first.at), who=who, what=what, about=[*named], kind=kind)
+        )
+    return lines
+
+
+def _can_merge(one: HistoryEntry, other: HistoryEntry) -> bool:
+    """Return whether two history entries have the same kind and cause, and are close in time."""
+    is_same = one.detail == other.detail or {one.detail, other.detail} <= {*NO_RESPONSE_REASONS}
+    is_same = is_same and one.affects == other.affects and one.undrained == other.undrained
+    return is_same and one.kind == other.kind and abs(other.at - one.at) < _MERGE_WINDOW_S

@@ -1,0 +1,191 @@
+"""Run the user's programs (hooks, health checks and alert receivers) without blocking the event loop.
+
+Each program starts through `posix_spawn` in its own session, with the signal handling and descriptor limit
+that it would get from a shell. Pass its output through `redact_passwords` before logging or sending it.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import resource
+import shutil
+import signal
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache, partial
+
+import gevent
+from gevent import Timeout, get_hub
+from gevent.event import AsyncResult
+from gevent.monkey import get_original
+from gevent.os import nb_read
+
+from gossip.common.util.exhaustion import exhausted_resource
+from gossip.common.util.system import INITIAL_OPEN_FILES
+
+_BAD_SCRIPT = "its interpreter is missing, or it has Windows line ends"
+_CHUNK_BYTES = 65_536
+_USUAL_DESCRIPTORS = 256
+_posix_spawnp = get_original("os", "posix_spawnp")  # gevent's version would also watch the child
+_close = get_original("os", "close")  # gevent defers closing, which would delay a program's EOF
+# Python ignores the first two, and a script's `&` the others. Children would inherit that.
+_RESET_SIGNALS = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGQUIT)
+
+
+class SpawnResourceError(Exception):
+    """A program cannot start because `resource`, such as "descriptors", is exhausted. A retry may succeed."""
+
+    def __init__(self, exhausted: str) -> None:
+        super().__init__(exhausted)
+        self.resource = exhausted
+
+
+def run_program(
+    program: Sequence[str],
+    environment: Mapping[str, str],
+    stdin: bytes,
+    timeout_s: float,
+    output_max: int,
+    *,
+    keep_tail: bool = False,
+) -> tuple[str, bytes]:
+    """Run a program without a shell, and return an error message ("" on success) and its output.
+
+    The output is the first `output_max` bytes of stdout and stderr combined, or the last with `keep_tail`.
+    `stdin` must fit a pipe buffer. On a timeout the program's process group is killed.
+    After a normal exit, background children live on but their output is lost.
+
+    Blocks only the calling greenlet. Raises SpawnResourceError if a retry may succeed.
+    """
+    _disable_fd_inheritance()
+    try:
+        read_fd, write_fd = os.pipe()
+    except OSError:
+        raise SpawnResourceError("descriptors") from None
+    os.set_blocking(read_fd, False)
+    output = bytearray()
+    pid = 0
+    part = slice(-output_max, None) if keep_tail else slice(output_max)
+    reader = gevent.spawn(_drain_output, read_fd, output, part)
+    try:
+        with Timeout(timeout_s):
+            get_hub().loop.install_sigchld()  # before the end of a quick program
+            with _open_files_limit(INITIAL_OPEN_FILES):
+                pid = _spawn(program, environment, stdin, write_fd)
+            ended = _watch_exit(pid)
+            code = ended.get()
+        if code > 0:
+            problem = f"exit status {code}"
+        elif code < 0:
+            problem = f"ended by signal {-code}"
+        else:
+            problem = ""
+    except Timeout:
+        problem = f"took longer than {timeout_s:g} s"
+    except OSError as error:
+        exhausted = "processes" if error.errno == errno.EAGAIN else exhausted_resource(error)
+        if exhausted and not pid:
+            raise SpawnResourceError(exhausted) from None
+        is_bad_script = error.errno == errno.ENOENT and shutil.which(program[0])
+        problem = f"{program[0]}: {_BAD_SCRIPT if is_bad_script else error.strerror}"
+    finally:
+        if pid and not ended.ready():
+            with suppress(PermissionError):  # it runs as another user, as with sudo
+                os.killpg(pid, signal.SIGKILL)
+                ended.get()
+        _close(write_fd)
+        reader.kill()
+        with suppress(BlockingIOError):
+            output += os.read(read_fd, _CHUNK_BYTES)  # output that the reader has not seen yet
+        os.close(read_fd)
+    return problem, bytes(output[part])
+
+
+@cache
+def _disable_fd_inheritance() -> None:
+    """Mark the descriptors above stderr close-on-exec, once, so that children inherit no `flock` lock."""
+    numbers = set(range(_USUAL_DESCRIPTORS))  # FreeBSD lists only the first three
+    with suppress(OSError):  # a container may lack /dev/fd
+        numbers |= {int(name) for name in os.listdir("/dev/fd")}
+    for number in numbers:
+        if number > 2:
+            with suppress(OSError):  # not open
+                os.set_inheritable(number, False)
+
+
+def reap_orphans() -> None:
+    """Reap all exited children from now on.
+
+    Process 1 of a container must, because it inherits all orphans.
+    """
+    get_hub().loop.install_sigchld()
+
+
+@contextmanager
+def _open_files_limit(open_files: int) -> Iterator[None]:
+    """Lower this process's soft descriptor limit for the `with` block, so that a child inherits the low
+    limit.
+
+    `select()` fails above 1,024, and some programs close every possible descriptor one by one.
+    """
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    is_low = open_files == resource.RLIM_INFINITY or 0 <= soft <= open_files
+    resource.setrlimit(resource.RLIMIT_NOFILE, (soft if is_low else open_files, hard))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
+def _spawn(program: Sequence[str], environment: Mapping[str, str], stdin: bytes, output_fd: int) -> int:
+    """Start a program in a new session, with stdout and stderr on `output_fd`, and return its PID.
+
+    gevent.subprocess would fork, which stalls a large node for 10 to 20 ms.
+    """
+    stdin_read, stdin_write = os.pipe()
+    streams = enumerate((stdin_read, output_fd, output_fd))
+    try:
+        os.set_blocking(stdin_write, False)
+        os.write(stdin_write, stdin)  # fits the pipe buffer, so the program need not read it
+        start = partial(
+            _posix_spawnp,
+            program[0],
+            [*program],
+            environment,
+            file_actions=[(os.POSIX_SPAWN_DUP2, fd, number) for number, fd in streams],
+            setsigmask=(),
+            setsigdef=_RESET_SIGNALS,
+        )
+        try:
+            pid: int = start(setsid=True)
+        except NotImplementedError:  # FreeBSD supports only a new process group
+            pid = start(setpgroup=0)
+        return pid
+    finally:
+        _close(stdin_read)
+        _close(stdin_write)
+
+
+def _watch_exit(pid: int) -> AsyncResult[int]:
+    """Return a future for a just-started child's exit status, which is negative if a signal killed it.
+
+    The status must come from gevent's loop: once anything in this process has waited for a child through
+    gevent, such as a pager, the loop reaps every child.
+    """
+    ended: AsyncResult[int] = AsyncResult()
+    watcher = get_hub().loop.child(pid)
+
+    def on_exit() -> None:
+        ended.set(os.waitstatus_to_exitcode(watcher.rstatus))
+        watcher.stop()
+        watcher.close()
+
+    watcher.start(on_exit)
+    return ended
+
+
+def _drain_output(fd: int, buffer: bytearray, part: slice) -> None:
+    """Read `fd` until EOF so that the program never blocks, keeping only the slice `part` in `buffer`."""
+    while chunk := nb_read(fd, _CHUNK_BYTES):
+        buffer[:] = (buffer + chunk)[part]

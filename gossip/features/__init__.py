@@ -1,0 +1,1 @@
+"""The optional parts of a node. The server imports none of them."""

@@ -1,0 +1,422 @@
+"""Connect a running node to alerting: pass its events to the `recorder`, and send the alerts that are due.
+
+Each receiver in `notify.urls` has an outbox with its own `AlertScheduler` and greenlet, so that a slow
+receiver does not delay the others, and a second outbox for `departures`. The decisions are made in
+`scheduler`; this module adds the clock and the I/O. The incidents are saved in the node's snapshot, so that
+a restart does not repeat alerts.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from itertools import chain, repeat
+from math import inf
+from typing import Any, Protocol
+
+import gevent
+from gevent import Greenlet
+from gevent.event import Event as Flag
+from gevent.util import wrap_errors
+from msgspec import Struct, ValidationError, convert, to_builtins
+
+from gossip.common.config.receivers import ReceiverSpec, parse_receiver
+from gossip.common.presentation.outage import NO_RESPONSE_REASONS, filter_overdue
+from gossip.core import events as ev
+from gossip.core.effects import Instant
+from gossip.core.user_messages import INTERNAL_NAME_PREFIX
+from gossip.core.views.models import MemberView, filter_former_members
+from gossip.core.wire.address import Address
+from gossip.core.wire.record import FINGERPRINT_SEPARATOR, fingerprint_receivers
+from gossip.features.alerts import claims
+from gossip.features.alerts.budget import BudgetCharge
+from gossip.features.alerts.claims import AlertKind, DeliveryClaim
+from gossip.features.alerts.delivery import MaybeDelivered, NotDelivered, send_alert
+from gossip.features.alerts.departures import derive_departure_fingerprint, update_departures
+from gossip.features.alerts.formatting import AlertContext, AlertMessage, compose_alert
+from gossip.features.alerts.incidents import Delivery, Incident, IncidentTracker
+from gossip.features.alerts.recorder import HostSource, IncidentRecorder
+from gossip.features.alerts.scheduler import (
+    CLAIM_REPLAY_S,
+    HEAL_S,
+    SEND_S,
+    AlertScheduler,
+    PendingAlert,
+    SenderView,
+)
+
+_STALL_S = 2.0  # waking this late means that the process was stalled
+_PAUSE_S = 0.1
+_RECONCILE_DELAY_S = 1.0  # many members may change at once
+_STARTUP_S = 20.0  # how long a starting node needs to learn what happened while it was down
+
+
+class _SavedState(Struct):
+    """The alerting part of the snapshot. The field names are part of the file format.
+
+    The tables are keyed by the outbox's fingerprint. `spent` has the budget charges, and `checks` the `check`
+    of each, which older versions could not read in `spent`. `at` is the Unix time up to which this node had
+    received its peers' claims.
+    """
+
+    at: float = 0.0
+    incidents: dict[str, list[Incident]] = {}
+    spent: dict[str, list[tuple[Address, bool, Address, int, float]]] = {}
+    checks: dict[str, list[str]] = {}
+    displaced: dict[str, list[Incident]] = {}
+
+    def put_incidents(self, fingerprint: str, incidents: Sequence[Incident]) -> None:
+        """Store an outbox's incidents. Older versions must not find those of displaced hosts."""
+        self.incidents[fingerprint] = [each for each in incidents if not each.is_displaced]
+        self.displaced[fingerprint] = [each for each in incidents if each.is_displaced]
+
+    def pop_incidents(self, fingerprint: str) -> list[Incident] | None:
+        """Remove and return an outbox's incidents, or None if the outbox is new."""
+        if fingerprint not in self.incidents:
+            return None
+        return self.incidents.pop(fingerprint) + self.displaced.pop(fingerprint, [])
+
+    def put_charges(self, fingerprint: str, charges: Sequence[BudgetCharge]) -> None:
+        """Store an outbox's budget charges."""
+        self.spent[fingerprint] = [each[:-1] for each in charges]
+        self.checks[fingerprint] = [each.check for each in charges]
+
+    def pop_charges(self, fingerprint: str) -> list[BudgetCharge]:
+        """Remove and return an outbox's budget charges."""
+        checks = chain(self.checks.pop(fingerprint, ()), repeat(""))
+        return [BudgetCharge(*each, next(checks)) for each in self.spent.pop(fingerprint, ())]
+
+
+class AlertingNode(HostSource, Protocol):
+    """The part of a running node that the notifier uses."""
+
+    @property
+    def address(self) -> Address: ...
+    def alert_senders(self, fingerprint: str) -> Sequence[Address]: ...
+    def blacklist(self) -> Sequence[MemberView]: ...
+    def absent(self) -> Iterable[MemberView]: ...
+    def send_to_notifiers(self, name: str, text: str) -> None: ...
+    def emit(self, event: ev.Event) -> None: ...
+
+
+class Notifier:
+    """Send alerts about a node's cluster. Call `configure` to set the receivers, and pass in every event.
+
+    `saved` is the result of `snapshot` before a restart; it is ignored if its format is unknown.
+    """
+
+    def __init__(self, node: AlertingNode, saved: Any = None) -> None:
+        self._node = node
+        members = node.members()
+        self._started = _now()
+        self._startup_ends = self._started.wall + _startup_remaining_s(members)
+        self._recorder = IncidentRecorder(node, self._list_trackers, self._startup_ends)
+        # Both are keyed by the receiver's fingerprint.
+        self._outboxes: dict[str, _Outbox] = {}
+        self._departure_outboxes: dict[str, _Outbox] = {}
+        self._left_after_s = 0.0
+        self._departure_timer: Greenlet | None = None
+        try:
+            self._saved = convert(saved or {}, _SavedState)
+        except ValidationError:  # written by a later version
+            self._saved = _SavedState()
+        self._startup_timer = gevent.spawn_later(_startup_remaining_s(members), self._finish_startup)
+        self._reconcile_timer: Greenlet | None = None
+
+    @property
+    def _all_outboxes(self) -> list[_Outbox]:
+        return [*self._outboxes.values(), *self._departure_outboxes.values()]
+
+    def _list_trackers(self) -> list[IncidentTracker]:
+        return [outbox.scheduler.incidents for outbox in self._outboxes.values()]
+
+    def configure(self, urls: Sequence[str], left_after_s: float = 0.0) -> None:
+        """Start and stop outboxes to match the [notify] settings. Unchanged receivers keep their state."""
+        wanted = (
+            dict(zip(fingerprint_receivers(tuple(urls)).split(FINGERPRINT_SEPARATOR), urls, strict=True))
+            if urls
+            else {}
+        )
+        self._left_after_s = left_after_s
+        self._update_outboxes(self._outboxes, wanted, is_departure=False)
+        self._update_outboxes(self._departure_outboxes, wanted if left_after_s else {}, is_departure=True)
+        self._reconcile()
+
+    def _update_outboxes(
+        self, outboxes: dict[str, _Outbox], wanted: Mapping[str, str], *, is_departure: bool
+    ) -> None:
+        """Start and stop `outboxes` to match the `wanted` URLs, which are keyed by fingerprint."""
+        for receiver, outbox in list(outboxes.items()):
+            if wanted.get(receiver) != outbox.url:
+                outbox.greenlet.kill()
+                del outboxes[receiver]
+        for receiver, url in wanted.items():
+            if receiver not in outboxes:
+                outbox = _Outbox(self._node, receiver, url, is_departure=is_departure)
+                outboxes[receiver] = outbox
+                known = self._saved.pop_incidents(outbox.fingerprint)
+                if known is None:
+                    known = self._incidents_from_tombstones(is_departure=is_departure)
+                outbox.scheduler.restore(known, self._saved.pop_charges(outbox.fingerprint), _now())
+
+    def _incidents_from_tombstones(self, *, is_departure: bool) -> list[Incident]:
+        """Return a reported incident for each dead or overdue member, for an outbox with no saved state.
+
+        The lowest such address stands in for the sender. All nodes must name the same sender, to agree on
+        whose turn it is to report the recovery.
+        """
+        now = time.time()
+        if is_departure:
+            rows = filter_overdue(self._node.absent(), self._left_after_s)
+        else:
+            former = filter_former_members(self._node.blacklist())
+            rows = [row for row in former if row.tombstone_status == "dead" and not row.unconfirmed]
+        dead = []
+        for row in rows:
+            since = now - (row.gone_s or 0.0)
+            is_silent = row.blacklisted in NO_RESPONSE_REASONS
+            delivery = Delivery(since, min(each.entry.address for each in rows))
+            deliveries: dict[AlertKind, Delivery] = {"lost": delivery, "again": delivery}
+            incident = Incident(
+                member=row.entry.address,
+                service="",
+                is_silent=is_silent,
+                began_at=since,
+                since=since,
+                detected_at=since,
+                deliveries=deliveries,
+                is_departure=is_departure,
+                name=row.name or "",
+                is_displaced=row.displaced,
+            )
+            dead.append(incident)
+        return dead
+
+    def snapshot(self) -> Mapping[str, Any]:
+        """Return the state to pass as `saved` after a restart, as JSON-compatible values."""
+        now = _now()
+        state = _SavedState()
+        for outbox in self._all_outboxes:
+            incidents, charges = outbox.scheduler.snapshot(now)
+            state.put_incidents(outbox.fingerprint, incidents)
+            state.put_charges(outbox.fingerprint, charges)
+        informed_until = self._saved.at if now.wall < self._startup_ends else 0.0
+        return {**to_builtins(state), "at": informed_until or now.wall}
+
+    def failing_receivers(self) -> Mapping[str, str]:
+        """Return why the latest alert was not delivered, by redacted name. Receivers may share that name."""
+        return {each.recipient.name: each.failure for each in self._all_outboxes if each.failure}
+
+    def clear_failures(self) -> None:
+        """Forget all failed deliveries. The next alert may be months away, long after a repair."""
+        for outbox in self._all_outboxes:
+            outbox.failure = ""
+
+    def finish(self, within_s: float) -> None:
+        """Wait up to `within_s`, and at most `SEND_S`, for alerts in flight and their claims; then close."""
+        gevent.wait([outbox.is_idle for outbox in self._all_outboxes], min(SEND_S, within_s))
+        self.close()
+
+    def close(self) -> None:
+        """Stop all greenlets at once, abandoning any alert in flight."""
+        timers = (self._startup_timer, self._reconcile_timer, self._departure_timer)
+        greenlets = [timer for timer in timers if timer is not None]
+        greenlets += [outbox.greenlet for outbox in self._all_outboxes]
+        gevent.killall(greenlets)
+
+    def handle_event(self, event: ev.Event) -> None:
+        """Update the incidents from one of the node's events. Does not block."""
+        now = _now()
+        if isinstance(event, ev.AlertNoticeReceived):
+            parsed = claims.parse_claim(event.name.removeprefix(INTERNAL_NAME_PREFIX), event.text)
+            for outbox in self._all_outboxes:
+                if parsed is not None and parsed[0] == outbox.fingerprint:
+                    outbox.scheduler.incidents.record_claim(event.sender, parsed[1], now)
+                    outbox.wakeup.set()
+        elif self._recorder.handle_event(event, now):
+            for outbox in self._outboxes.values():
+                outbox.wakeup.set()
+            for outbox in self._departure_outboxes.values():
+                outbox.scheduler.incidents.follow_hosts(event)
+            self._schedule_reconcile()
+
+    def _finish_startup(self) -> None:
+        """Presume that peers that stayed up have reported what happened while this node was down."""
+        was_long_away = self._started.wall > self._saved.at + CLAIM_REPLAY_S
+        since = -inf if was_long_away else self._started.mono
+        for outbox in self._all_outboxes:
+            outbox.scheduler.incidents.presume_reported(outbox.witnesses(), since, _now())
+            outbox.wakeup.set()
+
+    def _schedule_reconcile(self) -> None:
+        """Call `_reconcile` shortly, unless a call is already pending."""
+        if self._reconcile_timer is None or self._reconcile_timer.ready():
+            self._reconcile_timer = gevent.spawn_later(_RECONCILE_DELAY_S, self._reconcile)
+
+    def _reconcile(self) -> None:
+        """Update the incidents for changes without an event: a host was replaced, or has returned."""
+        if not self._outboxes:
+            return
+        self._recorder.reconcile(_now())
+        for outbox in self._outboxes.values():
+            outbox.wakeup.set()
+        self._reconcile_departures()
+
+    def _reconcile_departures(self) -> None:
+        """Update the incidents of hosts that left, and set the timer for the next host to become overdue."""
+        if self._departure_timer is not None:
+            self._departure_timer.kill(block=False)
+        absent = [*self._node.absent()] if self._departure_outboxes else []
+        now = _now()
+        next_in_s = inf
+        for outbox in self._departure_outboxes.values():
+            next_in_s = update_departures(
+                outbox.scheduler.incidents,
+                absent,
+                find_row=lambda member: self._node.explain(member).row,
+                after_s=self._left_after_s,
+                now=now,
+                is_at_startup=now.wall < self._startup_ends,
+            )
+            outbox.wakeup.set()
+        if next_in_s < inf:
+            self._departure_timer = gevent.spawn_later(next_in_s, self._schedule_reconcile)
+
+
+def _startup_remaining_s(members: Sequence[MemberView]) -> float:
+    """Return the seconds left in the start-up period of this node, which is `members[0]`."""
+    return max(0.0, (members[0].started or 0) + _STARTUP_S - time.time())
+
+
+class _Outbox:
+    """Schedule and send the alerts for one receiver, in a greenlet that starts at once.
+
+    Set `wakeup` after changing the scheduler's incidents. `is_idle` is set while no alert is in flight.
+    `receiver` is the fingerprint that senders announce, and `fingerprint` the one in this outbox's claims.
+    """
+
+    def __init__(self, node: AlertingNode, receiver: str, url: str, *, is_departure: bool) -> None:
+        self._node = node
+        self._receiver = receiver
+        self.fingerprint = derive_departure_fingerprint(receiver) if is_departure else receiver
+        self.url = url
+        self.recipient: ReceiverSpec = parse_receiver(url)
+        self.failure = ""  # why the latest alert was not delivered
+        self.scheduler = AlertScheduler(node.address)
+        self.wakeup = Flag()
+        self.is_idle = Flag()
+        self.is_idle.set()
+        self._retry_at = -inf
+        self.greenlet = gevent.spawn(self._run)
+
+    def _run(self) -> None:
+        """Poll the scheduler whenever it is due or `wakeup` is set, until the greenlet is killed."""
+        while True:
+            began = time.monotonic()
+            wait_s = max(_PAUSE_S, self.scheduler.due_at - began)
+            self.wakeup.wait(None if wait_s == inf else wait_s)
+            self.wakeup.clear()
+            if time.monotonic() > began + wait_s + _STALL_S:
+                self.scheduler.pause(_now())
+            self._poll()
+            gevent.sleep(_PAUSE_S)  # batch events that arrive together
+
+    def witnesses(self) -> dict[Address, float]:
+        """Return the peers with this receiver that were up well before this node, with their start times."""
+        own, *others = self._node.members()
+        before = (own.started or 0) - _STARTUP_S
+        senders = {*self._node.alert_senders(self._receiver)}
+        starts = {view.entry.address: view.started or inf for view in others}
+        return {address: at for address, at in starts.items() if at < before and address in senders}
+
+    def _poll(self) -> None:
+        """Repeat this node's claims if necessary, and send an alert if one is due. Blocks while sending."""
+        members = self._node.members()
+        # During start-up, wait for the claims of peers that were up in the meantime.
+        if (startup_s := _startup_remaining_s(members)) and self.witnesses():
+            self.scheduler.pause(_now(), min(1.0, startup_s))
+        view = self._cluster_view(members)
+        for claim in self.scheduler.claims_to_repeat(_now(), view.senders):
+            self._broadcast_claim(claim)
+        alert = self.scheduler.poll(_now(), view)
+        # Some receivers, such as Discord, extend a rate limit if a request comes too early.
+        if alert is not None and time.monotonic() >= self._retry_at:
+            self._send(alert)
+
+    def _cluster_view(self, members: Sequence[MemberView]) -> SenderView:
+        """Summarise `members` for the scheduler."""
+        suspected = sum(view.failures > 0 for view in members)
+        return SenderView(self._node.alert_senders(self._receiver), len(members), suspected)
+
+    def _send(self, alert: PendingAlert) -> None:
+        """Deliver an alert, broadcast the claim, and emit an event with the outcome.
+
+        The text is composed only after the connection is established, so that it is current. If the receiver
+        takes longer than `SEND_S` to respond, an unconfirmed claim goes out first, to keep the next sender
+        from sending a duplicate. A failed delivery is retried in a later turn.
+        """
+        began = time.monotonic()
+        sending = Flag()
+        text = ""
+
+        def compose() -> AlertMessage:
+            nonlocal began, alert, text
+            is_late = time.monotonic() > began + SEND_S  # a partition may have just healed
+            gevent.sleep(max(HEAL_S * is_late, 0.0 if sending.is_set() else alert.wait_s))
+            began = time.monotonic()
+            members = self._node.members()
+            refreshed = self.scheduler.refresh(alert, _now(), self._cluster_view(members))
+            if refreshed is None:
+                raise _Outdated
+            alert = refreshed
+            tombstones = filter_former_members(self._node.blacklist())
+            explain = self._node.explain
+            message = compose_alert(
+                alert, AlertContext(members, time.time(), tombstones, lambda each: explain(each).history)
+            )
+            if not message.fields["machines"]:  # the node has just forgotten these members
+                self.scheduler.record_sent(alert, _now(), is_confirmed=True)
+                raise _Outdated
+            sending.set()
+            self.is_idle.clear()
+            text = message.text
+            return message
+
+        # gevent would report an exception that ends a greenlet as a crash.
+        request = gevent.spawn(wrap_errors(NotDelivered, send_alert), self.recipient, compose)
+        try:
+            gevent.wait([sending, request], count=1)
+            request.join(SEND_S)
+            if not request.ready():
+                self._broadcast_claim(self.scheduler.record_sent(alert, _now(), is_confirmed=False))
+            if isinstance(failure := request.get(), NotDelivered):
+                raise failure
+            self._broadcast_claim(self.scheduler.record_sent(alert, _now(), is_confirmed=True))
+            self.failure = ""
+            self._node.emit(ev.AlertSent(self.recipient.name, text))
+        except _Outdated:
+            pass
+        except NotDelivered as error:
+            if isinstance(error, MaybeDelivered):
+                self._broadcast_claim(self.scheduler.record_sent(alert, _now(), is_confirmed=False))
+            self._retry_at = time.monotonic() + error.retry_after_s
+            self.failure = str(error)
+            self._node.emit(ev.AlertFailed(self.recipient.name, str(error)))
+        finally:
+            request.kill()
+            self.is_idle.set()
+
+    def _broadcast_claim(self, claim: DeliveryClaim) -> None:
+        """Send a delivery claim to the peers. It is dropped if this node's events are rate-limited."""
+        with suppress(ValueError):  # rate-limited; a peer may then send a duplicate alert
+            for text in claims.encode_claim(self.fingerprint, claim):
+                self._node.send_to_notifiers(claim.kind, text)
+
+
+class _Outdated(NotDelivered):
+    """The alert is no longer true, or a peer has already sent it."""
+
+
+def _now() -> Instant:
+    return Instant(time.time(), time.monotonic())

@@ -1,0 +1,202 @@
+"""Turn a node's events into incidents. This module has no clock and does no I/O.
+
+An incident belongs to a host, not to an address (`core/host.py`). When another host takes the address, the
+incidents follow the displaced host, so that the newcomer neither closes nor inherits them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+from gossip.common.presentation import member_text
+from gossip.common.presentation.outage import NO_RESPONSE_REASONS, find_check_flapping_start
+from gossip.core import events as ev
+from gossip.core.effects import Instant
+from gossip.core.host import HostId
+from gossip.core.membership.tombstones import LEFT
+from gossip.core.views.models import MemberReport, MemberView
+from gossip.core.wire.address import Address
+from gossip.features.alerts.incidents import IncidentTracker
+
+_DAY_S = 86_400.0
+
+
+class HostSource(Protocol):
+    """The part of a node that the recorder reads."""
+
+    def members(self) -> Sequence[MemberView]: ...
+    def explain(self, host: HostId) -> MemberReport: ...
+
+
+class IncidentRecorder:
+    """Keep the trackers that `list_trackers` returns up to date, one for each receiver.
+
+    `startup_ends` is the Unix time until which the node is learning what happened while it was down.
+    """
+
+    def __init__(
+        self, node: HostSource, list_trackers: Callable[[], Iterable[IncidentTracker]], startup_ends: float
+    ) -> None:
+        self._node = node
+        self._list_trackers = list_trackers
+        self._startup_ends = startup_ends
+        members = node.members()
+        self._known_before = {view.entry.address for view in members}
+        self._failing: dict[HostId, Mapping[str, int]] = {
+            view.entry.address: _read_checks(view).failing for view in members
+        }
+
+    def handle_event(self, event: ev.Event, now: Instant) -> bool:
+        """Apply one of the node's events. Return whether it concerns a host; if so, call `reconcile` soon."""
+        if isinstance(event, ev.MemberDisplaced | ev.MemberAdded):
+            self._update(lambda incidents: incidents.follow_hosts(event))
+        match event:
+            case ev.MemberDisplaced(member):
+                self._failing.pop(member, None)
+            case ev.MemberBlacklisted(_, reason):
+                self._handle_removal(event.host, reason, now)
+            case ev.DisplacedHostSettled(outcome="left"):
+                self._handle_removal(event.host, LEFT, now)
+            case ev.DisplacedHostSettled():
+                self._suspend(event.host, now)
+            case ev.MemberSuspected(member):
+                self._update(lambda incidents: incidents.record_suspicion(member, now))
+            case (
+                ev.MemberAdded(member)
+                | ev.MemberRejoined(member)
+                | ev.MemberConfirmed(member)
+                | ev.SuspicionCleared(member)
+                | ev.MemberUnreachable(member)
+            ):
+                self._update(lambda incidents: incidents.record_recovery(member, now))
+            case ev.MemberUnhealthy(member):
+                self._handle_health_change(member, _read_checks(event), now)
+            case ev.MemberHealthy(member):
+                self._handle_health_change(member, _CheckStates({}, ()), now)
+            case (
+                ev.MemberBlocked(member)
+                | ev.MemberUnblocked(member)
+                | ev.MemberExcluded(member)
+                | ev.MemberForgotten(member)
+                | ev.MemberMissing(member)
+            ):
+                self._suspend(member, now)
+            case _:
+                return isinstance(event, ev.MemberDescribed)
+        return True
+
+    def reconcile(self, now: Instant) -> None:
+        """Update the incidents for changes without an event: a host was replaced, or has returned."""
+        by_name = {view.name: view for view in self._node.members() if view.name}
+        for incidents in self._list_trackers():
+            unsettled = [each for each in incidents if each.recovered_at is None or each.left_at is not None]
+            dead = {each.host for each in unsettled if not each.service and each.recovered_at is None}
+            for host in dict.fromkeys(each.host for each in unsettled):
+                row = self._node.explain(host).row
+                if row is None:
+                    continue
+                if row.unconfirmed:
+                    incidents.suspend(host, now)
+                elif row.tombstone_status is None:
+                    incidents.update_checks(host, now, *_read_checks(row))
+                elif row.tombstone_status == "left":
+                    if host in dead:
+                        incidents.record_leave(host, now)
+                    if row.name in by_name:  # the successor's failures are incidents of its own
+                        undecided = _read_checks(by_name[row.name]).silence().undecided
+                        incidents.update_checks(host, now, (), undecided)
+
+    def _update(self, update: Callable[[IncidentTracker], None]) -> None:
+        for incidents in self._list_trackers():
+            update(incidents)
+
+    def _suspend(self, host: HostId, now: Instant) -> None:
+        """Suspend the incidents of a host that is out of sight by an operator's choice, or by age."""
+        self._failing.pop(host, None)
+        self._update(lambda incidents: incidents.suspend(host, now))
+
+    def _handle_removal(self, host: HostId, reason: str, now: Instant) -> None:
+        """Record a member's removal as a leave or a death. Drained and unverified members cause no alert."""
+        row = self._node.explain(host).row
+        # A dead member has the status "left" if it has returned at another address.
+        if reason == LEFT or (row is not None and row.tombstone_status == "left"):
+            self._update(lambda incidents: incidents.record_leave(host, now))
+            return
+        if row is None or row.tombstone_status is None or row.state is None:
+            return
+        if row.drained is not None:
+            self._suspend(host, now)
+            return
+        self._failing.pop(host, None)
+        died_at = now.wall - (row.gone_s or 0.0)  # earlier than now if it was missing until a peer listed it
+        for incidents in self._list_trackers():
+            incidents.record_failure(
+                host,
+                now,
+                name=row.name or "",
+                is_silent=reason in NO_RESPONSE_REASONS,
+                is_at_startup=died_at < self._startup_ends and host in self._known_before,
+                is_stable=row.unsteady_s is None,
+            )
+
+    def _handle_health_change(self, member: Address, checks: _CheckStates, now: Instant) -> None:
+        """Open and close incidents so that they match a member's `checks`.
+
+        New unnamed failures open an incident only if no named check began to fail at the same time.
+        """
+        before = self._failing.get(member, {})
+        report = self._node.explain(member)
+        self._failing[member] = checks.failing
+        since = (
+            {each.name: each.since for each in member_text.list_failing_checks(report.row)}
+            if report.row is not None
+            else {}
+        )
+        host_name = None if report.row is None else report.row.name or ""
+        new = [name for name, number in checks.failing.items() if number > before.get(name, 0)]
+        for incidents in self._list_trackers():
+            for service in [name for name in new if name != member_text.UNNAMED_SERVICE] or new:
+                since_s = max(0.0, min(_DAY_S, now.wall - since.get(service, now.wall)))
+                is_stable = find_check_flapping_start(report.history, service, now.wall) is None
+                is_additional = service in before
+                incidents.record_failure(
+                    member,
+                    now,
+                    service,
+                    name=host_name,
+                    since_s=since_s,
+                    is_stable=is_stable,
+                    is_additional=is_additional,
+                )
+            incidents.update_checks(member, now, *checks)
+
+
+class _CheckStates(NamedTuple):
+    """A member's checks that do not pass, as `IncidentTracker.update_checks` takes them.
+
+    `failing` maps each name to 1, and a placeholder name to the number of unnamed failing checks.
+    """
+
+    failing: Mapping[str, int]
+    undecided: Collection[str] | None
+
+    def silence(self) -> _CheckStates:
+        """Return these states with the failing checks as undecided, so that they cause no alert."""
+        if self.undecided is None or member_text.UNNAMED_SERVICE in self.failing:
+            return _CheckStates({}, None)
+        return _CheckStates({}, {*self.failing, *self.undecided})
+
+
+def _read_checks(source: MemberView | ev.MemberUnhealthy) -> _CheckStates:
+    """Return the states of a member's checks. Starting checks are undecided, as are a drained host's."""
+    if isinstance(source, MemberView):
+        failing = {each.name: 1 for each in source.failing if each.name not in source.excused}
+        starting = {each.name for each in source.starting}
+    else:
+        failing = dict.fromkeys(source.failing, 1)
+        starting = {*source.starting}
+    if source.more_failing:
+        failing[member_text.UNNAMED_SERVICE] = source.more_failing
+    checks = _CheckStates(failing, None if "" in starting else starting)  # "" stands for omitted names
+    return checks if source.drained is None else checks.silence()

@@ -1,0 +1,266 @@
+"""Schedule this host's health checks, and report the results to its node.
+
+Each check runs periodically in its own greenlet. Its status changes after `failures` consecutive failures, or
+after `successes` consecutive successes. When a check of the same name fails on another host, the local check
+is expedited, so that failures with a common cause are detected together and end up in one alert.
+
+Unknown is not healthy: from the node's start until its first success, a check is *starting*, which keeps the
+host out of service discovery. Like a Kubernetes startup probe, a starting check is retried quickly, and its
+failures are not reported for `health.startup_s`. An advisory check is never starting. Two more cases differ,
+because the host is already in service:
+
+- After a restart of gossipd without a reboot, a check counts as starting only once it has failed.
+- A check that a reload adds is never starting, so that a bad reload cannot empty service discovery. Its first
+  failure is confirmed quickly. But if the same reload removes a starting check, the new one takes its place.
+
+A check that cannot run for lack of a local resource keeps its result only for a while.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from math import inf
+from time import monotonic
+from typing import NamedTuple
+
+import gevent
+from gevent import Greenlet
+from gevent.event import Event as Flag
+
+from gossip.common.config.checks import parse_check
+from gossip.common.util.child_process import SpawnResourceError
+from gossip.core.settings import CheckDefinitions, CheckSettings, HealthSettings, resolve_checks
+from gossip.features.checks.boot import BootMarker
+from gossip.features.checks.runner import run_check
+
+_QUICK_RETRY_S = 1.0
+_RETRY_MAX_S = 10.0  # a failure is confirmed within this time, whatever the interval
+_STALE_RESULT_S = 60.0  # how long a result stands while the check cannot run
+_FIRST_RESULTS_S = 0.25  # enough for most checks, so that a healthy host never announces that it is starting
+
+ResultCallback = Callable[[str, str | None], None]  # a check's name, and its failure reason or None
+StartingCallback = Callable[[Mapping[str, str]], None]  # all starting checks, with any failure reason
+
+
+class _RunningCheck(NamedTuple):
+    """A check's definition and its greenlet. Setting `expedited` makes the check run at once."""
+
+    definition: CheckSettings
+    expedited: Flag
+    greenlet: Greenlet
+
+
+class HealthChecker:
+    """Run the configured health checks in the background.
+
+    `on_result(name, reason)` is called after each result that agrees with the check's status, with None for a
+    success. `on_exhaustion(resource)` is called instead if a check could not run for lack of a local
+    resource.
+    `on_starting` is called whenever the starting checks change.
+    """
+
+    def __init__(
+        self,
+        on_result: ResultCallback,
+        on_exhaustion: Callable[[str], None],
+        on_starting: StartingCallback = lambda starting: None,
+    ) -> None:
+        self._on_starting = on_starting
+        self._on_result = on_result
+        self._on_exhaustion = on_exhaustion
+        self.redirects: dict[str, str] = {}  # for each check whose latest response was a redirect
+        self._running: dict[str, _RunningCheck] = {}
+        self._started_at = monotonic()
+        self._startup_s = 0.0
+        self._successes_needed: dict[str, int] = {}  # for each failing check, until it counts as healthy
+        self._unproven: dict[str, str] = {}  # no success since `start`; the latest failure reason, or ""
+        self._all_proven = Flag()
+        self._was_in_service = False
+        self._marker: BootMarker | None = None  # None until `start` has finished
+
+    def start(
+        self,
+        checks: CheckDefinitions,
+        settings: HealthSettings,
+        marker: BootMarker,
+        failing: Collection[str] = (),
+    ) -> None:
+        """Start the checks of a node that has not announced itself yet, and report those that are starting.
+
+        Blocks for up to `_FIRST_RESULTS_S`. `failing` names the checks that failed before the restart.
+        Unless the host has rebooted, they simply keep failing.
+        """
+        self._was_in_service = marker.is_set()
+        resolved = resolve_checks(checks, settings)
+        still_failing = resolved.keys() & failing if self._was_in_service else set()
+        self._successes_needed = {name: resolved[name].successes for name in still_failing}
+        self._unproven = {name: "" for name in _list_required(resolved) if name not in still_failing}
+        # Any report may make the node contact its peers, so results are held back during the wait.
+        on_result = self._on_result
+        held: dict[str, str | None] = {}
+        self._on_result = held.__setitem__
+        self.configure(checks, settings)
+        if self._unproven:
+            self._all_proven.wait(_FIRST_RESULTS_S)
+        self._on_result = on_result
+        self._marker = marker
+        self._report_starting()
+        for name, reason in held.items():
+            on_result(name, reason)
+
+    def _report_starting(self) -> None:
+        """Pass the starting checks to `on_starting`, and set the boot marker once all checks have passed."""
+        if not self._unproven:
+            self._all_proven.set()
+        if self._marker is None:
+            return
+        self._on_starting(
+            {name: reason for name, reason in self._unproven.items() if reason or not self._was_in_service}
+        )
+        if not self._unproven:
+            self._marker.set()
+
+    def _report_success(self, name: str) -> None:
+        """Report that a check is healthy or was removed, which also ends its start-up state."""
+        self._successes_needed.pop(name, None)
+        if self._unproven.pop(name, None) is not None:
+            self._report_starting()
+        self._on_result(name, None)
+
+    def _count_success(self, name: str) -> None:
+        """Handle a success. A failing check becomes healthy only after enough of them in a row."""
+        if self._successes_needed.get(name, 1) > 1:
+            self._successes_needed[name] -= 1
+        else:
+            self._report_success(name)
+
+    def _count_failure(self, name: str, reason: str, failures: int, check: CheckSettings) -> bool:
+        """Handle a check's latest of `failures` consecutive failures. Return whether it counts as failing."""
+        is_starting = name in self._unproven
+        is_excused = is_starting and monotonic() < self._started_at + self._startup_s
+        is_failing = name in self._successes_needed or (failures >= check.failures and not is_excused)
+        if is_failing:
+            self._successes_needed[name] = check.successes
+            self._on_result(name, reason)
+        if is_starting:
+            self._unproven[name] = reason
+            self._report_starting()
+        return is_failing
+
+    def configure(self, checks: CheckDefinitions, settings: HealthSettings) -> None:
+        """Start, restart or stop checks to match `checks`.
+
+        Unchanged checks keep running, and changed ones keep their status. A removed check is reported as
+        healthy. The definitions must be valid.
+        """
+        resolved = resolve_checks(checks, settings)
+        required = _list_required(resolved)
+        self._startup_s = settings.startup_s
+        if self._unproven.keys() - checks.keys():  # a starting check may have been renamed
+            self._unproven |= {name: "" for name in required if name not in self._running}
+        for name, running in list(self._running.items()):
+            if resolved.get(name) != running.definition:
+                running.greenlet.kill()
+                del self._running[name]
+                self.redirects.pop(name, None)
+                if name not in checks:
+                    self._report_success(name)
+                elif name not in required and self._unproven.pop(name, None) is not None:
+                    self._report_starting()
+        for name, check in resolved.items():
+            if name not in self._running:
+                if name in self._successes_needed:
+                    self._successes_needed[name] = check.successes
+                expedited = Flag()
+                greenlet = gevent.spawn(self._run_periodically, name, check, expedited)
+                self._running[name] = _RunningCheck(check, expedited, greenlet)
+
+    def expedite(self, failing: Collection[str]) -> None:
+        """Run the named checks now, because another host reports that they fail.
+
+        Unknown names are ignored. A check is expedited at most once per interval.
+        """
+        for name in self._running.keys() & failing:
+            self._running[name].expedited.set()
+
+    def run_all(self) -> dict[str, str | None]:
+        """Run all checks concurrently, and return each check's failure reason, or None for a success.
+
+        Blocks until all have finished. Successes count towards a check's recovery; failures make none fail.
+        """
+        runs = {
+            name: gevent.spawn(self._run_on_demand, name, each.definition)
+            for name, each in self._running.items()
+        }
+        return {name: run.get() for name, run in runs.items()}
+
+    def _run_on_demand(self, name: str, check: CheckSettings) -> str | None:
+        """Run one check for `run_all`, count a success, and return the failure reason or None."""
+        try:
+            reason = self._run_once(name, check)
+        except SpawnResourceError as missing:
+            return _describe_exhaustion(missing)
+        if reason is None and name in self._running:
+            self._count_success(name)
+        elif name in self._successes_needed:  # the successes must be consecutive
+            self._successes_needed[name] = check.successes
+        return reason
+
+    def _run_once(self, name: str, check: CheckSettings) -> str | None:
+        """Run a check as `run_check` does, and keep `redirects` up to date."""
+        redirects: list[str] = []
+        reason = run_check(parse_check(check.run), check.timeout_s, redirects.append)
+        self.redirects.pop(name, None)
+        if redirects and name in self._running:
+            self.redirects[name] = redirects[0]
+        return reason
+
+    def close(self) -> None:
+        """Stop all periodic checks."""
+        gevent.killall([running.greenlet for running in self._running.values()])
+
+    def _run_periodically(self, name: str, check: CheckSettings, expedited: Flag) -> None:
+        """Run one check until the greenlet is killed. A first failure is retried early, to confirm it."""
+        failures = 0
+        has_passed = is_failing = False
+        expedited_at = -inf
+        exhausted_since = inf
+        while True:
+            began = monotonic()
+            try:
+                reason = self._run_once(name, check)
+            except SpawnResourceError as missing:  # a local problem, not a failure of the service
+                self._on_exhaustion(missing.resource)
+                exhausted_since = min(exhausted_since, began)
+                if name in self._unproven or began >= exhausted_since + _STALE_RESULT_S:
+                    failures += 1
+                    is_failing = self._count_failure(name, _describe_exhaustion(missing), failures, check)
+            else:
+                exhausted_since = inf
+                if reason is None:
+                    failures = 0
+                    has_passed = True
+                    is_failing = False
+                    self._count_success(name)
+                else:
+                    failures += 1
+                    is_failing = self._count_failure(name, reason, failures, check)
+            is_unconfirmed = failures > 0 and not is_failing
+            every_s = min(check.every_s, _RETRY_MAX_S) if is_unconfirmed else check.every_s
+            if is_unconfirmed and (not has_passed or began < expedited_at + _QUICK_RETRY_S):
+                gevent.sleep(min(_QUICK_RETRY_S, every_s))
+            elif expedited.wait(max(0.0, began + every_s - monotonic())):
+                expedited.clear()
+                if monotonic() > expedited_at + check.every_s:  # rate limit: peers must not keep it running
+                    expedited_at = monotonic()
+                else:
+                    gevent.sleep(max(0.0, began + check.every_s - monotonic()))
+
+
+def _list_required(checks: Mapping[str, CheckSettings]) -> list[str]:
+    """Return the names of the checks that must pass before a host has started: all but the advisory ones."""
+    return [name for name, check in checks.items() if check.affects != ()]
+
+
+def _describe_exhaustion(error: SpawnResourceError) -> str:
+    return f"cannot run: out of {error.resource}"

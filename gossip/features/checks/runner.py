@@ -1,0 +1,112 @@
+"""Run one health check once: an HTTP request, a TCP connection or a program."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Sequence
+from time import monotonic
+from urllib.parse import urlsplit
+
+from gevent import Timeout
+
+from gossip.common.config.checks import CheckSpec
+from gossip.common.util.child_process import SpawnResourceError, run_program
+from gossip.common.util.exhaustion import exhausted_resource
+from gossip.common.util.password_redaction import redact_passwords
+from gossip.core.redaction import redact_secrets
+from gossip.core.text import printable
+from gossip.features.checks.sandbox import explain_failure, read_sandbox
+from gossip.server.net.outbound.dial import open_socket
+from gossip.server.net.outbound.http_client import HttpClient
+from gossip.server.net.outbound.http_messages import Content, Response, describe_error
+from gossip.server.net.outbound.https import TlsOptions
+
+_REASON_CHARS_MAX = 60  # of a program's output
+_OUTPUT_BYTES = 4096
+_DEFAULT_PORTS = {"http": 80, "https": 443}
+_BODY_BYTES = 256 * 1024  # closing with unread data resets the connection, which servers log as an error
+_BODY_TIME_SHARE = 0.9  # of the timeout: the status decides, so a slow body must not fail the check
+# By OpenSSL's verify code: 62 and 64 for a wrong name or IP, 18 to 21 for an unknown issuer.
+_CERTIFICATE_HINTS = {
+    **dict.fromkeys((62, 64), "certificate: issued for another name; set #name=HOST in the URL"),
+    **dict.fromkeys((18, 19, 20, 21), "certificate: unknown issuer; set #ca=FILE in the URL"),
+}
+_COLOUR = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[()]\w)")
+# Output that does not explain a failure: warnings (but "WARNING" is the verdict of many check plugins), lines
+# that Python, curl and `sh -x` indent or mark, and wget's progress.
+_NOISE = re.compile(
+    r"\b[Ww]arning(:|\])|^(  |\++ |Traceback \(|--\d|Resolving |Connecting to .*(connected\.|\))$)|--:--:--"
+)
+
+
+def run_check(
+    check: CheckSpec,
+    timeout_s: float,
+    on_redirect: Callable[[str], object] = lambda text: None,
+) -> str | None:
+    """Run a check, and return a short failure reason, or None if it passed.
+
+    A redirect passes, and is described to `on_redirect`.
+    Raises SpawnResourceError if a local resource, such as file descriptors, is exhausted.
+    """
+    if check.kind == "exec":
+        return _run_exec_check(check.program, timeout_s)
+    try:
+        with Timeout(timeout_s):
+            if check.kind == "tcp":
+                host, _, port = check.target.rpartition(":")
+                open_socket(host.strip("[]"), int(port)).close()
+                return None
+            response = _send_request(check, monotonic() + _BODY_TIME_SHARE * timeout_s)
+            if 300 <= response.status < 400:
+                location = printable(redact_secrets(response.headers.get("Location", "")), _REASON_CHARS_MAX)
+                on_redirect(
+                    f"HTTP {response.status} to {location}" if location else f"HTTP {response.status}"
+                )
+            return f"HTTP {response.status}" if response.status >= 400 else None
+    except Timeout:
+        return f"no answer within {timeout_s:g} s"
+    except OSError as error:
+        if missing := exhausted_resource(error):
+            raise SpawnResourceError(missing) from None
+        return _CERTIFICATE_HINTS.get(getattr(error.__cause__, "verify_code", 0)) or describe_error(error)
+
+
+def _send_request(check: CheckSpec, body_deadline: float) -> Response:
+    """Send a check's request, and read a small response to its end. Raises RequestError."""
+    headers = {"Accept": "*/*", **dict(check.headers)}  # some servers refuse a request without Accept
+    if check.server_name:  # the server chooses the virtual host by this header
+        port = urlsplit(check.target).port
+        headers["Host"] = (
+            check.server_name if port in (None, _DEFAULT_PORTS[check.kind]) else f"{check.server_name}:{port}"
+        )
+    tls = TlsOptions(server_name=check.server_name, ca_file=check.ca_file, verify=check.verify)
+    return HttpClient().request(
+        check.method,
+        check.target,
+        Content(headers=headers),
+        tls=tls,
+        body_bytes_max=_BODY_BYTES,
+        body_deadline=body_deadline,
+    )
+
+
+def _run_exec_check(program: Sequence[str], timeout_s: float) -> str | None:
+    """Run a program, and return why it failed, or None. A hint about the sandbox precedes the reason."""
+    began = monotonic()
+    problem, output = run_program(program, os.environ, b"", timeout_s, _OUTPUT_BYTES)
+    if not problem:
+        return None
+    if monotonic() >= began + timeout_s:  # after a timeout, the output is not the reason
+        return problem
+    text = output.decode("utf-8", "replace")
+    reason = printable(redact_passwords(_failure_line(text), program), _REASON_CHARS_MAX) or problem
+    hint = explain_failure(program, f"{text}\n{problem}", read_sandbox(os.environ))
+    return f"{hint} ({reason})" if hint else reason
+
+
+def _failure_line(output: str) -> str:
+    """Return the first line of a program's output that is not noise, or else its first line."""
+    lines = [line for line in re.split(r"[\r\n]+", _COLOUR.sub("", output)) if line.strip()] or [""]
+    return next((line for line in lines if not _NOISE.search(line)), lines[0]).strip()

@@ -1,0 +1,196 @@
+"""A node's members and services at one moment, in the JSON shapes of Consul's API.
+
+Each member is a Consul node with the check `serfHealth`, which is critical once the member is dead. Each
+instance has one more check, which passes exactly if the selection rule returns the instance. A client that
+filters by checks therefore gets the same instances as one that asks for `?passing`, also when failing open.
+
+Methods that take an `index` put it into the `ModifyIndex` of each object.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any, Final
+from uuid import NAMESPACE_URL, uuid5
+
+from gossip import __version__
+from gossip.common.presentation.service_report import InstanceReport, list_hosts, report_service
+from gossip.common.util.slices import in_slices
+from gossip.core.settings import ServiceSettings
+from gossip.core.views.models import MemberView, find_policy
+
+DATACENTER: Final = "dc1"  # Consul's default; a gossipd cluster spans all sites
+_SERF_ALIVE: Final = 1
+
+Json = dict[str, Any]
+
+
+class Catalog:
+    """Answers for these members and tombstones. `services` is the node's `[services]`. Methods may yield."""
+
+    def __init__(
+        self,
+        members: Sequence[MemberView],
+        tombstones: Sequence[MemberView],
+        services: Mapping[str, Mapping[str, Any]],
+    ) -> None:
+        self._policy = find_policy(members)
+        self.own = next(view for view in members if view.is_own)
+        # Clients identify a node by its address, which for a displaced host is another's.
+        self.hosts = list_hosts(members, [view for view in tombstones if not view.displaced])
+        self._by_address = {view.address: view for view in self.hosts}
+        self._name_counts = Counter([*self._by_address, *(view.name for view in self.hosts)])
+        self._consul_tags = {name: ServiceSettings(**table).consul_tags for name, table in services.items()}
+        self._instances: dict[str, Sequence[InstanceReport]] = {}  # by service; filled on demand
+
+    def list_services(self) -> Mapping[str, Sequence[str]]:
+        """Answer /v1/catalog/services. A service is listed even while it has no instance."""
+        return dict(sorted(self._consul_tags.items()))
+
+    def list_nodes(self, index: int) -> list[Json]:
+        """Answer /v1/catalog/nodes."""
+        return [self._build_node(view, index) for view in in_slices(self.hosts)]
+
+    def list_instances(self, name: str, tags: Collection[str], index: int) -> list[Json]:
+        """Answer /v1/catalog/service/NAME, which, as in Consul, disregards health."""
+        rows = []
+        for instance in self._find_instances(name, tags):
+            node = self._build_node(self._by_address[instance.member], index)
+            node["NodeMeta"] = node.pop("Meta")
+            service = self._build_service(name, instance)
+            service["Name"] = service.pop("Service")
+            rows.append(node | {"ServiceKind": ""} | {f"Service{key}": each for key, each in service.items()})
+        return rows
+
+    def list_health(self, name: str, tags: Collection[str], index: int, *, only_passing: bool) -> list[Json]:
+        """Answer /v1/health/service/NAME."""
+        return [
+            {
+                "Node": self._build_node(self._by_address[each.member], index),
+                "Service": self._build_service(name, each) | _index_fields(index),
+                "Checks": [
+                    self._build_node_check(self._by_address[each.member], index),
+                    self._build_instance_check(name, each, index),
+                ],
+            }
+            for each in self._find_instances(name, tags)
+            if each.is_listed or not only_passing
+        ]
+
+    def list_checks(self, index: int) -> list[Json]:
+        """Answer /v1/health/state/any."""
+        checks = [self._build_node_check(view, index) for view in in_slices(self.hosts)]
+        for name in self.list_services():
+            checks += [self._build_instance_check(name, each, index) for each in self._find_instances(name)]
+        return checks
+
+    def describe_agent(self) -> Json:
+        """Answer /v1/agent/self, without the parts that describe Consul's internals."""
+        own = self.own
+        name = self._name_node(own)
+        host, port = own.entry.address
+        return {
+            "Config": {
+                "Datacenter": DATACENTER,
+                "NodeName": name,
+                "NodeID": _identify_node(own),
+                "Revision": "",
+                "Server": False,
+                "Version": __version__,
+            },
+            "Member": {"Name": name, "Addr": host, "Port": port, "Tags": own.tags, "Status": _SERF_ALIVE},
+            "Meta": own.tags,
+        }
+
+    def _find_instances(self, name: str, tags: Collection[str] = ()) -> Iterator[InstanceReport]:
+        """Yield a service's instances, or none if it is unknown or lacks one of these Consul tags."""
+        service = self._policy.find_service(name)
+        own_tags = {tag.lower() for tag in self._consul_tags.get(name, ())}  # Consul ignores their case
+        if service is None or not own_tags.issuperset(tag.lower() for tag in tags):
+            return
+        if name not in self._instances:
+            self._instances[name] = report_service(service, self.hosts, self._policy).instances
+        yield from in_slices(self._instances[name])
+
+    def _name_node(self, view: MemberView) -> str:
+        """Return a member's name, or its address unless the name is unique, which Consul's clients assume."""
+        return view.name if view.name and self._name_counts[view.name] == 1 else view.address
+
+    def _build_node(self, view: MemberView, index: int) -> Json:
+        host = view.entry.address.host
+        return {
+            "ID": _identify_node(view),
+            "Node": self._name_node(view),
+            "Address": host,
+            "Datacenter": DATACENTER,
+            "TaggedAddresses": dict.fromkeys(["lan", "wan", *_list_address_tags(view)], host),
+            "Meta": view.tags,
+            **_index_fields(index),
+        }
+
+    def _build_service(self, name: str, instance: InstanceReport) -> Json:
+        view = self._by_address[instance.member]
+        endpoint = {"Address": view.entry.address.host, "Port": instance.port}
+        return {
+            "ID": _identify_instance(name, instance),
+            "Service": name,
+            "Tags": self._consul_tags.get(name, ()),  # never a member's: they configure Traefik's routes
+            **endpoint,
+            "TaggedAddresses": dict.fromkeys(_list_address_tags(view), endpoint),
+            "Meta": view.tags,
+            "Weights": {"Passing": 1, "Warning": 1},
+            "EnableTagOverride": False,
+            "Proxy": {"MeshGateway": {}, "Expose": {}},
+            "Connect": {},
+        }
+
+    def _build_node_check(self, view: MemberView, index: int) -> Json:
+        is_dead = view.status == "dead"
+        return {
+            "Node": self._name_node(view),
+            "CheckID": "serfHealth",
+            "Name": "Serf Health Status",
+            "Status": "critical" if is_dead else "passing",
+            "Notes": "",
+            "Output": "dead" if is_dead else "alive",
+            "ServiceID": "",
+            "ServiceName": "",
+            "ServiceTags": (),
+            "Type": "",
+            "Definition": {},
+            **_index_fields(index),
+        }
+
+    def _build_instance_check(self, name: str, instance: InstanceReport, index: int) -> Json:
+        """Return the check of an instance. It names the address, so that a client that watches only the
+        checks, as Traefik does, notices a new port.
+        """
+        service_id = _identify_instance(name, instance)
+        return self._build_node_check(self._by_address[instance.member], index) | {
+            "CheckID": f"service:{service_id}",
+            "Name": f"Service '{name}' check",
+            "Status": "passing" if instance.is_listed else "critical",
+            "Output": ": ".join(filter(None, [instance.address, instance.health, instance.reason])),
+            "ServiceID": service_id,
+            "ServiceName": name,
+            "ServiceTags": self._consul_tags.get(name, ()),
+        }
+
+
+def _identify_node(view: MemberView) -> str:
+    """Return a UUID that every node derives alike from a member's gossip address."""
+    return str(uuid5(NAMESPACE_URL, f"gossipd://{view.address}"))
+
+
+def _identify_instance(name: str, instance: InstanceReport) -> str:
+    return f"{name}:{instance.port_tag}" if instance.port_tag else name
+
+
+def _list_address_tags(view: MemberView) -> list[str]:
+    family = "ipv6" if view.entry.address.is_ipv6 else "ipv4"
+    return [f"lan_{family}", f"wan_{family}"]
+
+
+def _index_fields(index: int) -> Json:
+    return {"CreateIndex": 1, "ModifyIndex": index}

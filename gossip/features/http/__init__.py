@@ -1,0 +1,1 @@
+"""The HTTP server, with metrics, probes and the member list."""

@@ -1,0 +1,463 @@
+"""A node's Prometheus metrics. `EventMetrics` counts events, and `StateMetrics` reads state at each scrape.
+
+The labels of event metrics have fixed sets of values, so peers cannot increase their cardinality. Only the
+`*_since_timestamp_seconds` gauges and those in `check_metrics` name members, and they are capped.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import islice, product
+from typing import TYPE_CHECKING, Any, Final, TypeVar, get_args
+
+import gevent
+from msgspec import Struct
+from prometheus_client import CollectorRegistry, Counter, Histogram, ProcessCollector, disable_created_metrics
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoMetricFamily, Metric
+
+from gossip.core import events as ev
+from gossip.core.events import RequestPurpose
+from gossip.core.membership.tombstones import TOMBSTONE_STATUSES
+from gossip.core.settings import Settings
+from gossip.core.views.models import MemberView
+from gossip.core.views.node_views import MAX_DEAD_IN_METRICS
+from gossip.core.wire.legacy_table import RejectReason
+from gossip.features.http.check_metrics import collect_local_checks, collect_out_of_service
+from gossip.server.api import Problem, RunningNode
+from gossip.server.problems.tracker import ServiceCount
+
+if TYPE_CHECKING:
+    from gossip.server.log.ship.shipper import ShipperView
+
+OTHER = "other"
+ANSWERED = "answered"
+FAILED = "failed"
+# Reasons for a failed pull. Rarer system errors count as `other`.
+_LOCAL_FAILURES = ("no_descriptors", "no_local_port", "no_memory")
+FAILURES = ("refused", "timeout", "reset", "unreachable", "tls", *_LOCAL_FAILURES)
+_INVALID_REPLIES = ("no_own_entry", "rejected_lines", "cluster_mismatch")
+REFUSALS = (*_INVALID_REPLIES, "table_full", "too_many_on_ip", "not_allowed", *FAILURES)
+TOMBSTONE_REASONS = ("misbehaving", "left", "cluster_mismatch", "address_reused", *FAILURES)
+
+_HTTP_CODES = ("200", "303", "400", "403", "404", "405", "409", "421", "429", "503", OTHER)
+_Metric = TypeVar("_Metric", Counter, Histogram)
+_PROBLEMS_MAX = 100  # each is a time series
+_PULL_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
+_LAG_S = (1, 2, 3, 5, 7, 10, 15, 20, 30, 60, 120, 300, 900, 3600)
+_LOOP_S = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5)
+
+_EVENT_COUNTERS: tuple[tuple[type[ev.Event], str, str], ...] = (
+    (ev.MemberAdded, "members_added", "Nodes admitted as members."),
+    (ev.EntryRefreshed, "entries_restamped", "Member records refreshed without a state change."),
+    (ev.OwnStateSet, "own_states_set", "Times the user set this node's state."),
+    (ev.OwnEntryRefuted, "refutations", "False entries about this node that it refuted."),
+    (ev.NoInboundConnections, "not_called", "Times no member had connected to this node for a while."),
+    (
+        ev.PartitionDetected,
+        "cut_offs",
+        "Times this node was partitioned: it lost several members at once and received nothing.",
+    ),
+    (ev.PartitionHealed, "reunions", "Times this node recovered from a partition."),
+    (ev.ClockSkewed, "clock_refusals", "Times peers rejected this node's records due to clock skew."),
+    (ev.ClockJumped, "clock_jumps", "Times this node reset a timestamp that was too far in the future."),
+    (ev.CandidateDiscovered, "candidates_heard", "Unknown addresses reported by peers, to be probed."),
+    (ev.HintReceived, "hints_heard", "Unverified newer entries about members, received from peers."),
+    (ev.HintDisproved, "hints_disproved", "Hints that a direct probe showed to be false or outdated."),
+    (ev.SuspicionReceived, "suspicions_heard", "Reports that a peer could not reach a member."),
+    (ev.StreamOpened, "streams_opened", "Streams opened, inbound and outbound."),
+    (ev.StreamEnded, "streams_ended", "Streams that ended."),
+    (ev.MemberDescribed, "descriptions", "Changes of a member's name or tags."),
+    (ev.NameConflict, "names_shared", "Name conflicts between two members."),
+    (ev.MemberCertified, "certifications", "New or changed bindings of a name or tags in certificates."),
+    (ev.KeyChanged, "keys_changed", "Members that restarted with a different signing key."),
+    (ev.MemberUnreachable, "unreachable", "Times a live member was not directly reachable from this node."),
+    (ev.MemberFlapping, "became_unsteady", "Times a member began flapping: 3 status changes in 5 minutes."),
+    (ev.MemberUnhealthy, "became_ill", "Times a node reported its host as unhealthy."),
+    (ev.MemberHealthy, "became_well", "Times a node reported its host as healthy again."),
+    (ev.MemberStable, "became_steady", "Times a member stopped flapping."),
+    (ev.UserEventReceived, "user_events", "User events received by this node."),
+    (ev.AlertNoticeReceived, "notifier_events", "Notices received about alerts that nodes have sent."),
+    (ev.QueryReceived, "questions", "User queries received by this node."),
+    (ev.JoinFailed, "joins_failed", "Failures to join through a `node.join` entry, once per reason."),
+    (ev.JoinRecovered, "joins_answered", "Entries in `node.join` that succeeded after a failure."),
+    (
+        ev.ClusterMismatch,
+        "cluster_mismatches",
+        "Contacts with another cluster, at most one per peer per minute.",
+    ),
+    (ev.AddressReused, "addresses_reused", "Members' addresses at which another cluster's node answered."),
+    (ev.RecordRejected, "records_rejected", "Peers whose own record was malformed or wrongly signed."),
+    (ev.PeerDistrusted, "peers_distrusted", "Times this node began ignoring a peer's hints."),
+    (ev.MemberSuspected, "suspects", "Failed pulls from members that triggered another probe."),
+    (
+        ev.SuspicionCleared,
+        "suspects_cleared",
+        "Suspicions cleared by a reply or an ack from the member.",
+    ),
+    (ev.RetryFailed, "retries_failed", "Retries of former members that failed."),
+    (ev.MemberRejoined, "forgiven", "Former members that answered a retry and rejoined."),
+    (ev.MemberForgotten, "forgotten", "Former members whose tombstones expired."),
+    (ev.MemberDisplaced, "displacements", "Current or former members whose address another host took."),
+    (ev.MemberExcluded, "exclusions", "Nodes forgotten because a change of `gossip.allow` excludes them."),
+    (ev.MemberBlocked, "blocks", "Addresses that the user blocked."),
+    (ev.MemberUnblocked, "unblocks", "Addresses that the user removed from the blacklist."),
+    (ev.HookFinished, "hooks_finished", "Hook runs that finished."),
+    (ev.HookFailed, "hooks_failed", "Hook runs that failed, could not start or timed out."),
+    (ev.HookSkipped, "hooks_skipped", "Events for which a hook was skipped."),
+    (ev.AlertSent, "messages_sent", "Alerts that this node sent."),
+    (ev.AlertFailed, "messages_failed", "Alerts that this node failed to send."),
+    (ev.SettingChanged, "settings_changed", "Settings changed at runtime."),
+    (ev.AdversarySet, "adversary_switches", "Times adversarial gossip was switched on or off."),
+)
+
+# Events counted with a `reason` label: event class, metric name, help text and all label values.
+_BY_REASON: tuple[tuple[type[ev.Event], str, str, tuple[str, ...]], ...] = (
+    (
+        ev.CandidateRefused,
+        "candidates_refused",
+        "Candidate addresses that were not admitted as members.",
+        (*REFUSALS, OTHER),
+    ),
+    (
+        ev.MemberBlacklisted,
+        "blacklistings",
+        "Nodes that this node blacklisted automatically.",
+        (*TOMBSTONE_REASONS, OTHER),
+    ),
+    (ev.StrikeGiven, "strikes", "Strikes against members.", get_args(ev.StrikeReason)),
+    (
+        ev.HintIgnored,
+        "hints_ignored",
+        "Hints ignored because their source sent false hints before.",
+        get_args(ev.DistrustReason),
+    ),
+    (
+        ev.ClientRefused,
+        "callers_refused",
+        "Stream or query connections refused because their first line was invalid.",
+        get_args(ev.ClientRejection),
+    ),
+)
+
+
+class EventMetrics:
+    """A Prometheus collector of the counters and histograms that events update. `clock` returns Unix seconds.
+
+    The HTTP server's owner updates `loop_lag`, and calls `count_response`.
+    """
+
+    def __init__(self, clock: Callable[[], float] = time.time) -> None:
+        self._clock = clock
+        self._registry = CollectorRegistry()
+        disable_created_metrics()  # type: ignore[no-untyped-call]
+        self.loop_lag = self._histogram(
+            "event_loop_lag_seconds",
+            "Event loop lag, measured as the delay of a one-second timer.",
+            _LOOP_S,
+        )
+        self._responses = self._counter(
+            "http_answers", "Responses sent by this HTTP server.", code=_HTTP_CODES
+        )
+        self._handlers: dict[type[ev.Event], Callable[[Any], None]] = {
+            **self._pull_handlers(),
+            **self._state_handlers(),
+            **{
+                kind: partial(_count_by_reason, self._counter(name, help_text, reason=reasons), reasons)
+                for kind, name, help_text, reasons in _BY_REASON
+            },
+            **{
+                kind: partial(_count_event, self._counter(name, help_text))
+                for kind, name, help_text in _EVENT_COUNTERS
+            },
+        }
+
+    def handle_event(self, event: ev.Event) -> None:
+        """Update the metrics for an event, if it has any. Never blocks."""
+        kind: type = type(event)  # mypy mistakes the hash of a dataclass for that of its class
+        handler = self._handlers.get(kind)
+        if handler is not None:
+            handler(event)
+
+    def count_response(self, code: str) -> None:
+        self._responses.labels(_label(code, _HTTP_CODES)).inc()
+
+    def collect(self) -> Iterable[Metric]:
+        """Yield all metric families; called by the registry at each scrape."""
+        return self._registry.collect()
+
+    def _pull_handlers(self) -> dict[type[ev.Event], Callable[[Any], None]]:
+        """Register the metrics about pulls, and return their handlers by event class."""
+        purposes = tuple(map(str, RequestPurpose))
+        pulls = self._counter(
+            "pulls",
+            "Completed requests to peers (pulls), by purpose and result.",
+            purpose=purposes,
+            result=(ANSWERED, *FAILURES, OTHER),
+        )
+        durations = self._histogram(
+            "pull_duration_seconds", "Duration of pulls.", _PULL_S, result=(ANSWERED, FAILED)
+        )
+        size = self._counter("pull_bytes", "Bytes received by pulls.")
+        lines = self._counter("pull_lines", "Lines received by pulls.")
+        taken = self._counter("entries_taken", "Entries that changed this node's table.")
+        rejected = self._counter(
+            "lines_rejected",
+            "Invalid lines in tables, by the first reason.",
+            reason=tuple(map(str, RejectReason)),
+        )
+
+        def finished(event: ev.PullFinished) -> None:
+            """Count a pull that the peer answered, with its duration, size and rejected lines."""
+            pulls.labels(event.purpose, ANSWERED).inc()
+            durations.labels(ANSWERED).observe(event.duration_ms / 1000)
+            size.inc(event.bytes)
+            lines.inc(event.lines)
+            taken.inc(event.taken)
+            for reason, number in event.rejected.items():
+                rejected.labels(reason).inc(number)
+
+        def failed(event: ev.PullFailed) -> None:
+            pulls.labels(event.purpose, _label(event.reason, FAILURES)).inc()
+            durations.labels(FAILED).observe(event.duration_ms / 1000)
+            size.inc(event.bytes)
+
+        return {ev.PullFinished: finished, ev.PullFailed: failed}
+
+    def _state_handlers(self) -> dict[type[ev.Event], Callable[[Any], None]]:
+        """Register the metrics about state changes and convergence lag, and return their handlers by event
+        class.
+        """
+        changes = self._counter("state_changes", "Changes of a member's state.")
+        lag = self._histogram(
+            "convergence_lag_seconds",
+            "Age of a member's new state on arrival: the local clock minus the entry's timestamp. "
+            "Overestimated by up to 1 s, because timestamps are whole seconds, and affected by "
+            "clock skew. Large after a partition. Negative values count as 0.",
+            _LAG_S,
+        )
+
+        def changed(event: ev.StateChanged) -> None:
+            changes.inc()
+            lag.observe(max(0.0, self._clock() - event.timestamp))
+
+        return {ev.StateChanged: changed}
+
+    def _counter(self, name: str, help_text: str, **labels: Sequence[str]) -> Counter:
+        """Register and return the counter `gossipd_<name>`."""
+        return _start_at_zero(Counter(name, help_text, labels, "gossipd", registry=self._registry), labels)
+
+    def _histogram(
+        self, name: str, help_text: str, bounds: Sequence[float], **labels: Sequence[str]
+    ) -> Histogram:
+        """Register and return the histogram `gossipd_<name>`."""
+        histogram = Histogram(name, help_text, labels, "gossipd", registry=self._registry, buckets=bounds)
+        return _start_at_zero(histogram, labels)
+
+
+def _start_at_zero(metric: _Metric, labels: dict[str, Sequence[str]]) -> _Metric:
+    """Create a series for each combination of label values."""
+    for values in product(*labels.values()) if labels else ():
+        metric.labels(*values)
+    return metric
+
+
+def _count_event(counter: Counter, event: ev.Event) -> None:
+    counter.inc()
+
+
+def _count_by_reason(counter: Counter, reasons: Sequence[str], event: Any) -> None:
+    counter.labels(_label(event.reason, reasons)).inc()
+
+
+def _label(value: str, known: Sequence[str]) -> str:
+    """Return one of the `known` label values, or `other`. All TLS errors become "tls"."""
+    value = "tls" if value.startswith("tls_") else value
+    return value if value in known else OTHER
+
+
+# Metrics that are read from the node at each scrape.
+
+
+# The metrics of each log shipper: type, name and help text. `_shipper_values` has the same order.
+_SHIPPER_METRICS: Final = (
+    (GaugeMetricFamily, "lag_seconds", "Age of the oldest undelivered log line."),
+    (GaugeMetricFamily, "lag_bytes", "Log bytes not yet delivered."),
+    (GaugeMetricFamily, "lag_lines", "Log lines not yet delivered."),
+    (CounterMetricFamily, "lines", "Log lines delivered."),
+    (CounterMetricFamily, "retries", "Attempts to send log lines after a failure."),
+    (CounterMetricFamily, "lines_dropped", "Log lines lost because the spool was full."),
+    (CounterMetricFamily, "lines_refused", "Log lines that the collector rejected."),
+)
+
+
+def _shipper_values(view: ShipperView) -> tuple[float, ...]:
+    """Return a shipper's value for each row of `_SHIPPER_METRICS`."""
+    return view.lag_s, view.lag_bytes, view.lag_events, view.sent, view.retries, view.dropped, view.refused
+
+
+class StateMetrics(Struct, frozen=True, eq=False):
+    """A Prometheus collector that reads a node's state at each scrape.
+
+    The callables return current values. `lines_dropped` counts lost log lines, `shipping` describes the log
+    shippers, and `certificate_start` and `certificate_expiry` return Unix seconds, or None without TLS.
+    """
+
+    node: RunningNode
+    settings: Callable[[], Settings]
+    is_ready: Callable[[], bool]
+    lines_dropped: Callable[[], int]
+    shipping: Callable[[], Sequence[ShipperView]] = tuple
+    certificate_expiry: Callable[[], float | None] = lambda: None
+    problems: Callable[[], Sequence[Problem]] = tuple
+    services: Callable[[], Sequence[ServiceCount]] = tuple
+    certificate_start: Callable[[], float | None] = lambda: None
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield all metric families; called by the registry at each scrape."""
+        yield from self._node_metrics()
+        yield from collect_local_checks(self.settings().checks, self.node.health_failure)
+        yield from collect_out_of_service(self.node.out_of_service())
+        yield from _service_gauges(self.services())
+        yield _problem_gauge(self.problems())
+        yield from self._process_metrics()
+        yield from self._shipper_metrics()
+
+    def _node_metrics(self) -> Iterator[Metric]:
+        """Yield the metrics about membership, gossip and connections."""
+        settings = self.settings()
+        now = self.node.status()
+        stats = self.node.stats()
+        about = {"node": str(now.own.address), "trust": now.trust, "cluster": settings.node.cluster}
+        yield InfoMetricFamily("gossipd", "Always 1; the labels identify this node.", value=about)
+        members = GaugeMetricFamily(
+            "gossipd_members",
+            "Known nodes by status, including this node. Only `ok` and `suspect` (last request unanswered) "
+            "are members. `blocked` means by an operator. `unreachable` is always 0: use "
+            "`gossipd_members_unreachable`.",
+            labels=["status"],
+        )
+        members.add_metric(["ok"], now.members - stats.suspects)
+        members.add_metric(["suspect"], stats.suspects)
+        for status in TOMBSTONE_STATUSES:
+            members.add_metric([status], now.tombstones.get(status, 0))
+        members.add_metric(["unreachable"], 0)  # always 0: unreachable nodes remain members
+        yield members
+        yield _gauge(
+            "members_unreachable", "Live members that this node cannot reach directly.", stats.unreachable
+        )
+        yield _gauge("members_unsteady", "Nodes that are flapping.", stats.flapping)
+        yield _tombstone_gauge("dead", "When this node declared a member dead", self.node.dead())
+        yield _tombstone_gauge(
+            "left",
+            "When a member stopped gracefully, unless it was drained, replaced or retired",
+            self.node.absent(),
+        )
+        yield _counter("rounds", "Gossip rounds started.", now.round)
+        yield _gauge("round_seconds", "Configured length of a gossip round.", settings.gossip.interval_s)
+        yield _gauge("state", "This node's state, one digit.", now.own.state)
+        yield _gauge("adversarial", "1 while adversarial gossip is enabled.", now.strategy is not None)
+        yield _gauge(
+            "called", "0 while no member connects to this node, as behind a firewall.", now.is_reachable
+        )
+        yield _gauge("cut_off", "1 while this node is partitioned from all its peers.", now.is_partitioned)
+        yield _gauge("open_pulls", "Pulls in progress.", stats.open_pulls)
+        yield _gauge("streams", "Open streams, inbound and outbound.", stats.streams)
+        yield _gauge("checks_waiting", "Nodes waiting to be probed.", stats.pending_probes)
+        yield _gauge("table_bytes", "The size of the table when it was last served.", stats.table_bytes)
+        yield _gauge("callers", "Clients currently connected.", stats.clients)
+        yield _certificate_gauge("start", "became valid", self.certificate_start())
+        yield _certificate_gauge("expiry", "expires", self.certificate_expiry())
+        yield _counter("callers_accepted", "Client connections accepted.", stats.accepted)
+
+    def _process_metrics(self) -> Iterator[Metric]:
+        """Yield the metrics about readiness, crashes, persistence, the event loop and lost log lines."""
+        yield _gauge("ready", "1 if /readyz reports the node as ready.", self.is_ready())
+        yield _gauge("crashed", "1 if an internal task has crashed.", self.node.exit_status != 0)
+        yield _gauge(
+            "unsaved",
+            "1 while changes cannot be saved and would be lost on restart.",
+            self.node.save_error != "",
+        )
+        yield _gauge(
+            "event_loop_watchers",
+            "Sockets and timers of the event loop, about one for each waiting greenlet.",
+            gevent.get_hub().loop.activecnt,
+        )
+        dropped = self.lines_dropped()
+        yield _counter("log_lines_dropped", "Log lines lost because their destination was too slow.", dropped)
+
+    def _shipper_metrics(self) -> Iterator[Metric]:
+        """Yield each metric in `_SHIPPER_METRICS`, with one series per log shipper."""
+        shippers = self.shipping()
+        for index, (kind, name, help_text) in enumerate(_SHIPPER_METRICS):
+            family = kind(f"gossipd_ship_{name}", help_text, labels=["shipper"])
+            for shipper in shippers:
+                family.add_metric([shipper.name], _shipper_values(shipper)[index])
+            yield family
+
+
+def build_registry(event_metrics: EventMetrics, state_metrics: StateMetrics) -> CollectorRegistry:
+    """Return a registry with both collectors and the standard process metrics."""
+    registry = CollectorRegistry()
+    registry.register(event_metrics)
+    registry.register(state_metrics)
+    ProcessCollector(registry=registry)
+    return registry
+
+
+def _tombstone_gauge(status: str, meaning: str, rows: Iterable[MemberView]) -> GaugeMetricFamily:
+    """Return a gauge with the time at which each of the first `rows` ceased to be a member."""
+    since = GaugeMetricFamily(
+        f"gossipd_{status}_since_timestamp_seconds",
+        f"{meaning}, in Unix seconds (latest {MAX_DEAD_IN_METRICS} only).",
+        labels=["address", "name"],
+    )
+    for row in islice(rows, MAX_DEAD_IN_METRICS):
+        since.add_metric([row.address, row.name or ""], round(time.time() - (row.gone_s or 0.0)))
+    return since
+
+
+def _service_gauges(services: Sequence[ServiceCount]) -> Iterator[Metric]:
+    """Yield the gauges that have a series for each named service."""
+    known = GaugeMetricFamily(
+        "gossipd_service_instances",
+        "Instances of a named service, including unhealthy and dead ones.",
+        labels=["service"],
+    )
+    healthy = GaugeMetricFamily(
+        "gossipd_service_healthy_instances", "Healthy instances of a named service.", labels=["service"]
+    )
+    for service in services:
+        known.add_metric([service.name], service.instances)
+        healthy.add_metric([service.name], service.healthy)
+    yield from (known, healthy)
+
+
+def _certificate_gauge(name: str, verb: str, at: float | None) -> GaugeMetricFamily:
+    """Return the gauge for one date of this node's certificate. Without TLS, it has no sample."""
+    description = f"When this node's certificate {verb}, in Unix seconds."
+    return GaugeMetricFamily(f"gossipd_tls_certificate_{name}_timestamp_seconds", description, value=at)
+
+
+def _problem_gauge(problems: Sequence[Problem]) -> GaugeMetricFamily:
+    """Return a gauge with a series for each of the first `problems`."""
+    gauge = GaugeMetricFamily(
+        "gossipd_problem",
+        f"1 for each problem that `status` lists (the {_PROBLEMS_MAX} most severe only).",
+        labels=["kind", "severity", "subject"],
+    )
+    for labels in dict.fromkeys(
+        (each.kind, each.severity, each.subject) for each in problems[:_PROBLEMS_MAX]
+    ):
+        gauge.add_metric(labels, 1)
+    return gauge
+
+
+def _gauge(name: str, help_text: str, value: float) -> GaugeMetricFamily:
+    return GaugeMetricFamily(f"gossipd_{name}", help_text, value)
+
+
+def _counter(name: str, help_text: str, value: float) -> CounterMetricFamily:
+    return CounterMetricFamily(f"gossipd_{name}", help_text, value)

@@ -1,0 +1,108 @@
+"""Fit output to a terminal: line styles, word wrapping, and narrowing of tables and the toolbar."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+
+from gossip.common.util.tables import display_width
+from gossip.server.commands.as_text import DATA, HEADER, StyledLine, line_kind
+
+# Only ANSI colours, which follow the user's theme, and only the two that are legible on white and black.
+# Bold, dim, reverse and underline work without colours, too (NO_COLOR).
+STYLES: Mapping[str, str] = {
+    "header": "bold underline",
+    "own": "bold",
+    "bad": "ansired",
+    "suspect": "ansimagenta",
+    "prompt": "bold ansidefault",  # a colour makes the trailing space be sent; scripts wait for it
+    "auto-suggestion": "dim",
+    "bottom-toolbar": "reverse",
+    "completion-menu": "bg:ansibrightblack ansiwhite",
+    "completion-menu.completion.current": "bg:default fg:default reverse",
+    "completion-menu.multi-column-meta": "bg:default fg:default underline",
+}
+
+
+def style_for_kind(kind: str) -> str:
+    """Return the prompt_toolkit style for a line kind, or "" for an unknown one from a newer node."""
+    return f"class:{kind}" if kind in STYLES else ""
+
+
+def has_colours(environment: Mapping[str, str]) -> bool:
+    """Return whether TERM names a capable terminal and NO_COLOR is unset or empty."""
+    has_some = environment.get("TERM", "").lower() not in ("", "dumb", "unknown")
+    return has_some and not environment.get("NO_COLOR")
+
+
+_COLUMN_GAP = re.compile(r" {2,}(?=\S)")
+_CONTINUATION_MIN = 24  # columns that the continuation of a line needs
+_INDENT = 2
+_TOOLBAR_SEPARATOR = " | "
+_DROPPABLE_COLUMNS = ("address", "state")  # dropped in this order, as in `watch`
+_LAST_COLUMN_MIN = 12  # columns that the last column of a table needs
+_SHELL_COMMAND = re.compile(r"gossipd(?:\.py)? (?:call|attach|--)")
+
+
+def wrap_line(line: str, columns: int) -> str:
+    """Wrap a line between words to `columns`, indenting continuations under a table column if possible.
+
+    An overlong word is not broken. Data lines and lines with a `gossipd` command stay whole, because users
+    copy them.
+    """
+    if display_width(line) <= columns or line_kind(line) == DATA or _SHELL_COMMAND.search(line):
+        return line
+    starts = [display_width(line[: match.end()]) for match in _COLUMN_GAP.finditer(line)]
+    indent = max((start for start in starts if start <= columns - _CONTINUATION_MIN), default=_INDENT)
+    rows: list[str] = []
+    room = columns
+    first = indent
+    while display_width(line) > room:
+        end = _index_at_column(line, room)
+        cut = line.rfind(" ", first, end + 1)
+        if cut < 0:  # a word wider than the terminal
+            cut = line.find(" ", end)
+        if cut < 0:
+            break
+        rows.append(line[:cut])
+        line = line[cut + 1 :]
+        room = max(1, columns - indent)
+        first = 1
+    return ("\n" + " " * indent).join([*rows, line])
+
+
+def narrow_table(lines: Sequence[str], columns: int) -> Sequence[str]:
+    """Drop the address column, then the state column, while a table's last column does not fit.
+
+    Only a table in which every row has a name is narrowed. Other lines are returned unchanged.
+    """
+    is_named = (
+        bool(lines) and lines[0].startswith("name ") and not any(line.startswith("- ") for line in lines)
+    )
+    for name in _DROPPABLE_COLUMNS if is_named and line_kind(lines[0]) == HEADER else ():
+        match = re.search(rf"(?<=  ){name} +", lines[0])
+        if match is not None and lines[0].rfind("  ") + 2 + _LAST_COLUMN_MIN > columns:
+            lines = [_remove_cell(line, *match.span()) for line in lines]
+    return lines
+
+
+def _remove_cell(line: str, start: int, end: int) -> str:
+    """Remove the terminal columns `start` to `end` from a table row. Return any other line unchanged."""
+    first = _index_at_column(line, start)
+    last = _index_at_column(line, end)
+    is_row = line[first - 2 : first] == line[last - 2 : last] == "  "
+    return StyledLine(line[:first] + line[last:], line_kind(line)) if is_row else line
+
+
+def _index_at_column(line: str, room: int) -> int:
+    """Return the index at which a line reaches the terminal column `room`, allowing for wide characters."""
+    if line.isascii():
+        return room
+    return next(end for end in range(min(room, len(line)), -1, -1) if display_width(line[:end]) <= room)
+
+
+def shorten_toolbar(text: str, columns: int) -> str:
+    """Drop trailing parts of a line such as `a | b | c` until it fits. The first part always stays."""
+    while len(text) > columns and _TOOLBAR_SEPARATOR in text:
+        text = text.rpartition(_TOOLBAR_SEPARATOR)[0]
+    return text

@@ -1,0 +1,157 @@
+"""Report a node's state to its service manager with systemd's sd_notify protocol.
+
+- READY=1 is sent as soon as the node listens. Only the status line shows whether it has joined, because the
+  first node of a cluster waits for others and systemd must not kill it for that.
+- The watchdog is fed while the node is healthy, as /healthz defines it.
+- The socket is reconnected for each message, so a restarted manager receives the next one. It is never
+  reopened: with no descriptor free, that would fail and the watchdog would kill a healthy node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, MutableMapping
+from contextlib import contextmanager
+from time import CLOCK_MONOTONIC, clock_gettime_ns
+
+import gevent
+from gevent import Greenlet, socket
+from msgspec import Struct
+
+from gossip.common.presentation.phrases import format_tombstone_counts
+from gossip.core.text import format_count
+from gossip.server.api import Problem, RunningNode
+from gossip.server.log.daemon_events import ServiceManagerUnreachable
+from gossip.server.log.logger import NodeLog
+from gossip.server.problems.own_problems import describe_unreachable_manager
+from gossip.server.problems.readiness import TICK_S, NodeHealth
+
+_SEND_TIMEOUT_S = 1.0
+_VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
+
+
+class ServiceManager(Struct, frozen=True):
+    """A service manager's notification socket (`@` means abstract) and watchdog timeout, if any."""
+
+    path: str
+    watchdog_s: float | None = None
+
+    def send(self, message: str, sock: socket.socket) -> None:
+        """Send one datagram through `sock`. Raises OSError if it is not accepted within a second."""
+        sock.settimeout(_SEND_TIMEOUT_S)
+        sock.connect("\0" + self.path[1:] if self.path.startswith("@") else self.path)
+        sock.send(message.encode())
+
+
+def pop_service_manager(environment: MutableMapping[str, str], pid: int) -> ServiceManager | None:
+    """Remove the sd_notify variables from `environment`, and return the manager that they describe, or None.
+
+    Removing them keeps child processes from notifying it. A watchdog that is not meant for `pid` is ignored.
+    """
+    path, watchdog_us, watched_pid = (environment.pop(name, "") for name in _VARIABLES)
+    if not path.startswith(("/", "@")):
+        return None
+    has_watchdog = watchdog_us.isascii() and watchdog_us.isdigit() and int(watchdog_us) > 0
+    is_own_watchdog = watched_pid in ("", str(pid))
+    return ServiceManager(path, int(watchdog_us) / 1e6 if has_watchdog and is_own_watchdog else None)
+
+
+class SystemdNotifier:
+    """Sends one node's readiness, status and watchdog keep-alives to a service manager, from `start` to
+    `close`.
+    """
+
+    def __init__(self, node: RunningNode, health: NodeHealth, manager: ServiceManager, log: NodeLog) -> None:
+        self._node = node
+        self._health = health
+        self._manager = manager
+        self._log = log
+        self._last_status = ""
+        self._send_error = ""  # why the latest message was not accepted
+        self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        self._greenlet: Greenlet | None = None
+
+    def start(self) -> Greenlet:
+        """Report readiness and keep reporting in the background. Return the greenlet that does so."""
+        self._greenlet = gevent.spawn(self._run)
+        return self._greenlet
+
+    def close(self) -> None:
+        """Stop reporting and close the socket."""
+        if self._greenlet is not None:
+            self._greenlet.kill()
+        self._sock.close()
+
+    def list_problems(self) -> list[Problem]:
+        """Return a problem if the service manager did not accept the latest message."""
+        return (
+            [describe_unreachable_manager(self._manager.path, self._send_error)] if self._send_error else []
+        )
+
+    @contextmanager
+    def reloading(self) -> Iterator[None]:
+        """Report RELOADING=1 on entering the `with` block and READY=1 on leaving it, unless the node is
+        stopping.
+        """
+        if not self._node.stopping.is_set():
+            self._send("RELOADING=1", f"MONOTONIC_USEC={clock_gettime_ns(CLOCK_MONOTONIC) // 1000}")
+        try:
+            yield
+        finally:
+            if not self._node.stopping.is_set():
+                self._send("READY=1")
+
+    def _run(self) -> None:
+        """Tick the node's health and send keep-alives and status changes, forever. Repeats READY=1 until
+        delivered.
+        """
+        watchdog_s = self._manager.watchdog_s
+        interval_s = TICK_S if watchdog_s is None else min(TICK_S, watchdog_s / 2)
+        is_ready_sent = self._send("READY=1", *self._new_status())
+        is_stopping = False
+        while True:
+            if is_stopping:
+                gevent.sleep(interval_s)
+            elif self._node.stopping.wait(interval_s):
+                is_stopping = True
+                self._send("STOPPING=1", "STATUS=stopping")
+                continue
+            self._health.tick(interval_s)
+            assignments = []
+            if watchdog_s is not None and self._health.why_unhealthy() is None:
+                assignments.append("WATCHDOG=1")
+            if not is_stopping:
+                if not is_ready_sent:
+                    assignments.append("READY=1")
+                assignments += self._new_status()
+            if self._send(*assignments):
+                is_ready_sent = True
+
+    def _new_status(self) -> list[str]:
+        """Return a list with the STATUS= assignment, or an empty list if the status has not changed."""
+        status = self._node.status()
+        why = self._health.why_unhealthy() or self._health.why_not_ready()
+        members = format_count(status.members, "member", "members")
+        known = ", ".join(filter(None, (members, format_tombstone_counts(status.tombstones))))
+        line = f"{known}; {f'not ready: {why}' if why else 'ready'}"
+        if line == self._last_status:
+            return []
+        self._last_status = line
+        return [f"STATUS={line}"]
+
+    def _send(self, *assignments: str) -> bool:
+        """Send the assignments, if any, as one message. Return False on failure, which is logged once per
+        outage.
+        """
+        if not assignments:
+            return True
+        try:
+            self._manager.send("\n".join(assignments), self._sock)
+        except OSError as error:
+            reason = error.strerror or str(error)
+            if not self._send_error:
+                self._log.emit(ServiceManagerUnreachable(self._manager.path, reason))
+            self._send_error = reason
+            self._last_status = ""
+        else:
+            self._send_error = ""
+        return not self._send_error

@@ -1,0 +1,1 @@
+"""Programs for testing and teaching, which no node imports."""

@@ -1,0 +1,94 @@
+"""`python gossipd.py load`: run a load test, a ramp or a comparison of versions, and print the report.
+
+Exit status: 0 if no pull failed, 1 if some failed or the node is unreachable, 2 for invalid arguments, 3 if
+an `--expect` limit was missed or was given for a test that is incomplete.
+"""
+
+from __future__ import annotations
+
+import json
+import signal
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
+from datetime import UTC, datetime
+from typing import Any
+
+import gevent
+from gevent.event import Event
+
+from gossip.common.util.progress import make_progress_callback
+from gossip.common.util.system import raise_open_files_limit
+from gossip.common.util.terminal import print_error, print_lines
+from gossip.lab.load import compare, ramp, report
+from gossip.lab.load.measure import run_load
+from gossip.lab.load.options import parse_options
+from gossip.lab.load.summary import LoadOptions
+from gossip.lab.load.target import TargetError, find_listening_pid, spawn_node
+
+_OTHER_DESCRIPTORS = 64  # standard streams, the event loop, files of this program
+
+
+def main(argv: Sequence[str]) -> int:
+    """Run the subcommand with the arguments that follow `load`, and return the exit status."""
+    options = parse_options(argv)
+    allowed = raise_open_files_limit()
+    if options.total_clients + _OTHER_DESCRIPTORS > allowed:
+        enough_for = max(0, allowed - _OTHER_DESCRIPTORS)
+        print_error(
+            f"--clients {options.total_clients}: this process may open {allowed} files, enough for "
+            f"{enough_for} clients; raise the hard limit (ulimit -Hn) or use fewer"
+        )
+        return 2
+    interrupted = Event()
+    stop_signals = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+    handlers = [gevent.signal_handler(number, interrupted.set) for number in stop_signals]
+    try:
+        run = _run_comparison if options.against else _run_load
+        status, json_report, lines = run(options, interrupted)
+    except TargetError as error:
+        print_error(error)
+        return 1
+    finally:
+        for handler in handlers:
+            handler.cancel()
+    now = datetime.now(UTC).isoformat(timespec="seconds")
+    print_lines([json.dumps({"time": now, **json_report})] if options.as_json else lines)
+    return status
+
+
+_CommandResult = tuple[int, Mapping[str, object], Sequence[str]]  # exit status, JSON report, text report
+
+
+def _run_load(options: LoadOptions, interrupted: Event) -> _CommandResult:
+    """Run one load test or a ramp, against the given target or a spawned node. Raise TargetError."""
+    node: Any = nullcontext((options.target, options.target and find_listening_pid(options.target)))
+    if options.target is None:
+        node = spawn_node(options.members, options.total_clients, options.settings)
+    with node as (target, pid):
+        if options.is_ramp:
+            result = ramp.run_ramp(options, lambda step: run_load(step, target, pid, interrupted))
+            if result.error:
+                print_error(result.error)
+            return result.exit_status, result.to_json(), ramp.format_ramp(result)
+        summary = run_load(options, target, pid, interrupted)
+    return summary.exit_status, report.summary_to_json(summary), report.format_summary(summary)
+
+
+def _run_comparison(options: LoadOptions, interrupted: Event) -> _CommandResult:
+    """Run `load --against` with a progress bar. Raise TargetError if a version cannot be started."""
+    paint = make_progress_callback(compare.ROUNDS)
+    paint(0, 0.0)
+    comparisons, errors, notes = compare.compare_versions(
+        options, options.against, interrupted, lambda done: paint(done, 0.0)
+    )
+    paint(compare.ROUNDS, 0.0)
+    return (
+        1 if errors.baseline or errors.current else 0,
+        compare.comparison_to_json(options.against, comparisons, errors)
+        | {"interrupted": interrupted.is_set(), "notes": notes},
+        [
+            *notes,
+            *compare.format_comparison(options.against, comparisons),
+            *compare.format_failures(options.against, errors),
+        ],
+    )

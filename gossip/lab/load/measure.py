@@ -1,0 +1,150 @@
+"""Run one load test: split it among worker processes, collect their tallies, and return the summary."""
+
+from __future__ import annotations
+
+import pickle
+import sys
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+from time import monotonic
+
+import gevent
+from gevent import subprocess
+from gevent.event import Event
+
+from gossip.client.subprocesses import GOSSIPD_SCRIPT
+from gossip.common.util.progress import ProgressLine, format_progress_bar
+from gossip.core.wire.address import Address
+from gossip.lab.load.clients import CLIENT_KINDS, PULLING_CLIENTS
+from gossip.lab.load.preflight import run_preflight
+from gossip.lab.load.summary import LoadOptions, LoadSummary, ServerUsage
+from gossip.lab.load.tally import UNANSWERED, Tally
+from gossip.lab.load.usage import read_listen_overflows, read_usage
+from gossip.lab.load.worker import WorkerJob
+
+_PAINT_EVERY_S = 0.2
+_INTERRUPT_GRACE_S = 0.7  # how long to wait for the workers' final tallies after Ctrl-C
+
+
+def run_load(options: LoadOptions, target: Address, pid: int | None, interrupted: Event) -> LoadSummary:
+    """Run a load test against `target` until it completes or `interrupted` is set, and summarise it.
+
+    `pid` is the target's process, if known, for CPU and memory statistics. Raise TargetError if the target
+    is unreachable.
+    """
+    baseline = run_preflight(options, target, interrupted)
+    overflows = read_listen_overflows()
+    tallies = [Tally()]
+    if interrupted.is_set() and baseline.pull_s is None:  # the preflight pull stands in for the test
+        tallies[0].count_start("honest")
+        tallies[0].count_error("honest", UNANSWERED)
+    if not interrupted.is_set():
+        jobs = _split_into_jobs(options, target, pid)
+        tallies = [Tally() for _ in jobs]
+        line = ProgressLine()
+        painter = gevent.spawn(_draw_progress, line, options, tallies) if line.is_terminal else None
+        try:
+            _run_workers(jobs, tallies, interrupted)
+        finally:
+            if painter:
+                painter.kill()
+            line.draw("")
+    usage = max(tallies, key=lambda tally: tally.elapsed_s).usage  # as seen by the longest-running worker
+    server = None
+    if pid is not None and usage is not None:
+        before, after = usage
+        server = ServerUsage(
+            pid=pid,
+            cpu_s=after.cpu_s - before.cpu_s,
+            wait_s=after.wait_s - before.wait_s,
+            rss_bytes=after.rss_bytes,
+            rss_growth_bytes=after.rss_bytes - before.rss_bytes,
+        )
+    return LoadSummary(
+        target=str(target),
+        options=options,
+        worker_tallies=tallies,
+        server=server,
+        interrupted=interrupted.is_set(),
+        baseline=baseline,
+        listen_overflows=0 if server is None else read_listen_overflows() - overflows,
+        has_node_exited=server is not None and read_usage(pid) is None,
+    )
+
+
+def _split_into_jobs(options: LoadOptions, target: Address, pid: int | None) -> list[WorkerJob]:
+    """Divide the clients and pulls among the workers. If any client pulls, every worker gets one."""
+    clients = [kind for kind in CLIENT_KINDS for _ in range(options.clients.get(kind, 0))]
+    pulling = sum(kind in PULLING_CLIENTS for kind in clients)
+    count = min(options.processes, pulling or len(clients), options.pulls or len(clients))
+    jobs = []
+    for index in range(count):
+        pulls = None if options.pulls is None else len(range(index, options.pulls, count))
+        job_options = replace(options, clients=Counter(clients[index::count]), pulls=pulls)
+        jobs.append(WorkerJob(job_options, target, (index, count), pid))
+    return jobs
+
+
+def _run_workers(jobs: Sequence[WorkerJob], tallies: list[Tally], interrupted: Event) -> None:
+    """Run each job in a subprocess, storing its latest tally at the same index of `tallies`.
+
+    Return when all workers have finished, or shortly after an interrupt. Raise RuntimeError if a worker
+    crashes.
+    """
+    processes = [
+        subprocess.Popen(
+            [sys.executable, "-c", "from gossip.lab.load.worker import run_worker; run_worker()"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            cwd=GOSSIPD_SCRIPT.parent,
+            start_new_session=True,  # Ctrl-C reaches only this process, which stops the workers
+        )
+        for _ in jobs
+    ]
+
+    def read(index: int) -> None:
+        """Store each tally that worker `index` writes, until EOF."""
+        while True:
+            try:
+                latest = pickle.load(processes[index].stdout)
+            except EOFError:
+                return
+            latest.seconds = tallies[index].seconds | latest.seconds  # a worker forgets past seconds
+            tallies[index] = latest
+
+    for process, job in zip(processes, jobs, strict=True):
+        process.stdin.write(pickle.dumps(job))
+        process.stdin.flush()
+    readers = [gevent.spawn(read, index) for index in range(len(jobs))]
+    try:
+        done = gevent.spawn(gevent.joinall, readers, raise_error=True)
+        gevent.wait([done, interrupted], count=1)
+        for process in processes:
+            process.stdin.close()
+        done.join(_INTERRUPT_GRACE_S if interrupted.is_set() else None)
+        if not interrupted.is_set() and any(process.wait() for process in processes):
+            raise RuntimeError("a load worker crashed; see its error above")
+    finally:
+        gevent.killall(readers)
+        for process in processes:
+            process.kill()
+            process.wait()
+            process.stdout.close()
+
+
+def _draw_progress(line: ProgressLine, options: LoadOptions, tallies: Sequence[Tally]) -> None:
+    """Redraw the progress bar with the number of pulls, their rate and the failures, until killed."""
+    began = monotonic() + options.warmup_s
+    while True:
+        elapsed_s = max(0.0, monotonic() - began)
+        pulls = sum(each.pulls for each in tallies)
+        failed = sum(
+            count for each in tallies for (kind, _), count in each.errors.items() if kind in PULLING_CLIENTS
+        )
+        share = (pulls + failed) / (options.pulls or 1)
+        if options.duration_s is not None:
+            share = elapsed_s / options.duration_s
+        speed = pulls / elapsed_s if elapsed_s else 0.0
+        line.draw(format_progress_bar(share, f"{pulls:,} pulls, {speed:,.0f}/s, {failed:,} failed"))
+        gevent.sleep(_PAINT_EVERY_S)

@@ -1,0 +1,188 @@
+"""The report of a load test, as text or JSON. No I/O.
+
+The JSON keys are a released interface.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from gossip import __version__
+from gossip.core.text import format_significant
+from gossip.lab.load.histogram import Histogram
+from gossip.lab.load.notes import find_notes
+from gossip.lab.load.summary import LoadOptions, LoadSummary
+from gossip.lab.load.timeline import format_chart, split_into_intervals
+
+QUANTILES = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "p99_9": 0.999}
+_MIB = 1024 * 1024
+
+
+def summary_to_json(summary: LoadSummary) -> dict[str, Any]:
+    """Return the JSON report of a load test. It never contains the TLS credentials."""
+    total = summary.total
+    server = summary.server
+    options = summary.options
+    used, waited = summary.generator_shares
+    return {
+        "version": __version__,
+        "options": _options_to_json(options),
+        "target": summary.target,
+        "clients": dict(options.clients),
+        "rate": options.rate,
+        "elapsed_s": round(total.elapsed_s, 3),
+        "pulls": total.pulls,
+        "pulls_per_s": round(summary.pulls_per_s, 1),
+        "failed": summary.failed,
+        "outcomes": summary.outcomes._asdict(),
+        "concurrency": {"mean": round(summary.mean_concurrency, 3), "max": total.peak_concurrency},
+        "latency_ms": _latency_ms(summary.latency_us),
+        "latency_ms_by_kind": {kind: _latency_ms(latency) for kind, latency in total.latency_us.items()},
+        "histogram_us": summary.latency_us.buckets(),
+        "per_second": timeline_to_json(summary),
+        "bytes": total.received,
+        "connections": dict(total.connections),
+        "errors": errors_to_json(total.errors),
+        "late": {
+            "generator": total.generator_late,
+            "clients_busy": total.clients_busy,
+            "never_started": total.missed,
+            "unfinished": total.unfinished,
+        },
+        "server": server
+        and {
+            "pid": server.pid,
+            "cpu_us_per_pull": round(summary.cpu_us_per_pull or 0.0, 1),
+            "cpu_share": round(server.cpu_s / max(total.elapsed_s, 1e-9), 3),
+            "rss_bytes": server.rss_bytes,
+            "rss_growth_bytes": server.rss_growth_bytes,
+        },
+        "generator": {
+            "processes": len(summary.worker_tallies),
+            "cpu_share": round(used, 3),
+            "wait_share": round(waited, 3),
+            "was_bottleneck": summary.was_bottleneck,
+        },
+        "expected": [each.to_json() for each in summary.verdicts],
+        "is_complete": summary.is_complete,
+        "interrupted": summary.interrupted,
+        "notes": list(find_notes(summary).values()),
+    }
+
+
+def timeline_to_json(summary: LoadSummary) -> list[dict[str, Any]]:
+    """Return the pulls that ended in each second of a load test. A second without a reply has no latency."""
+    return [
+        {
+            "start_s": each.start_s,
+            "duration_s": round(each.duration_s, 3),
+            "pulls": each.counts.latency_us.count,
+            "pulls_per_s": round(each.pulls_per_s, 1),
+            "failed": each.counts.errors.total(),
+            "errors": errors_to_json(each.counts.errors),
+            "latency_ms": _latency_ms(each.counts.latency_us) if each.counts.latency_us.count else None,
+        }
+        for each in split_into_intervals(summary.total)
+    ]
+
+
+def errors_to_json(errors: Mapping[tuple[str, str], int]) -> dict[str, dict[str, int]]:
+    """Group counts by `(kind, reason)` as `{kind: {reason: count}}`."""
+    grouped: dict[str, dict[str, int]] = {}
+    for (kind, reason), count in sorted(errors.items()):
+        grouped.setdefault(kind, {})[reason] = count
+    return grouped
+
+
+def format_errors(errors: Mapping[tuple[str, str], int]) -> str:
+    """Format counts by `(kind, reason)` as `honest truncated 3, ask timeout 1`, or `none`."""
+    return _format_counts({f"{kind} {reason}": count for (kind, reason), count in sorted(errors.items())})
+
+
+def _options_to_json(options: LoadOptions) -> dict[str, Any]:
+    """Return the `options` object of the JSON report. Its keys are a released interface."""
+    return {
+        "target": options.target and str(options.target),
+        "clients": dict(options.clients),
+        "pulls": options.pulls,
+        "duration_s": options.duration_s,
+        "rate": options.rate,
+        "timeout_s": options.timeout_s,
+        "warmup_s": options.warmup_s,
+        "processes": options.processes,
+        "members": options.members,
+        "settings": options.settings,
+        "expected": [each.text for each in options.expected],
+        "against": options.against,
+        "is_ramp": options.is_ramp,
+        "as_json": options.as_json,
+        "shown": None,  # never the credentials: anybody could join the cluster with that key
+    }
+
+
+def _latency_ms(latency: Histogram) -> dict[str, float]:
+    """Return the quantiles, maximum and mean of a histogram of microseconds, in milliseconds."""
+    quantiles = {name: latency.quantile(share) / 1000 for name, share in QUANTILES.items()}
+    return {**quantiles, "max": latency.max / 1000, "mean": round(latency.mean / 1000, 3)}
+
+
+def format_summary(summary: LoadSummary) -> list[str]:
+    """Return the text report. Verdicts and warnings come first, because they qualify the numbers."""
+    report = summary_to_json(summary)
+    total = summary.total
+    loop = (
+        "closed loop"
+        if report["rate"] is None
+        else f"open loop, {format_significant(report['rate'], 6)} pulls/s due"
+    )
+    used, waited = summary.generator_shares
+    several = (
+        f"{len(summary.worker_tallies)} processes; the busiest: " if len(summary.worker_tallies) > 1 else ""
+    )
+    by_kind = report["latency_ms_by_kind"] if len(total.latency_us) > 1 else {}
+    return [
+        *(each.format() for each in summary.verdicts),
+        *report["notes"],
+        f"{summary.target}: {total.pulls:,} pulls answered in {total.elapsed_s:.1f} s, "
+        f"{summary.pulls_per_s:,.0f} pulls/s ({loop})",
+        f"pulls        {_format_counts(report['outcomes'])}",
+        f"clients      {_format_counts(summary.options.clients)}",
+        f"concurrency  mean {format_significant(summary.mean_concurrency)}, "
+        f"at most {total.peak_concurrency:,} pulls in progress at once",
+        f"latency ms   {_format_latencies(report['latency_ms']) if total.pulls else 'none'}",
+        *(f"  {kind:10} {_format_latencies(latency)}" for kind, latency in by_kind.items()),
+        f"received     {total.received / _MIB:,.1f} MiB",
+        f"connections  {_format_counts(total.connections)}",
+        f"errors       {format_errors(total.errors)}",
+        f"server       {_format_server(summary)}",
+        f"generator    {several}CPU {used:.0%} of a core, and {waited:.0%} of the time waiting for one",
+        *format_chart(split_into_intervals(total)),
+    ]
+
+
+def _format_latencies(latency_ms: Mapping[str, float]) -> str:
+    """Format the result of `_latency_ms` as `p50 0.4, p90 0.7, ...`, without the mean."""
+    return ", ".join(
+        f"{name.replace('_', '.')} {format_significant(value)}"
+        for name, value in latency_ms.items()
+        if name != "mean"
+    )
+
+
+def _format_counts(counts: Mapping[str, int]) -> str:
+    """Format counts as `honest 900, slow 100`, or `none`."""
+    return ", ".join(f"{kind} {count:,}" for kind, count in counts.items()) or "none"
+
+
+def _format_server(summary: LoadSummary) -> str:
+    """Format the target's CPU and memory use, or explain why they are unknown."""
+    server = summary.server
+    if server is None:
+        return "unknown: its process is not on this host, or belongs to another user"
+    shared = "" if set(summary.total.connections) <= {"honest"} else " (over all connections)"
+    return (
+        f"pid {server.pid}: CPU {summary.cpu_us_per_pull:,.0f} µs per pull{shared}, "
+        f"{server.cpu_s / max(summary.total.elapsed_s, 1e-9):.0%} of a core; "
+        f"RSS {server.rss_bytes / _MIB:,.1f} MiB, {server.rss_growth_bytes / _MIB:+,.1f} during the test"
+    )

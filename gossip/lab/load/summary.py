@@ -1,0 +1,347 @@
+"""The options and results of a load test, and what the results are evidence of. No I/O."""
+
+from __future__ import annotations
+
+import operator
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Final, NamedTuple
+
+from gossip.core.text import format_significant
+from gossip.core.wire.address import Address
+from gossip.lab.load.clients import PULLING_CLIENTS, ClientCredentials
+from gossip.lab.load.histogram import Histogram
+from gossip.lab.load.stalls import STALL_MIN_S
+from gossip.lab.load.tally import LOCAL_REASONS, UNANSWERED, Tally
+
+BUSY_SHARE: Final = 0.85
+_LATE_SHARE = 0.01
+_PAUSE_MIN_S = 0.25
+_COMPARE = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+MS_PER_UNIT: Final = {"us": 0.001, "µs": 0.001, "ms": 1.0, "s": 1000.0}
+
+
+class Expectation(NamedTuple):
+    """One `--expect` limit; `text` is what the user typed.
+
+    `metric` is a latency statistic (`p99`, `max`, ...), `cpu` (the node's CPU time per pull), `rate`
+    (answered pulls per second) or `failed`.
+    """
+
+    text: str
+    metric: str
+    comparison: str
+    limit: float
+    unit: str
+
+    def measured_value(self, summary: LoadSummary) -> float | None:
+        """Return the measured value in the limit's unit, or None if there is no measurement."""
+        latency = summary.latency_us
+        us = summary.cpu_us_per_pull
+        if self.metric == "rate":
+            return summary.pulls_per_s
+        if self.metric == "failed":
+            if self.unit != "%":
+                return float(summary.failed)
+            attempts = latency.count + summary.failed
+            return 100 * summary.failed / attempts if attempts else None
+        if self.metric != "cpu":
+            if not latency.count:
+                return None
+            aggregates = {"max": latency.max, "mean": latency.mean}
+            us = (
+                aggregates[self.metric]
+                if self.metric in aggregates
+                else latency.quantile(float(self.metric[1:]) / 100)
+            )
+        return None if us is None else us / 1000 / MS_PER_UNIT[self.unit]
+
+    def holds(self, summary: LoadSummary) -> bool:
+        """Return whether the measured value is within the limit. A missing measurement is not."""
+        value = self.measured_value(summary)
+        return value is not None and bool(_COMPARE[self.comparison](value, self.limit))
+
+
+class Verdict(NamedTuple):
+    """An `--expect` limit, and the load test that decides it. An incomplete run meets no limit."""
+
+    expectation: Expectation
+    summary: LoadSummary
+    is_complete: bool
+
+    @property
+    def is_met(self) -> bool:
+        return self.is_complete and self.expectation.holds(self.summary)
+
+    def format(self) -> str:
+        """Return the report's line with the verdict and the measured value."""
+        limit = self.expectation
+        value = limit.measured_value(self.summary)
+        formatted = "unknown" if value is None else f"{format_significant(value, 4)}{limit.unit}"
+        caveat = "" if self.is_complete else " in an incomplete test"
+        return f"expected {limit.text}: {'yes' if self.is_met else 'NO'}, it was {formatted}{caveat}"
+
+    def to_json(self) -> dict[str, object]:
+        """Return the verdict as it appears in the JSON report."""
+        limit = self.expectation
+        return {"limit": limit.text, "found": limit.measured_value(self.summary), "is_met": self.is_met}
+
+
+class Outcomes(NamedTuple):
+    """What became of the pulls that were `due`. The other four counts add up to that number.
+
+    succeeded, retried: got a valid reply at the first attempt, or at the second.
+    failed: ended with a named error.
+    unfinished: never started, or were still in progress when the test ended.
+    """
+
+    due: int
+    succeeded: int
+    retried: int
+    failed: int
+    unfinished: int
+
+
+@dataclass(frozen=True, slots=True)
+class LoadOptions:
+    """The options of one load test. Exactly one of `pulls` and `duration_s` is set.
+
+    target: the node to load, or None to spawn one with `members` members and the `--set` values in
+    `settings`. mix: the weight of each kind of client. clients: the number of clients that each kind
+    contributes; the pulling clients form one pool. rate: pulls per second for an open loop, or None for a
+    closed loop. against: the commit or directory to compare with, or "".
+    """
+
+    target: Address | None
+    mix: Mapping[str, int]
+    clients: Mapping[str, int]
+    pulls: int | None
+    duration_s: float | None
+    rate: float | None
+    timeout_s: float
+    warmup_s: float
+    processes: int
+    members: int
+    settings: tuple[str, ...]
+    expected: tuple[Expectation, ...]
+    against: str
+    is_ramp: bool
+    as_json: bool
+    credentials: ClientCredentials | None = None
+
+    @property
+    def total_clients(self) -> int:
+        return sum(self.clients.values())
+
+
+class ServerUsage(NamedTuple):
+    """The target process's CPU time and run-queue wait during the test, and its memory at the end."""
+
+    pid: int
+    cpu_s: float
+    wait_s: float
+    rss_bytes: int
+    rss_growth_bytes: int
+
+
+class Baseline(NamedTuple):
+    """How the node answered before the load began.
+
+    pull_s: how long a legacy pull took, or None if it was not answered in time.
+    waits_for_hello: whether the node answered a client that sent a request much sooner than that.
+    """
+
+    pull_s: float | None = None
+    waits_for_hello: bool = False
+
+
+@dataclass(frozen=True)
+class LoadSummary:
+    """The results of one load test.
+
+    server: None if the target's process could not be observed.
+    listen_overflows: the connection attempts that full listen queues dropped, if the target is on this host.
+    """
+
+    target: str
+    options: LoadOptions
+    worker_tallies: Sequence[Tally]
+    server: ServerUsage | None
+    interrupted: bool
+    baseline: Baseline = field(default_factory=Baseline)
+    listen_overflows: int = 0
+    has_node_exited: bool = False
+
+    @cached_property
+    def total(self) -> Tally:
+        """The tallies of all workers, merged."""
+        total = Tally()
+        for tally in self.worker_tallies:
+            total.add(tally)
+        total.elapsed_s = max((tally.elapsed_s for tally in self.worker_tallies), default=0.0)
+        return total
+
+    @cached_property
+    def latency_us(self) -> Histogram:
+        """The latencies of answered pulls of all kinds, in microseconds."""
+        latency = Histogram()
+        for each in self.total.latency_us.values():
+            latency.merge(each)
+        return latency
+
+    @property
+    def failed_pulls(self) -> Counter[tuple[str, str]]:
+        """The pulls that got no valid reply, by `(kind, reason)`. Misbehaving clients do not count."""
+        return Counter({key: count for key, count in self.total.errors.items() if key[0] in PULLING_CLIENTS})
+
+    @property
+    def failed(self) -> int:
+        return self.failed_pulls.total()
+
+    def count_failed(self, reason: str) -> int:
+        """Return how many pulls of all kinds failed for `reason`."""
+        return sum(self.total.errors[kind, reason] for kind in PULLING_CLIENTS)
+
+    @property
+    def outcomes(self) -> Outcomes:
+        """The pulls of all workers and kinds, by outcome."""
+        total = self.total
+        return Outcomes(
+            due=sum(total.connections[kind] for kind in PULLING_CLIENTS) + total.missed,
+            succeeded=total.pulls - total.retried,
+            retried=total.retried,
+            failed=self.failed,
+            unfinished=total.unfinished + total.missed,
+        )
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the test ran to its end, and neither skipped nor abandoned a pull."""
+        return not (self.interrupted or self.outcomes.unfinished or self.count_failed(UNANSWERED))
+
+    @property
+    def verdicts(self) -> list[Verdict]:
+        return [Verdict(each, self, self.is_complete) for each in self.options.expected]
+
+    @property
+    def mean_concurrency(self) -> float:
+        """The number of pulls in progress, averaged over the test."""
+        return self.total.busy_s / self.total.elapsed_s if self.total.elapsed_s else 0.0
+
+    @property
+    def has_unexpected_failures(self) -> bool:
+        """Whether pulls failed, and no `failed` limit says how many may."""
+        return self.failed > 0 and all(each.metric != "failed" for each in self.options.expected)
+
+    @property
+    def exit_status(self) -> int:
+        """1 if pulls failed and no `failed` limit was given, else 3 if a limit was missed, else 0."""
+        if self.has_unexpected_failures:
+            return 1
+        return 0 if all(each.is_met for each in self.verdicts) else 3
+
+    @property
+    def pulls_per_s(self) -> float:
+        """The rate of answered pulls, which in an open loop is at most the rate at which pulls were due.
+
+        An open loop ends with its last reply, so N pulls may take only N - 1 intervals.
+        """
+        measured = self.total.pulls / self.total.elapsed_s if self.total.elapsed_s else 0.0
+        return min(measured, self.options.rate or measured)
+
+    @property
+    def cpu_us_per_pull(self) -> float | None:
+        """The target's CPU time per connection, including misbehaving clients; None if unknown."""
+        if self.server is None:
+            return None
+        return 1_000_000 * self.server.cpu_s / max(1, self.total.connections.total())
+
+    @property
+    def generator_shares(self) -> tuple[float, float]:
+        """The shares of time that the busiest worker spent running, and waiting for a core."""
+        tallies = [tally for tally in self.worker_tallies if tally.elapsed_s]
+        shares = [(tally.cpu_s / tally.elapsed_s, tally.wait_s / tally.elapsed_s) for tally in tallies]
+        return max(shares, key=sum, default=(0.0, 0.0))
+
+    @property
+    def was_bottleneck(self) -> bool:
+        """Whether the load generator rather than the target may have limited the rate."""
+        return (
+            self.was_generator_busy
+            or self.has_generator_paused
+            or self.has_generator_lagged
+            or self.has_too_few_clients
+            or bool(self.local_failures)
+        )
+
+    @property
+    def was_generator_busy(self) -> bool:
+        """Whether a worker had hardly any time to spare, while the node had some."""
+        server = self.server
+        elapsed_s = self.total.elapsed_s
+        is_server_busy = server is not None and server.cpu_s + server.wait_s > BUSY_SHARE * elapsed_s
+        return self.total.pulls > 0 and sum(self.generator_shares) > BUSY_SHARE and not is_server_busy
+
+    @property
+    def has_generator_paused(self) -> bool:
+        """Whether a worker's event loop stalled for long enough to distort the results."""
+        return self.total.longest_pause_s > _PAUSE_MIN_S
+
+    @property
+    def has_generator_lagged(self) -> bool:
+        """Whether a significant share of pulls started late because of their worker."""
+        return self._is_significant(self.total.generator_late)
+
+    @property
+    def local_failures(self) -> Counter[str]:
+        """The pulls that failed because the load generator's host ran out of a resource, by reason."""
+        return +Counter({reason: self.count_failed(reason) for reason in LOCAL_REASONS})
+
+    @property
+    def ran_out_of_clients(self) -> bool:
+        """Whether a significant share of pulls came due while every client was busy."""
+        return self._is_significant(self.total.clients_busy)
+
+    def _is_significant(self, late: int) -> bool:
+        """Return whether `late` pulls are more than `_LATE_SHARE` of all pulls."""
+        return late > _LATE_SHARE * (self.total.pulls + self.failed)
+
+    @property
+    def mean_pull_s(self) -> float:
+        """How long a pull occupied its client on average. Unlike a latency, this excludes a late start."""
+        return self.total.busy_s / max(1, sum(self.total.connections[kind] for kind in PULLING_CLIENTS))
+
+    @property
+    def has_too_few_clients(self) -> bool:
+        """Whether the clients ran out although pulls took hardly longer than the fastest of their kind.
+
+        Pulls that queue at the node take longer, so the node still had capacity.
+        """
+        total = self.total
+        fastest_s = sum(each.count * each.quantile(0.0) for each in total.latency_us.values()) / 1_000_000
+        return self.ran_out_of_clients and not self.stall_s and 0 < total.busy_s < 2 * fastest_s
+
+    @property
+    def includes_hello_wait(self) -> bool:
+        """Whether the idle node made a silent client wait, and no such pull of the test was much faster."""
+        if not (self.baseline.waits_for_hello and "honest" in self.options.mix):
+            return False
+        latency = self.total.latency_us.get("honest")
+        return latency is None or 2 * latency.quantile(0.0) / 1_000_000 > (
+            self.baseline.pull_s or STALL_MIN_S
+        )
+
+    @property
+    def stall_s(self) -> float:
+        """For how long the node answered nobody, or 0 if that was never much longer than a pull takes."""
+        latencies = self.total.latency_us
+        usual_s = max((each.quantile(0.0) / 1_000_000 for each in latencies.values()), default=0.0)
+        if not self.includes_hello_wait:
+            usual_s = min(usual_s, self.baseline.pull_s or 0.0)
+        elif "honest" not in latencies:  # the wait is longer than the test
+            return 0.0
+        # A node that kept answering one worker did not stall, however long another worker waited.
+        stall_s = min(self.total.longest_stall_s, *(each.longest_gap_s for each in self.worker_tallies))
+        return stall_s if stall_s > max(STALL_MIN_S, 2 * usual_s) else 0.0

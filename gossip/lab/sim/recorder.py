@@ -1,0 +1,97 @@
+"""Record a run in the log format of real nodes, at all levels and in virtual time, for `gossipd.py replay`.
+
+To make the recording self-contained, each node's log begins with a `picture` line that holds its whole table
+(see `gossip/features/web/static/state.js`). A `node_stopped` line marks a killed node.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+
+from gossip.common.config.loader import ConfigError
+from gossip.core.events import Event, to_json_fields
+from gossip.core.wire.address import Address
+from gossip.lab.sim.clock import EPOCH
+from gossip.lab.sim.node import SimNode
+from gossip.lab.sim.results import RunResult
+from gossip.lab.sim.scenario import Scenario
+from gossip.lab.sim.simulation import ProgressCallback, run_scenario
+from gossip.lab.sim.world import SimulatedWorld
+from gossip.server.log.catalogue import CATALOGUE
+from gossip.server.log.daemon_events import NodeStopped
+from gossip.server.log.logger import encode_line, format_timestamp
+
+_KINDS = {kind.event: kind for kind in CATALOGUE.values()}
+LineWriter = Callable[[bytes], object]
+PictureRow = tuple[
+    str, int, int, str, str, Mapping[str, str]
+]  # address, state, timestamp, status, name, tags
+
+
+class Recorder:
+    """Passes the log lines of all of a world's nodes to `write`, from its construction onwards."""
+
+    def __init__(self, world: SimulatedWorld, write: LineWriter) -> None:
+        self._world = world
+        self._write = write
+        self._line_counts: Counter[Address] = Counter()
+        for sim_node in world.nodes.values():
+            self._on_start(sim_node)
+        world.on_start.append(self._on_start)
+        world.on_stop.append(self._on_stop)
+        world.observe(self._on_event)
+
+    def _on_start(self, sim_node: SimNode) -> None:
+        """Write a `picture` line with the node's current table."""
+        rows = []
+        views = sim_node.node.views
+        for view in views.members(self._world.read_clock(sim_node)):
+            address, since, state = view.entry
+            rows.append((str(address), state, since, view.status, view.name or "", view.tags))
+        status = views.status()
+        self.write_picture(sim_node.address, sim_node.alive, status.strategy, status.trust, rows)
+
+    def _on_stop(self, sim_node: SimNode) -> None:
+        """Write the `node_stopped` line of a killed node."""
+        self._on_event(sim_node, NodeStopped(sim_node.node.views.status().round, 1), self._world.now)
+
+    def write_picture(
+        self, node: Address, runs: bool, strategy: str | None, trust: str, rows: Sequence[PictureRow]
+    ) -> None:
+        """Write a `picture` line: a node's whole table, with the node itself as the first row."""
+        head = {"ts": self._format_timestamp(self._world.now), "event": "picture", "node": str(node)}
+        picture = {"runs": runs, "strategy": strategy, "trust": trust, "rows": rows}
+        self._write(msgspec.json.encode(head | picture) + b"\n")
+
+    def _on_event(self, sim_node: SimNode, event: Event, at: float) -> None:
+        self.write_event(sim_node.address, event, at, sim_node.generation)
+
+    def write_event(self, node: Address, event: Event, at: float, generation: int = 1) -> None:
+        """Write the log line of an event at the virtual time `at`. `generation` goes into its id."""
+        kind = _KINDS[type(event)]
+        self._line_counts[node] += 1
+        line = {
+            "ts": self._format_timestamp(at),
+            "level": kind.level,
+            "event": kind.name,
+            "node": str(node),
+            "id": f"{node}/{generation:x}/{self._line_counts[node]}",
+        }
+        self._write(encode_line(line | to_json_fields(event)))
+
+    def _format_timestamp(self, at: float) -> str:
+        """Format a virtual time as a log timestamp."""
+        return format_timestamp(round((EPOCH + at) * 1_000_000) * 1000)
+
+
+def record_scenario(path: Path, scenario: Scenario, on_progress: ProgressCallback) -> RunResult:
+    """Run a scenario while writing its log to `path`. Raise ConfigError if the file cannot be written."""
+    try:
+        with path.open("wb") as file:
+            return run_scenario(scenario, on_progress, lambda world: Recorder(world, file.write))
+    except OSError as error:
+        raise ConfigError(f"--record {path}: can't be written ({error.strerror})") from None

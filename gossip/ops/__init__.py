@@ -1,0 +1,1 @@
+"""Programs for operators, which run beside a node and never inside one."""

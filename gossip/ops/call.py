@@ -1,0 +1,278 @@
+"""`gossipd call`: run a command on a running node through its control socket.
+
+The exit status is 0 on success, 1 if the node refused the command, 2 for a usage error or if several nodes
+are running and none was chosen, and 3 if there is no node or the connection was lost.
+
+Scripts run `call` every few seconds, so it must start fast. This module therefore imports
+`gossip.server.commands` only on the paths that need it.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, suppress
+from queue import Full, Queue
+from threading import Thread
+from types import SimpleNamespace
+from typing import Any
+
+from gossip.common.control.client import (
+    ControlClient,
+    InvalidRequestError,
+    join_if_plain,
+    require_subscription,
+)
+from gossip.common.control.progress import progress_note
+from gossip.common.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
+from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.usage.command_names import is_shell_command
+from gossip.common.util.folding import fold_departed
+from gossip.common.util.terminal import print_error, print_lines_to, redirect_to_null, write_lines
+from gossip.core.text import printable
+
+EXIT_OK = 0
+EXIT_REFUSED = 1
+EXIT_USAGE = 2
+EXIT_NO_NODE = 3
+_STOP_S = 90.0  # longer than the maximum of node.shutdown_s
+_TRACE_QUEUE_MAX = 500  # trace lines buffered while standard output is blocked
+_STREAMING_COMMANDS = ("ask",)  # commands that output lines before they finish
+_CALL_USAGE = "gossipd.py call [NODE] COMMAND [ARGUMENT | OPTION]... [--json] [--socket NODE]"
+_CALL_EPILOG = """\
+NODE is a node's name, port, ip:port or control socket.
+`call help` lists the commands, `call help COMMAND` explains one.
+Without a command, commands are read from standard input; # starts a comment.
+Exit status: 0 success, 1 refused, 2 usage error, 3 no node found."""
+_NODE_LOCATION = re.compile(r"\S*[:/]\S+|\d{4,5}")  # an address, a path or a port, but never a command
+_HELP = {"-h": "\0-h", "--help": "\0--help"}  # hidden from argparse
+NODE_ARGUMENT_HELP = "the node's name, port, ip:port or control socket; optional if only one node is running"
+_SELECTION_HELP = """\
+On the command line, --socket NODE selects the node by its name, port, ip:port
+or control socket. It is optional if only one node is running."""
+
+
+def run_call(argv: Sequence[str]) -> int:
+    """Run the command in `argv` on a running node, print its output, and return the exit status.
+
+    Without a command, run each line of standard input and return the status of the first one that failed.
+    """
+    parser = CommandLineParser(
+        prog="gossipd.py call",
+        usage=_CALL_USAGE,
+        description="Run one command on a running node.",
+        epilog=_CALL_EPILOG,
+        allow_abbrev=False,
+    )
+    parser.add_argument("--socket", metavar="NODE", help=NODE_ARGUMENT_HELP)
+    # The remaining words are for the node to parse, including the -h of `call ask df -h`.
+    args, words = parser.parse_known_args([*argv[:1], *(_HELP.get(word, word) for word in argv[1:])])
+    words = [word.removeprefix("\0") for word in words]
+    if words in (["-h"], ["--help"]):
+        parser.print_help()
+        return EXIT_OK
+    if words[:1] == ["--json"]:
+        words = [*words[1:], "--json"]
+    if args.socket is None and words and _begins_with_node(words):
+        args.socket, *words = words
+    if not words and (statuses := [_run_script_line(*each, args.socket) for each in _read_stdin_commands()]):
+        return next(filter(None, statuses), EXIT_OK)
+    if not any(words) or not words[0].strip() or words[0].startswith("--"):
+        parser.error(f"expected a command, such as members; got {' '.join(words) or 'nothing'}")
+    return _run_remote_command(join_if_plain(words) if len(words) > 1 else words[0], args.socket)
+
+
+def _begins_with_node(words: Sequence[str]) -> bool:
+    """Return whether the first word selects a node, as in `call web-1 members`, rather than a command.
+
+    If the command names do not settle it, try to connect to a node of that name.
+    """
+    first, *rest = words
+    if not first.strip() or first.startswith("-") or is_shell_command(first.split()[0]):
+        return False
+    if rest and is_shell_command(rest[0]) and not rest[0].isdigit():
+        return True
+    if not rest and _NODE_LOCATION.fullmatch(first):
+        return True
+    with suppress(SocketError):  # one word is a typo, or a command of another version
+        connect_to_node(first).close()
+        return True
+    return False
+
+
+def _read_stdin_commands() -> Iterator[tuple[int, str | None]]:
+    """Yield the line number and text of each command on standard input, unless that is a terminal.
+
+    Blank lines and comments are skipped. The text is None if the line is too long or not valid UTF-8.
+    """
+    from gossip.common.util.text_file import UnreadableError
+    from gossip.common.util.text_lines import split_lines
+    from gossip.server.commands.registry import LINE_MAX, strip_comment
+
+    if sys.stdin is None or sys.stdin.isatty():
+        return
+    try:
+        source = sys.stdin.fileno()
+        for number, line in enumerate(split_lines(iter(lambda: os.read(source, LINE_MAX), b""), LINE_MAX), 1):
+            try:
+                text = None if line is None else strip_comment(line.decode())
+            except UnicodeDecodeError:
+                text = None
+            if text is None or text:
+                yield number, text
+    except (OSError, UnreadableError) as error:
+        print_error(f"standard input: {error}")
+
+
+def _run_script_line(number: int, line: str | None, target: str | None) -> int:
+    """Run one line from standard input and return its exit status. Print its number if it fails."""
+    status = EXIT_USAGE if line is None else _run_remote_command(line, target)
+    if status != EXIT_OK:
+        print_error(f"line {number} failed" + (": it is too long or not valid UTF-8" if line is None else ""))
+    return status
+
+
+def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
+    """Connect to the node `target`, run one command, print its output, and return the exit status.
+
+    `trace` streams until it is interrupted, and `stop` waits until the node is down. Help works without a
+    node.
+    """
+    name, *more = line.split() if isinstance(line, str) else line
+    is_help = name == "help" or more in (["-h"], ["--help"])
+    try:
+        with (
+            progress_note(lambda: _progress_message(line)) as cancel_progress,
+            closing(ControlClient(connect_to_node(target))) as client,
+        ):
+            on_partial = (
+                (lambda message: _print_lines([message["line"]])) if name in _STREAMING_COMMANDS else None
+            )
+            outcome = client.request(on_partial, do="run", line=line)
+            opens = outcome["opens"]
+            if opens.split()[:1] == ["trace"]:
+                cancel_progress()
+                return _stream_trace(client, outcome["lines"], opens.split()[1:])
+            if outcome["stop"]:
+                with suppress(TimeoutError):
+                    while client.read(_STOP_S):  # the node closes the connection once it is down
+                        pass
+    except SocketError as error:
+        if not is_help:
+            return report_socket_error(error)
+        outcome = _run_help_locally(line)
+        opens = ""
+    except BrokenPipeError:  # standard output was closed during streamed output
+        redirect_to_null(sys.stdout)
+        return EXIT_OK
+    if opens:
+        from gossip.server.commands.registry import terminal_required_message
+
+        outcome |= {"lines": [terminal_required_message(opens)], "ok": False}
+    if is_help and outcome["ok"] and "--json" not in more:
+        outcome["lines"] = [*outcome["lines"], *_SELECTION_HELP.splitlines()]
+    elif outcome["is_misuse"] and target is None:
+        outcome["lines"] = [*outcome["lines"], *_hint_at_selection(name, more)]
+    _print_result(outcome)
+    if outcome["ok"]:
+        return EXIT_OK
+    return EXIT_USAGE if outcome["is_misuse"] else EXIT_REFUSED
+
+
+def _hint_at_selection(name: str, arguments: Sequence[str]) -> list[str]:
+    """Return a hint if a rejected command looks like an attempt to select a node, as in `leave web-1`."""
+    from gossip.server.commands.registry import NONE, REGISTRY, suggest_command
+
+    if name not in REGISTRY:
+        is_name = not (arguments or name.isdigit() or is_shell_command(name) or suggest_command(name))
+        return [f"no running node of yours is named {name} either"] if is_name else []
+    if REGISTRY[name].arity == NONE and arguments and not arguments[0].startswith(("-", "|", ">")):
+        return [f"to select a node, use --socket {arguments[0]}"]
+    if any(word.partition("=")[0] in ("-c", "--config") for word in arguments):
+        return ["a settings file does not select a running node; use --socket NODE"]
+    return []
+
+
+def _run_help_locally(line: str | Sequence[str]) -> dict[str, Any]:
+    """Run a help command without a node, and return its result in the form of an `outcome` message."""
+    from gossip.core.adversary.controller import list_strategies
+    from gossip.core.settings import AdversarySettings
+    from gossip.server.commands.registry import run_command
+
+    # Help needs nothing from a node but the names of the adversarial strategies.
+    stub_node: Any = SimpleNamespace(strategies=lambda: list_strategies(AdversarySettings()))
+    result = run_command(stub_node, line)
+    return {"lines": result.lines, "ok": result.ok, "is_misuse": result.is_usage_error, "kinds": {}}
+
+
+def _progress_message(line: str | Sequence[str]) -> str:
+    """Return what a slow command is waiting for. The registry is imported only if that is needed."""
+    from gossip.server.commands.registry import progress_message
+
+    return progress_message(line)
+
+
+def _stream_trace(client: ControlClient, first: Sequence[str], words: Sequence[str]) -> int:
+    """Print the lines `first`, then the trace that `words` (an address and options) asks for.
+
+    Return `EXIT_OK` on Ctrl-C or when standard output is closed. Raise SocketError if the node disconnects.
+    """
+    queue: Queue[Sequence[str]] = Queue(_TRACE_QUEUE_MAX)
+    try:
+        _print_lines(first)
+        require_subscription(client.request(do="trace", address=words[0], json="--json" in words))
+        Thread(target=_queue_trace_lines, args=(client, queue), daemon=True).start()
+        while lines := queue.get():
+            _print_lines(lines)
+    except BrokenPipeError:
+        redirect_to_null(sys.stdout)
+        return EXIT_OK
+    except KeyboardInterrupt:
+        return EXIT_OK
+    raise client.disconnected_error
+
+
+def _queue_trace_lines(client: ControlClient, queue: Queue[Sequence[str]]) -> None:
+    """Read trace messages into a queue until the connection ends, then queue an empty list.
+
+    This runs in its own thread, because the node would disconnect a client that stopped reading while its
+    output was blocked. Lines that do not fit in the queue are dropped and counted.
+    """
+    lost = 0
+    while message := client.read():
+        if message.get("is") != "trace":  # a newer node may send other messages
+            continue
+        lost += message["lost"]
+        lines = [f"({lost} lines dropped)"] if lost else []
+        lines += [message["line"]] if message["line"] else []
+        try:
+            queue.put_nowait(lines)
+            lost = 0
+        except Full:
+            lost += 1
+    queue.put([])
+
+
+def _print_result(outcome: dict[str, Any]) -> None:
+    """Print an `outcome` message: to standard output if it succeeded or has data, else to standard error.
+
+    For a terminal, the rows of long-departed members are folded.
+    """
+    is_result = outcome["ok"] or "data" in outcome["kinds"].values()
+    lines = outcome["lines"]
+    if sys.stdout is not None and sys.stdout.isatty():
+        lines = fold_departed(lines, [outcome["kinds"].get(str(number), "") for number in range(len(lines))])
+    print_lines_to(sys.stdout if is_result else sys.stderr, map(printable, lines))
+
+
+def _print_lines(lines: Iterable[str]) -> None:
+    """Escape lines and write them to standard output."""
+    write_lines(sys.stdout, map(printable, lines))
+
+
+def report_socket_error(error: SocketError) -> int:
+    """Print the error to standard error and return the exit status for it."""
+    print_error(error)
+    return EXIT_USAGE if isinstance(error, AmbiguousNodeError | InvalidRequestError) else EXIT_NO_NODE

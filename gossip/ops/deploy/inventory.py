@@ -1,0 +1,81 @@
+"""The `gossipd inventory` subcommand, a dynamic inventory for Ansible."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from gossip.common.control.host_names import hostname_for_address
+from gossip.common.control.members import Member, members_from_view
+from gossip.common.control.sockets import SocketError
+from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.util.terminal import print_lines
+from gossip.ops.deploy import DeployError
+from gossip.ops.deploy.fleet import Fleet
+from gossip.ops.deploy.member_list import add_node_arguments, fetch_cluster_view, report_fetch_error
+from gossip.ops.deploy.routes import choose_routes
+from gossip.ops.deploy.ssh import Destination
+
+_DOTTED_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]*\.[A-Za-z0-9._-]*")
+_BUILT_IN_GROUPS: Final = ("all", "ungrouped")  # a host of such a name would hide the group from patterns
+
+
+def inventory(argv: Sequence[str]) -> int:
+    """Run `gossipd inventory`: print the live members as JSON, and return the exit status."""
+    parser = CommandLineParser(
+        prog="gossipd.py inventory",
+        description="Print the live members as an Ansible inventory, with a group for each tag.",
+        epilog="See docs/DISCOVERY.md for details.",
+    )
+    add_node_arguments(parser)
+    parser.add_argument(
+        "--list", action="store_true", help="print the whole inventory (the default; for Ansible)"
+    )
+    parser.add_argument("--host", metavar="NAME", help="print only this host's variables (for Ansible)")
+    args = parser.parse_args(argv)
+    fleet = Fleet(show_progress=False)
+    try:
+        view = fetch_cluster_view(args.at, args.socket, fleet)
+        live, _ = members_from_view(view)
+        document = build_inventory(live, choose_routes(live, args.at, view, fleet))
+    except (SocketError, DeployError) as error:
+        return report_fetch_error(error)
+    if args.host is not None:
+        document = document["_meta"]["hostvars"].get(args.host, {})
+    print_lines([json.dumps(document)])
+    return 0
+
+
+def build_inventory(members: Sequence[Member], routes: Mapping[str, Destination]) -> dict[str, Any]:
+    """Return an Ansible dynamic inventory with a group for each tag. `routes` is keyed by `Member.id`.
+
+    Members choose their own tags, so tags are untrusted. A tag containing `{` is dropped, because Ansible
+    evaluates templates. No tag becomes a top-level variable, because some variables name programs to run.
+    """
+    groups: dict[str, Any] = {"all": {"hosts": []}}
+    variables = {}
+    for member in members:
+        inventory_name = _choose_inventory_name(member)
+        tags = {name: value for name, value in member.tags.items() if "{" not in name + value}
+        user, host, port = routes[member.id]
+        variables[inventory_name] = {
+            "ansible_host": host,
+            **({"ansible_user": user} if user else {}),
+            **({"ansible_port": int(port)} if port else {}),
+            "gossipd_address": member.id,
+            "gossipd_state": member.state,
+            "gossipd_tags": tags,
+        }
+        for group in ("all", *(re.sub(r"\W", "_", f"{name}_{value}") for name, value in tags.items())):
+            groups.setdefault(group, {"hosts": []})["hosts"].append(inventory_name)
+    return {**groups, "_meta": {"hostvars": variables}}
+
+
+def _choose_inventory_name(member: Member) -> str:
+    """Return the member's name if it is a unique host name with no special meaning, else one by address."""
+    is_host_name = member.name.lower() == member.hostname or _DOTTED_NAME.fullmatch(member.name)
+    if is_host_name and member.name in member.aliases and member.name not in _BUILT_IN_GROUPS:
+        return member.name
+    return hostname_for_address(member.id)

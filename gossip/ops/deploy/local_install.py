@@ -1,0 +1,287 @@
+"""Install or uninstall the service on this host, or in a directory tree such as an image.
+
+Installation is declarative and idempotent: `layout` lists the desired resources, only those that differ are
+changed, and the service is restarted only if a change requires it.
+"""
+
+from __future__ import annotations
+
+import argparse
+import compileall
+import os
+import stat
+import sys
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from gossip.common.config.lint import find_setting_warnings
+from gossip.common.util.program import MANUAL_DIR, ROOT, python_executable, render_systemd_unit
+from gossip.common.util.terminal import print_lines
+from gossip.ops.deploy import DeployError, layout
+from gossip.ops.deploy import systemd_unit as service
+from gossip.ops.deploy.layout import COPY_DIR
+from gossip.ops.deploy.program_files import dependency_files, program_fingerprint, source_files
+from gossip.ops.deploy.secret_passes import credential_for_local_host
+from gossip.ops.deploy.settings_file import (
+    TLS_MODE_BY_PHASE,
+    prepare_settings,
+    read_installed_credential,
+    read_secret_text,
+)
+from gossip.ops.deploy.target import InstallTarget, run_tool
+
+# Outcomes. They are sent to the `install_command` that drives this host over ssh, so the strings must stay.
+MEMBER = "member"
+ALONE = "alone"
+NO_SYSTEMD = "no systemd"
+REMOVED = "removed"
+PACKAGE_STAYS = "package stays"
+# What the unit's ProtectHome and PrivateTmp hide.
+_HIDDEN_DIRS: Final = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))
+_SYSTEM_BIN_DIRS: Final = ("/usr/bin", "/usr/local/bin")
+_LAUNCHER_TEMPLATE: Final = """\
+#!{python}
+import sys
+
+if __name__ == "__main__":  # and not in processes that it starts
+    sys.path.insert(0, {folder!r})
+    from gossipd import run
+
+    sys.exit(run())
+"""
+
+
+def install(args: argparse.Namespace, target: InstallTarget) -> str:
+    """Bring `target` to the state that `args` describe, start the service and wait until it is ready.
+
+    Prints each change; `--dry-run` only prints. Returns MEMBER, ALONE or NO_SYSTEMD, or "" if the last line
+    printed is the outcome. Raises DeployError or ConfigError.
+    """
+    os.umask(0o022)  # the service user must read the files, and nobody else may write them
+    if TLS_MODE_BY_PHASE.get(args.close) == "require":
+        service.wait_for_tls_peers(_print_line)
+    credential = _choose_credential(args, target)
+    text, settings, new_settings = prepare_settings(args, target, credential)
+    location = choose_location(target)
+    wanted = layout.base_resources(text, credential)
+    shadowing: list[str] = []
+    if not (target.is_superuser or target.is_live_system):  # only root can create the user
+        del wanted[0]
+    if location.directory.is_relative_to(layout.PACKAGE_DIR):
+        wanted += layout.package_resources()
+        shadowing = [path for path in layout.SHADOWING_PATHS if target.exists(path)]
+    else:
+        wanted += layout.program_resources(
+            program_fingerprint() if location.is_copy else "", location.launcher_text(), location.unit_text()
+        )
+    todo = [resource for resource in wanted if not target.is_up_to_date(resource)]
+    changed = {*shadowing, *(resource.path for resource in todo)}
+    has_systemd = target.is_live_system and service.has_systemd()
+    target.has_begun = not args.dry_run
+    if has_systemd:
+        changed |= _track_pending_changes(target, changed, args.dry_run)
+    _remove(shadowing, args, target)
+    for resource in todo:
+        is_new = not target.exists(resource.path)
+        if args.dry_run:
+            _print_line(f"would {'create' if is_new else 'change'} {_describe_path(resource.path)}")
+        else:
+            target.apply(resource)
+            _print_line(f"{'created' if is_new else 'changed'} {_describe_path(resource.path)}")
+        if args.dry_run and resource.path == layout.SETTINGS_FILE:
+            print_lines(f"    {line}" for line in new_settings)
+    if not (args.dry_run or location.is_copy):  # the service user cannot write bytecode there
+        compileall.compile_dir(location.directory / "gossip", quiet=2)
+    for warning in find_setting_warnings(settings):
+        _print_line(f"warning: {warning}")
+    if not (args.close or settings.tls.mode == "require" or settings.gossip.allow):
+        option = "--set tls.mode=require" if settings.tls.secret else "--secret"
+        _print_line(f"warning: anyone who can reach this node can join; secure the cluster with {option}")
+    if not has_systemd:
+        return _print_manual_start(location, args) if target.is_live_system else ""
+    action = layout.service_action(changed, _is_service_running())
+    if args.dry_run:
+        _print_line(f"would {action} the service" if action else "nothing to do")
+        return ""
+    if action:
+        run_tool("systemctl", "daemon-reload")
+        service.control_service(action)
+        target.locate(layout.PENDING_CHANGES_FILE).unlink(missing_ok=True)
+        _print_line(f"{action}ed the service")
+    peer_count = service.wait_ready(settings, _print_line)
+    if peer_count is None:
+        return ""
+    return MEMBER if peer_count else ALONE
+
+
+def _choose_credential(args: argparse.Namespace, target: InstallTarget) -> str | None:
+    """Return the text to install for `--secret`: a pass if the target has one. Raises DeployError."""
+    given = read_secret_text(args.secret)
+    if given is None:
+        return None
+    credential = credential_for_local_host(given, read_installed_credential(target), args.secret)
+    if credential.note:
+        _print_line(credential.note)
+    return credential.text
+
+
+def _is_service_running() -> bool:
+    return service.active_state() in ("active", "activating", "reloading")
+
+
+def _print_line(line: str) -> None:
+    print_lines([line])
+
+
+def _track_pending_changes(target: InstallTarget, changed: Collection[str], is_dry_run: bool) -> set[str]:
+    """Record `changed` as not yet applied to the service, and return what earlier runs left unapplied.
+
+    The record lets the next run restart the service if this one is interrupted. A dry run records nothing.
+    """
+    before = (target.read_file(layout.PENDING_CHANGES_FILE) or "").split()
+    if changed and not is_dry_run:
+        target.apply(layout.Resource("file", layout.PENDING_CHANGES_FILE, "\n".join([*before, *changed])))
+    return {*before}
+
+
+def _print_manual_start(location: ProgramLocation, args: argparse.Namespace) -> str:
+    """Print the commands that start the node without systemd, and return NO_SYSTEMD."""
+    advice = "After installing, start" if args.dry_run else "Start"
+    _print_line(f"systemd is not running on this host. {advice} the node with:")
+    print_lines(f"    {line}" for line in service.manual_start_commands(location.unit_text()))
+    return NO_SYSTEMD
+
+
+def _remove(paths: Iterable[str], args: argparse.Namespace, target: InstallTarget) -> None:
+    """Remove each path (or the service user) and print a line for it. `--dry-run` only prints."""
+    for path in paths:
+        if not args.dry_run:
+            target.remove(path)
+        _print_line(f"{'would remove' if args.dry_run else 'removed'} {_describe_path(path)}")
+
+
+def _describe_path(path: str) -> str:
+    """Return a resource's path for a message, or "the user gossipd" for the service user."""
+    return f"the user {path}" if path == layout.USER else path
+
+
+def uninstall(args: argparse.Namespace, target: InstallTarget) -> str:
+    """Stop the service and remove its program and unit; with `--purge`, also its settings, data and user.
+
+    Returns REMOVED or PACKAGE_STAYS, or "" for a dry run or if nothing is installed. Raises DeployError.
+    """
+    parts = (*layout.UNINSTALL_PATHS, *(layout.PURGE_PATHS if args.purge else ()))
+    found = [*_manually_copied_paths(target), *filter(target.exists, parts)]
+    if not found:
+        _print_line("gossipd is not installed")
+        return ""
+    target.has_begun = not args.dry_run
+    has_service = target.is_live_system and service.has_systemd() and not args.dry_run
+    if has_service and _is_service_running():
+        service.control_service("stop")
+        _print_line("stopped the service")
+    if has_service and args.purge:  # leftover child processes would prevent removing the user
+        with suppress(DeployError):  # the unit is unloaded if it has no processes
+            run_tool("systemctl", "kill", "--signal=KILL", "gossipd")
+    _remove(found, args, target)
+    if has_service:
+        run_tool("systemctl", "daemon-reload")
+    has_package = target.locate(layout.PACKAGE_DIR).exists()
+    if has_package:
+        _print_line("the Debian package is still installed; remove it with `apt remove gossipd`")
+    if not args.purge and target.exists(layout.DATA_DIR):
+        _print_line(f"kept {layout.CONFIG_DIR} and {layout.DATA_DIR}; use --purge to remove them")
+    if args.dry_run:
+        return ""
+    return PACKAGE_STAYS if has_package else REMOVED
+
+
+def _manually_copied_paths(target: InstallTarget) -> list[str]:
+    """Return the paths of a manual installation in /opt/gossipd, unless it is a clone or this program."""
+    directory = target.locate(layout.MANUAL_INSTALL_DIR)
+    if directory == ROOT or (directory / ".git").exists() or not (directory / "gossipd.py").exists():
+        return []
+    return [
+        f"{layout.MANUAL_INSTALL_DIR}/{path.name}"
+        for name in layout.MANUAL_INSTALL_GLOBS
+        for path in directory.glob(name)
+    ]
+
+
+# Choosing the copy of gossipd that the service runs.
+
+
+class ProgramLocation(NamedTuple):
+    """Where the service finds its interpreter, gossipd and the manual.
+
+    `is_copy` is true if gossipd must be copied to `directory`, and false if the running program is used in
+    place.
+    """
+
+    python: Path
+    directory: Path
+    manual: Path
+    is_copy: bool
+
+    def unit_text(self) -> str:
+        """Return the systemd unit that runs gossipd from this location."""
+        return render_systemd_unit(self.python, self.directory, self.manual)
+
+    def launcher_text(self) -> str:
+        """Return the script that is installed as the `gossipd` command."""
+        return _LAUNCHER_TEMPLATE.format(python=self.python, folder=str(self.directory))
+
+
+def choose_location(target: InstallTarget) -> ProgramLocation:
+    """Choose what the service runs: this program in place if the service can read it, otherwise a copy.
+
+    Raises DeployError if a copy is needed and the target has no matching Python.
+    """
+    interpreter = python_executable()
+    copy_dir = Path(COPY_DIR)
+    if target.is_live_system and copy_dir != ROOT:
+        needed_paths = [
+            interpreter,
+            interpreter.resolve(),
+            Path(sys.base_prefix),
+            *source_files().values(),
+            *dependency_files().values(),
+        ]
+        if not any(map(_is_hidden, needed_paths)):
+            return ProgramLocation(python=interpreter, directory=ROOT, manual=MANUAL_DIR, is_copy=False)
+    manual = copy_dir / "gossip" / "manual"
+    return ProgramLocation(python=_system_python(target), directory=copy_dir, manual=manual, is_copy=True)
+
+
+def _is_hidden(path: Path) -> bool:
+    """Return whether the service, a separate user without home or /tmp access, is unable to read `path`."""
+    path = path.absolute()
+    return not path.stat().st_mode & stat.S_IROTH or _is_inaccessible(path.parent)
+
+
+@cache
+def _is_inaccessible(directory: Path) -> bool:
+    """Return whether a directory or an ancestor is hidden by the unit, or not searchable by other users."""
+    if directory in _HIDDEN_DIRS or not directory.stat().st_mode & stat.S_IXOTH:
+        return True
+    return directory != directory.parent and _is_inaccessible(directory.parent)
+
+
+def _system_python(target: InstallTarget) -> Path:
+    """Return the target's system Python with this interpreter's minor version. Raises DeployError.
+
+    The version must match because compiled extension modules are copied.
+    """
+    name = f"python{sys.version_info[0]}.{sys.version_info[1]}"
+    for directory in _SYSTEM_BIN_DIRS:
+        if os.path.lexists(target.locate(f"{directory}/{name}")):
+            return Path(directory, name)
+    detail = (
+        f"the service cannot use the Python in {sys.base_prefix}"
+        if target.is_live_system
+        else f"not found in {target.root}"
+    )
+    raise DeployError(f"expected {name} in {' or '.join(_SYSTEM_BIN_DIRS)}; {detail}")

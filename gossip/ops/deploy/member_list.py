@@ -1,0 +1,132 @@
+"""Fetch a complete member list from a node on this host or, over ssh, on another one."""
+
+from __future__ import annotations
+
+import os
+import socket
+import time
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from functools import partial
+from threading import Event
+from typing import Any, Final
+
+from gossip.common.control import credentials, sockets
+from gossip.common.control.client import ControlClient
+from gossip.common.control.members import REDISCOVERY_S, may_be_undiscovered
+from gossip.common.control.sockets import SERVICE_SOCKET, AmbiguousNodeError, SocketError, connect_to_node
+from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.util.terminal import print_error, print_note
+from gossip.core.text import printable
+from gossip.ops.call import NODE_ARGUMENT_HELP
+from gossip.ops.deploy import DeployError
+from gossip.ops.deploy.bootstrap import REPLY_TIMEOUT_S
+from gossip.ops.deploy.fleet import Fleet
+
+USAGE: Final = 2
+NO_NODE: Final = 3
+_JOIN_WAIT_S: Final = 5.0  # a node that can reach its seeds joins faster
+_STEADY_S: Final = 2.0
+_POLL_INTERVAL_S: Final = 0.25
+
+
+def add_node_arguments(parser: CommandLineParser) -> None:
+    """Add `--at` and `--socket`, which select the node that supplies the member list."""
+    parser.add_argument("--at", metavar="HOST", default="", help="query the node on HOST over SSH")
+    parser.add_argument("--socket", metavar="NODE", help=NODE_ARGUMENT_HELP)
+
+
+def report_fetch_error(error: SocketError | DeployError) -> int:
+    """Print an error of `fetch_cluster_view`, and return the exit status for it."""
+    print_error(error)
+    return USAGE if isinstance(error, AmbiguousNodeError) else NO_NODE
+
+
+def is_listed_node(view: Mapping[str, Any], own_row: Mapping[str, Any]) -> bool:
+    """Return whether the node that describes itself by `own_row` is a member in `view`.
+
+    Another cluster may use the same private addresses and names, so the start times are compared too.
+    """
+    return any(
+        all(row.get(key) in (None, own_row.get(key)) for key in ("address", "name", "started"))
+        for row in view["rows"]
+    )
+
+
+def connect_local_node(selector: str | None, *, may_change: bool) -> socket.socket | None:
+    """Connect to the control socket of a node on this host, or return None if that requires `sudo`.
+
+    `selector` is a `--socket` value. With `may_change`, read-only access is not enough. Raises SocketError if
+    no node or several nodes match.
+    """
+    try:
+        sock = connect_to_node(selector)
+    except SocketError as error:
+        needs_sudo = sockets.may_use_service() and not os.access(SERVICE_SOCKET, os.W_OK)
+        if needs_sudo and not isinstance(error, AmbiguousNodeError):
+            return None
+        raise
+    if may_change and os.geteuid() and not credentials.has_write_access(sock):
+        sock.close()
+        return None
+    return sock
+
+
+def fetch_cluster_view(at: str, selector: str | None, fleet: Fleet) -> dict[str, Any]:
+    """Return a node's complete view of the cluster: the `picture` in its reply to the request `look`.
+
+    The node is on the ssh destination `at` or, if that is empty, on this host, where `selector` selects it
+    and `sudo` is used if necessary. Raises SocketError or DeployError.
+    """
+    if not at and (sock := connect_local_node(selector, may_change=False)):
+        with closing(ControlClient(sock, REPLY_TIMEOUT_S)) as node:
+            return wait_for_complete_view(partial(node.request, do="look"), fleet.stopped)
+    view: dict[str, Any] = {}
+    name = at or "this host"
+
+    def fetch(destination: str) -> None:
+        with closing(fleet.connect(name, destination)) as remote:
+
+            def look() -> dict[str, Any]:
+                reply = remote.request(node="", request={"do": "look"})
+                if "picture" not in reply:
+                    raise DeployError(f"{name}: {reply['problem']}")
+                return reply
+
+            view.update(wait_for_complete_view(look, fleet.stopped))
+
+    fleet.run_parallel(fetch, [at])
+    return view
+
+
+def wait_for_complete_view(look: Callable[[], Mapping[str, Any]], stopped: Event) -> dict[str, Any]:
+    """Repeat the request `look` until the node knows all members, and return the reply's `picture`.
+
+    Raises DeployError if the node is still joining after a few seconds, or if `stopped` is set. A node that
+    has just started and is alone may be the cluster's restarted seed. It cannot know that, so it is given
+    time to be found by its peers.
+    """
+    began = time.monotonic()
+    steady_at = 0.0
+    known = 0  # the number of rows, once the node has been seen alone
+    while True:
+        reply = look()
+        view = dict(reply["picture"])
+        now = time.monotonic()
+        if why := reply.get("incomplete"):
+            if now > began + _JOIN_WAIT_S:
+                raise DeployError(
+                    f"the member list of {view['address']} is incomplete: {printable(why, 300)}; "
+                    "try again when the node has joined, or use another node"
+                )
+        elif may_be_undiscovered(view) and now < began + REDISCOVERY_S:
+            if not known:
+                print_note(f"{view['address']} has just started; waiting for other members to contact it")
+            known = len(view["rows"])
+        elif known and known != len(view["rows"]) and now < began + REDISCOVERY_S:
+            known = len(view["rows"])
+            steady_at = now + _STEADY_S
+        elif now >= steady_at:
+            return view
+        if stopped.wait(_POLL_INTERVAL_S):
+            raise DeployError("interrupted")

@@ -1,0 +1,158 @@
+"""Which hosts a rolling deploy updates, in which order, and when it is safe to go on. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from fnmatch import fnmatchcase
+from itertools import product
+from typing import Any, Final
+
+from gossip.common.control.client import LIVE_STATUSES
+from gossip.common.control.members import Member, members_from_view
+from gossip.common.presentation.member_text import join_with_and
+from gossip.core.text import normalize_text
+from gossip.core.views.selection import Policy, Query, Tier, find_served, find_tier, list_services, select
+from gossip.core.wire.record import matches_tags
+
+DRAIN_REASON: Final = "gossipd roll"  # `roll` undrains only hosts drained with this reason
+_RACK_TAG: Final = "rack"  # the tag that names a failure domain
+_STARTING_PREFIX: Final = "starting: "  # a node of 0.5.1 lists a starting member as drained for this reason
+
+
+def read_members(view: Mapping[str, Any]) -> dict[str, Member]:
+    """Return the live members and the tombstones in a node's view, by id. Starting is not a drain here."""
+    live, tombstones = members_from_view(view)
+    members = {member.id: member for member in (*live, *tombstones)}
+    for member in live:
+        if member.id != view["address"] and (member.drained or "").startswith(_STARTING_PREFIX):
+            members[member.id] = replace(member, drained=None, ill=member.drained or "")
+    return members
+
+
+def select_members(members: Iterable[Member], selectors: Sequence[str]) -> list[Member]:
+    """Return the members that have every KEY=VALUE selector as a tag and match any of the other selectors.
+
+    Those are glob patterns for the name, address or IP. Members that share a name are renamed to their
+    address.
+    """
+    tags = dict(selector.split("=", 1) for selector in selectors if "=" in selector)
+    # A bracket is literal, as in an IPv6 address.
+    patterns = [normalize_text(selector).replace("[", "[[]") for selector in selectors if "=" not in selector]
+
+    def is_wanted(member: Member) -> bool:
+        pairs = product((member.name, member.id, member.host), patterns or ["*"])
+        return matches_tags(member.tags, tags) and any(fnmatchcase(name, pattern) for name, pattern in pairs)
+
+    found = list(filter(is_wanted, members))
+    name_counts = Counter(member.name for member in found)
+    return [member if name_counts[member.name] == 1 else replace(member, name=member.id) for member in found]
+
+
+def is_named_alone(group: Sequence[Member], selectors: Sequence[str]) -> bool:
+    """Return whether `group` is a single host that the user gave by its exact name or address."""
+    return len(group) == 1 and not {group[0].name, group[0].id, group[0].host}.isdisjoint(selectors)
+
+
+def order_by_rack(members: Iterable[Member]) -> list[Member]:
+    """Return the members in natural name order within each rack, alternating between racks where possible."""
+    racks: dict[str, list[Member]] = {}
+    for member in sorted(members, key=lambda member: (_natural_key(member.name), _natural_key(member.id))):
+        racks.setdefault(member.tags.get(_RACK_TAG, ""), []).append(member)
+    order: list[Member] = []
+    last = ""
+    while racks:  # ordered by least recent use, which breaks ties
+        last = max([rack for rack in racks if rack != last] or racks, key=lambda rack: len(racks[rack]))
+        first, *rest = racks.pop(last)
+        order.append(first)
+        if rest:
+            racks[last] = rest
+    return order
+
+
+def _natural_key(text: str) -> list[str | int]:
+    """Return a sort key that compares digits as numbers, so that web-2 sorts before web-10."""
+    return [int(part) if at % 2 else part for at, part in enumerate(re.split("([0-9]+)", text))]
+
+
+def is_manually_drained(member: Member) -> bool:
+    """Return whether a member was drained by anything other than `roll`, which must then leave it drained."""
+    return member.drained not in (None, DRAIN_REASON)
+
+
+def is_broken(member: Member) -> bool:
+    """Return whether a member is out of service, other than by a manual drain."""
+    return bool(member.ill) and not is_manually_drained(member)
+
+
+def describe_outage(member: Member) -> str:
+    """Return why a member is down or broken, such as "dead" or "out of service: shop fails", or ""."""
+    if member.health not in LIVE_STATUSES:
+        return "no longer a member" if member.health == "left" else member.health
+    return f"out of service: {member.ill}" if is_broken(member) else ""
+
+
+def plan_batches(members: Sequence[Member], size: int, *, has_canary: bool) -> list[list[Member]]:
+    """Split `members` into batches of at most `size`. With `has_canary`, the first host is a batch alone.
+
+    Broken hosts come first, in batches of their own, starting with those that a stopped roll left drained.
+    A rollback therefore restores capacity before it takes any away. Otherwise the order is kept.
+    """
+    broken = sorted(filter(is_broken, members), key=lambda member: member.drained is None)
+    parts = [broken, [member for member in members if not is_broken(member)]]
+    if has_canary:
+        parts.insert(0, [(parts[0] or parts[1]).pop(0)])
+    return [part[at : at + size] for part in parts for at in range(0, len(part), size)]
+
+
+def find_blocker(group: Sequence[Member], batch: Sequence[Member]) -> str:
+    """Return why it is unsafe to drain `batch` now, or "" if it is safe.
+
+    It is unsafe if another member of `group` is down or broken, or if no member of a group of several would
+    remain in service. A batch of broken hosts is safe, unless it has the last healthy host of a service.
+    """
+    ids = {member.id for member in batch}
+    others = [member for member in group if member.id not in ids]
+    if all(map(is_broken, batch)):
+        return _find_lost_service(batch, [member for member in others if member.health in LIVE_STATUSES])
+    for member in others:
+        if outage := describe_outage(member):
+            return f"{member.name} is {outage}"
+    if len(group) > 1 and all(member.ill for member in others):
+        return "no other host in the group would remain in service"
+    return ""
+
+
+def _find_lost_service(batch: Sequence[Member], others: Sequence[Member]) -> str:
+    """Describe a service that is healthy in `batch` and unhealthy on all `others` that offer it, or ""."""
+
+    def is_healthy(member: Member, service: Query) -> bool:
+        return find_tier(member, service, Policy()) < Tier.UNHEALTHY
+
+    for member in batch:
+        for service in list_services(member.tags):
+            best = select(others, service, Policy())
+            if best and is_healthy(member, service) and not is_healthy(best[0], service):
+                return f"no other host in the group is healthy for {service}"
+    return ""
+
+
+def find_exposure(members: Iterable[Member], batch: Sequence[Member], policy: Policy) -> str:
+    """Return why service discovery would return a host of `batch` in spite of its drain, or "".
+
+    `members` is the whole cluster. Members that have just left do not count, because they soon drop out.
+    """
+    names = {member.id: member.name for member in batch}
+    after = [
+        replace(member, availability=member.availability.with_drain()) if member.id in names else member
+        for member in members
+        if member.health in LIVE_STATUSES
+    ]
+    for member in after:
+        if member.id in names and (served := find_served(member, after, policy)):
+            services = join_with_and([*map(str, served)])
+            why = "health.keep_ill is set" if policy.keep_ill else "no other host can take over"
+            return f"service discovery would still return {names[member.id]} for {services} ({why})"
+    return ""

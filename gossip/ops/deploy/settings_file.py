@@ -1,0 +1,250 @@
+"""Compute the service's settings file and check its secret, from the arguments of `gossipd install`.
+
+tomlkit edits the file, which preserves comments and order. The result is parsed again, as a node would parse
+it, to verify that exactly the intended values changed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import re
+import socket
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+import tomlkit
+from tomlkit.exceptions import TOMLKitError
+
+from gossip.common.addressing.own_address import detect_own_ip, wildcard_addresses
+from gossip.common.config import secret_file
+from gossip.common.config.loader import (
+    ConfigError,
+    flatten_tables,
+    format_assignment,
+    load_settings,
+    merge_value,
+    parse_setting,
+    validate_setting,
+)
+from gossip.common.config.setting_types import WILDCARD
+from gossip.common.config.variables import Expansion
+from gossip.common.util.formatting import abbreviate
+from gossip.common.util.program import SHIPPED_DIR
+from gossip.common.util.text_file import SECRET_MAX, SETTINGS_MAX, UnreadableError, read_text
+from gossip.common.util.toml_file import parse_toml
+from gossip.core.settings import Settings
+from gossip.core.text import split_key_value
+from gossip.core.wire.address import DEFAULT_PORT
+from gossip.ops.deploy import DeployError, layout
+from gossip.ops.deploy import systemd_unit as service
+from gossip.ops.deploy.bootstrap import TRANSITION_COMMENT
+from gossip.ops.deploy.secret_passes import accepted_secrets, read_binding
+from gossip.ops.deploy.target import InstallTarget
+
+# A running cluster is secured in two phases. This is the `tls.mode` for each value of `--close`.
+TLS_MODE_BY_PHASE: Final = {"both": "prefer", "tls": "require"}
+# These go only into a new settings file.
+_INITIAL_SETTINGS: Final = ("http.listen=:5101", "log.leave_out=pull_finished", "notify.left_after_s=600")
+_PREFER: Final = re.compile(r"""^[^#\n]*\bmode["']?\s*=\s*(["'])prefer\1.*""", re.MULTILINE)
+
+
+def prepare_settings(
+    args: argparse.Namespace, target: InstallTarget, credential: str | None = None
+) -> tuple[str, Settings, list[str]]:
+    """Apply `args` to the target's settings file, or to the sample if it has none. Nothing is written.
+
+    `credential` is the secret or pass that will be installed, if any.
+
+    Returns the new text, the Settings that it yields, and lines that describe the changes. Raises ConfigError
+    for invalid settings, and DeployError if a new secret would cut the running node off from its peers.
+    """
+    path = target.locate(layout.SETTINGS_FILE)
+    is_new = not path.exists()
+    with suppress(DeployError):  # a dry run may not be allowed to read it
+        credential = credential or read_installed_credential(target)
+    binding = read_binding(credential)
+    has_explicit_mode = bool(args.close) or any(each.startswith("tls.mode") for each in args.set)
+    try:
+        text = read_text(SHIPPED_DIR / path.name if is_new else path, SETTINGS_MAX)
+        text = text.replace("gossipd.py", "gossipd") if is_new else text
+        before = _parse_flat(text)
+        initial = _initial_values(args, target, has_name=bool(binding.name)) if is_new else {}
+        text = set_toml_values(text, {**initial, **_values_from_args(args, before)})
+        if has_explicit_mode:  # the comment marks only a temporary `tls.mode`
+            text = re.sub(f" *{re.escape(TRANSITION_COMMENT)}", "", text)
+        if TLS_MODE_BY_PHASE.get(args.close) == "prefer":
+            text = _PREFER.sub(rf"\g<0>  {TRANSITION_COMMENT}", text, count=1)
+    except UnreadableError as error:
+        raise ConfigError(f"{path}: {error}") from None
+    after = _parse_flat(text)
+    # The service may have variables that this process lacks, so such values cannot be checked here.
+    expansions = {key: Expansion(key, value) for key, value in after.items()}
+    known = {key: (layout.SETTINGS_FILE, each.value) for key, each in expansions.items() if not each.problems}
+    settings = load_settings(os.devnull, (), known)
+    conflict = binding.explain_conflict(settings.node.name, settings.tags)
+    if conflict and settings.tls.secret and not settings.tls.cert:
+        raise ConfigError(
+            f"{conflict}; remove the setting with `--name=` or `--tag KEY=`, or issue a new pass"
+        )
+    if not (after.get("node.listen") or settings.tls.secret):
+        example = f"--listen {detect_own_ip()}:5001"
+        raise ConfigError(f"expected {example}, or another address at which peers can reach this host")
+    was_unsecured = not before.get("tls.secret") and before.get("tls.mode", "off") == "off"
+    is_other_cluster = not args.join and is_foreign_secret(
+        read_secret_text(args.secret), read_installed_credential(target) if args.secret else None
+    )
+    could_lose_peers = (was_unsecured and not has_explicit_mode) or is_other_cluster
+    if target.is_live_system and args.secret and could_lose_peers:
+        service.require_no_live_peers(was_unsecured=was_unsecured)
+    changes = [format_assignment(key, value) for key, value in after.items() if value != before.get(key)]
+    if args.dry_run and target.is_live_system and not after.get("node.listen"):
+        address = settings.node.advertise or wildcard_addresses(str(DEFAULT_PORT), settings.node.join)[1]
+        changes.append(f"the node detects its address at every start (currently {address})")
+    return text, settings, changes
+
+
+def _initial_values(
+    args: argparse.Namespace, target: InstallTarget, *, has_name: bool = False
+) -> dict[str, Any]:
+    """Return the defaults for a new settings file: the hostname, `_INITIAL_SETTINGS` and `--at-first`.
+
+    With `has_name`, the pass provides the name.
+    """
+    values = dict(map(parse_setting, (*_INITIAL_SETTINGS, *args.at_first)))
+    name = socket.gethostname().partition(".")[0] if target.is_live_system else ""  # an image has no hostname
+    return values if has_name or name in ("", "localhost") else {"node.name": name, **values}
+
+
+def _parse_flat(text: str) -> dict[str, Any]:
+    """Parse the text of a settings file into values keyed by `section.name`."""
+    return {key: value for key, (_, value) in flatten_tables(parse_toml(text), layout.SETTINGS_FILE).items()}
+
+
+def _values_from_args(args: argparse.Namespace, before: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings that the options request, keyed by `section.name`. Raises ConfigError.
+
+    `before` has the file's current values.
+    """
+    values: dict[str, Any] = {}
+    former = str(before.get("node.listen", ""))
+    was_wildcard = WILDCARD.match(former) or former.startswith(":")
+    if was_wildcard and args.listen and args.listen != former and not WILDCARD.match(args.listen):
+        values["node.advertise"] = ""  # it belonged to the wildcard listener
+    for key, value in map(parse_setting, args.set):
+        values[key] = merge_value(values.get(key, before.get(key)), value)
+    if args.join:
+        values["node.join"] = validate_setting("node.join", args.join)
+    if args.name is not None:
+        values["node.name"] = validate_setting("node.name", args.name)
+    if args.listen is not None:
+        values["node.listen"] = validate_setting("node.listen", args.listen)
+    for tag in args.tag:
+        pair = split_key_value(tag)
+        if pair is None:
+            raise ConfigError(f"expected --tag KEY=VALUE, such as --tag role=db; found {abbreviate(tag)}")
+        values[f"tags.{pair[0]}"] = pair[1]
+    if args.secret is not None:
+        values["tls.secret"] = layout.SECRET_FILE
+    if args.close:
+        values["tls.mode"] = TLS_MODE_BY_PHASE[args.close]
+    return values
+
+
+# The secret.
+
+
+def read_secret_text(file: str | None) -> str | None:
+    """Return the text of a secret or pass file, or None without a file. Raises ConfigError.
+
+    A secret is validated; a pass is only recognised.
+    """
+    if file is None:
+        return None
+    try:
+        text = read_text(file, SECRET_MAX)
+        if secret_file.PASS_PREFIX not in text:
+            secret_file.parse_secrets(text)
+    except (UnreadableError, ValueError) as error:
+        raise ConfigError(f"{abbreviate(file)}: {error}; expected the cluster's secret, or a pass") from None
+    return text
+
+
+def read_installed_credential(target: InstallTarget) -> str | None:
+    """Return the secret or pass that the target has now, or None if it has none or the file is damaged.
+
+    The first file in its `tls.secret` is preferred to the default one. Raises DeployError.
+    """
+    settings = _try_parse(target.read_file(layout.SETTINGS_FILE) or "") or {}
+    configured = settings.get("tls", {}).get("secret") or []
+    for name in [*([configured] if isinstance(configured, str) else configured)[:1], layout.SECRET_FILE]:
+        path = os.path.join(layout.CONFIG_DIR, os.path.expanduser(str(name)))
+        if target.read_file(path) is not None:
+            with suppress(UnreadableError):
+                return read_text(target.locate(path), SECRET_MAX)  # in any encoding that a node accepts
+    return None
+
+
+def is_foreign_secret(text: str | None, before: str | None) -> bool:
+    """Return whether the secret `text` is from another cluster than `before`, rather than a rotation of it.
+
+    Either may be a pass. Each rotation increments the secret's number. Returns False if either is missing or
+    damaged.
+    """
+    if text is None or before is None:
+        return False
+    try:
+        secrets = accepted_secrets(text)
+        newest = max(accepted_secrets(before), key=lambda name: name.number)
+    except ValueError:  # a damaged file may be replaced
+        return False
+    return newest not in secrets and max(name.number for name in secrets) <= newest.number
+
+
+# Editing TOML.
+
+
+def set_toml_values(text: str, values: Mapping[str, object]) -> str:
+    """Return TOML `text` with each `section.name` in `values` set, preserving everything else.
+
+    A new setting takes the place of its commented-out example, if there is one. Raises UnreadableError if the
+    text is invalid or cannot be edited safely.
+    """
+    wanted = parse_toml(text)
+    problem = f"cannot be edited automatically; set {' and '.join(values)} there by hand"
+    for key, value in values.items():
+        section, _, name = key.partition(".")
+        table = wanted.setdefault(section, {})
+        plain = json.loads(json.dumps(value))  # tuples become lists, as in parsed TOML
+        if isinstance(table, dict) and table.get(name) != plain:
+            if name not in table:
+                text = _uncomment(text, section, name)
+            table[name] = plain
+            try:
+                document = tomlkit.parse(text)
+                document.setdefault(section, tomlkit.table())[name] = plain
+            except (TOMLKitError, ValueError, RecursionError):
+                raise UnreadableError(problem) from None
+            text = tomlkit.dumps(document)
+    if _try_parse(text) != wanted:
+        raise UnreadableError(problem)
+    return text
+
+
+def _uncomment(text: str, section: str, name: str) -> str:
+    """Return `text` with the line `# name = ...` of `section` enabled, or unchanged if there is none."""
+    for found in re.finditer(rf"^#[ \t]*(?={re.escape(name)}[ \t]*=)", text, re.MULTILINE):
+        enabled = text[: found.start()] + text[found.end() :]
+        if name in (_try_parse(enabled) or {}).get(section, {}):
+            return enabled
+    return text
+
+
+def _try_parse(text: str) -> dict[str, Any] | None:
+    """Parse TOML, or return None if it is invalid."""
+    try:
+        return parse_toml(text)
+    except UnreadableError:
+        return None

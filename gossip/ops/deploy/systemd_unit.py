@@ -1,0 +1,196 @@
+"""Control the local systemd service, wait for its node to become ready, and guard changes of its secret."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+from typing import Any, Final
+
+from gossip.common.control.client import LIVE_STATUSES, ControlClient
+from gossip.common.control.sockets import SERVICE_SOCKET, SocketError, connect
+from gossip.core.settings import Settings
+from gossip.core.text import printable
+from gossip.core.wire.address import split_host_port
+from gossip.ops.deploy import DeployError
+from gossip.ops.deploy.layout import CONFIG_DIR, USER
+from gossip.ops.deploy.target import run_tool
+
+_UNIT_NAME: Final = "gossipd"
+_SYSTEMD_RUNTIME_DIR: Final = Path("/run/systemd/system")  # as sd_booted(3) says
+# Journal lines that never explain a failure: events, hints and systemd's progress messages.
+_JOURNAL_NOISE: Final = re.compile(
+    r"\{|\s|$|-- |gossipd: (careful|warning): |(Start|Stopp|Fail)ed |(Start|Stopp)ing |"
+    r"gossipd\.service: (Main process|Failed with|Scheduled|Consumed|Deactivated)"
+)
+_READY_TIMEOUT_S = 30.0
+_POLL_INTERVAL_S = 0.1
+_HTTP_TIMEOUT_S = 5.0
+_TLS_TIMEOUT_S = 5.0
+_TLS_POLL_INTERVAL_S = 0.5
+_NAMES_MAX: Final = 3
+
+
+def has_systemd() -> bool:
+    """Return whether this host was booted with systemd."""
+    return _SYSTEMD_RUNTIME_DIR.is_dir()
+
+
+def active_state() -> str:
+    """Return the unit's ActiveState, such as "active", "activating" or "failed"."""
+    return _unit_property("ActiveState")
+
+
+def _unit_property(name: str) -> str:
+    """Return one property of the gossipd unit from `systemctl show`. Raises DeployError."""
+    return run_tool("systemctl", "show", f"--property={name}", "--value", _UNIT_NAME).strip()
+
+
+def control_service(verb: str) -> None:
+    """Run `systemctl VERB gossipd`. Raises DeployError, with the reason from the journal if there is one."""
+    try:
+        run_tool("systemctl", verb, _UNIT_NAME)
+    except DeployError as error:
+        drop_ins = _unit_property("DropInPaths")
+        detail = f" (the unit has overrides in {drop_ins})" if drop_ins else ""
+        raise DeployError(f"{_last_journal_error() or error}{detail}") from None
+
+
+def _last_journal_error() -> str:
+    """Return the last error in the journal of the service's current invocation, or "".
+
+    Lines from gossipd are preferred to those from systemd.
+    """
+    invocation = _unit_property("InvocationID")
+    matches = [f"_SYSTEMD_INVOCATION_ID={invocation}", "+", f"INVOCATION_ID={invocation}"]
+    try:
+        journal = run_tool("journalctl", "--output=cat", "--lines=50", *matches)
+    except DeployError:  # there is no journal
+        return ""
+    lines = [line for line in journal.splitlines() if not _JOURNAL_NOISE.match(line)]
+    found = [line for line in lines if line.startswith("gossipd: ")] or lines
+    return printable(found[-1].removeprefix("gossipd: "), 300) if found else ""
+
+
+def manual_start_commands(unit: str) -> list[str]:
+    """Return the shell commands that start the node as the unit text would, for a host without systemd."""
+    command = re.findall(r"^ExecStart=(.*)$", unit, re.MULTILINE)[0]
+    return [
+        f"install -d -o {USER} -g {USER} -m 0750 /run/gossipd",
+        f"cd {CONFIG_DIR} && runuser -u {USER} -- {command}",
+    ]
+
+
+# Readiness, over HTTP.
+
+
+def wait_ready(
+    settings: Settings, on_progress: Callable[[str], None], get_state: Callable[[], str] = active_state
+) -> int | None:
+    """Poll the node's /readyz until it succeeds, and return the number of other live members.
+
+    Returns None at once if `http.listen` is not set. `on_progress` receives status lines. Raises DeployError
+    if the service fails or is not ready within `_READY_TIMEOUT_S`.
+    """
+    if not settings.http.listen:
+        on_progress("running; http.listen is not set, so run `gossipd doctor` to check that it joined")
+        return None
+    deadline = time.monotonic() + _READY_TIMEOUT_S
+    why = ""
+    while time.monotonic() < deadline:
+        status, body = _http_get(settings.http.listen, "/readyz")
+        if status == 200:
+            listed = json.loads(_http_get(settings.http.listen, "/members")[1])
+            own, *others = [member for member in listed if member["status"] in LIVE_STATUSES]
+            summary = "joined the cluster" if others else "is running, but has no peers yet"
+            on_progress(f"{own['name'] or own['address']} {summary}")
+            return len(others)
+        if body != why:
+            why = body
+            on_progress(f"waiting: {why}" if why else "starting")
+        if not status and get_state() == "failed":
+            raise DeployError(_last_journal_error() or "the service failed; see `journalctl -u gossipd`")
+        time.sleep(_POLL_INTERVAL_S)
+    raise DeployError(f"not ready: {why or _last_journal_error() or 'no response at http.listen'}")
+
+
+def _http_get(listen: str, path: str) -> tuple[int, str]:
+    """GET `path` from the node at an `http.listen` address.
+
+    Return the status and body, or (0, "") on error.
+    """
+    host, port = split_host_port(f"127.0.0.1{listen}" if listen.startswith(":") else listen)
+    connection = HTTPConnection(host.strip("[]"), port, timeout=_HTTP_TIMEOUT_S)
+    with suppress(OSError, HTTPException), closing(connection):
+        connection.request("GET", path)
+        response = connection.getresponse()
+        return response.status, printable(response.read().decode("utf-8", "replace").strip())
+    return 0, ""
+
+
+# Guards against partitioning the node from peers that lack its new secret.
+
+
+def require_no_live_peers(*, was_unsecured: bool) -> None:
+    """Raise DeployError if the service's node is running and has live peers, which a new secret would cut
+    off.
+
+    `was_unsecured` selects the advice in the message.
+    """
+    try:
+        with closing(ControlClient(connect(SERVICE_SOCKET))) as node:
+            others = [row for row in _run_json_command(node, "members --json") if not row["is_own"]]
+    except SocketError:  # the node is not running
+        return
+    lost = [row["name"] or row["address"] for row in others if row["status"] in LIVE_STATUSES]
+    if lost and was_unsecured:
+        raise DeployError(
+            "this cluster has no secret, so setting one on this node alone would disconnect it from "
+            f"{_abbreviate_names(lost)}. "
+            "Secure all hosts together with `gossipd install --secret FILE HOST...`. To do it by hand, "
+            "install with --set tls.mode=prefer on every host, and then with --set tls.mode=require"
+        )
+    if lost:
+        raise DeployError(
+            "this cluster uses a different secret, so this node would be disconnected from "
+            f"{_abbreviate_names(lost)}. "
+            "Rotate the secret on all hosts with `gossipd secret --rotate FILE HOST...`, "
+            "or move this node to another cluster with --join ADDR"
+        )
+
+
+def wait_for_tls_peers(on_progress: Callable[[str], None]) -> None:
+    """Wait until no member uses plain text with the service's node, pulling from those that still do.
+
+    Returns at once if the node is not running. Raises DeployError after `_TLS_TIMEOUT_S`.
+    """
+    deadline = time.monotonic() + _TLS_TIMEOUT_S
+    try:
+        with closing(ControlClient(connect(SERVICE_SOCKET))) as node:
+            while plain := _run_json_command(node, "status --json").get("in_plain_text"):
+                if time.monotonic() > deadline:
+                    raise DeployError(
+                        f"has the secret but still accepts plain text, because {_abbreviate_names(plain)} "
+                        "cannot connect over TLS; install the secret there too"
+                    )
+                on_progress(f"waiting for {_abbreviate_names(plain)} to use TLS")
+                for address in plain:
+                    node.request(do="run", line=f"pull {address}")
+                time.sleep(_TLS_POLL_INTERVAL_S)
+    except SocketError:  # the node is not running
+        return
+
+
+def _run_json_command(node: ControlClient, line: str) -> Any:
+    """Run a gossipd shell command on the node and parse its first line of output as JSON."""
+    return json.loads(node.request(do="run", line=line)["lines"][0])
+
+
+def _abbreviate_names(names: Sequence[str]) -> str:
+    """Join the first few names with commas, adding "and N more" for the rest."""
+    more = len(names) - _NAMES_MAX
+    return ", ".join(names[:_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -1,0 +1,89 @@
+"""The part of `doctor` that tests a host's health checks and the receivers of its alerts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from urllib.parse import urlsplit
+
+import gevent
+
+from gossip.common.config.receivers import ReceiverSpec, parse_receiver
+from gossip.common.util.program import adapt_references
+from gossip.core.settings import Settings
+from gossip.core.text import format_count
+from gossip.ops.doctor.findings import Finding
+from gossip.server.api import Problem
+from gossip.server.net.outbound.http_client import HttpClient
+from gossip.server.net.outbound.http_messages import Content, RequestError
+
+_CONNECT_TIMEOUT_S = 3.0
+
+
+class _Connected(Exception):
+    """Cancels a request once its connection is established."""
+
+
+def check_service(checks: Sequence[str], problems: Sequence[Problem]) -> Iterator[Finding]:
+    """Confirm that a running node's health checks pass, unless one of its `problems` says otherwise."""
+    if checks and not any(each.kind in ("check_failing", "starting") for each in problems):
+        yield Finding("ok", "health", format_count(len(checks), "check passes", "checks pass"))
+
+
+def check_redirects(redirects: Mapping[str, str]) -> Iterator[Finding]:
+    """Report the health checks that pass on a redirect, which a proxy may send for a dead application."""
+    for name, redirect in redirects.items():
+        found = f"health check {name} passes, but saw only a redirect ({redirect})"
+        yield Finding("note", "health", found, f"set checks.{name} to the URL that the application answers")
+
+
+def check_alerts(
+    settings: Settings, failing: Mapping[str, str], *, has_checks: bool, has_peers: bool, others_notify: bool
+) -> Iterator[Finding]:
+    """Report missing senders of alerts in a running node's cluster, and what `check_receivers` finds."""
+    if settings.notify.urls and has_peers and not others_notify:
+        found = "no other member has notify.urls: no alert will be sent if this host fails"
+        yield Finding("note", "notify", found, "set notify.urls on a few other members too")
+    if has_checks and not (settings.notify.urls or others_notify):
+        found = "no member has notify.urls: gossipd sends no alert when a health check fails"
+        yield Finding(
+            "note", "notify", found, "set notify.urls on a few members, unless Prometheus alerts you"
+        )
+    yield from check_receivers(settings.notify.urls, failing)
+
+
+def check_receivers(urls: Sequence[str], failing: Mapping[str, str]) -> Iterator[Finding]:
+    """Report the receivers that this host cannot connect to, except those already known to be `failing`.
+
+    Connects to each receiver, but sends no request.
+    """
+    test = adapt_references("`gossipd.py notify --test`")
+    for receiver, error in _find_unreachable([*map(parse_receiver, urls)]):
+        if receiver.name not in failing:
+            # The service may have a proxy or CAs that this shell lacks. Both matter only for HTTPS.
+            is_certain = urlsplit(receiver.url).scheme == "http" or isinstance(
+                error.__cause__, ConnectionRefusedError
+            )
+            found = f"cannot connect to {receiver.name} ({error.stage}): {error.reason}"
+            do = f"check notify.urls, the network and https_proxy, then confirm with {test}"
+            yield Finding("mend" if is_certain else "note", "notify", found, do)
+
+
+def _find_unreachable(receivers: Sequence[ReceiverSpec]) -> list[tuple[ReceiverSpec, RequestError]]:
+    """Connect to all receivers with a URL concurrently, and return those that failed."""
+    attempts = [(each, gevent.spawn(_connect, each.url)) for each in receivers if each.url]
+    return [(receiver, error) for receiver, attempt in attempts if (error := attempt.get()) is not None]
+
+
+def _connect(url: str) -> RequestError | None:
+    """Connect to `url` as a delivery would, including the proxy and TLS. Return the error, if any."""
+
+    def cancel() -> Content:
+        raise _Connected
+
+    try:
+        HttpClient(use_proxy=True).request("POST", url, cancel, timeout_s=_CONNECT_TIMEOUT_S)
+    except RequestError as error:
+        return error
+    except _Connected:
+        pass
+    return None

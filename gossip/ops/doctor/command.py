@@ -1,0 +1,737 @@
+"""`gossipd doctor`: diagnose a running node, or a planned one that given options would start.
+
+The doctor reads a running node's settings and its list of problems from the control socket. It then adds
+active tests: it contacts the seeds in `node.join` and a few members, as any node would, and examines files
+and limits. Replies are used only for the report; the doctor changes nothing.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import resource
+import shutil
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from math import inf
+from pathlib import Path
+from time import gmtime, strftime, time
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import gevent
+import msgspec
+from gevent import socket
+
+from gossip.common.config.lint import find_setting_warnings
+from gossip.common.config.loader import ConfigError, advertised_address, load_settings, with_values
+from gossip.common.config.sinks import needs_spool
+from gossip.common.control.client import LIVE_STATUSES, ControlClient
+from gossip.common.control.progress import progress_note
+from gossip.common.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
+from gossip.common.presentation.phrases import format_duration
+from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.util.program import adapt_references, manual_page_reference
+from gossip.common.util.terminal import print_lines
+from gossip.core.events import Event
+from gossip.core.settings import Settings, diff_settings
+from gossip.core.text import format_count, printable
+from gossip.core.views.inspection import LineSubject, inspect_table
+from gossip.core.views.models import MemberView
+from gossip.core.wire.address import Address
+from gossip.core.wire.legacy_table import EntryRules
+from gossip.core.wire.messages import ASK, parse_ack, parse_cluster_name
+from gossip.core.wire.record import RECORD_PREFIX
+from gossip.core.wire.reply import RequestFailure
+from gossip.ops.deploy import layout
+from gossip.ops.doctor.checks_and_alerts import check_alerts, check_receivers, check_redirects, check_service
+from gossip.ops.doctor.findings import Finding, Severity, read_problem, report_problem
+from gossip.ops.doctor.stopped import StoppedNode, find_stopped_nodes, find_stopped_service
+from gossip.server.api import Problem
+from gossip.server.check_config import (
+    SECURE_CLUSTER_HINT,
+    check_settings,
+    describe_open_cluster,
+    enabled_discovery_settings,
+    find_exposed_keys,
+    is_open_to_all,
+)
+from gossip.server.log.router import spool_directory
+from gossip.server.net.client import send_request
+from gossip.server.net.resolver import narrow_own_name, resolve_all
+from gossip.server.net.server import open_listening_socket, parse_listen_address
+from gossip.server.net.source_ip import choose_source_ip, source_ip_for
+from gossip.server.net.tls.certificates import parse_secret_name
+from gossip.server.net.tls.errors import TlsReason
+from gossip.server.net.tls.events import TlsCertificate, TlsCertificateExpiring, TlsCrlExpired, TlsCrlLoaded
+from gossip.server.problems import own_problems
+from gossip.server.problems.cluster_state import ClusterState
+from gossip.server.problems.listing import LOSS_KINDS, find_host_problems
+from gossip.server.problems.remedies import (
+    HIDDEN_SOURCE_REMEDY,
+    LISTEN_REMEDY,
+    SET_CLOCK,
+    find_join_remedy,
+    find_refusal_remedy,
+    quote_command,
+)
+from gossip.server.start_error import listen_error
+from gossip.server.tls_setup import load_tls
+
+if TYPE_CHECKING:
+    from gossip.server.net.tls.policy import TlsPolicy
+
+_REPLY_TIMEOUT_S = 3.0
+_MEMBERS_CONTACTED = 3
+_MEMBERS_NAMED = 5
+_CLOCK_TOLERANCE_S = 5  # a timestamp may be some seconds ahead after several changes in one second
+_MTIME_TOLERANCE_S = 86_400  # another time zone can put file times this far in the future
+_DATA_BYTES = 64 * 1024 * 1024  # several times the space that 10,000 members need
+_REDACTED_URL_SETTINGS = {"log.sinks", "notify.urls"}
+_ISOLATING_KINDS = ("clock_skew", "certificate", *LOSS_KINDS)
+# The problems that a finding with this topic and severity replaces, because the doctor's test says more.
+_RETESTED_KINDS = {
+    ("address", "mend"): "no_inbound",
+    ("allow", "mend"): "open_to_all",
+    ("allow", "note"): "open_to_all",
+}
+_DESCRIPTORS_MIN = 1024
+_DESCRIPTORS_RESERVED = 128
+
+
+class RunningNodeStatus(NamedTuple):
+    """The status of a running node, as read from its control socket."""
+
+    pid: int
+    members: Sequence[Address]  # the other members that it considers alive
+    lost: int = 0  # the number of dead or unreachable members
+    failing_sinks: Mapping[str, str] = {}  # the reason for each sink that accepts no events
+    is_contacted: bool = True  # whether other members connect to it
+    clock_ahead_s: float | None = None  # its clock skew, if peers reject it for that
+    save_error: str = ""  # why its data directory cannot be written
+    is_other_user: bool = False  # it runs as another user, whose files may be unreadable here
+    others_notify: bool = False  # another live member can send alerts
+    secrets: Sequence[str] | None = None  # names of the secrets it accepts; None for older versions
+    in_plain_text: Sequence[str] = ()  # members not known to use TLS, if the node allows both
+    certificate_rejection: str | None = None  # why peers reject its certificate
+    live: Sequence[MemberView] = ()  # its rows in `members`, including its own
+    checks: Sequence[str] = ()  # the names of its health checks; empty for older versions
+    failing_receivers: Mapping[str, str] = {}  # why the latest alert to each was not delivered
+    redirected_checks: Mapping[str, str] = {}  # the redirect that each of these checks saw last
+    dead: Mapping[Address, str] = {}  # the members that it considers dead, each with the reason
+    problems: Sequence[Problem] | None = None  # None for older versions, which have no such list
+    setting_warnings: Sequence[str] = ()  # as `--check-config` prints them; empty for older versions
+    refused_by: Mapping[str, str] = {}  # the reason of each peer that has refused its stream
+
+
+class PeerReport(NamedTuple):
+    """What the doctor learned by contacting one peer. If the peer did not reply, `problem` says why."""
+
+    name: str  # as in `node.join`, or a member's address
+    problem: str = ""
+    cluster: str = ""
+    lists_us: bool = False  # the peer's table has the examined node
+    ahead_s: float = 0.0  # relative to this host's clock; never negative for a legacy peer
+    is_loopback: bool = False  # the peer has a loopback address
+    has_no_source_ip: bool = False  # the examined node cannot connect to it from its advertised IP
+    reason: str = ""  # the problem's code, as in `pull_failed`
+    address: str = ""  # of a peer that replied
+
+
+def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings]) -> int:
+    """Run `doctor`; return 1 if a finding needs fixing, otherwise 0.
+
+    `load_planned` turns a node's command-line options into settings.
+    """
+    parser = CommandLineParser(
+        prog="gossipd.py doctor",
+        usage="gossipd.py doctor [NODE | node options] [--json]",
+        description="Diagnose a running node, or the node that the given options would start.",
+        epilog="The exit status is 1 if a check fails.",
+        allow_abbrev=False,
+    )
+    where = "the running node's name, port, ip:port or control socket; the same as NODE"
+    parser.add_argument("--socket", metavar="NODE", help=where)
+    parser.add_argument("--json", action="store_true", help="print one line of JSON")
+    args, options = parser.parse_known_args(argv)
+    if args.socket and options:
+        parser.error("give either --socket or node options, not both")
+    if len(options) == 1 and not options[0].startswith("-"):
+        args.socket = options[0]
+        options = []
+    with progress_note(lambda: "contacting members and the seeds in node.join"):
+        settings, running, stopped = _find_node(parser, args.socket, load_planned(options), options)
+        findings = [each.finding for each in stopped]
+        if stopped and running is None and not options:  # the default settings say nothing about that node
+            own = stopped[0].name
+        else:
+            own = str(advertised_address(settings))
+            findings += examine(settings, running)
+    if args.json:
+        listed = [finding.to_json() for finding in findings]
+        print_lines([json.dumps({"node": own, "runs": running is not None, "findings": listed})])
+    else:
+        print_lines(_format_report(own, running, findings))
+    return int(any(finding.severity == "mend" for finding in findings))
+
+
+def _find_node(
+    parser: CommandLineParser, where: str | None, settings: Settings, options: Sequence[str]
+) -> tuple[Settings, RunningNodeStatus | None, list[StoppedNode]]:
+    """Return a node's settings, its status or None if it is not running, and the nodes that have stopped.
+
+    The node is the one that `settings` describe if there are `options`, and otherwise `where` or the default
+    node. Changes to the node's working directory. Exits with status 2 if there is no trace of `where`, the
+    choice is ambiguous, or the default node belongs to another user.
+    """
+    chosen = settings.control.socket
+    planned = str(advertised_address(settings)) if chosen in ("", "auto") else chosen
+    target = planned if options else where
+    try:
+        with closing(ControlClient(connect_to_node(target))) as node:
+            settings, running = _read_running_node(node)
+            stopped = [*find_stopped_nodes(target, has_answered=True)]
+            with suppress(OSError):  # so that relative paths mean what they mean to the node
+                os.chdir(node.directory or ".")
+            return settings, running, stopped
+    except SocketError as error:
+        is_forbidden = not options and isinstance(error.__cause__, PermissionError)
+        if is_forbidden or isinstance(error, AmbiguousNodeError):
+            parser.exit(2, f"gossipd: {error}\n")
+        stopped = [*find_stopped_nodes(target, has_answered=False)]
+        if where and not stopped:
+            parser.exit(2, f"gossipd: {error}\n")
+    if layout.SETTINGS_FILE in options and os.path.exists(layout.DATA_DIR):  # the service has run before
+        stopped += find_stopped_service()
+    return settings, None, stopped
+
+
+def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus]:
+    """Read a node's current settings and status over its control socket."""
+
+    def ask(line: str) -> Any:
+        return json.loads(node.request(do="run", line=line)["lines"][0])
+
+    values = {
+        row["setting"]: row["value"]
+        for row in ask("set --changed --json")
+        if not row["setting"].startswith(("checks.", "services."))  # only displayed forms, which do not parse
+    }
+    for key in _REDACTED_URL_SETTINGS & values.keys():  # redacted URLs would be invalid or duplicates
+        values[key] = [url.replace("…", f"x{nth}") for nth, url in enumerate(values[key])]
+    status = ask("status --json")
+    rows = ask("members --json")
+    strategy = status["strategy"]  # the shell switches lies on and off without a setting
+    values |= {"adversary.on": strategy is not None} | ({"adversary.strategy": strategy} if strategy else {})
+    options = {key: ("the running node", value) for key, value in values.items()}
+    live = [row for row in rows if row["status"] in LIVE_STATUSES]
+    others = [row for row in live if not row["is_own"]]
+    running = RunningNodeStatus(
+        pid=node.pid,
+        members=[Address.parse(row["address"]) for row in others],
+        lost=sum(row["status"] in ("dead", "unreachable") for row in rows),
+        failing_sinks=status.get("failing_sinks", {}),
+        is_contacted=status.get("is_called", True),
+        clock_ahead_s=status.get("clock_ahead_s"),
+        save_error=status.get("unsaved") or "",
+        is_other_user=_belongs_to_other_user(node.pid),
+        others_notify=any(row.get("notifies") for row in others),
+        secrets=status.get("secrets"),
+        in_plain_text=status.get("in_plain_text") or (),
+        certificate_rejection=status.get("refused"),
+        live=msgspec.convert(live, list[MemberView]),
+        checks=status.get("checks", ()),
+        redirected_checks=status.get("redirected_checks", {}),
+        failing_receivers=status.get("failing_receivers", {}),
+        setting_warnings=status.get("setting_warnings", ()),
+        dead={Address.parse(row["address"]): row["blacklisted"] for row in rows if row["status"] == "dead"},
+        problems=[*map(read_problem, status["problems"])] if "problems" in status else None,
+        refused_by=status.get("refused_by", {}),
+    )
+    # The environment of this process may name a secret, and that of the node another one, or none.
+    tls = [("tls.secret", tuple(values.get("tls.secret", ()))), ("tls.mode", values.get("tls.mode", "off"))]
+    return with_values(load_settings(os.devnull, (), options), tls), running
+
+
+def _belongs_to_other_user(pid: int) -> bool:
+    """Return whether the process `pid` exists and this user may not signal it."""
+    try:
+        os.kill(pid, 0)  # sends nothing
+    except OSError as error:  # it may also be in a container
+        return isinstance(error, PermissionError)
+    return False
+
+
+def examine(settings: Settings, running: RunningNodeStatus | None) -> Iterator[Finding]:
+    """Yield a running node's problems, then the findings of all tests. `running` is None for a planned node.
+
+    If a planned node's settings are invalid, that is the only finding. A test that passes is not reported if
+    the node has a problem of the same topic that needs fixing.
+    """
+    problems = [] if running is None else _list_problems(advertised_address(settings), running)
+    tested = [*_run_tests(settings, running, problems)]
+    retested = {_RETESTED_KINDS.get((each.topic, each.severity)) for each in tested}
+    known = [report_problem(each) for each in problems if each.kind not in retested]
+    yield from known
+    failed_topics = {each.topic for each in known if each.severity == "mend"}
+    yield from (each for each in tested if each.severity != "ok" or each.topic not in failed_topics)
+
+
+def _list_problems(own: Address, running: RunningNodeStatus) -> Sequence[Problem]:
+    """Return a running node's list of problems, or for an older version what its status reveals of them."""
+    if running.problems is not None:
+        return running.problems
+    found = []
+    if running.clock_ahead_s is not None:
+        found.append(own_problems.describe_skewed_clock(own, running.clock_ahead_s))
+    if running.certificate_rejection:
+        found.append(own_problems.describe_invalid_certificate(own, running.certificate_rejection))
+    found += own_problems.describe_faults(
+        running.save_error, running.failing_sinks, running.failing_receivers
+    )
+    return found + (find_host_problems(ClusterState(running.live, (), (), time())) if running.live else [])
+
+
+def _run_tests(
+    settings: Settings, running: RunningNodeStatus | None, problems: Sequence[Problem]
+) -> Iterator[Finding]:
+    """Run the doctor's own tests, except for those that would only repeat one of the node's `problems`."""
+    own = advertised_address(settings)
+    kinds = {each.kind for each in problems}
+    certificates = list[Event]()
+    try:
+        check_settings(settings)
+    except ConfigError as error:
+        if running is not None and running.is_other_user:
+            yield Finding("note", "settings", str(error), "run doctor as root so that it can read all files")
+        elif not any(str(error) in each.detail for each in problems):
+            yield Finding("mend", "settings", str(error), "correct the setting and run doctor again")
+        if running is None:
+            return
+    else:
+        changed = sum(1 for _ in diff_settings(Settings(), settings))
+        yield Finding(
+            "ok", "settings", f"valid; {format_count(changed, 'differs', 'differ')} from the defaults"
+        )
+    # A running node does not reveal its health checks, so it reports the warnings itself.
+    if "setting" not in kinds:
+        for warning in find_setting_warnings(settings) if running is None else running.setting_warnings:
+            yield Finding("note", "settings", warning, "correct the setting, unless this is intended")
+    reports = list[PeerReport]()
+    could_contact = False
+    with suppress(ConfigError):  # already reported above
+        reports = _contact_peers(settings, own, load_tls(settings.tls, own, certificates.append), running)
+        could_contact = True
+    reasons = {each.reason for each in problems}
+    if running is None:
+        yield from _check_listen_address(settings, own)
+    elif not _is_isolation_explained(settings, own, reports, problems):
+        yield from _check_reachability(own, reports, running)
+    if could_contact and "loopback" not in reasons:
+        yield from _check_seeds(settings, own, reports, running)
+    if "cluster_mismatch" not in reasons:
+        yield from _check_cluster_name(settings, own, reports)
+    if "clock_skew" not in kinds:
+        yield from _check_clock(reports)
+    yield from _check_secrets(certificates, running)
+    yield from _check_security(settings, own, certificates, running, kinds)
+    if running is not None:
+        yield from check_service(running.checks, problems)
+        yield from check_redirects(running.redirected_checks)
+        yield from check_alerts(
+            settings,
+            running.failing_receivers,
+            has_checks=bool(running.checks),
+            has_peers=bool(running.members),
+            others_notify=running.others_notify,
+        )
+        if needs_spool(settings.log.sinks):
+            yield Finding("ok", "log", "all collectors are accepting events")  # unless a problem says not
+    else:
+        yield from check_receivers(settings.notify.urls, {})
+    yield from _check_disk(settings)
+    yield from _check_descriptor_limit(settings, running)
+    if settings.adversary.on and "adversary" not in kinds:
+        lie = f"adversarial gossip is on, with the attack {settings.adversary.strategy}"
+        yield Finding("mend", "adversary", lie, "set adversary.on = false unless this is a test")
+
+
+def _is_isolation_explained(
+    settings: Settings, own: Address, reports: Sequence[PeerReport], problems: Sequence[Problem]
+) -> bool:
+    """Return whether a problem or another test gives the cause for which peers may not list this node."""
+    if any(
+        each.severity == "critical" and (each.reason or each.kind in _ISOLATING_KINDS) for each in problems
+    ):
+        return True
+    strangers = [each for each in reports if not (each.problem or each.lists_us)]
+    return bool(strangers) and all(
+        each.cluster != settings.node.cluster
+        or abs(each.ahead_s) > settings.gossip.max_clock_skew_s
+        or (own.is_loopback and not each.is_loopback and each.name in settings.node.join)
+        for each in strangers
+    )
+
+
+def _contact_peers(
+    settings: Settings, own: Address, tls: TlsPolicy | None, running: RunningNodeStatus | None
+) -> list[PeerReport]:
+    """Contact all seeds in `node.join` and a few members concurrently; return a report for each.
+
+    Dead members are tried if there are too few live ones, because even a refused connection is evidence.
+    """
+    members = [*running.members, *running.dead][:_MEMBERS_CONTACTED] if running else []
+    names = {member: str(member) for member in members}
+    unresolved = []
+    for name, resolved in narrow_own_name(resolve_all(settings.node.join), own).items():
+        if isinstance(resolved, str):
+            unresolved.append(PeerReport(name, resolved))
+        else:
+            names |= dict.fromkeys(resolved, name)
+    names.pop(own, None)
+    ip = choose_source_ip(parse_listen_address(settings.node.listen)[0], own)
+    requests = [
+        gevent.spawn(_contact_peer, settings, own, ip, tls, peer, name) for peer, name in names.items()
+    ]
+    gevent.joinall(requests, raise_error=True)
+    return unresolved + [each.value for each in requests]
+
+
+def _contact_peer(
+    settings: Settings, own: Address, ip: str, tls: TlsPolicy | None, peer: Address, name: str
+) -> PeerReport:
+    """Pull a peer's table from the source `ip`; report its cluster, its clock and whether it lists `own`."""
+    limits = settings.pull
+    timeout_s = min(_REPLY_TIMEOUT_S, limits.pull_timeout_s)
+    source_ip = source_ip_for(peer, ip)
+    reply = send_request(peer, b"", b"", limits, timeout_s, source_ip, tls)
+    if isinstance(reply, RequestFailure):
+        problem = f"{reply.reason}: {reply.detail}" if reply.detail else reply.reason
+        return PeerReport(name, problem, reason=reply.reason)
+    any_time = EntryRules(limits.max_line_bytes, inf, True)
+    table = inspect_table(reply, peer, own, frozenset(), any_time, limits.max_lines, lambda _: True)
+    ahead_s = 0.0 if table.entry is None else max(0.0, table.entry.timestamp - time())
+    if RECORD_PREFIX + f"{peer} ".encode() in reply.data:  # a native peer, whose ack carries its time
+        ack_reply = send_request(peer, ASK, b"", limits, timeout_s, source_ip, tls)
+        acks = map(parse_ack, () if isinstance(ack_reply, RequestFailure) else ack_reply.data.splitlines())
+        ahead_s = next((ack.time_ms / 1000 - time() for ack in acks if ack is not None), ahead_s)
+    return PeerReport(
+        name=name,
+        address=str(peer),
+        cluster=parse_cluster_name(reply.data),
+        lists_us=any(verdict.subject is LineSubject.THIS_NODE for verdict in table.verdicts),
+        ahead_s=ahead_s,
+        is_loopback=peer.is_loopback,
+        has_no_source_ip=source_ip_for(peer, own.host) is None,
+    )
+
+
+def _check_listen_address(settings: Settings, own: Address) -> Iterator[Finding]:
+    """Check that a planned node could listen, and that its advertised address leads to that socket."""
+    listen = settings.node.listen
+    try:
+        sock = open_listening_socket(*parse_listen_address(listen), 1)
+    except OSError as error:
+        why = listen_error("node.listen", listen, error)
+        here = "if the node is already running, run doctor as its user or with --socket"
+        yield Finding("mend", "address", why.problem, f"{why.remedy}; {here}" if why.remedy else here)
+        return
+    with closing(sock):
+        if own.is_loopback:
+            only = f"{own} is reachable only from this host"
+            yield Finding("note", "address", only, "to accept other hosts, set --listen to this host's IP")
+        elif str(own) == listen or _leads_to(own, sock):
+            yield Finding("ok", "address", f"{own} reaches this host")
+        else:
+            do = "correct node.advertise, unless NAT forwards that address for other hosts only"
+            yield Finding("note", "address", f"{own} does not reach {listen} from this host", do)
+
+
+def _leads_to(own: Address, sock: socket.socket) -> bool:
+    """Return whether a connection to `own` arrives at the listening socket `sock`."""
+    with suppress(OSError), closing(socket.create_connection((own.host, own.port), timeout=1)):
+        socket.wait_read(sock.fileno(), timeout=1)
+        return True
+    return False
+
+
+def _diagnose_silence(own: Address, silent: Sequence[PeerReport]) -> str:
+    """Return advice for a node to which no peer replies. Only if no host reacts is the network suspect."""
+    if tls_reason := next((each.reason for each in silent if each.reason in set(TlsReason)), ""):
+        return find_join_remedy(tls_reason)
+    if refusing := [each.name for each in silent if each.reason in ("refused", "reset")]:
+        return (
+            f"start gossipd at {', '.join(refusing)}; the network works, as the connection is refused there"
+        )
+    return f"check this host's network, and that it has the IP {own.host}"
+
+
+def _diagnose_no_inbound(own: Address, answered: Sequence[PeerReport], running: RunningNodeStatus) -> str:
+    """Return advice for a node that can connect to the peers that `answered`, but is unknown to them."""
+    for each in answered:
+        if not each.lists_us and (reason := running.refused_by.get(each.address)):
+            return f"{each.name} refuses this node: {find_refusal_remedy(reason)}"
+    if any(each.has_no_source_ip and not each.lists_us for each in answered):
+        return (
+            f"this node cannot connect to those peers from {own.host}: "
+            "set gossip.trust_advertised on the peers, or advertise another IP"
+        )
+    if any(each.kind == "source_ip_hidden" for each in running.problems or ()):
+        return (
+            "connections arrive from another IP, as through a proxy: set gossip.trust_advertised on all nodes"
+        )
+    return (
+        f"this node can connect to them, so check that no firewall blocks connections to {own}; "
+        f"{HIDDEN_SOURCE_REMEDY} on the peers; also check node.advertise, and their gossip.allow"
+    )
+
+
+def _check_reachability(
+    own: Address, reports: Sequence[PeerReport], running: RunningNodeStatus
+) -> Iterator[Finding]:
+    """Check that peers can reach a running node. A peer lists only nodes that it has contacted directly."""
+    answered = [each for each in reports if not each.problem]
+    missing = [each.name for each in answered if not each.lists_us]
+    if missing:
+        message = f"{own} is unknown to {len(missing)} of {len(answered)} peers checked: {', '.join(missing)}"
+        remedy = _diagnose_no_inbound(own, answered, running)
+        yield Finding("mend" if 2 * len(missing) > len(answered) else "note", "address", message, remedy)
+    elif answered and not running.is_contacted:
+        message = f"this node can connect to its peers, and they list {own}, but none connects to it"
+        remedy = f"open TCP port {own.port} in the firewall; otherwise another node may have that address"
+        yield Finding("mend", "address", message, remedy)
+    elif answered:
+        yield Finding("ok", "address", f"{own} is known to {len(answered)} of {len(answered)} peers checked")
+    elif (running.members or running.certificate_rejection) and not reports:
+        remedy = (
+            "run doctor as root to read the secret" if running.is_other_user else "correct the settings first"
+        )
+        yield Finding("note", "address", f"could not contact peers to check that {own} is reachable", remedy)
+    elif running.members or running.lost:
+        message = f"no other member responds{(running.lost and f'; {running.lost} did before') or ''}"
+        known = [PeerReport(str(peer), reason=reason) for peer, reason in running.dead.items()]
+        remedy = _diagnose_silence(own, reports or known[:_MEMBERS_NAMED])
+        yield Finding("mend", "address", message, remedy)
+    else:
+        remedy = f"start another node with --join {own}, then run doctor again"
+        yield Finding("note", "address", f"no peer is available to confirm that {own} is reachable", remedy)
+
+
+def _check_seeds(
+    settings: Settings, own: Address, reports: Sequence[PeerReport], running: RunningNodeStatus | None
+) -> Iterator[Finding]:
+    """Check the seeds in `node.join`. An unresponsive seed needs fixing only if no other peer replied.
+
+    The seeds that the running node already reports as failing or dead are left out.
+    """
+    problems = (running.problems or ()) if running else ()
+    reported = {each.subject for each in problems if each.kind == "seed_failing"}
+    if running is not None and any(each.kind in LOSS_KINDS for each in problems):
+        reported |= {str(member) for member in running.dead if str(member) in settings.node.join}
+    seeds = [each for each in reports if each.name in settings.node.join]
+    answered = {each.name for each in seeds if not each.problem}
+    silent = {each.name: each for each in seeds if each.name not in answered | reported}
+    far = [each.name for each in seeds if not (each.problem or each.is_loopback)]
+    if far and own.is_loopback:
+        message = f"{', '.join(far)} cannot connect back to this node at {own}"
+        yield Finding("mend", "seeds", message, LISTEN_REMEDY)
+    elif silent:
+        listed = ", ".join(f"{name} ({printable(each.problem)})" for name, each in silent.items())
+        remedy = "; ".join(dict.fromkeys(find_join_remedy(each.reason) for each in silent.values()))
+        is_alone = all(each.problem for each in reports)
+        yield Finding("mend" if is_alone else "note", "seeds", f"no answer: {listed}", remedy)
+    elif answered:
+        yield Finding("ok", "seeds", f"{', '.join(sorted(answered))} answered")
+    elif not reported and (running is None or not running.members):
+        remedy = "pass --join with a member's address, unless this is the first node"
+        yield Finding("note", "seeds", "node.join lists no peer: this node waits for others to join", remedy)
+
+
+def _check_cluster_name(settings: Settings, own: Address, reports: Sequence[PeerReport]) -> Iterator[Finding]:
+    """Check that all peers that replied have this node's cluster name, and note if the name is missing."""
+    cluster = settings.node.cluster
+    for each in reports:
+        if not each.problem and each.cluster != cluster:
+            found = (
+                f"{each.name} is in cluster {each.cluster or '(none)'}, "
+                f"but this node is in {cluster or '(none)'}"
+            )
+            yield Finding("mend", "cluster", found, "set the same node.cluster on both nodes")
+            return
+    if cluster:
+        yield Finding("ok", "cluster", cluster)
+    elif not own.is_loopback and not settings.tls.secret:
+        do = "set the same node.cluster on all nodes"
+        yield Finding(
+            "note", "cluster", "this cluster has no name and can merge with any other unnamed cluster", do
+        )
+
+
+def _check_clock(reports: Sequence[PeerReport]) -> Iterator[Finding]:
+    """Compare this host's clock with the peers' clocks, and with the time at which gossipd was installed."""
+    answered = [each for each in reports if not each.problem]
+    wrong = [each for each in answered if abs(each.ahead_s) > _CLOCK_TOLERANCE_S]
+    early_s = Path(__file__).stat().st_mtime - time()
+    if wrong:
+        worst = max(wrong, key=lambda each: abs(each.ahead_s))
+        where = "ahead of" if worst.ahead_s > 0 else "behind"
+        found = f"the clock of {worst.name} is {format_duration(abs(worst.ahead_s))} {where} this host's"
+        is_majority = 2 * len(wrong) > len(answered)
+        is_sure = len(answered) > 1 or early_s > _MTIME_TOLERANCE_S
+        whose = "the peer's clock" if not is_majority else "this clock" if is_sure else "both clocks"
+        yield Finding("mend" if is_majority else "note", "clock", found, f"set {whose} {SET_CLOCK}")
+    elif early_s > _MTIME_TOLERANCE_S:
+        found = f"this host's clock is {format_duration(early_s)} behind the time when gossipd was installed"
+        yield Finding("mend", "clock", found, f"set the clock {SET_CLOCK}")
+    elif answered:
+        found = f"in sync with {format_count(len(answered), 'peer', 'peers')}"
+        yield Finding("ok", "clock", found)
+    else:
+        now = strftime("%Y-%m-%d %H:%M", gmtime())
+        found = f"{now} UTC; no peer is available for comparison"
+        yield Finding("note", "clock", found, f"set the clock {SET_CLOCK}")
+
+
+def _secret_number(secret: str) -> int:
+    """Return the generation number with which a secret's display name begins."""
+    return int(secret.partition(" ")[0])
+
+
+def _check_secrets(certificates: Sequence[Event], running: RunningNodeStatus | None) -> Iterator[Finding]:
+    """Report an unfinished key rotation, or a secret file that the running node has not loaded yet."""
+    in_files: list[str] = []
+    for event in certificates:
+        if isinstance(event, TlsCertificate):
+            in_files = [known.text for known in map(parse_secret_name, event.ca) if known is not None]
+    used = in_files if running is None or running.secrets is None else running.secrets
+    if len({*map(_secret_number, used)}) > 1:  # secrets of the same generation may coexist
+        found = f"key rotation is unfinished: this node accepts {' and '.join(used)}"
+        do = "rerun `gossipd.py secret --rotate` with the same options: docs/SECURITY.md"
+        yield Finding("mend", "secret", found, adapt_references(do))
+    elif in_files and (max(in_files, key=_secret_number) not in used or not set(used) <= set(in_files)):
+        found = f"this node uses {' and '.join(used) or 'none'}, but its file has {' and '.join(in_files)}"
+        yield Finding(
+            "mend", "secret", found, f"run {quote_command('reload')}; if that has no effect, restart the node"
+        )
+
+
+def _check_security(
+    settings: Settings,
+    own: Address,
+    certificates: Sequence[Event],
+    running: RunningNodeStatus | None,
+    kinds: Collection[str],
+) -> Iterator[Finding]:
+    """Report on certificates, exposed key files, and who can join the cluster or read its table.
+
+    `kinds` are those of the node's problems, which are not repeated.
+    """
+    reload = quote_command("reload")
+    for event in certificates:
+        match event:
+            case TlsCertificateExpiring(days_left=days) if {"certificate", "certificate_expiring"}.isdisjoint(
+                kinds
+            ):
+                do = f"replace the certificate and run {reload}: {manual_page_reference('SECURITY.md')}"
+                yield Finding("mend", "tls", f"the certificate expires in {days:g} days", do)
+            case TlsCrlExpired(issuer=issuer, next_update=due) if "crl_expired" not in kinds:
+                do = f"issue a new CRL and run {reload}: {manual_page_reference('SECURITY.md')}"
+                yield Finding("mend", "tls", f"the CRL of {issuer} expired on {due}", do)
+            case TlsCrlLoaded(issuer=issuer, revoked=revoked):
+                count = format_count(revoked, "certificate", "certificates")
+                yield Finding("ok", "tls", f"the CRL of {issuer} revokes {count}")
+            case TlsCertificate(issuer=issuer) if settings.tls.secret and not settings.tls.cert:
+                by = "secured with" if settings.tls.mode == "require" else "has"
+                yield Finding("ok", "tls", f"{by} the {issuer.removeprefix('CN=gossipd ')}")
+            case TlsCertificate(subject=subject, issuer=issuer, not_after=until):
+                found = f"the certificate of {subject}, issued by {issuer}, is valid until {until}"
+                yield Finding("ok", "tls", found)
+    for key in () if "key_exposed" in kinds else find_exposed_keys(settings):
+        found = f"{key.setting}: every user on this host can read {key.path}"
+        yield Finding("mend", "keys", found, key.remedy)
+    if own.is_loopback:
+        return
+    if settings.gossip.allow:
+        yield Finding("ok", "allow", f"members are restricted to {', '.join(settings.gossip.allow)}")
+    if is_open_to_all(settings):
+        severity: Severity = "mend" if enabled_discovery_settings(settings) else "note"
+        do = adapt_references(SECURE_CLUSTER_HINT)
+        if settings.tls.secret:
+            without_secret = ", ".join(running.in_plain_text[:_MEMBERS_NAMED]) if running else ""
+            do = (
+                f"install the secret on {without_secret}"
+                if without_secret
+                else 'change tls.mode from "prefer" to "require" on every node'
+            )
+        yield Finding(severity, "allow", describe_open_cluster(settings), do)
+    elif settings.tls.mode != "require":
+        yield Finding(
+            "note",
+            "tls",
+            "anyone who can reach this node can read its member list",
+            adapt_references(SECURE_CLUSTER_HINT),
+        )
+
+
+def _check_disk(settings: Settings) -> Iterator[Finding]:
+    """Check the data directory and the spool for free space and quarantined files."""
+    needed = {}
+    if settings.node.data_dir:
+        needed["node.data_dir"] = Path(settings.node.data_dir), _DATA_BYTES
+    else:
+        do = "set node.data_dir to a directory"
+        yield Finding("note", "disk", "members, blocked nodes and this node's key are lost on restart", do)
+    if needs_spool(settings.log.sinks):
+        needed["the spool"] = spool_directory(settings), settings.log.spool_max_bytes
+    for what, (directory, needed_bytes) in needed.items():
+        directory = directory.expanduser().absolute()
+        for path in directory.glob("*.damaged-*"):
+            found = f"{path} was unreadable and has been quarantined"
+            yield Finding("mend", "disk", found, "inspect the contents, then remove it")
+        existing = next(path for path in (directory, *directory.parents) if path.exists())
+        used_bytes = sum(path.stat().st_size for path in directory.glob("*") if path.is_file())
+        free = shutil.disk_usage(existing).free
+        found = f"{what} has {free / 2**20:,.0f} MiB free in {directory}"
+        if used_bytes + free < needed_bytes:
+            do = f"free up space for {needed_bytes / 2**20:,.0f} MiB, or choose another disk"
+            yield Finding("mend", "disk", found, do)
+        else:
+            yield Finding("ok", "disk", found)
+
+
+def _check_descriptor_limit(settings: Settings, running: RunningNodeStatus | None) -> Iterator[Finding]:
+    """Check that the hard limit on file descriptors is high enough for `listener.max_callers`."""
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    if running is not None:
+        with suppress(AttributeError, OSError):  # Linux only, and not for a process in another namespace
+            limit = resource.prlimit(running.pid, resource.RLIMIT_NOFILE)[1]
+    max_clients = settings.listener.max_callers
+    if limit == resource.RLIM_INFINITY or limit >= max_clients + _DESCRIPTORS_RESERVED:
+        yield Finding("ok", "limits", "enough file descriptors for listener.max_callers")
+    else:
+        found = f"{limit} file descriptors are too few for listener.max_callers = {max_clients}"
+        do = "raise the service's LimitNOFILE, or `ulimit -Hn`"
+        yield Finding("mend" if limit < _DESCRIPTORS_MIN else "note", "limits", found, do)
+
+
+def _format_report(own: str, running: RunningNodeStatus | None, findings: Sequence[Finding]) -> Iterator[str]:
+    """Yield the lines of the text report: a heading, each finding with its remedy, and a summary."""
+    if running is None and any(finding.topic == "process" for finding in findings):
+        yield f"{own} should be running, but does not answer"
+    else:
+        yield f"{own} is running" if running else f"{own} is not running, or is running as another user"
+    for severity, topic, message, remedy in findings:
+        label = "fail" if severity == "mend" else severity
+        yield f"  {label:4}  {topic:9}  {message}"
+        if remedy:
+            yield f"{'':19}fix: {remedy}"
+    bad = sum(finding.severity == "mend" for finding in findings)
+    notes = dict.fromkeys(finding.topic for finding in findings if finding.severity == "note")
+    listed = 0 if running is None else running.lost if running.problems is None else len(running.problems)
+    if bad:
+        yield f"{format_count(bad, 'problem', 'problems')} to fix"
+    elif listed:
+        see = f"; see the notes on {', '.join(notes)}" if notes else ""
+        count = format_count(listed, "problem", "problems")
+        yield f"no check of this host failed, but the node reports {count}{see}"
+    else:
+        yield f"no problems found, but see the notes on {', '.join(notes)}" if notes else "all checks passed"

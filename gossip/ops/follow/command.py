@@ -1,0 +1,413 @@
+"""The `gossipd follow` subcommand, which keeps a file up to date with the members of a running node.
+
+It subscribes to changes on the node's control socket, debounces them, renders a template, and runs a command
+if the file has changed. Whatever fails is retried: the connection, the rendering, the write and the command.
+It is a separate process that needs Jinja2 but none of the node's dependencies.
+
+Exit status: 0 after Ctrl-C, SIGTERM or a successful `--once`; 1 if `--once` could not write the file or run
+the command; 2 for a usage or template error; 3 if `--once` found no node.
+"""
+
+from __future__ import annotations
+
+import argparse
+import errno
+import os
+import shlex
+import shutil
+import signal
+import stat
+import sys
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from functools import partial
+from pathlib import Path
+from secrets import token_hex
+from time import monotonic, sleep
+from typing import TYPE_CHECKING, Any
+
+from gossip.common.config.shell_operators import find_shell_operator_warning
+from gossip.common.control.client import LIVE_STATUSES, ControlClient, open_client, require_subscription
+from gossip.common.control.finder import NodeFinder
+from gossip.common.control.members import find_view_lifetime_s, may_be_undiscovered
+from gossip.common.control.progress import progress_note
+from gossip.common.control.sockets import AmbiguousNodeError, SocketError
+from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.util.atomic_file import replace_atomically
+from gossip.common.util.paths import expand_path
+from gossip.common.util.program import list_shipped_directory
+from gossip.common.util.terminal import print_error, redirect_to_null
+from gossip.common.util.text_file import UnreadableError, read_verbatim
+from gossip.core.text import format_count, printable
+from gossip.ops.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE
+from gossip.ops.follow import FollowError
+from gossip.ops.follow.exec_command import ExecError, FollowCommand
+
+if TYPE_CHECKING:
+    from gossip.ops.follow.templates import Template
+
+_RECONNECT_INTERVAL_S = 1.0
+_REPLY_TIMEOUT_S = 30.0
+_POLL_INTERVAL_S = 10.0  # some member fields, and the template itself, change without an update
+_RETRY_S = 1.0  # after a problem
+_SHORTEST_READ_S = 0.001  # a timeout of 0 would make the socket non-blocking
+_DEBOUNCE_PERIODS_MAX = 10  # continuous updates delay a write by at most this many times `--wait-s`
+_REJOIN_GRACE_S = 30.0  # time for a restarted node to find all members, once it has found one
+# A file that cannot be replaced for one of these reasons may still be writable in place.
+_IN_PLACE_ERRNOS = (errno.EBUSY, errno.EROFS, errno.EACCES, errno.EPERM)
+_OUTPUT_MAX = 64 << 20  # an ad-blocking hosts file has 6 MiB
+_EPILOG = """\
+Bundled templates: {}.
+
+Custom templates are written in Jinja; see docs/DISCOVERY.md. Template variables:
+
+  members                     what service discovery selects for --tag and --service, sorted by address
+  dead                        the members that died or left
+  node                        the node being queried
+  other_lines                 the output file's text outside "# gossipd: begin" to "# gossipd: end"
+
+Attributes of a member:
+
+  name, tags, state           as the member announces them; `name` defaults to the address
+  address, host, port         the gossip address or, after `at_port`, the service address
+  health                      ok, or suspect while not responding; for a member in `dead`, the reason
+  ill                         why the member reports its host as unhealthy; empty if healthy
+  hostname                    the name if it is a valid, unique hostname; otherwise derived from the address
+  instance_name               the hostname, and for an instance of a service also its port: web-1_8080
+  aliases                     the names for ssh: the name and the hostname, but never one such as localhost
+
+Filters for lists of members:
+
+  tagged(role="web")          members with this tag; tagged("canary"): any value; tagged("zone="): tag absent
+  service("shop")             the instances of this named service, each as a member at its port
+  at_port("http")             members with a port in the tag `http`, which is used in their address and port
+"""
+_SOCKET_HELP = "the node's name, port, ip:port or control socket; optional if only one node is running"
+
+
+def main(argv: Sequence[str]) -> int:
+    """Run `gossipd follow` until a signal arrives or `--once` is done, and return the exit status."""
+    args = _parse_arguments(argv)
+    from gossip.ops.follow import templates  # imported late so that --help works without Jinja2
+
+    try:
+        variables = dict(each.split("=", 1) for each in args.var)
+        follower = Follower(args, templates.Template(args.template, variables, args.service))
+        if not args.once:
+            signal.signal(signal.SIGTERM, follower.stop)
+            if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:  # a script's `&` ignores SIGINT
+                signal.signal(signal.SIGINT, follower.stop)
+        follower.run()
+    except (FollowError, SocketError) as problem:
+        _print_status(problem)
+        if isinstance(problem, templates.TemplateError | AmbiguousNodeError):
+            return EXIT_USAGE
+        return EXIT_REFUSED if isinstance(problem, FollowError) else EXIT_NO_NODE
+    except KeyboardInterrupt:
+        if args.once:
+            raise
+    except BrokenPipeError:
+        redirect_to_null(sys.stdout)
+    return EXIT_OK
+
+
+def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
+    """Parse and validate the arguments. Adds `command` (the split `--exec`) and `path` (None: stdout)."""
+    parser = CommandLineParser(
+        prog="gossipd.py follow",
+        description="Keep a file up to date with the live members of a running node.",
+        epilog=_EPILOG.format(", ".join(list_shipped_directory("templates"))),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        allow_abbrev=False,
+    )
+    add = parser.add_argument
+    add("--template", metavar="FILE", required=True, help="a Jinja2 template, or the name of a bundled one")
+    add("--output", metavar="PATH", required=True, help="file to write, or - for standard output")
+    add("--exec", metavar="CMD", default="", help='command to run after each change, e.g. "nginx -s reload"')
+    add(
+        "--tag",
+        metavar="KEY=VALUE",
+        action="append",
+        default=[],
+        help="include only members with this tag; repeatable",
+    )
+    add("--service", metavar="NAME", help="include only the instances of this named service, at their ports")
+    add(
+        "--var", metavar="NAME=VALUE", action="append", default=[], help="set a template variable; repeatable"
+    )
+    add("--once", action="store_true", help="write the file once, for scripts and cron")
+    add(
+        "--wait-s",
+        metavar="S",
+        type=float,
+        default=1.0,
+        help="write once the members have not changed for S seconds (default 1)",
+    )
+    add("--socket", metavar="NODE", help=_SOCKET_HELP)
+    args = parser.parse_args(argv)
+    for each in args.var:
+        if not each.partition("=")[0].isidentifier() or "=" not in each:
+            parser.error(f"argument --var: expected NAME=VALUE, got {each}")
+    if not 0 <= args.wait_s <= 3600:
+        parser.error(f"argument --wait-s: expected 0 to 3600 seconds, got {args.wait_s:g}")
+    try:
+        args.command = shlex.split(args.exec)
+    except ValueError as error:
+        parser.error(f"argument --exec: {error}")
+    if args.command and shutil.which(args.command[0]) is None:
+        parser.error(f"argument --exec: program not found: {args.command[0]}")
+    if warning := find_shell_operator_warning(args.exec):
+        parser.warn(f"--exec: {warning}")
+    args.path = None if args.output == "-" else Path(expand_path(args.output)).resolve()
+    if args.path is None:
+        args.once = True
+        args.command = []
+    elif os.path.exists(args.path) and not os.path.isfile(args.path):
+        parser.error(f"argument --output: {args.path} is not a regular file")
+    return args
+
+
+class Follower:
+    """Rewrites the output file when the members change, and then runs the `--exec` command."""
+
+    def __init__(self, args: argparse.Namespace, template: Template) -> None:
+        self._args = args
+        self._template = template
+        self._command = FollowCommand(args.command, args.path, is_once=args.once)
+        self._known: set[str] | None = None  # the other live addresses in the last accepted view
+        self._grace_until = 0.0
+        self._problem = "" if args.once else "it has just begun"  # non-empty, to report the first result
+        self._is_busy = self._is_stopping = False
+
+    def stop(self, *_: object) -> None:
+        """Signal handler: raise KeyboardInterrupt, but let an update in progress finish unless signalled
+        twice.
+        """
+        if self._is_busy and not self._is_stopping:
+            self._is_stopping = True
+        else:
+            raise KeyboardInterrupt
+
+    def run(self) -> None:
+        """Connect to the node and follow it, reconnecting whenever it goes away. Returns only with `--once`.
+
+        Raises SocketError if several nodes match. With `--once`, raises any SocketError or FollowError.
+        """
+        selector = self._args.socket
+        finder = NodeFinder(
+            selector, partial(open_client, response_timeout_s=_REPLY_TIMEOUT_S), keeps_name=True
+        )
+        reason = ""  # why the node is disconnected
+        while True:
+            try:
+                with progress_note(partial("waiting for {} to answer".format, selector or "the node")):
+                    link = finder.connect()
+                with closing(link) as node:
+                    require_subscription(node.request(do="follow"))
+                    if change := finder.remember(node):
+                        _print_status(change)
+                    if reason:
+                        _print_status(f"connected to {node.address}")
+                        reason = ""
+                    self.follow(node)
+                    return
+            except SocketError as error:
+                if self._args.once or isinstance(error, AmbiguousNodeError):
+                    raise
+                if str(error) != reason:
+                    _print_status(f"{error}; {self._args.output} is left unchanged until a node responds")
+                reason = str(error)
+            sleep(_RECONNECT_INTERVAL_S)
+            self._retry_command_if_due()
+
+    def follow(self, node: ControlClient) -> None:
+        """Update the file after each change, or just once with `--once`. Raises SocketError on disconnection.
+
+        The connection must be subscribed to the node's notices. Without `--once`, a FollowError is printed,
+        unless it repeats, and the update is retried.
+        """
+        self._grace_until = monotonic() + _REJOIN_GRACE_S
+        while True:
+            reply = self._fetch_when_quiet(node)
+            if self._must_wait_for_peers(reply):
+                _print_status(f"{node.address} has just started; waiting for other members to contact it")
+                while self._must_wait_for_peers(reply):
+                    self._wait_for_update(node, _RETRY_S)
+                    reply = self._fetch_when_quiet(node)
+            wait_s = min(_POLL_INTERVAL_S, find_view_lifetime_s(reply["picture"]))
+            try:
+                self._require_complete_view(node, reply)
+                if not self._update(reply["picture"]) and self._problem:
+                    _print_status(f"{self._args.output} is up to date")
+                self._problem = ""
+            except FollowError as problem:
+                if self._args.once:
+                    raise
+                if str(problem) != self._problem:
+                    _print_status(problem)
+                self._problem = str(problem)
+                wait_s = _RETRY_S
+            if self._is_stopping:
+                raise KeyboardInterrupt
+            if self._args.once:
+                return
+            self._wait_for_update(node, wait_s)
+
+    def _fetch_when_quiet(self, node: ControlClient) -> dict[str, Any]:
+        """Return the node's `look` reply after `--wait-s` without updates, or at most ten times that."""
+        wait_s = self._args.wait_s
+        deadline = monotonic() + _DEBOUNCE_PERIODS_MAX * wait_s
+        while True:
+            quiet_at = monotonic() + wait_s
+            while (left_s := min(quiet_at, deadline) - monotonic()) > 0:
+                if self._wait_for_update(node, left_s):
+                    quiet_at = monotonic() + wait_s
+            skipped = node.skipped
+            reply = node.request(do="look")
+            if node.skipped == skipped or monotonic() >= deadline:
+                return reply
+
+    def _must_wait_for_peers(self, reply: dict[str, Any]) -> bool:
+        """Return whether the first write must wait, because the node may be a seed that has just restarted.
+
+        A new file is written at once, because it replaces nothing. Standard output may replace a file.
+        """
+        view = reply["picture"]
+        if self._known is not None or reply.get("incomplete") is not None or len(view["rows"]) > 1:
+            return False
+        return may_be_undiscovered(view) and (self._args.path is None or os.path.exists(self._args.path))
+
+    def _require_complete_view(self, node: ControlClient, reply: dict[str, Any]) -> None:
+        """Raise FollowError if the node is still joining, or has restarted and lacks members that it had
+        before.
+
+        A node without seeds is ready at once, but may be alone until a peer contacts it. Missing members are
+        accepted `_REJOIN_GRACE_S` after the node has found a peer.
+        """
+        unchanged = f"{self._args.output} is left unchanged"
+        if reply.get("incomplete") is not None:
+            raise FollowError(f"{node.address} is joining: {reply['incomplete']}; {unchanged}")
+        rows = reply["picture"]["rows"]
+        live = {row["address"] for row in rows if row["status"] in LIVE_STATUSES}
+        missing = (self._known or set()) - {row["address"] for row in rows}
+        if len(live) == 1:
+            self._grace_until = monotonic() + _REJOIN_GRACE_S
+        if missing and monotonic() < self._grace_until:
+            members = format_count(len(missing), "member", "members")
+            raise FollowError(f"{node.address} restarted and has not rediscovered {members} yet; {unchanged}")
+        self._known = live - {node.address}  # the node may return at another address
+
+    def _update(self, view: dict[str, Any]) -> bool:
+        """Write the file and run the command if the rendered text has changed.
+
+        Return False if there was nothing to do: the file is current, and the command has succeeded for it.
+        """
+        self._is_busy = True
+        try:
+            if self._write(view):
+                self._run_command("written")
+            elif self._command.is_left_over:
+                self._run_command("unchanged, but may not have been applied")
+            else:
+                return self._command.retry_in_s is not None
+        finally:
+            self._is_busy = False
+        return True
+
+    def _run_command(self, file_status: str) -> None:
+        """Run the command, if there is one, and print the result. Raises ExecError only with `--once`."""
+        try:
+            self._command.run()
+        except ExecError as problem:
+            if self._args.once:
+                raise
+            result = f"; {problem}; will retry in {self._command.retry_in_s:.0f} s"
+        else:
+            result = f"; {self._args.exec}: done" if self._args.command else ""
+        if not self._args.once:
+            _print_status(f"{self._args.output}: {file_status}{result}")
+
+    def _retry_command_if_due(self) -> None:
+        """Run a failed command again once its back-off is over. This needs neither node nor template."""
+        if self._command.retry_in_s != 0:
+            return
+        self._is_busy = True
+        try:
+            self._run_command("written earlier")
+        finally:
+            self._is_busy = False
+        if self._is_stopping:
+            raise KeyboardInterrupt
+
+    def _wait_for_update(self, node: ControlClient, timeout_s: float) -> bool:
+        """Return whether the node sends a message within the timeout. Raises SocketError if it disconnects.
+
+        A retry of the command that becomes due ends the wait early, and is run.
+        """
+        if (retry_in_s := self._command.retry_in_s) is not None:
+            timeout_s = min(timeout_s, max(retry_in_s, _SHORTEST_READ_S))
+        try:
+            message = node.read(timeout_s)
+        except TimeoutError:
+            message = {}
+        if message is None:
+            raise node.disconnected_error
+        self._retry_command_if_due()
+        return bool(message)
+
+    def _write(self, view: dict[str, Any]) -> bool:
+        """Render the template and write the result if it differs.
+
+        Return whether it did; raises FollowError.
+        """
+        path = self._args.path
+        try:
+            # Bytes that are not valid UTF-8 are preserved.
+            previous = None if path is None or not path.exists() else read_verbatim(path, _OUTPUT_MAX)
+            text = self._template.render(view, self._args.tag, previous or "")
+            if text == previous:
+                return False
+            data = text.encode("utf-8", "surrogateescape")
+            if path is None:
+                sys.stdout.buffer.write(data)  # the same bytes as in a file, in any locale
+                sys.stdout.buffer.flush()
+            else:
+                self._command.mark_pending()
+                write_file(path, data)
+        except BrokenPipeError:
+            raise
+        except UnreadableError as error:
+            raise FollowError(f"{path}: {error}") from None
+        except OSError as error:
+            raise FollowError(f"{self._args.output}: cannot be written ({error.strerror or error})") from None
+        return True
+
+
+def _print_status(text: object) -> None:
+    """Print one sanitised line to standard error."""
+    print_error(printable(str(text)))
+
+
+def write_file(path: Path, data: bytes) -> None:
+    """Replace a file atomically, keeping its mode and owner. Raises OSError.
+
+    A file that cannot be replaced, such as a container's bind-mounted /etc/hosts, is overwritten in place.
+    """
+    try:
+        _replace_keeping_owner(path, data)
+    except OSError as error:
+        if error.errno not in _IN_PLACE_ERRNOS or not path.exists():
+            raise
+        with os.fdopen(os.open(path, os.O_WRONLY), "wb") as file:
+            file.write(data)
+            file.truncate()
+
+
+def _replace_keeping_owner(path: Path, data: bytes) -> None:
+    """Replace `path` atomically, with its mode and owner if it exists. Other writers may do the same."""
+    with replace_atomically(path, path.with_name(f".{path.name}.{token_hex(4)}.tmp"), 0o666) as file:
+        with suppress(FileNotFoundError):
+            old = path.stat()
+            os.chown(file.fileno(), old.st_uid, old.st_gid)
+            os.chmod(file.fileno(), stat.S_IMODE(old.st_mode))
+        file.write(data)

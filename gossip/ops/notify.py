@@ -1,0 +1,65 @@
+"""The subcommand `gossipd notify --test`, which sends a test alert to every receiver."""
+
+from __future__ import annotations
+
+import shlex
+import socket
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+import gevent
+
+from gossip.common.config.lint import find_setting_warnings
+from gossip.common.config.receivers import parse_receiver
+from gossip.common.usage.arguments import CommandLineParser, print_warnings
+from gossip.common.util.terminal import print_lines
+from gossip.core.redaction import redact_to_hosts
+from gossip.core.settings import Settings
+from gossip.features.alerts.delivery import NotDelivered, send_alert
+from gossip.features.alerts.formatting import AlertMessage, escape_for_chat
+
+_EXAMPLE = "--set notify.urls=https://ntfy.sh/TOPIC, or add it to the settings file and give --config FILE"
+
+
+def main(argv: Sequence[str], planned: Callable[[Sequence[str]], Settings]) -> int:
+    """Send a test alert to all of `notify.urls`, print each outcome, and return 1 if any delivery failed.
+
+    `planned` turns a node's command-line options into its settings. Exits on a usage error.
+    """
+    parser = CommandLineParser(
+        prog="gossipd.py notify",
+        usage="gossipd.py notify --test [node options]",
+        description="Send a test alert to every receiver in notify.urls. Takes the same options as a node.",
+        allow_abbrev=False,
+    )
+    parser.add_argument("--test", action="store_true", required=True, help="send the test alert")
+    _, options = parser.parse_known_args(argv)
+    for argument in options[:1]:
+        with suppress(ValueError):
+            parse_receiver(argument)
+            parser.error(f"use --set {shlex.quote(f'notify.urls={redact_to_hosts(argument)}')}")
+    settings = planned(options)
+    if not settings.notify.urls:
+        parser.error(f"notify.urls is empty: use {_EXAMPLE}")
+    print_warnings(find_setting_warnings(settings))
+    name = escape_for_chat(settings.node.name or socket.gethostname())
+    text = f"Test alert from gossipd on {name}. No action is needed."
+    requests = [
+        gevent.spawn(_send_test_alert, url, AlertMessage(text, {"event": "test"}))
+        for url in settings.notify.urls
+    ]
+    lines, delivered = zip(*(request.get() for request in requests), strict=True)
+    print_lines(lines)
+    return 0 if all(delivered) else 1
+
+
+def _send_test_alert(url: str, message: AlertMessage) -> tuple[str, bool]:
+    """Send `message` to one receiver. Return a line that describes the outcome, and whether it succeeded."""
+    recipient = parse_receiver(url)
+    try:
+        doubtful = send_alert(recipient, lambda: message)
+    except NotDelivered as problem:
+        return f"{recipient.name}: {problem}", False
+    if doubtful:
+        return f"{recipient.name}: sent, but the response is no confirmation: {doubtful}", True
+    return f"{recipient.name}: delivered", True

@@ -1,0 +1,1 @@
+"""A gossipd process: start a server, plug in its features, and handle signals."""

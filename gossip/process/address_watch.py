@@ -1,0 +1,119 @@
+"""Restart a node that chose its own IP, once that IP has become the wrong one.
+
+A node's address is its identity: its record, certificate, snapshot and control socket all depend on it. So
+the node does not change its address in place. It leaves gracefully and starts again, in one of two cases:
+
+- its IP has disappeared from the host, and another one fits `node.listen`;
+- it has no peers, and the route to its seeds now begins at another IP, as when a VPN comes up late.
+
+A node that has peers and still has its IP never moves.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from collections.abc import Sequence
+
+import gevent
+
+from gossip.common.addressing import own_address
+from gossip.common.addressing.listen import ListenRule
+from gossip.common.config.loader import ConfigError, ConfigSource
+from gossip.common.util.terminal import flush_output, print_error
+from gossip.core.wire.address import Address, is_loopback
+from gossip.process.standard_error import queue_standard_error
+from gossip.server.daemon import Daemon
+from gossip.server.log.daemon_events import AddressOutdated, ConfigWarning
+from gossip.server.tls_setup import load_tls
+
+_POLL_S = 2.0
+_SIGNAL_DELIVERY_S = 0.05  # lets the event loop run the handlers of signals that have already arrived
+_CONFIRMATIONS = 3  # consecutive polls, so that a brief change, such as a VPN's restart, is ignored
+
+
+def find_better_ip(rule: ListenRule, ip: str, seeds: Sequence[str], *, is_alone: bool) -> str | None:
+    """Return the IP to which a node at `ip` should move, or None. May block to resolve `seeds`."""
+    if rule.selector:
+        return None if ip in rule.matching_ips() else rule.choose_ip(seeds)
+    if not own_address.is_own_ip(ip):
+        better = own_address.detect_own_ip(seeds)
+    elif not is_alone:
+        return None
+    elif seeds:  # a failed name lookup is no reason to fall back to the default route
+        better = own_address.find_source_ip_within(seeds) or ip
+    else:
+        better = own_address.detect_own_ip()
+    return None if better == ip or is_loopback(better) else better
+
+
+class AddressWatch:
+    """Stops a node whose IP is outdated, and then starts the program again."""
+
+    def __init__(self, source: ConfigSource) -> None:
+        self._source = source
+        self._rule = source.listen_rule
+        self._environment = dict(os.environ)  # the node removes systemd's variables
+        self.new_ip: str | None = None  # set once the node has been stopped in order to move
+
+    def start(self, daemon: Daemon) -> None:
+        """Watch in the background until `daemon` stops. Does nothing if its IP is given in the settings."""
+        rule = self._rule
+        if rule is not None and (rule.selector or not rule.advertise):
+            gevent.spawn(self._watch, daemon, rule)
+
+    def _watch(self, daemon: Daemon, rule: ListenRule) -> None:
+        own = Address.parse(daemon.config.current.node.listen) if rule.selector else daemon.address
+        candidate = None
+        polls = 0
+        while not daemon.stopping.wait(_POLL_S):
+            seeds = daemon.config.current.node.join
+            try:
+                better = find_better_ip(rule, own.host, seeds, is_alone=daemon.status().members <= 1)
+            except OSError:  # out of descriptors; the next poll tries again
+                continue
+            polls = polls + 1 if better == candidate else 1
+            candidate = better
+            if better is not None and polls >= _CONFIRMATIONS:
+                self._stop_to_move(daemon, rule, Address(better, own.port), is_retry=polls > _CONFIRMATIONS)
+
+    def _stop_to_move(self, daemon: Daemon, rule: ListenRule, address: Address, *, is_retry: bool) -> None:
+        """Stop the node, unless its settings or its certificate would keep it from starting again."""
+        try:
+            settings = self._source()
+            advertised = Address.parse(rule.advertise) if rule.advertise else address
+            load_tls(settings.tls, advertised, lambda _: None, allow_invalid_dates=True)
+        except ConfigError as error:
+            if not is_retry:
+                daemon.emit(ConfigWarning(f"cannot restart at the new address {address}: {error}"))
+            return
+        if daemon.stopping.is_set():
+            return
+        self.new_ip = address.host
+        daemon.emit(AddressOutdated(address))
+        if "NOTIFY_SOCKET" in self._environment:
+            daemon.supervisor.exit_status = 1
+        daemon.stop()
+
+    def cancel_restart(self) -> None:
+        """Let the process end instead of starting again, because it was asked to stop while it moved."""
+        self.new_ip = None
+
+    def restart_if_moved(self) -> None:
+        """Replace this process with a new start of the same command, if the node stopped in order to move.
+
+        Under systemd this returns instead: the unit is already stopping, and exit status 1 restarts it.
+        """
+        if self.new_ip is None or "NOTIFY_SOCKET" in self._environment:
+            return
+        if sys.stdin.isatty():
+            with queue_standard_error():
+                print_error(f"restarting at this host's new address, {self.new_ip}", "info")
+        flush_output()
+        # From here on, these signals stay pending until the new program can handle them.
+        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP, signal.SIGTERM})
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)  # another thread may receive the signal
+        gevent.sleep(_SIGNAL_DELIVERY_S)
+        if self.new_ip is not None:
+            os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], self._environment)

@@ -1,0 +1,60 @@
+"""The start-up banner: where the node listens, and what a new user can do next."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+
+from gossip.common.util.program import program_command
+from gossip.core.settings import Settings
+from gossip.core.wire.address import Address, is_loopback
+from gossip.server.daemon import Daemon
+from gossip.server.net.server import parse_listen_address
+
+
+def startup_banner(daemon: Daemon, settings: Settings) -> Sequence[str]:
+    """Return the lines shown above the shell's first prompt."""
+    address = daemon.address
+    known_as = f", known as {address}" if settings.node.advertise else ""
+    lines = [f"gossipd listens on {settings.node.listen}{known_as}, state {daemon.status().own.state}"]
+    lines.append(describe_exposure(settings))
+    if settings.node.join:
+        lines.append(f"joining {', '.join(settings.node.join)}")
+    else:
+        lines += ["join a second node:", f"  {join_command(program_command(), address, settings)}"]
+    if settings.http.listen:
+        lines.append(f"web UI:  {web_ui_url(settings)}")
+    lines.append("help lists the commands; Ctrl-D stops the node")
+    return lines
+
+
+def describe_exposure(settings: Settings) -> str:
+    """Describe which of gossip, HTTP and DNS other hosts can reach. A bare `:port` exposes only gossip."""
+    listeners = {"gossip": settings.node.listen, "HTTP": settings.http.listen, "DNS": settings.dns.listen}
+    is_exposed = {
+        service: not is_loopback(parse_listen_address(listen)[0])
+        for service, listen in listeners.items()
+        if listen
+    }
+    exposed = " and ".join(service for service in is_exposed if is_exposed[service])
+    local = " or ".join(service for service in is_exposed if not is_exposed[service])
+    if not exposed:
+        return "not reachable from other hosts"
+    exception = f", but not {local}" if local else ""
+    return f"reachable from other hosts: {exposed}{exception}"
+
+
+def join_command(program: str, address: Address, settings: Settings) -> str:
+    """Return a command line that starts a second node and joins it to the node at `address`."""
+    host = f"[{address.host}]" if address.is_ipv6 else address.host
+    second = f"{host}:{address.port % 65_535 + 1}" if address.is_loopback else "ITS_IP:5001"
+    cluster_options = f" --set node.cluster={settings.node.cluster}" if settings.node.cluster else ""
+    cluster_options += "".join(f" --secret {shlex.quote(path)}" for path in settings.tls.secret)
+    return f"{program} --listen {second} --join {address}{cluster_options}"
+
+
+def web_ui_url(settings: Settings) -> str:
+    """Return the URL of the web UI. A wildcard in `http.listen` is replaced by the loopback address."""
+    host, port = parse_listen_address(settings.http.listen)
+    host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
+    return f"http://{Address(host, port)}/"

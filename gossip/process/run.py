@@ -1,0 +1,397 @@
+"""The life cycle of a gossipd process: open the log, start nodes and services, run the shell, shut down.
+
+A process normally runs one node; the demo runs several. The first node owns the shell and the services, and
+the process ends when any node stops.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import signal
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, suppress
+from functools import partial
+from typing import TYPE_CHECKING
+
+import gevent
+from gevent.socket import wait_read
+
+from gossip.common.config.files import ConfigPaths
+from gossip.common.config.loader import ConfigSource, advertised_address, with_values
+from gossip.common.util.program import adapt_references, program_command
+from gossip.common.util.system import raise_open_files_limit
+from gossip.common.util.terminal import print_error, print_lines_to
+from gossip.core.events import Event
+from gossip.core.settings import Settings, parse_log_levels
+from gossip.core.text import printable
+from gossip.features.shell.local import LocalShell, PromptLogSink
+from gossip.features.shell.piped import run_piped_commands
+from gossip.process import wiring as services
+from gossip.process.address_watch import AddressWatch
+from gossip.process.banner import startup_banner
+from gossip.process.hangup import HangupHandler
+from gossip.process.log_problems import LogLossWatch
+from gossip.process.security_problems import find_security_problems
+from gossip.process.sink_status import SinkStatus, logs_to_stdio
+from gossip.process.standard_error import queue_standard_error
+from gossip.server.check_config import (
+    SECURE_CLUSTER_HINT,
+    describe_exposed_key,
+    find_exposed_keys,
+    is_open_to_all,
+    prepare_start,
+)
+from gossip.server.commands import overview
+from gossip.server.daemon import Daemon
+from gossip.server.feature_set import Feature
+from gossip.server.log.daemon_events import ConfigWarning, OpenToAll, ParentProgramExited
+from gossip.server.log.logger import EventLog, NodeLog, create_event_log
+from gossip.server.log.queued_stream import QueuedStream
+from gossip.server.log.router import CLOSE_S, CONFIRM_LAST_S, LogRouter, find_terminal_levels, open_log_router
+from gossip.server.log.writer import LogOpenError
+from gossip.server.restore import claim_data_directory
+from gossip.server.snapshot_store import SnapshotStoreError
+from gossip.server.start_error import StartError, listen_error
+from gossip.server.tls_setup import load_tls
+
+if TYPE_CHECKING:
+    from gossip.features.web.site import WebSite
+
+PrintLine = Callable[[str], None]
+
+
+def run_node(
+    settings: Settings,
+    reread: ConfigSource,
+    file: ConfigPaths,
+    *,
+    shell: bool,
+    until_eof: bool = False,
+    warnings: Sequence[str] = (),
+) -> int:
+    """Run one node until it stops, and return the exit status. See `run_daemons` for the options.
+
+    `reread` loads the settings for a reload. If the node stops because its IP is outdated, the program starts
+    again in this process, and the call does not return. Raises the errors of `prepare_start`.
+    """
+    warnings = [printable(text) for text in (*warnings, *prepare_start(settings))]
+    address_watch = AddressWatch(reread)
+    get_tls = partial(
+        load_tls, settings.tls, advertised_address(settings), lambda _: None, allow_invalid_dates=True
+    )
+    try:
+        claim = claim_data_directory(settings, get_tls)  # before the log opens the spool
+    except SnapshotStoreError as error:
+        print_error(error)
+        return 1
+
+    def build(log: EventLog) -> Sequence[Daemon]:
+        node_log = log.bind(settings.node.advertise or settings.node.listen)
+        daemon = Daemon(settings, node_log, reread=reread, claim=claim)
+        address_watch.start(daemon)
+        return [daemon]
+
+    status = run_daemons(
+        settings,
+        build,
+        startup_banner,
+        file=file,
+        shell=shell,
+        until_eof=until_eof,
+        warnings=warnings,
+        on_stop_signal=address_watch.cancel_restart,
+    )
+    address_watch.restart_if_moved()
+    return status
+
+
+def run_daemons(
+    settings: Settings,
+    build: Callable[[EventLog], Sequence[Daemon]],
+    banner: Callable[[Daemon, Settings], Sequence[str]],
+    *,
+    shell: bool,
+    until_eof: bool = False,
+    file: ConfigPaths = None,
+    warnings: Sequence[str] = (),
+    on_stop_signal: Callable[[], None] = lambda: None,
+    narrate: Callable[[PrintLine], None] | None = None,
+    open_site: Callable[[], WebSite] | None = None,
+) -> int:
+    """Run the nodes that `build` returns until one stops, and return the exit status.
+
+    `shell` reads commands from stdin. With `until_eof`, the first node stops without leaving when stdin
+    closes. `file` names the settings files, which are checked for exposed keys. `warnings` come first.
+    A signal that stops the nodes calls `on_stop_signal`. `narrate` receives a function that prints above the
+    prompt. `open_site` replaces the web UI. If a log, snapshot or port is unusable, return 1.
+    """
+    raise_open_files_limit()  # every client, request and file needs a descriptor
+    has_terminal = sys.stdin.isatty()  # it may close during start-up
+    at_terminal = shell and has_terminal and sys.stdout.isatty()
+    shell = shell and not _is_in_background()
+    has_prompt = at_terminal and shell
+    above_prompt = PromptLogSink() if has_prompt and find_terminal_levels(settings.log) else None
+    no_shell = not (shell or at_terminal)
+    started: list[Daemon] = []
+    with ExitStack() as opened:
+        stderr = opened.enter_context(queue_standard_error())
+        try:
+            router = open_log_router(
+                settings, no_shell=no_shell, at_terminal=at_terminal, above_prompt=above_prompt
+            )
+            log = _open_event_log(opened, router, settings)
+            _warn(log, settings, {text: ConfigWarning(text) for text in warnings})
+            daemons = build(log)
+            opened.callback(_shut_down, started)  # in case a later step fails
+            first = daemons[0]
+            gevent.get_hub().print_exception = first.supervisor.report_error
+            opened.callback(first.features.close)
+            services.open_checks(first, settings)
+            _start_daemons(daemons, started)
+            first_log = log.bind(str(first.address))
+            first.register(Feature(on_settings=lambda changed: log.apply_settings(changed.log)))
+            services.open_programs(first, settings)
+            if http := services.open_http(first, settings, first_log, router, open_site):
+                settings = with_values(settings, [("http.listen", http.address)])
+            services.open_dns(first, settings, first_log)
+            services.open_control_socket(first, settings, first_log, is_required=until_eof)
+            services.open_systemd_notifier(first, first_log)
+        except (LogOpenError, SnapshotStoreError, StartError) as error:
+            return _abort_start(error, started, opened)
+        # The nodes shut down first, so that the servers can answer "it is stopping" until the end.
+        opened.callback(_shut_down, started)
+        _tune_garbage_collector()
+        _warn_about_security(first, settings, log, file)
+        sink_status = _start_log_shipping(first, settings, first_log, router)
+        _install_signal_handlers(daemons, router, on_stop_signal, has_terminal=has_terminal)
+        if has_prompt:
+            stderr.drain()  # warnings come before the banner
+            _run_prompt(first, banner(first, settings), settings, above_prompt, sink_status, narrate)
+        else:
+            if at_terminal:
+                _print_attach_hint(opened, first, banner(first, settings)[0])
+            _run_until_stopped(first, first_log, shell=shell, until_eof=until_eof)
+    return max(daemon.exit_status for daemon in daemons)
+
+
+def _open_event_log(opened: ExitStack, router: LogRouter | None, settings: Settings) -> EventLog:
+    """Return a log that writes to `router`. Both are closed with `opened`."""
+    if router is not None:
+        opened.callback(router.close, CLOSE_S, CONFIRM_LAST_S)
+    log = create_event_log(router, settings.log)
+    opened.callback(log.close)
+    return log
+
+
+def _abort_start(error: Exception, started: Sequence[Daemon], opened: ExitStack) -> int:
+    """Stop what has been started, print `error` and return the exit status."""
+    for daemon in started:  # `node_stopped` reports the exit status
+        daemon.supervisor.exit_status = 1
+    opened.close()
+    print_error(error)  # no node runs any more, so this may wait for the terminal
+    return 1
+
+
+def _warn(log: EventLog, settings: Settings, warnings: Mapping[str, Event | None]) -> None:
+    """Log each start-up warning's event, and print its text unless that would end up among log lines.
+
+    Docker and the journal merge both standard streams, and their readers expect only events.
+    """
+    has_default_log = not (settings.log.file or settings.log.sinks)  # a standard stream, except at a prompt
+    is_among_log_lines = logs_to_stdio(settings.log) or (has_default_log and not _is_at_terminal())
+    may_drop_warnings = "error" in parse_log_levels(settings.log.level, settings.log.levels).values()
+    for text, event in warnings.items():
+        if event is not None:
+            log.bind(settings.node.advertise or settings.node.listen).emit(event)
+        if may_drop_warnings or not is_among_log_lines:
+            _print_warning(f"warning: {text}")
+
+
+def _is_at_terminal() -> bool:
+    """Return whether a person reads standard error, or uses the shell so that there is no default log."""
+    return sys.stderr.isatty() or (sys.stdin.isatty() and sys.stdout.isatty())
+
+
+def _print_warning(text: str) -> None:
+    print_error(text, "warning")
+
+
+def _print_attach_hint(opened: ExitStack, first: Daemon, headline: str) -> None:
+    """Print how to reach the shell of a node that was started in the background. Never blocks."""
+    queued = QueuedStream(sys.stdout, CLOSE_S)
+    opened.callback(queued.stop)
+    print_lines_to(queued, [headline, f"open its shell with:  {program_command()} attach {first.address}"])
+
+
+def _tune_garbage_collector() -> None:
+    """Exclude the objects created at start-up from all later collections, and collect less often."""
+    gc.freeze()
+    gc.set_threshold(10_000, 10, 10)
+
+
+def _start_log_shipping(
+    first: Daemon, settings: Settings, log: NodeLog, router: LogRouter | None
+) -> SinkStatus:
+    """Start shipping events to the log sinks, and return the object that tracks which of them fail."""
+    sink_status = SinkStatus(log, (lambda _: None) if logs_to_stdio(settings.log) else _print_warning)
+    first.failing_sinks = sink_status.failing
+    if router is not None:
+        first.register(Feature(problems=LogLossWatch(router, sink_status.failing).list_problems))
+        router.start_shipping(sink_status.emit)
+    return sink_status
+
+
+def _warn_about_security(first: Daemon, settings: Settings, log: EventLog, file: ConfigPaths) -> None:
+    """Warn about world-readable keys, a cluster that anybody can join, and an out-of-date certificate.
+
+    The check for readable keys is repeated at each reload.
+    """
+    exposed = [*find_exposed_keys(settings, file)]
+    warnings: dict[str, Event | None] = {describe_exposed_key(key): key for key in exposed}
+    if is_open_to_all(settings):
+        remedy = adapt_references(SECURE_CLUSTER_HINT)
+        text = f"anyone who can reach {first.address} can join this cluster; {remedy}"
+        warnings[text] = OpenToAll(first.address, remedy)
+    if problem := first.certificate_problem():
+        warnings[problem] = None  # the TLS policy has already logged it
+    _warn(log, settings, warnings)
+
+    def check_keys(changed: Settings) -> None:
+        exposed[:] = find_exposed_keys(changed, file)
+        for key in exposed:
+            log.bind(str(first.address)).emit(key)
+
+    first.register(Feature(on_reload=check_keys, problems=partial(find_security_problems, first, exposed)))
+
+
+def _start_daemons(daemons: Sequence[Daemon], started: list[Daemon]) -> None:
+    """Start the nodes in order, and link them so that the first stops when any other does.
+
+    Each started node is appended to `started`, for the caller to clean up after a StartError.
+    """
+    for daemon in daemons:
+        try:
+            daemon.start()
+        except OSError as error:
+            raise listen_error("node.listen", daemon.config.current.node.listen, error) from None
+        started.append(daemon)
+        if daemon is not daemons[0]:
+            daemon.stopping.rawlink(lambda _: daemons[0].stop())
+
+
+def _shut_down(daemons: Sequence[Daemon]) -> None:
+    """Shut all nodes down concurrently, and wait for them. Nodes that are already down are unaffected."""
+    for daemon in daemons:
+        daemon.stop()
+    gevent.joinall([gevent.spawn(daemon.shut_down) for daemon in daemons], raise_error=True)
+
+
+# The main greenlet: run the shell, or wait for a signal.
+
+
+def _run_prompt(
+    first: Daemon,
+    banner: Sequence[str],
+    settings: Settings,
+    log: PromptLogSink | None,
+    sink_status: SinkStatus,
+    narrate: Callable[[PrintLine], None] | None,
+) -> None:
+    """Run the interactive shell until the user exits or the node stops, with notices above the prompt.
+
+    `log` is the sink for log lines if they go to this terminal; otherwise sink failures are shown instead.
+    """
+    # This import costs 100 ms and 7 MiB, which a node without a terminal avoids.
+    from gossip.features.shell.prompt import Prompt
+
+    prompt = Prompt(LocalShell(first), history_file=settings.shell.history, keys=settings.shell.keys)
+    if log is not None:
+        log.attach(prompt.notify)
+    else:
+        sink_status.print_line = prompt.notify
+
+    def show_notice(event: Event) -> None:
+        if line := overview.notice_for_event(first, event):
+            prompt.notify(line)
+
+    first.register(Feature(on_event=show_notice))
+    if narrate is not None:
+        narrate(prompt.notify)
+    first.stopping.rawlink(lambda _: prompt.close())
+    prompt.run(banner)
+
+
+def _run_until_stopped(first: Daemon, log: NodeLog, *, shell: bool, until_eof: bool) -> None:
+    """Block until the node stops or SIGINT arrives. With `shell`, run commands from stdin meanwhile."""
+    # A script's `&` starts this process with SIGINT ignored. Keep it so: Ctrl-C is for the foreground job.
+    handles_sigint = signal.getsignal(signal.SIGINT) is not signal.SIG_IGN
+    interrupted = gevent.signal_handler(signal.SIGINT, first.stop) if handles_sigint else None
+    try:
+        if shell:
+            gevent.spawn(_run_stdin_commands, first)
+        if until_eof:
+            gevent.spawn(_crash_at_eof, first, log)
+        first.stopping.wait()
+    finally:
+        if interrupted is not None:
+            interrupted.cancel()  # a second Ctrl-C ends the process at once
+
+
+def _crash_at_eof(first: Daemon, log: NodeLog) -> None:
+    """Stop the node without leaving when stdin closes, which happens however the parent program exits."""
+    with suppress(OSError):
+        wait_read(0)
+        while os.read(0, 4096):
+            wait_read(0)
+    if not first.stopping.is_set():
+        log.emit(ParentProgramExited())
+        first.stop_without_leaving()
+
+
+def _run_stdin_commands(first: Daemon) -> None:
+    """Run commands from stdin until it ends. The node keeps running afterwards unless stdin is a terminal."""
+    run_piped_commands(first, sys.stdin, sys.stdout)
+    if sys.stdin.isatty():  # Ctrl-D at a terminal stops the node, even if stdout is redirected
+        first.stop()
+
+
+# Signals and job control.
+
+
+def _install_signal_handlers(
+    daemons: Sequence[Daemon],
+    router: LogRouter | None,
+    on_stop_signal: Callable[[], None],
+    *,
+    has_terminal: bool,
+) -> None:
+    """Stop on SIGTERM. On SIGHUP, reopen the log files and reload, or stop if the terminal has gone.
+
+    The handlers stay until the process ends, so that a second signal cannot interrupt the shutdown.
+    """
+
+    def stop() -> None:
+        on_stop_signal()
+        daemons[0].stop()
+
+    def reload() -> None:
+        if router is not None:
+            router.reopen()  # logrotate may have moved the log files
+        for daemon in daemons:
+            if not daemon.stopping.is_set():
+                gevent.spawn(daemon.config.reload)
+
+    gevent.signal_handler(signal.SIGTERM, stop)
+    is_under_nohup = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
+    terminal = sys.stdin.fileno() if has_terminal and not is_under_nohup else None
+    gevent.signal_handler(signal.SIGHUP, HangupHandler(terminal, reload=reload, stop=stop).handle_signal)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})  # `gossipd.py` blocked it during start-up
+
+
+def _is_in_background() -> bool:
+    """Return whether this is a job started with `&`: the terminal would stop it if it read a command."""
+    with suppress(OSError):  # stdin is not the controlling terminal, so job control does not apply
+        return sys.stdin.isatty() and os.tcgetpgrp(sys.stdin.fileno()) != os.getpgrp()
+    return False

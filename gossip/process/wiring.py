@@ -1,0 +1,343 @@
+"""Start a node's optional services, and register each with the daemon as a `Feature`.
+
+The services are HTTP, DNS, the control socket, hooks, health checks, alerts and systemd notification. Most
+are imported only if they are configured.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from functools import cache, partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import gevent
+
+from gossip.common.control import sockets
+from gossip.common.util.program import operator_command
+from gossip.core.events import Event, MemberUnhealthy
+from gossip.core.settings import Settings
+from gossip.core.user_messages import MAX_ANSWER_BYTES, describe_size_error
+from gossip.core.views.models import filter_former_members
+from gossip.core.wire.address import Address, is_in_networks
+from gossip.features.systemd import SystemdNotifier, pop_service_manager
+from gossip.process.banner import join_command
+from gossip.server.control.protocol import QueryReply
+from gossip.server.control.server import ControlServer
+from gossip.server.daemon import Daemon
+from gossip.server.feature_set import Feature
+from gossip.server.log import daemon_events
+from gossip.server.log.logger import NodeLog
+from gossip.server.log.router import LogRouter
+from gossip.server.net.queries import QueryError
+from gossip.server.problems.own_problems import describe_missing_control_socket
+from gossip.server.problems.tracker import CachedProblems
+from gossip.server.start_error import StartError, listen_error
+
+if TYPE_CHECKING:
+    from gossip.features.checks.checker import HealthChecker
+    from gossip.features.consul.api import ConsulApi
+    from gossip.features.dns import DnsServer
+    from gossip.features.http.metrics import StateMetrics
+    from gossip.features.http.pages import HttpResponse
+    from gossip.features.http.server import HttpServer
+    from gossip.features.web.site import WebSite
+
+
+def open_http(
+    daemon: Daemon,
+    settings: Settings,
+    log: NodeLog,
+    router: LogRouter | None = None,
+    open_site: Callable[[], WebSite] | None = None,
+) -> HttpServer | None:
+    """Serve metrics, health, members and the web UI at `http.listen`. Return None if that is empty.
+
+    `router` supplies the log's metrics. `open_site` creates a web UI other than the default one. Raise
+    StartError if the server cannot listen.
+    """
+    if not settings.http.listen:
+        return None
+    # These imports cost 90 ms and 6 MiB, which a node without HTTP avoids.
+    from gossip.features.http.cross_site import reject_cross_site
+    from gossip.features.http.metrics import EventMetrics, build_registry
+    from gossip.features.http.pages import CATALOG_PREFIX, HttpEndpoints
+    from gossip.features.http.server import HttpServer
+    from gossip.features.web.site import WebSite
+
+    health = daemon.health
+    event_metrics = EventMetrics()
+    # Under systemd, the notifier ticks the health state. The copy leaves the environment for it to consume.
+    has_service_manager = pop_service_manager(dict(os.environ), os.getpid()) is not None
+    site = cache(
+        open_site
+        or partial(WebSite, [daemon], invitation=join_command(operator_command(), daemon.address, settings))
+    )
+    registry = build_registry(event_metrics, _build_state_metrics(daemon, router))
+    endpoints = HttpEndpoints(daemon, health, registry, event_metrics.count_response)
+
+    catalog = _LazyCatalog(daemon)
+
+    def serve_site(environ: Mapping[str, Any]) -> HttpResponse | None:
+        """Reject cross-site requests, and serve the web UI and the catalog. None leaves it to `endpoints`."""
+        path, accept = environ["PATH_INFO"], environ.get("HTTP_ACCEPT", "")
+        response = reject_cross_site(environ, daemon.config.current.http.names)
+        if response is None and (path.startswith("/page/") or (path == "/" and "text/html" in accept)):
+            response = site().answer(environ)
+        if response is None and path.startswith(CATALOG_PREFIX):
+            response = catalog.answer(environ)
+        if response is not None:
+            event_metrics.count_response(response.status[:3])
+        return response
+
+    try:
+        server = HttpServer(endpoints.respond, settings.http, serve_site, catalog.is_enabled)
+    except OSError as error:
+        raise listen_error("http.listen", settings.http.listen, error) from None
+
+    def on_tick(late_s: float) -> None:
+        if not has_service_manager:
+            health.tick()
+        event_metrics.loop_lag.observe(late_s)
+
+    server.start(on_tick)
+    daemon.register(Feature(on_event=event_metrics.handle_event, close=server.close))
+    log.emit(daemon_events.HttpOpened(server.address))
+    return server
+
+
+def _build_state_metrics(daemon: Daemon, router: LogRouter | None) -> StateMetrics:
+    """Return the collector of the metrics that are read from the node at each scrape."""
+    from gossip.features.http.metrics import StateMetrics
+
+    problems = CachedProblems(daemon)
+    return StateMetrics(
+        daemon,
+        settings=lambda: daemon.config.current,
+        is_ready=lambda: daemon.health.why_not_ready() is None,
+        lines_dropped=lambda: 0 if router is None else router.dropped,
+        shipping=lambda: () if router is None else router.shipper_views(),
+        problems=problems.list_all,
+        services=problems.count_instances,
+        certificate_start=lambda: None if daemon.tls is None else daemon.tls.certificate_start(),
+        certificate_expiry=lambda: None if daemon.tls is None else daemon.tls.certificate_expiry(),
+    )
+
+
+class _LazyCatalog:
+    """Consul's catalog API, loaded by the first request while the node defines a service.
+
+    It stays loaded, so that its clients learn that a reload has removed the last service.
+    """
+
+    def __init__(self, daemon: Daemon) -> None:
+        self._daemon = daemon
+        self._api: ConsulApi | None = None
+
+    def is_enabled(self) -> bool:
+        """Return whether `answer` serves requests."""
+        return self._api is not None or bool(self._daemon.config.current.services)
+
+    def answer(self, environ: Mapping[str, Any]) -> HttpResponse | None:
+        """Answer a request as `ConsulApi.answer` does, or return None if the catalog is not enabled."""
+        if self._api is None and self.is_enabled():
+            from gossip.features.consul.api import ConsulApi
+
+            daemon = self._daemon
+            self._api = ConsulApi(daemon, daemon.health.why_not_discoverable)
+        return None if self._api is None else self._api.answer(environ)
+
+
+def open_dns(daemon: Daemon, settings: Settings, log: NodeLog) -> DnsServer | None:
+    """Serve the members over DNS at `dns.listen`. Return None if that is empty. Raise StartError."""
+    if not settings.dns.listen:
+        return None
+    from gossip.features.dns import DnsServer, DnsZone
+
+    zone = DnsZone(
+        settings.dns.domain, daemon, daemon.health.why_not_discoverable, lambda: daemon.config.current.dns
+    )
+    try:
+        server = DnsServer(zone, settings.dns)
+    except OSError as error:
+        raise listen_error("dns.listen", settings.dns.listen, error) from None
+    server.start()
+    daemon.register(Feature(close=server.close))
+    log.emit(daemon_events.DnsOpened(settings.dns.listen, settings.dns.domain))
+    return server
+
+
+def open_control_socket(daemon: Daemon, settings: Settings, log: NodeLog, *, is_required: bool) -> None:
+    """Serve the control socket, unless `control.socket` is empty.
+
+    If the path is unusable, raise StartError when the user chose it or it `is_required`; otherwise only log
+    that.
+    """
+    chosen = settings.control.socket
+    if not chosen:
+        return
+    try:
+        if chosen == "auto":
+            sock, path = sockets.listen_for(daemon.address)
+        else:
+            path = Path(os.path.expanduser(chosen))
+            sock = sockets.listen_at(path, is_default=False)
+    except sockets.SocketError as error:
+        if is_required or chosen != "auto":
+            raise StartError(f"control.socket: {error}") from None
+        log.emit(daemon_events.ControlUnavailable(str(error)))
+        problem = describe_missing_control_socket(str(error))
+        daemon.register(Feature(problems=lambda: [problem]))
+        return
+    control = ControlServer(
+        sock,
+        path,
+        daemon,
+        daemon.config.live,
+        daemon.health.why_incomplete,
+        on_refusal=partial(daemon.report_exhaustion, "control_clients"),
+    )
+    control.start()
+    answer_query = partial(forward_query_to_programs, daemon, control)
+    daemon.register(Feature(on_event=control.publish, answer_query=answer_query, close=control.close))
+    log.emit(daemon_events.ControlOpened(str(path)))
+    daemon.stopping.rawlink(lambda _: control.begin_stop())
+
+
+def open_programs(daemon: Daemon, settings: Settings) -> None:
+    """Start hooks and alerts, which may run the user's programs.
+
+    Alerts start when they are first configured, which may be after a reload.
+    """
+    if settings.hooks.run:
+        _open_hooks(daemon)
+    configure_notifier: Callable[[Settings], None] | None = None
+
+    def apply_settings(changed: Settings) -> None:
+        nonlocal configure_notifier
+        if configure_notifier is None and changed.notify.urls:
+            configure_notifier = _open_notifier(daemon)
+        if configure_notifier is not None:
+            configure_notifier(changed)
+
+    apply_settings(settings)
+    daemon.register(Feature(on_settings=apply_settings))
+    if os.getpid() == 1:  # in a container: hooks, health checks and `docker exec` leave processes behind
+        from gossip.common.util.child_process import reap_orphans
+
+        reap_orphans()
+
+
+def _open_hooks(daemon: Daemon) -> None:
+    """Register the programs in `hooks.run`, which receive events and answer queries."""
+    from gossip.features.hooks import Hooks
+
+    hooks = Hooks(
+        daemon.config.live,
+        daemon.address,
+        find_member=daemon.member,
+        members=daemon.members(),
+        emit=daemon.emit,
+        on_exhaustion=daemon.report_exhaustion,
+        tombstones=filter_former_members(daemon.blacklist()),
+    )
+    daemon.register(Feature(on_event=hooks.handle_event, answer_query=hooks.answer_query, close=hooks.close))
+
+
+def open_checks(daemon: Daemon, settings: Settings) -> None:
+    """Start the health checks, now or when a reload first defines one. May block for a moment.
+
+    Call this before the daemon starts, so that its first record already says whether the host is starting.
+    """
+    checks: HealthChecker | None = None
+    if settings.checks:
+        from gossip.features.checks.boot import BootMarker
+
+        failing = [] if daemon.health_failure is None else daemon.health_failure.failing
+        marker = BootMarker(settings.node.data_dir, daemon.address)
+        checks = _register_checker(daemon)
+        checks.start(settings.checks, settings.health, marker, [check.name for check in failing])
+
+    def apply_settings(changed: Settings) -> None:
+        nonlocal checks
+        if checks is None and changed.checks:
+            checks = _register_checker(daemon)
+        if checks is not None:
+            checks.configure(changed.checks, changed.health)
+
+    daemon.register(Feature(on_settings=apply_settings))
+
+
+def _register_checker(daemon: Daemon) -> HealthChecker:
+    """Register and return a health checker that has no checks yet."""
+    from gossip.features.checks.checker import HealthChecker
+
+    checks = HealthChecker(
+        on_result=daemon.set_check_result,
+        on_exhaustion=daemon.report_exhaustion,
+        on_starting=daemon.set_starting_checks,
+    )
+
+    def expedite(event: Event) -> None:
+        """Run a check early when the check of the same name fails on another member."""
+        if isinstance(event, MemberUnhealthy) and event.member != daemon.address:
+            checks.expedite(event.failing)
+
+    daemon.checker = checks
+    daemon.register(Feature(on_event=expedite, close=checks.close))
+    return checks
+
+
+def _open_notifier(daemon: Daemon) -> Callable[[Settings], None]:
+    """Register alerting with its saved state, and return the function that applies settings to it."""
+    from gossip.features.alerts.notifier import Notifier
+
+    notifier = Notifier(daemon, daemon.saved_alert_state)
+    daemon.notifier = notifier
+    daemon.register(
+        Feature(
+            on_event=notifier.handle_event,
+            on_reload=lambda _: notifier.clear_failures(),
+            close=notifier.close,
+        )
+    )
+    return lambda settings: notifier.configure(settings.notify.urls, settings.notify.left_after_s)
+
+
+def open_systemd_notifier(daemon: Daemon, log: NodeLog) -> None:
+    """Report the node's state to the service manager, if the environment names one."""
+    if manager := pop_service_manager(os.environ, os.getpid()):
+        service = SystemdNotifier(daemon, daemon.health, manager, log)
+        service.start()
+        daemon.config.add_reload_context(service.reloading)
+        daemon.register(Feature(problems=service.list_problems, close=service.close))
+
+
+def forward_query_to_programs(
+    node: Daemon, control: ControlServer, sender: Address, name: str, text: str
+) -> bytes | None:
+    """Pass a query to the programs on the control socket that handle it, and return the first valid answer.
+
+    Return None if no program handles `name`, so that hooks get the query. Raise QueryError if all programs
+    fail, or if `sender` is neither this node nor in `hooks.accept_from`. There is no timeout.
+    """
+    if not control.handles_query(name):
+        return None
+    if sender != node.address and not is_in_networks(sender.host, node.config.current.hooks.accept_from):
+        raise QueryError(f"it accepts nothing from {sender}")
+    pending = control.forward_query(str(sender), name, text)
+    problems: list[str] = []
+    try:
+        with gevent.iwait(pending) as completed:
+            for result in completed:
+                reply: QueryReply = result.get()
+                answer = reply.text.encode("utf-8", "replace")
+                problem = reply.problem or describe_size_error("its answer", answer, MAX_ANSWER_BYTES)
+                if not problem:
+                    return answer
+                problems.append(problem)
+    finally:
+        for result in pending:
+            result.set(QueryReply(0, problem="nobody waits for it any more"))
+    raise QueryError(problems[0])

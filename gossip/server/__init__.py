@@ -1,0 +1,1 @@
+"""The gevent server that every node runs. Start with `daemon.py`."""

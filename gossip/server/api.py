@@ -1,0 +1,357 @@
+"""The API of a running node, as protocols, and the results that it returns.
+
+Commands use `NodeApi`, and services in the node's process use `RunningNode`. `gossip.server.daemon.Daemon`
+implements both; the protocols let those layers work without importing it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Literal, Protocol
+
+from msgspec import Struct
+
+from gossip.core.events import Event, PullFailed, PullFinished
+from gossip.core.host import HostId
+from gossip.core.settings import SettingDifference, Settings
+from gossip.core.views.inspection import TableInspection
+from gossip.core.views.models import ConvergenceView, MemberReport, MemberView, NodeStatus
+from gossip.core.wire.address import Address
+from gossip.core.wire.entry import Entry
+
+if TYPE_CHECKING:
+    from gevent.event import Event as Flag
+
+    from gossip.core.views.history import History
+    from gossip.core.views.models import NodeStats, OutOfService
+    from gossip.core.wire.health_tags import HealthFailure
+
+
+class ConfigApi(Protocol):
+    """The settings of a running node."""
+
+    @property
+    def current(self) -> Settings:
+        """The settings in effect."""
+
+    @property
+    def reload_error(self) -> str:
+        """Why the latest reload was refused, or ""."""
+
+    @property
+    def warnings(self) -> Sequence[str]:
+        """The likely mistakes in the settings in effect and in their files."""
+
+    def change(self, text: str) -> ConfigChange:
+        """Apply one `section.key=value`, validated like the file. Errors are returned, not raised."""
+
+    def reload(self) -> ConfigChange:
+        """Read the configuration again from its original sources, undoing every `change`."""
+
+
+class NodeApi(Protocol):
+    """What commands can read from a running node and do with it."""
+
+    @property
+    def config(self) -> ConfigApi:
+        """The node's settings."""
+
+    @property
+    def redirected_checks(self) -> Mapping[str, str]:
+        """The health checks whose latest response was a redirect, each with its status and target."""
+
+    @property
+    def failing_sinks(self) -> Mapping[str, str]:
+        """The log sinks that are failing now, each with the reason."""
+
+    @property
+    def failing_receivers(self) -> Mapping[str, str]:
+        """The receivers that did not get this node's latest alert, each with the reason."""
+
+    @property
+    def refused_by(self) -> Mapping[Address, str]:
+        """The peers that refused this node's latest stream to them, each with its unverified reason."""
+
+    @property
+    def save_error(self) -> str:
+        """Why the latest snapshot could not be saved in `node.data_dir`, or ""."""
+
+    @property
+    def secrets(self) -> Sequence[str]:
+        """The names of the cluster secrets that the node accepts, its own first."""
+
+    @property
+    def history(self) -> History:
+        """What happened to the members during the last day."""
+
+    # Reading the node's view.
+
+    def status(self) -> NodeStatus:
+        """Return a summary of the node's own state and of its membership."""
+
+    def members(self) -> Sequence[MemberView]:
+        """Return all members: this node first, then the others by address."""
+
+    def blacklist(self) -> Sequence[MemberView]:
+        """Return the tombstones (dead, departed, misbehaving and blocked nodes), by address.
+
+        They include displaced hosts, so use `MemberView.host_id` as a key.
+        """
+
+    def dead(self) -> Sequence[MemberView]:
+        """Return a bounded number of the members most recently declared dead."""
+
+    def absent(self) -> Iterable[MemberView]:
+        """Return the members that left gracefully and are expected back, the most recent departure first."""
+
+    def convergence(self) -> ConvergenceView | None:
+        """Return how far the latest state change has spread, or None before the first change."""
+
+    def explain(self, host: HostId) -> MemberReport:
+        """Return everything that the node knows about `host`, and how it learned that."""
+
+    def own_problems(self) -> Sequence[Problem]:
+        """Return the problems of the node itself. Never blocks. `problems.listing` adds those of hosts."""
+
+    def plaintext_members(self) -> Sequence[Address] | None:
+        """Return the members not known to use TLS, or None if this node has TLS off."""
+
+    def certificate_problem(self) -> str | None:
+        """Return a message if the node's certificate has expired or is not valid yet, else None."""
+
+    def strategies(self) -> Mapping[str, str]:
+        """Map each adversarial strategy to its description, the configured one first."""
+
+    # Changing the node itself.
+
+    def set_state(self, state: int) -> Entry:
+        """Announce a new state, from 0 to 9, and return the node's entry."""
+
+    def set_tags(self, changes: Mapping[str, str]) -> Mapping[str, str]:
+        """Change some tags, and return all of them. An empty value removes a tag.
+
+        Raise ValueError if they do not fit in a record, or contradict the node's certificate.
+        """
+
+    def set_adversary(self, strategy: str | None) -> str | None:
+        """Start an adversarial strategy, or stop with None. Return the unmet requirement if it cannot run."""
+
+    def drain(self, why: str | None) -> None:
+        """Take this host out of service for the reason `why`, or put it back with None."""
+
+    def save(self) -> str:
+        """Save the snapshot now, waiting a few seconds at most. Return `save_error`."""
+
+    def run_health_checks(self) -> Mapping[str, str | None]:
+        """Run all local health checks now. Map each name to its failure, or to None if it passes."""
+
+    # Acting on other nodes.
+
+    def resolve(self, name: str) -> Address | None:
+        """Return the first address of a `host:port`, or None if it cannot be resolved. May block."""
+
+    def join(self, address: Address) -> JoinReport:
+        """Pull from `address` now, and wait until the request finishes or times out."""
+
+    def read_table(self, address: Address) -> TableReadResult:
+        """Fetch the table of any address for display, and wait for it. Nothing in it is merged."""
+
+    def block(self, address: Address) -> bool:
+        """Ban `address` until `unblock`. Return False if it was already blocked."""
+
+    def unblock(self, address: Address) -> bool:
+        """Remove the tombstone of `address`, whatever its status. Return False if there was none."""
+
+    def retire(self, host: HostId) -> None:
+        """Remove the tombstone of `host` on this node. Unlike `unblock`, do not probe the address."""
+
+    def watch(self, watcher: Callable[[Event], None]) -> Callable[[], None]:
+        """Call `watcher`, which must not block, with every event. Return a function that unsubscribes it."""
+
+    def stop(self) -> None:
+        """Ask the node to stop gracefully, and return at once."""
+
+    def send_event(self, name: str, text: str, tags: Mapping[str, str]) -> None:
+        """Broadcast a user event to the members with `tags`. Raise ValueError with a message for the user."""
+
+    def ask(
+        self,
+        name: str,
+        text: str,
+        tags: Mapping[str, str],
+        timeout_s: float,
+        on_response: Callable[[QueryResponse], None],
+        only: Address | None = None,
+    ) -> None:
+        """Query all members that have `tags`, or `only` one of them, and block until all are done.
+
+        `on_response` is called once per member when it answers, refuses or times out. Raise ValueError,
+        with a message for the user, if the query is invalid.
+        """
+
+
+class RunningNode(NodeApi, Protocol):
+    """The wider interface for services in the node's own process: HTTP, DNS, the web UI and systemd."""
+
+    stopping: Flag  # set once the node has been asked to stop
+
+    @property
+    def exit_status(self) -> int:
+        """0, or 1 after an internal error."""
+
+    @property
+    def address(self) -> Address:
+        """The node's advertised address."""
+
+    @property
+    def is_up(self) -> bool:
+        """Whether the node has opened its gossip port."""
+
+    def stats(self) -> NodeStats:
+        """Return the numbers for monitoring that `status` does not include."""
+
+    @property
+    def health_failure(self) -> HealthFailure | None:
+        """This host's health problems, including those that do not fit in its record, or None."""
+
+    def out_of_service(self) -> OutOfService:
+        """Count the unhealthy, starting and drained members, and list a bounded number of them."""
+
+    def emit(self, event: Event) -> None:
+        """Publish an event: log it, and pass it to all watchers."""
+
+    def send_to_notifiers(self, name: str, text: str) -> None:
+        """Broadcast an internal event to all nodes that have `notify.urls`. Raise ValueError if refused."""
+
+
+# The most severe first. A node is ready unless it has a critical problem. A warning may need no action.
+ProblemSeverity = Literal["critical", "error", "warning"]
+_NodeProblemKind = Literal[
+    "stopping",
+    "clock_skew",
+    "certificate",
+    "seed_failing",
+    "no_peers",
+    "no_inbound",
+    "internal_error",
+    "unsaved",
+    "log_sink",
+    "receiver",
+    "exhaustion",
+    "peer_refused",
+    "source_ip_hidden",
+    "record_rejected",
+    "reload_refused",
+    "setting",
+    "hook",
+    "log_loss",
+    "control_socket",
+    "service_manager",
+    "certificate_expiring",
+    "crl_expired",
+    "key_exposed",
+    "open_to_all",
+    "adversary",
+]
+_HostProblemKind = Literal["check_failing", "starting", "drained", "name_conflict"]
+_MemberProblemKind = Literal[
+    "partitioned",
+    "member_dead",
+    "member_absent",
+    "member_flapping",
+    "member_banned",
+    "member_unhealthy",
+    "member_unreachable",
+    "member_distrusted",
+    "member_starting",
+    "member_drained",
+    "member_blocked",
+]
+ProblemKind = Literal[_NodeProblemKind, _HostProblemKind, _MemberProblemKind, "service_unhealthy"]
+
+
+class Problem(Struct, frozen=True):
+    """One current problem of a node. The field names are the keys of `problems` in `status --json`.
+
+    Attributes:
+        subject: What has the problem, such as a seed, a sink, a health check or some hosts.
+        summary, detail: What is wrong, and the cause or "". Both are safe to print.
+        since: When the problem began, in Unix seconds, if that is known.
+        readyz: For a critical problem, the reason that /readyz gives.
+        reason: For a failed or refused connection, the cause as a code of `pull_failed` or `caller_refused`.
+    """
+
+    kind: ProblemKind
+    severity: ProblemSeverity
+    subject: str
+    summary: str
+    detail: str
+    remedy: str
+    since: int | None = None
+    readyz: str = ""
+    reason: str = ""
+
+    @property
+    def message(self) -> str:
+        """The summary and the detail as one line."""
+        return f"{self.summary}: {self.detail}" if self.detail else self.summary
+
+
+class JoinReport(Struct, frozen=True):
+    """The result of `join`. The field names are the released keys of `join --json`."""
+
+    address: str
+    failure: str | None = None  # None if the peer replied
+    state: int | None = None  # None if the peer is not a member
+    entries: int = 0  # in the peer's table
+    is_blacklisted: bool = False
+    against: str | None = None  # why the peer was not admitted although it replied, as in PullFinished
+    detail: str | None = None
+
+
+class ConfigChange(Struct, frozen=True):
+    """The result of changing or reloading settings."""
+
+    changed: tuple[SettingDifference, ...] = ()
+    needs_restart: tuple[SettingDifference, ...] = ()  # not applied
+    problem: str = ""  # if set, nothing was changed
+    is_misuse: bool = False  # the request is malformed, and would fail on any node
+    warnings: tuple[str, ...] = ()  # about the new settings, such as an unset variable
+
+
+class TableReadResult(Struct, frozen=True):
+    """The result of the `pull` command: a table that was fetched only for display."""
+
+    address: Address
+    duration_ms: float
+    bytes: int
+    failure: str | None = None  # None if there is an `inspection`
+    end: str = ""  # why reading stopped
+    inspection: TableInspection | None = None
+
+
+class QueryResponse(Struct, frozen=True):
+    """One member's answer to a query, or the reason why there is none."""
+
+    member: Address
+    name: str  # the member's name, or ""
+    text: str
+    problem: str = ""  # why there is no answer
+    took_s: float = 0.0
+
+
+def build_join_report(
+    finished: PullFinished | PullFailed, state: int | None, is_blacklisted: bool
+) -> JoinReport:
+    """Summarise a finished pull. `state` is the peer's state in this node's table, or None if absent."""
+    if isinstance(finished, PullFailed):
+        failure = f"{finished.reason}: {finished.detail}" if finished.detail else finished.reason
+        return JoinReport(str(finished.peer), failure, state, is_blacklisted=is_blacklisted)
+    return JoinReport(
+        address=str(finished.peer),
+        state=state,
+        entries=finished.entries,
+        is_blacklisted=is_blacklisted,
+        against=finished.against,
+        detail=finished.detail,
+    )

@@ -1,0 +1,135 @@
+"""Tab completion for a whole command line: command names, options and arguments."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from gossip.server.api import NodeApi
+from gossip.server.commands.completion import Suggestion
+from gossip.server.commands.registry import (
+    NONE,
+    Command,
+    CommandOption,
+    command_in_line,
+    parse_line,
+    sorted_commands,
+)
+
+_UNQUOTED = ("+", "set")  # commands whose arguments cannot be quoted
+
+
+def suggest_command_names() -> list[Suggestion]:
+    """Suggest all commands longer than one character, with a trailing space if an argument should follow."""
+    return [
+        Suggestion(
+            command.name + (" " if command.arity != NONE and not command.is_list else ""), command.summary
+        )
+        for command in sorted_commands()
+        if len(command.name) > 1
+    ]
+
+
+def complete_line(node: NodeApi, text: str) -> list[Suggestion]:
+    """Return the suggestions for the last word of `text`, which is the line up to the cursor.
+
+    Each suggestion is quoted if necessary, and its `replaces` covers the whole word. Nothing is suggested in
+    a comment, or after a redirection: its files are those of the shell's process, not the node's.
+    """
+    parsed = parse_line(text, is_unfinished=True)
+    if parsed.operator or text[parsed.end :].strip():
+        return []
+    words = list(parsed.words)
+    is_in_word = bool(words) and parsed.end == len(text) and words != ["+"]
+    last = words.pop() if is_in_word else ""
+    suggestions = (
+        _complete_word(node, words, last) if words else _filter_by_prefix(suggest_command_names(), last)
+    )
+    quotes = "" if words and words[0] in _UNQUOTED else "'\""
+    quoted = (_quote_suggestion(suggestion, quotes) for suggestion in suggestions)
+    replaces = len(text) - parsed.last_word_start if is_in_word else 0
+    return [replace(suggestion, replaces=replaces) for suggestion in quoted if suggestion.text]
+
+
+def _complete_word(node: NodeApi, words: Sequence[str], last: str) -> list[Suggestion]:
+    """Complete the word `last` after a command's `words`. `--option=` and `set KEY=` count as a word."""
+    command = command_in_line(words)
+    before = list(words[1:])
+    key, equals, value = last.partition("=")
+    if not (equals and (key.startswith("--") or command.takes_toml)):
+        return _filter_by_prefix(_suggest_next_word(node, command, before, last), last)
+    option = command.options_by_name.get(key.removeprefix("--"))
+    if key.startswith("--") and not (option and option.metavar):
+        return []
+    values = _filter_by_prefix(_suggest_next_word(node, command, [*before, key], value), value)
+    return [
+        replace(each, text=f"{key}={each.text}", address=each.address and f"{key}={each.address}")
+        for each in values
+        if not each.text.startswith("--")
+    ]
+
+
+def _quote_suggestion(suggestion: Suggestion, quotes: str) -> Suggestion:
+    """Quote a suggestion that contains a space or starts with a quote, using a character from `quotes`.
+
+    If none of them is usable, suggest the node's address instead, which is empty for anything but a node.
+    """
+    text = suggestion.text.rstrip()
+    if not (" " in text or text.startswith(("'", '"'))):
+        return suggestion
+    quote = next((quote for quote in quotes if quote not in text), "")
+    return replace(suggestion, text=f"{quote}{text}{quote}" if quote else suggestion.address)
+
+
+def _suggest_next_word(
+    node: NodeApi, command: Command, before: Sequence[str], last: str
+) -> Iterable[Suggestion]:
+    """Suggest what may follow the words `before`: an option's value, an argument or an unused option.
+
+    `last` is the word being typed. If it starts with `-`, arguments are not suggested.
+    """
+    by_name = {f"--{name}": option for name, option in command.options_by_name.items()}
+    args: list[str] = []
+    given: set[str] = set()
+    pending_option: CommandOption | None = None  # the option whose value comes next
+    for word in before:
+        name, equals, _ = word.partition("=")
+        if pending_option is not None:
+            pending_option = None
+        elif name in by_name:
+            given.add(name)
+            pending_option = by_name[name] if by_name[name].metavar and not equals else None
+        else:
+            args.append(word)
+    if pending_option is not None:
+        return (
+            pending_option.completer(node, args)
+            if pending_option.completer
+            else [Suggestion(one, "") for one in pending_option.choices]
+        )
+    unused = [option for name, option in by_name.items() if option.repeatable or name not in given]
+    options = [Suggestion(f"--{one.name}" + (" " if one.metavar else ""), one.description) for one in unused]
+    if command.completer is None or len(args) >= command.arity[1] or last.startswith("-"):
+        return options
+    return [*command.completer(node, args), *(options if command.is_list else ())]
+
+
+def _filter_by_prefix(suggestions: Iterable[Suggestion], word: str) -> list[Suggestion]:
+    """Keep the suggestions whose text or address starts with `word` or, failing that, whose port does."""
+    suggestions = list(suggestions)
+    matches = [suggestion for suggestion in suggestions if suggestion.text.startswith(word)]
+    if word:  # the address of a node whose name is offered
+        matches += [
+            replace(suggestion, text=suggestion.address)
+            for suggestion in suggestions
+            if suggestion.address.startswith(word)
+        ]
+    if not matches and word.isdigit():  # the port of an address
+        addresses = [
+            replace(suggestion, text=suggestion.address or suggestion.text) for suggestion in suggestions
+        ]
+        matches = [
+            suggestion for suggestion in addresses if suggestion.text.rpartition(":")[2].startswith(word)
+        ]
+    return matches

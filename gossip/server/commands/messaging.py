@@ -1,0 +1,140 @@
+"""The commands `event` and `ask`, which send user events and queries to the members."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from gossip.common.config.setting_types import parse_seconds
+from gossip.common.util.typos import find_tag_typo
+from gossip.core.views.models import round_seconds
+from gossip.core.wire.record import matches_tags
+from gossip.server.api import NodeApi, QueryResponse
+from gossip.server.commands import as_json, completion
+from gossip.server.commands.arguments import parse_tag_argument, resolve_node
+from gossip.server.commands.as_text import escape_input
+from gossip.server.commands.query_text import format_query_failures, format_query_response
+from gossip.server.commands.registry import (
+    CHANGE,
+    SOME,
+    CommandError,
+    CommandOption,
+    CommandResult,
+    UsageError,
+    command,
+)
+
+_TIMEOUT_S = 5.0
+_TIMEOUT_MAX_S = 600.0
+
+_TAG = CommandOption(
+    "tag",
+    "only members with this tag; repeatable",
+    "KEY=VALUE",
+    repeatable=True,
+    completer=completion.complete_member_tag,
+)
+
+
+@command(
+    "event NAME [TEXT]",
+    "broadcast an event, which triggers hooks",
+    arity=SOME,
+    options=(_TAG,),
+    example="event deploy v42 --tag role=web",
+    text_after=1,
+    group=CHANGE,
+)
+def _event(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> CommandResult:
+    """Run `event`: broadcast a user event to the members with the given tags. Delivery is not confirmed."""
+    name, *words = args
+    tags = dict(map(parse_tag_argument, tag))
+    if not any(matches_tags(view.tags, tags) for view in node.members()):
+        raise _no_match_error(tag)
+    try:
+        node.send_event(name, " ".join(filter(None, words)), tags)
+    except ValueError as error:
+        raise CommandError(str(error)) from None
+    to = f"members with {_format_tag_filters(tag)}" if tag else "all members"
+    return CommandResult((f"sent {escape_input(name)} to {to}",))
+
+
+@command(
+    "ask NAME [TEXT]",
+    "query all members; their hooks respond",
+    arity=SOME,
+    options=(
+        _TAG,
+        CommandOption("to", "only this member", "MEMBER", completer=completion.complete_known_node),
+        CommandOption("timeout", f"how long to wait for responses (default {_TIMEOUT_S:g})", "SECONDS"),
+        CommandOption("json", "one line of JSON per member"),
+    ),
+    example="ask uptime --tag role=web",
+    is_live=True,
+    text_after=1,
+    progress="waiting for more responses",
+    group=CHANGE,
+)
+def _ask(
+    node: NodeApi,
+    args: list[str],
+    *,
+    show: Callable[[str], None],
+    tag: Sequence[str] = (),
+    to: str = "",
+    timeout: str = "",
+    json: bool = False,
+) -> CommandResult:
+    """Run `ask`: send a query to the selected members and pass each response to `show` as it arrives.
+
+    The command succeeds only if all of them respond in time. In text mode, the result lists those that did
+    not.
+    """
+    responses: list[QueryResponse] = []
+
+    def on_response(response: QueryResponse) -> None:
+        responses.append(response)
+        if json:
+            fields = {
+                "address": str(response.member),
+                "name": response.name or None,
+                "text": None if response.problem else response.text,
+                "problem": response.problem or None,
+                "took_s": round_seconds(response.took_s),
+            }
+            show(as_json.encode_line(fields))
+        elif not response.problem:
+            for line in format_query_response(response):
+                show(line)
+
+    name, *words = args
+    only = resolve_node(node, to) if to else None
+    tags = dict(map(parse_tag_argument, tag))
+    try:
+        timeout_s = parse_seconds(timeout) if timeout else _TIMEOUT_S
+    except ValueError:
+        timeout_s = 0.0
+    if not 0 < timeout_s <= _TIMEOUT_MAX_S:
+        expected = f"expected --timeout SECONDS, more than 0 and at most {_TIMEOUT_MAX_S:g}"
+        raise UsageError(f"{expected}; got {escape_input(timeout)}")
+    try:
+        node.ask(name, " ".join(filter(None, words)), tags, timeout_s, on_response, only)
+    except ValueError as error:
+        raise CommandError(str(error)) from None
+    if not responses and only is not None:
+        raise CommandError(f"{only} is not a member" + (f" with {_format_tag_filters(tag)}" if tag else ""))
+    if not responses:
+        raise _no_match_error(tag)
+    failed = [response for response in responses if response.problem]
+    return CommandResult(() if json else tuple(format_query_failures(failed)), ok=not failed)
+
+
+def _no_match_error(tag: Sequence[str]) -> CommandError:
+    """Return the error for `--tag` filters that match no member, pointing out a likely typo."""
+    typo = next(filter(None, map(find_tag_typo, tag)), "")
+    message = f"no member has {_format_tag_filters(tag)}"
+    return CommandError(f"{message}: {typo}" if typo else message)
+
+
+def _format_tag_filters(tag: Sequence[str]) -> str:
+    """Join `--tag` filters for a message: `role=web and zone=eu`."""
+    return " and ".join(map(escape_input, tag))

@@ -1,0 +1,166 @@
+"""The command `retire`, which makes all nodes forget hosts that are gone for good."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from gossip.core.host import DisplacedHost, HostId, address_of
+from gossip.core.text import format_count, normalize_text
+from gossip.core.user_messages import MAX_TEXT_BYTES, RETIRE_QUERY, RETIRE_UNKNOWN
+from gossip.core.views.models import MemberView, filter_former_members
+from gossip.core.wire.address import Address
+from gossip.server.api import NodeApi, QueryResponse
+from gossip.server.commands import completion
+from gossip.server.commands.arguments import parse_tag_argument, resolve_host
+from gossip.server.commands.as_text import BAD, StyledLine, escape_input, format_unsaved_warning
+from gossip.server.commands.query_text import format_query_failures
+from gossip.server.commands.registry import (
+    ANY,
+    CHANGE,
+    CommandError,
+    CommandOption,
+    CommandResult,
+    UsageError,
+    command,
+)
+from gossip.server.commands.selection import has_tag, matches_pattern
+
+_TIMEOUT_S = 5.0
+
+
+@command(
+    "retire PATTERN|KEY=VALUE ...",
+    "make all nodes forget the matching dead hosts",
+    arity=ANY,
+    completer=completion.complete_blacklisted_node,
+    options=(
+        CommandOption(
+            "tag",
+            "only hosts with this tag; repeatable, * is a wildcard",
+            "KEY=VALUE",
+            repeatable=True,
+            completer=completion.complete_member_tag,
+        ),
+    ),
+    example="retire 127.0.0.1:5009",
+    progress="asking all nodes to forget {}",
+    group=CHANGE,
+)
+def _retire(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> CommandResult:
+    """Run `retire`: query all members to forget the selected hosts, and report how many members did.
+
+    A host is selected if it matches any name, address or pattern, and all tags. Patterns and tags skip hosts
+    that are alive or banned. Raise CommandError if a host that is named exactly is alive, or if nothing
+    matches.
+    """
+    if not args and not tag:
+        raise UsageError("expected a member, a pattern such as 'web-*', or a tag such as role=web")
+    known = [*node.members(), *filter_former_members(node.blacklist())]
+    names = {view.name for view in known}
+    texts = [*map(normalize_text, args)]
+    tags = [*tag, *(text for text in texts if "=" in text and text not in names)]
+    patterns = [text for text in texts if text not in tags and text not in names and {*text} & {*"*?"}]
+    named = {
+        host: text
+        for text in texts
+        if text not in (*tags, *patterns)
+        for host in _resolve_departed(node, text)
+    }
+    if len(named) == 1 and not tags and not patterns:
+        ((host, text),) = named.items()
+        return _retire_everywhere(node, [host], _format_label(address_of(host), text))
+
+    wanted_tags = [*map(parse_tag_argument, tags)]
+    matching = [
+        view
+        for view in known
+        if (view.host_id in named or _matches_any(view, patterns) or not (named or patterns))
+        and all(has_tag(view, key, value) for key, value in wanted_tags)
+    ]
+    departed = [view.host_id for view in matching if view.status in ("dead", "left")]
+    skipped = format_count(len(matching) - len(departed), "host that is", "hosts that are")
+    notes = [f"skipped {skipped} alive or banned"] if len(matching) > len(departed) else []
+    hosts = list(dict.fromkeys([*departed, *([] if tags else named)]))  # only other nodes may know it
+    if not hosts:
+        wanted = " ".join(map(escape_input, [*args, *tag]))
+        raise CommandError("; ".join([f"no dead or departed host matches {wanted}", *notes]))
+    return _retire_everywhere(node, hosts, format_count(len(hosts), "host", "hosts"), notes)
+
+
+def _matches_any(view: MemberView, patterns: Sequence[str]) -> bool:
+    """Return whether any pattern matches the host's name, address or IP."""
+    texts = filter(None, (view.name, view.address, view.entry.address.host))
+    return any(matches_pattern(text, pattern) for text in texts for pattern in patterns)
+
+
+def _resolve_departed(node: NodeApi, text: str) -> list[HostId]:
+    """Resolve a name to one host, and an address to all that had it. Raise CommandError if all are alive."""
+    host = resolve_host(node, text, prefer_tombstone=True)
+    row = node.explain(host).row
+    is_name = row is not None and row.name == text
+    earlier = () if is_name else node.blacklist()
+    displaced = [view.host_id for view in earlier if view.displaced and view.entry.address == host]
+    if row is None or row.tombstone_status is not None:
+        return [*displaced, host]
+    if displaced:
+        return displaced
+    if row.is_own:
+        raise CommandError(f"{host} is this node; it can't retire itself")
+    raise CommandError(f"{_format_label(row.entry.address, text)} is still alive: stop it first")
+
+
+def _format_label(address: Address, text: str) -> str:
+    """Return the address, after the name `text` if the user typed one."""
+    return str(address) if text in str(address) else f"{escape_input(text)} ({address})"
+
+
+def _retire_everywhere(
+    node: NodeApi, hosts: Sequence[HostId], label: str, notes: Sequence[str] = ()
+) -> CommandResult:
+    """Query all members to forget `hosts`, and report the outcome. Raise CommandError if none can."""
+    relevant: set[Address] = set()  # the members that knew one of the hosts, or failed
+    failed: dict[Address, QueryResponse] = {}
+    # Releases up to 0.8.0 refuse displaced hosts, so those come last.
+    for batch in _split_into_batches(sorted(hosts, key=lambda host: isinstance(host, DisplacedHost))):
+        for response in _query(node, batch):
+            # Releases up to 0.6.0 refuse a list, and take one address per query.
+            is_retried = response.problem and len(batch) > 1 and response.member not in failed
+            for each in _query_singly(node, batch, response.member) if is_retried else [response]:
+                if each.text != RETIRE_UNKNOWN:
+                    relevant.add(each.member)
+                if each.problem:
+                    failed.setdefault(each.member, each)
+    if not relevant:
+        raise CommandError(f"no node knows {label}")
+    done = f"{len(relevant) - len(failed)} of {format_count(len(relevant), 'node', 'nodes')} forgot {label}"
+    unsaved = node.save()
+    warnings = [StyledLine(format_unsaved_warning(unsaved), BAD)] if unsaved else []
+    lines = (done, *notes, *warnings, *format_query_failures(failed.values()))
+    return CommandResult(lines, ok=not failed, unsaved=unsaved)
+
+
+def _split_into_batches(hosts: Sequence[HostId]) -> Iterator[list[str]]:
+    """Yield lists of hosts that each fit into one query. Members limit the rate of queries."""
+    batch: list[str] = []
+    for host in map(str, hosts):
+        if len(" ".join([*batch, host]).encode()) > MAX_TEXT_BYTES:
+            yield batch
+            batch = []
+        batch.append(host)
+    yield batch
+
+
+def _query(node: NodeApi, batch: Sequence[str], only: Address | None = None) -> list[QueryResponse]:
+    """Send one retire query to all members, or to `only`, and return the responses."""
+    responses: list[QueryResponse] = []
+    node.ask(RETIRE_QUERY, " ".join(batch), {}, _TIMEOUT_S, responses.append, only)
+    return responses
+
+
+def _query_singly(node: NodeApi, batch: Sequence[str], member: Address) -> Iterator[QueryResponse]:
+    """Yield a member's response to one query per address, up to its first failure."""
+    for address in batch:
+        for response in _query(node, [address], member):
+            yield response
+            if response.problem:
+                return

@@ -1,0 +1,355 @@
+"""The read-only commands, such as `members` and `status`."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Sequence
+from time import time
+from typing import Any
+
+from gossip.common.presentation import member_text
+from gossip.common.presentation.member_text import add_scope
+from gossip.common.presentation.phrases import escape_text
+from gossip.common.util.slices import in_slices, yield_if_due
+from gossip.common.util.tables import align_columns
+from gossip.common.util.typos import find_quote_typo, find_tag_typo
+from gossip.core.settings import resolve_checks
+from gossip.core.text import normalize_text
+from gossip.core.views.models import MemberView, filter_former_members
+from gossip.server.api import NodeApi
+from gossip.server.commands import as_json, as_text, completion, explain
+from gossip.server.commands.arguments import parse_tag_argument, resolve_host, resolve_node
+from gossip.server.commands.registry import (
+    ANY,
+    MAYBE_ONE,
+    ONE,
+    CommandOption,
+    CommandResult,
+    UsageError,
+    command,
+)
+from gossip.server.commands.selection import has_tag, matches_pattern, select_members
+from gossip.server.commands.status import format_status, is_ready, status_fields
+from gossip.server.problems.cluster_state import read_alerting_state
+
+_HISTORY_LINES = 20  # fits on most screens
+_HEALTH_SYNONYMS = {"unsteady": "flapping"}  # the former word still selects members
+_STATE = CommandOption(
+    "state", "only nodes in this state; repeatable", "DIGIT", tuple("0123456789"), repeatable=True
+)
+_REVERSE = CommandOption("reverse", "reverse the order")
+
+# Unknown values, and retries that never come, sort last.
+_MEMBER_KEYS: dict[str, Callable[[MemberView], Any]] = {
+    "address": lambda view: view.entry.address.sort_key,
+    "name": lambda view: (not view.name, view.name or ""),
+    "state": lambda view: view.state,
+    "age": lambda view: view.age_s,
+    "contact": lambda view: 0.0 if view.is_own else math.inf if view.contact_s is None else view.contact_s,
+    "round-trip": lambda view: math.inf if view.round_trip_s is None else view.round_trip_s,
+    "failures": lambda view: view.failures,
+}
+_TIME_COLUMNS = ("age", "contact", "round-trip")  # shown only with --times
+_BLACKLIST_KEYS: dict[str, Callable[[MemberView], Any]] = {
+    "address": _MEMBER_KEYS["address"],
+    "status": lambda row: (row.status, row.blacklisted),
+    "since": lambda row: row.gone_s,
+    "retry": lambda row: math.inf if row.retry_in_s is None else row.retry_in_s,
+    "retries": lambda row: row.retries,
+}
+
+
+@command("!", "list the table in CSV: ip:port,timestamp,state")
+def _csv(node: NodeApi, args: list[str]) -> CommandResult:
+    """Run `!`: list the members as legacy entries, in Pygossip's wire format."""
+    return CommandResult(tuple(view.entry.line.decode("ascii") for view in in_slices(node.members())))
+
+
+@command(
+    "table",
+    "list the table: ip:port --> state (same as ?)",
+    options=(_STATE,),
+    rare=True,
+    example="table --state 7",
+)
+@command("?", "list the table: ip:port --> state", options=(_STATE,), rare=True)
+def _table(node: NodeApi, args: list[str], *, state: Sequence[str] = (), json: bool = False) -> CommandResult:
+    """Run `table` or `?`: list each member's address and state as Pygossip does."""
+    entries = [view.entry for view in in_slices(_filter_by_state(node.members(), state))]
+    if json:
+        return CommandResult((as_json.encode_line([*map(as_json.entry_fields, entries)]),))
+    return CommandResult(tuple(map(as_text.format_state, in_slices(entries))))
+
+
+@command(
+    "members [NAME|KEY=VALUE ...]",
+    "list members, including those that died or left",
+    arity=ANY,
+    completer=completion.complete_name_or_tag,
+    options=(
+        _STATE,
+        CommandOption(
+            "name",
+            "only nodes with this name; * is a wildcard",
+            "NAME",
+            completer=completion.complete_member_name,
+        ),
+        CommandOption(
+            "tag",
+            "only nodes with this tag; repeatable, * is a wildcard",
+            "KEY=VALUE",
+            repeatable=True,
+            completer=completion.complete_member_tag,
+        ),
+        CommandOption("suspect", "only members whose last pull failed"),
+        CommandOption("alive", "omit members that died or left"),
+        CommandOption("gone", "only members that died or left"),
+        CommandOption("times", "show age, last contact and round-trip time instead of tags"),
+        CommandOption("sort", "smallest or most recent first", "KEY", tuple(_MEMBER_KEYS)),
+        _REVERSE,
+    ),
+    example="members --tag role=web --alive",
+)
+def _members(
+    node: NodeApi,
+    args: list[str],
+    *,
+    state: Sequence[str] = (),
+    name: str = "",
+    tag: Sequence[str] = (),
+    suspect: bool = False,
+    alive: bool = False,
+    gone: bool = False,
+    times: bool = False,
+    sort: str = "",
+    reverse: bool = False,
+    json: bool = False,
+) -> CommandResult:
+    """Run `members`: list the current and former members that match all arguments and options.
+
+    An argument selects by tag, name or address or, if that matches nothing, by the start of the health
+    column. Text output is sorted by urgency unless `sort` is given. Without any filter, the rows of
+    long-departed members are marked, so that a terminal can fold them.
+    """
+    if alive and gone:
+        raise UsageError("--alive and --gone can't be combined")
+    members = [] if gone else list(node.members())
+    members += [] if alive else filter_former_members(node.blacklist())
+    name_conflicts = as_text.format_name_conflicts(members)
+    members = [view for view in _filter_by_state(members, state) if view.failures or not suspect]
+    members = [
+        view
+        for view in in_slices(members)
+        if not name or matches_pattern(view.name or "", normalize_text(name))
+    ]
+    for key, value in map(parse_tag_argument, tag):
+        members = [view for view in in_slices(members) if has_tag(view, key, value)]
+    for text in map(normalize_text, args):
+        members = select_members(members, text) or [
+            view for view in in_slices(members) if _has_health(view, text)
+        ]
+    if not members and (typo := next(filter(None, [find_quote_typo(name), *map(find_tag_typo, tag)]), "")):
+        wanted = " and ".join(map(as_text.escape_input, filter(None, [name, *tag])))
+        raise UsageError(f"no member has {wanted}: {typo}")
+    yield_if_due()
+    if sort:
+        members.sort(key=_MEMBER_KEYS[sort])
+    elif not json:
+        members.sort(key=as_text.urgency_key)
+    if reverse:
+        members.reverse()
+    yield_if_due()
+    if json:
+        return CommandResult((as_json.encode_members(members),))
+    if not members:
+        return CommandResult(("no member matches",))
+    is_filtered = bool(args or state or name or tag or suspect or gone)
+    has_times = times or sort in _TIME_COLUMNS
+    table = as_text.format_member_table(members, has_times=has_times, may_fold=not is_filtered)
+    return CommandResult((*table, *name_conflicts))
+
+
+@command(
+    "explain ADDRESS",
+    "show a node's status, its cause and history",
+    arity=ONE,
+    completer=completion.complete_known_node,
+    options=(CommandOption("records", "show the reports received about the node, and their sources"),),
+    example="explain 127.0.0.1:5002",
+)
+def _explain(node: NodeApi, args: list[str], *, records: bool = False, json: bool = False) -> CommandResult:
+    """Run `explain`: report a node's condition and history or, with `records`, its provenance log."""
+    report = node.explain(resolve_host(node, args[0]))
+    condition = explain.outage_condition(node, report)
+    if json:
+        return CommandResult((as_json.encode_line(explain.report_fields(report, condition)),))
+    return CommandResult(
+        tuple(explain.format_provenance(report) if records else explain.format_report(report, condition))
+    )
+
+
+@command(
+    "history [NAME ...]",
+    "show membership changes of the last 24 hours",
+    arity=ANY,
+    completer=completion.complete_name_or_tag,
+    options=(CommandOption("all", f"show all entries, not just the last {_HISTORY_LINES}"),),
+    example="history role=web",
+)
+def _history(node: NodeApi, args: list[str], *, all: bool = False, json: bool = False) -> CommandResult:
+    """Run `history`: list the last day's membership changes, filtered by member or by text."""
+    everyone = [*node.members(), *filter_former_members(node.blacklist())]
+    entries = list(node.history)
+    for text in map(normalize_text, args):
+        named = {view.host_id for view in select_members(everyone, text)}
+        entries = [
+            each
+            for each in entries
+            if each.host_id in named or text == each.kind or text in member_text.format_history_entry(each)
+        ]
+    if json:
+        rows = [
+            {"address": str(each.member), "name": each.name or None, **explain.history_entry_fields(each)}
+            for each in entries
+        ]
+        return CommandResult((as_json.encode_line(rows),))
+    if not entries:
+        return CommandResult(("this node has recorded no changes",))
+    latest = entries if all else entries[-_HISTORY_LINES:]
+    earlier = f"({len(entries) - len(latest)} earlier; --all shows them)"
+    return CommandResult(
+        (*([earlier] if len(entries) > len(latest) else []), *explain.format_history(latest, everyone))
+    )
+
+
+@command(
+    "trace ADDRESS",
+    "show events about an address live, until Ctrl-C",
+    arity=ONE,
+    completer=completion.complete_known_node,
+    options=(CommandOption("json", "one line of JSON per event, as in the log"),),
+    rare=True,
+    example="trace 127.0.0.1:5002",
+)
+def _trace(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
+    """Run `trace`: summarise the node in one line and ask the shell to stream the events about it."""
+    address = resolve_node(node, args[0])
+    summary = () if json else (explain.format_report(node.explain(address))[0],)
+    return CommandResult(summary, opens=f"trace {address}{' --json' if json else ''}")
+
+
+@command(
+    "status",
+    "summarize this node and any current problems",
+    options=(CommandOption("brief", "only the status line shown below the prompt"),),
+    example="status --json",
+)
+def _status(node: NodeApi, args: list[str], *, brief: bool = False, json: bool = False) -> CommandResult:
+    """Run `status`: summarise the node and list its problems or, if `brief`, show only the toolbar line."""
+    if brief and not json:
+        return CommandResult((as_text.format_toolbar(node.status(), is_ready=is_ready(node)),))
+    if json:
+        state = None if brief else read_alerting_state(node, time())
+        return CommandResult((as_json.encode_line(status_fields(node, state)),))
+    return CommandResult(tuple(format_status(node, read_alerting_state(node, time()))))
+
+
+@command(
+    "checks",
+    "run this host's health checks and show the results",
+    rare=True,
+    progress="running the health checks",
+)
+def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
+    """Run `checks`: run the local health checks now and show each result."""
+    results = node.run_health_checks()
+    if json:
+        return CommandResult((as_json.encode_line(dict(results)),))
+    checks = resolve_checks(node.config.current.checks, node.config.current.health)
+    rows = []
+    for name, why in results.items():
+        if why is not None:
+            verdict = f"fails: {add_scope(why, checks[name].affects if name in checks else None)}"
+        elif redirect := node.redirected_checks.get(name):
+            verdict = f"ok, but saw only a redirect ({redirect}); check its target instead"
+        else:
+            verdict = "ok"
+        rows.append((name, escape_text(verdict)))
+    return CommandResult(
+        tuple(align_columns(rows)) or ("this host has no health checks; define them under [checks]",)
+    )
+
+
+@command(
+    "services [NAME ...]",
+    "list the named services and their instances",
+    arity=ANY,
+    completer=completion.complete_service,
+    rare=True,
+    example="services --json",
+)
+def _services(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
+    """Run `services`: show each service's instances, and why service discovery leaves any out."""
+    from gossip.server.commands.services import show_services
+
+    return show_services(node, args, json=json)
+
+
+@command(
+    "watch [NAME|KEY=VALUE]",
+    "show a live, full-screen view of the cluster",
+    arity=MAYBE_ONE,
+    completer=completion.complete_name_or_tag,
+    example="watch role=web",
+)
+def _watch(node: NodeApi, args: list[str]) -> CommandResult:
+    """Run `watch`: ask the shell to open the full-screen view, with an optional filter."""
+    return CommandResult(opens=" ".join(["watch", *args]))
+
+
+@command(
+    "blacklist",
+    "list ignored nodes and their next retry",
+    options=(
+        CommandOption("blocked", "only manually blocked nodes"),
+        CommandOption("sort", "smallest, most recent or soonest first", "KEY", tuple(_BLACKLIST_KEYS)),
+        _REVERSE,
+    ),
+    example="blacklist --sort retry",
+)
+def _blacklist(
+    node: NodeApi,
+    args: list[str],
+    *,
+    blocked: bool = False,
+    sort: str = "",
+    reverse: bool = False,
+    json: bool = False,
+) -> CommandResult:
+    """Run `blacklist`: list the tombstones and blocked addresses, with the time of their next retry."""
+    rows = [row for row in node.blacklist() if not row.displaced and (row.retry_in_s is None or not blocked)]
+    if sort:
+        rows.sort(key=_BLACKLIST_KEYS[sort])
+    if reverse:
+        rows.reverse()
+    if json:
+        return CommandResult((as_json.encode_line([*map(as_json.tombstone_fields, rows)]),))
+    if blocked and not rows:
+        return CommandResult(("no node is blocked manually",))
+    return CommandResult(tuple(as_text.format_blacklist_table(rows)))
+
+
+def _has_health(view: MemberView, text: str) -> bool:
+    """Return whether `text` is a member's tombstone status, or the start of its health column.
+
+    A healthy member needs the whole word, or `ok`, because `members health` looks for a failing check.
+    """
+    health = as_text.format_health(view)
+    if health == as_text.HEALTHY:
+        return text == health or "ok".startswith(text)
+    return health.startswith(_HEALTH_SYNONYMS.get(text, text)) or text == view.tombstone_status
+
+
+def _filter_by_state(members: Iterable[MemberView], states: Sequence[str]) -> list[MemberView]:
+    """Return the members whose state digit is in `states`, or all of them if `states` is empty."""
+    return [view for view in members if not states or str(view.state) in states]

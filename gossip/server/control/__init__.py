@@ -1,0 +1,1 @@
+"""The node's end of the control socket; see docs/CONTROL.md."""

@@ -1,0 +1,69 @@
+"""Read-only access to a node, for control clients in the service's group who are not the node's user.
+
+Access is by allowlist, so anything added to `NodeApi` is refused until it is listed here.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Any, cast
+
+from gossip.common.control.credentials import user_name
+from gossip.core.wire.address import Address
+from gossip.server.api import NodeApi, TableReadResult
+from gossip.server.commands.registry import CommandError
+
+# The attributes of `NodeApi` that a read-only client may use.
+_READABLE = (
+    "absent",
+    "blacklist",
+    "certificate_problem",
+    "convergence",
+    "dead",
+    "explain",
+    "failing_receivers",
+    "failing_sinks",
+    "history",
+    "members",
+    "own_problems",
+    "plaintext_members",
+    "redirected_checks",
+    "refused_by",
+    "save_error",
+    "secrets",
+    "status",
+    "strategies",
+)
+
+
+def read_only_message() -> str:
+    """Return the message that refuses a read-only client, naming the users who have full access."""
+    owners = " and ".join(dict.fromkeys([user_name(os.geteuid()), "root"]))
+    return f"only {owners} may do that; the group has read-only access, such as members, status and explain"
+
+
+class _AllowlistProxy:
+    """Expose only the attributes `names` of `target`, plus `overrides`. Any other raises CommandError."""
+
+    def __init__(self, target: object, names: tuple[str, ...], **overrides: object) -> None:
+        self._target = target
+        self._names = names
+        self.__dict__.update(overrides)
+
+    def __getattr__(self, name: str) -> Any:
+        if name not in self._names:
+            raise CommandError(read_only_message())
+        return getattr(self._target, name)
+
+
+def read_only_node(node: NodeApi) -> NodeApi:
+    """Wrap a node so that every change raises CommandError, as does reading the table of a non-member."""
+
+    def read_table(address: Address) -> TableReadResult:
+        row = node.explain(address).row
+        if row is None or row.tombstone_status is not None:
+            raise CommandError(f"{address} is not a member; {read_only_message()}")
+        return node.read_table(address)
+
+    config = _AllowlistProxy(node.config, ("current",))
+    return cast(NodeApi, _AllowlistProxy(node, _READABLE, config=config, read_table=read_table))

@@ -1,0 +1,43 @@
+"""Answer concurrent `look` requests from one encoded overview.
+
+After a node restarts, hundreds of attached workers ask for the member list at the same moment. Building and
+buffering it for each of them would take time and memory in proportion to workers times members.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from gevent.lock import Semaphore
+
+from gossip.server.api import NodeApi
+from gossip.server.commands.overview import build_overview
+from gossip.server.control import protocol
+
+_HEAD = b'{"is":"picture","id":%d'  # the start of an encoded `OverviewMessage`; only this differs by client
+
+
+class SharedOverview:
+    """Builds one overview at a time. Requests that arrive during a build share the next one.
+
+    A client therefore never receives an overview that is older than its request.
+    """
+
+    def __init__(self, node: NodeApi, why_incomplete: Callable[[], str | None]) -> None:
+        self._node = node
+        self._why_incomplete = why_incomplete
+        self._lock = Semaphore()
+        self._builds_begun = 0
+        self._latest_build = 0  # the number of the build that produced `_tail`
+        self._tail = b""
+
+    def encode_response(self, request_id: int) -> tuple[bytes, bytes]:
+        """Return an encoded `OverviewMessage` in two parts, of which the second is shared. May block."""
+        begun_before_request = self._builds_begun
+        with self._lock:
+            if self._latest_build <= begun_before_request:
+                self._builds_begun += 1
+                message = protocol.OverviewMessage(0, build_overview(self._node), self._why_incomplete())
+                self._tail = protocol.encode_message(message).removeprefix(_HEAD % 0)
+                self._latest_build = self._builds_begun
+            return _HEAD % request_id, self._tail

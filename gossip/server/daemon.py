@@ -1,0 +1,449 @@
+"""The daemon: assembles a running node, and offers its API to commands and services.
+
+`gossip.server.driver` runs the protocol core on the network. The daemon adds the settings, TLS, the snapshot,
+the member history and the node's problems. Optional features plug in through `Daemon.register`; see
+`gossip.server.feature_set`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from random import Random, SystemRandom
+from typing import TYPE_CHECKING
+
+import gevent
+from msgspec.structs import replace
+
+from gossip.common.config.loader import SettingsLoader, advertised_address
+from gossip.common.util.slices import in_slices
+from gossip.core.adversarial_node import AdversarialNode
+from gossip.core.adversary import controller
+from gossip.core.events import Event
+from gossip.core.host import HostId
+from gossip.core.settings import Settings
+from gossip.core.snapshot import Snapshot
+from gossip.core.user_messages import RETIRE_QUERY
+from gossip.core.views.history import History
+from gossip.core.views.models import (
+    ConvergenceView,
+    MemberReport,
+    MemberView,
+    NodeStats,
+    NodeStatus,
+    OutOfService,
+)
+from gossip.core.wire.address import Address, split_host_port
+from gossip.core.wire.binding import UNBOUND, Binding
+from gossip.core.wire.entry import Entry
+from gossip.core.wire.health_tags import HealthFailure
+from gossip.core.wire.record import matches_tags
+from gossip.server.api import JoinReport, Problem, QueryResponse, TableReadResult
+from gossip.server.driver.driver import Driver
+from gossip.server.driver.handlers import now
+from gossip.server.driver.supervisor import Supervisor
+from gossip.server.driver.transport import Transport
+from gossip.server.exhaustion import exhaustion_reporter
+from gossip.server.feature_set import Feature, FeatureSet
+from gossip.server.log import daemon_events
+from gossip.server.log.logger import NodeLog
+from gossip.server.machine import read_origin
+from gossip.server.net.resolver import narrow_own_name, resolve_all
+from gossip.server.net.signatures import Ed25519
+from gossip.server.net.source_ip import choose_source_ip
+from gossip.server.problems.readiness import NodeHealth
+from gossip.server.problems.tracker import ProblemTracker
+from gossip.server.reload import ConfigReloader
+from gossip.server.restore import Claim, claim_data_directory
+from gossip.server.retire_query import handle_retire
+from gossip.server.snapshot_store import SnapshotStore, SnapshotWriter
+from gossip.server.tls_setup import find_binding_conflict, load_tls, reload_tls, watch_expiry
+
+if TYPE_CHECKING:
+    from gossip.features.alerts.notifier import Notifier
+    from gossip.features.checks.checker import HealthChecker
+
+
+class Daemon:
+    """One node, and the implementation of `gossip.server.api.RunningNode`.
+
+    Call `start`, wait for `stopping`, then call `shut_down` and `features.close`. `reread` loads the settings
+    for a reload. The constructor raises ConfigError if a TLS file is unusable. With `node.data_dir` it locks
+    and loads the snapshot, and raises SnapshotStoreError if it cannot. `claim` is the result of
+    `claim_data_directory`, if the caller has already run that.
+    """
+
+    driver_class: type[Driver] = Driver
+    transport_class: type[Transport] = Transport
+
+    def __init__(
+        self,
+        settings: Settings,
+        log: NodeLog,
+        rng: Random | None = None,
+        reread: SettingsLoader | None = None,
+        claim: Claim | None = None,
+    ) -> None:
+        self._log = log
+        self.report_exhaustion = exhaustion_reporter(self._log_fault)
+        self.supervisor = Supervisor(log, self.report_exhaustion)
+        self.stopping = self.supervisor.stopping
+        self.config = ConfigReloader(
+            settings, reread, lambda changed: self.driver.apply_settings(changed), self.status, log
+        )
+        self._settings = self.config.live
+        address = advertised_address(settings)
+        listen_host, _ = split_host_port(settings.node.listen)
+        source_ip = choose_source_ip(listen_host.strip("[]"), address)
+        self.features = FeatureSet()
+        # Set by those who start these services.
+        self.checker: HealthChecker | None = None
+        self.notifier: Notifier | None = None
+        self.failing_sinks: Mapping[str, str] = {}
+        self.health = NodeHealth(self, self._settings)
+        self.refused_by = self.health.refused_by
+        self._problems = ProblemTracker(self, self.health, self.features.problems)
+        self.tls = load_tls(
+            settings.tls,
+            address,
+            self._log_fault,
+            allow_invalid_dates=True,
+            check_binding=lambda binding: find_binding_conflict(self._settings.current, binding),
+        )
+        if self.tls is not None:
+            self.config.add_reload_hook(partial(reload_tls, self.tls))
+            self.config.check_change = lambda wanted: find_binding_conflict(wanted, self._binding)
+            self.tls.on_binding_change = self._apply_binding
+        self.config.add_reload_hook(lambda _: self._problems.clear_hook_failures())
+        snapshot, claim_events = claim or claim_data_directory(settings, lambda: self.tls)
+        for event in claim_events:
+            log.emit(event)
+        self._origin = read_origin(settings.node)
+        store = SnapshotStore(settings.node.data_dir, address) if settings.node.data_dir else None
+        self._rng = rng or SystemRandom()
+        self.transport = self.transport_class(self._settings, source_ip, self.tls)
+        self.driver: Driver = self._create_driver(address, snapshot)
+        log.set_name_lookup(address, lambda member: self._node.membership.name_of(member) or "")
+        self.history = self._restore_history(address, snapshot)
+        self.saved_alert_state = snapshot.alert_state if snapshot is not None else {}
+        self._snapshot_writer = None if store is None else SnapshotWriter(store, self._snapshot, log)
+        self._watchers: list[Callable[[Event], None]] = [
+            self.health.handle_event,
+            self._problems.handle_event,
+        ]
+        self._is_down = False
+        self._announces_leave = True
+
+    def register(self, feature: Feature) -> None:
+        """Plug a feature into this node for the rest of its life. `Feature` documents the callbacks."""
+        self.features.add(feature)
+        if feature.on_event is not None:
+            self.watch(feature.on_event)
+        if feature.on_settings is not None:
+            self.config.subscribe(feature.on_settings)
+        if feature.on_reload is not None:
+            self.config.add_reload_hook(feature.on_reload)
+
+    def _create_driver(self, address: Address, snapshot: Snapshot | None) -> Driver:
+        """Create the protocol core, from a snapshot or with no prior state, and return its driver."""
+        settings = self._settings.current
+        return self.driver_class(
+            AdversarialNode(settings, address, self._rng, Ed25519(), now(), snapshot, self._binding),
+            self.supervisor,
+            self.transport,
+            self._settings,
+            emit=self.emit,
+            schedule_save=self._schedule_save,
+            on_round=self._problems.list_own,  # notes when each problem began
+            on_refusal=self.health.record_refusal,
+            answer_query=self._answer_query,
+        )
+
+    @property
+    def _node(self) -> AdversarialNode:
+        return self.driver.node
+
+    @property
+    def _binding(self) -> Binding:
+        """The name and tags that this node's certificate binds."""
+        return UNBOUND if self.tls is None else self.tls.binding
+
+    def _restore_history(self, address: Address, snapshot: Snapshot | None) -> History:
+        """Create the member history, continuing that of the snapshot if there is one."""
+        return History(
+            address,
+            get_record=self._node.membership.last_record_of,
+            started_at=time.time(),
+            restored=snapshot.history if snapshot is not None else (),
+            members=[member.entry.address for member in snapshot.members] if snapshot is not None else [],
+            was_member=self._was_member,
+        )
+
+    def _was_member(self, address: Address) -> bool:
+        """Return False only if `address` has a tombstone without a state, so it never was a member."""
+        tombstone = self._node.views.tombstone(address, now())
+        return tombstone is None or tombstone.state is not None
+
+    def _snapshot(self) -> Snapshot:
+        """Return the core's snapshot, together with the history, the state of alerting and the origin."""
+        return replace(
+            self._node.snapshot(now()),
+            history=tuple(self.history),
+            alert_state=self.saved_alert_state if self.notifier is None else self.notifier.snapshot(),
+            origin=replace(self._origin, name=self._node.local_record.name),
+        )
+
+    def _schedule_save(self) -> None:
+        if self._snapshot_writer is not None:
+            self._snapshot_writer.schedule_save()
+
+    def _apply_binding(self, binding: Binding) -> None:
+        """Pass the binding of a reloaded or renewed certificate to the core."""
+        self.driver.execute(self._node.set_binding(binding, now()))
+
+    def _answer_query(self, sender: Address, name: str, text: str, has_secret: bool) -> bytes:
+        """Answer an authenticated query: `retire` is built in, others go to features. Raise QueryError."""
+        if name == RETIRE_QUERY:
+            return handle_retire(self, sender, text, has_secret)
+        return self.features.answer_query(sender, name, text)
+
+    # Start and stop.
+
+    def start(self) -> None:
+        """Start listening and gossiping. If listening fails, release the snapshot lock and raise OSError."""
+        self._start_driver()
+        if self.tls is not None:
+            gevent.spawn(watch_expiry, self.tls, self.stopping)
+
+    def _start_driver(self) -> None:
+        try:
+            self.driver.listeners.start()
+        except OSError:
+            if self._snapshot_writer is not None:
+                self._snapshot_writer.abandon()
+            raise
+        settings = self._settings.current
+        entry = self._node.local_record.entry
+        self._log.emit(
+            daemon_events.ListenerStarted(
+                listen=settings.node.listen,
+                trust=settings.gossip.trust,
+                state=entry.state,
+                timestamp=entry.timestamp,
+            )
+        )
+        self.history.append("restarted" if any(self.history) else "started", self.address, time.time())
+        self.driver.start()
+
+    def stop(self) -> None:
+        """Set `stopping` and return at once. The daemon's owner then calls `shut_down`."""
+        self.stopping.set()
+
+    def stop_without_leaving(self) -> None:
+        """Stop without announcing the leave, so that peers detect this node as dead."""
+        self._announces_leave = False
+        self.stop()
+
+    def shut_down(self) -> None:
+        """Stop gracefully: cancel timers, announce the leave, close connections, and save the snapshot.
+
+        The steps share `node.shutdown_s`. A second call does nothing.
+        """
+        if self._is_down:
+            return
+        self._is_down = True
+        self.stopping.set()
+        shutdown_s = self._settings.current.node.shutdown_s
+        deadline = time.monotonic() + shutdown_s
+        save_s = min(1.0, shutdown_s / 4) if self._snapshot_writer is not None else 0.0
+        if self.notifier is not None:
+            self.notifier.finish(shutdown_s / 2)
+        self.driver.shut_down(deadline - save_s, announce_leave=self._announces_leave)
+        if self._snapshot_writer is not None:
+            self._snapshot_writer.close(max(save_s, deadline - time.monotonic()))
+        self._log.flush()  # so that `node_stopped` is the last line
+        self._log.emit(daemon_events.NodeStopped(self.status().round, self.exit_status))
+
+    # The node's API. `gossip/server/api.py` gives the contracts.
+
+    @property
+    def is_up(self) -> bool:
+        return bool(self.driver.listeners.by_address)
+
+    @property
+    def exit_status(self) -> int:
+        return self.supervisor.exit_status
+
+    @property
+    def address(self) -> Address:
+        return self._node.local_record.address
+
+    @property
+    def secrets(self) -> Sequence[str]:
+        return () if self.tls is None else self.tls.secrets
+
+    def plaintext_members(self) -> Sequence[Address] | None:
+        """Return the members not known to use TLS, or None if this node has TLS off."""
+        if self.tls is None:
+            return None
+        if self.tls.settings.mode == "require":
+            return ()
+        peers = [view.entry.address for view in self.members() if not view.is_own]
+        return [peer for peer in peers if not self.tls.peer_uses_tls(peer)]
+
+    @property
+    def redirected_checks(self) -> Mapping[str, str]:
+        return {} if self.checker is None else self.checker.redirects.copy()
+
+    @property
+    def failing_receivers(self) -> Mapping[str, str]:
+        return {} if self.notifier is None else self.notifier.failing_receivers()
+
+    @property
+    def health_failure(self) -> HealthFailure | None:
+        return self._node.health_failure
+
+    def run_health_checks(self) -> Mapping[str, str | None]:
+        return {} if self.checker is None else self.checker.run_all()
+
+    def certificate_problem(self) -> str | None:
+        return None if self.tls is None else self.tls.certificate_problem()
+
+    def own_problems(self) -> Sequence[Problem]:
+        return self._problems.list_own()
+
+    def watch(self, watcher: Callable[[Event], None]) -> Callable[[], None]:
+        self._watchers.append(watcher)
+        return lambda: self._watchers.remove(watcher)
+
+    def emit(self, event: Event) -> None:
+        """Publish an event: log it, add it to the member history, and pass it to all watchers."""
+        self._log.emit(event)
+        self.history.handle_event(event, time.time())
+        for watcher in self._watchers:
+            watcher(event)
+
+    def _log_fault(self, event: Event) -> None:
+        """Log an event that watchers do not get, but that may begin or end one of the node's problems."""
+        self._log.emit(event)
+        self._problems.handle_event(event)
+
+    def status(self) -> NodeStatus:
+        return self._node.views.status()
+
+    def stats(self) -> NodeStats:
+        listener = self.driver.listeners.by_address.get(self.address)
+        connected, accepted = (0, 0) if listener is None else listener.client_counts
+        return self._node.views.stats(connected, accepted)
+
+    def members(self) -> Sequence[MemberView]:
+        return list(in_slices(self._node.views.iter_members(now())))
+
+    def member(self, address: Address) -> MemberView | None:
+        """Return the view of one member, which may be this node, or None if `address` is not a member."""
+        return self._node.views.member(address, now())
+
+    def alert_senders(self, fingerprint: str) -> Sequence[Address]:
+        """Return this node, then the other members that send alerts to the receiver with `fingerprint`."""
+        return self._node.views.alert_senders(fingerprint)
+
+    def blacklist(self) -> Sequence[MemberView]:
+        return list(in_slices(self._node.views.iter_tombstones(now())))
+
+    def out_of_service(self) -> OutOfService:
+        return self._node.views.out_of_service(now())
+
+    def dead(self) -> Sequence[MemberView]:
+        return self._node.views.recently_dead(now())
+
+    def absent(self) -> Iterable[MemberView]:
+        return in_slices(self._node.views.iter_absent(now()))
+
+    def convergence(self) -> ConvergenceView | None:
+        return self._node.views.convergence(now())
+
+    def join(self, address: Address) -> JoinReport:
+        return self.driver.requests.join(address)
+
+    def resolve(self, name: str) -> Address | None:
+        found = narrow_own_name(resolve_all([name]), self.address)[name]
+        return None if isinstance(found, str) else found[0]
+
+    def set_state(self, state: int) -> Entry:
+        self.driver.execute(self._node.set_state(state, now()))
+        return self._node.local_record.entry
+
+    def set_tags(self, changes: Mapping[str, str]) -> Mapping[str, str]:
+        self.driver.execute(self._node.set_tags(changes, now()))
+        return self._node.local_record.tags
+
+    def set_adversary(self, strategy: str | None) -> str | None:
+        """Start an adversarial strategy, or stop with None. Return an unmet requirement, if any."""
+        refusal = None
+        if strategy is not None:
+            refusal = controller.find_unmet_requirement(self._settings.current, strategy)
+        if refusal is None:
+            self.driver.execute(self._node.adversary.set_strategy(strategy))
+        return refusal
+
+    def strategies(self) -> Mapping[str, str]:
+        return controller.list_strategies(self._settings.current.adversary)
+
+    def set_check_result(self, name: str, failure: str | None) -> None:
+        """Record the result of a local health check: why it fails, or None if it passes."""
+        self.driver.execute(self._node.set_health_check_result(name, failure, now()))
+
+    def set_starting_checks(self, starting: Mapping[str, str]) -> None:
+        """Record the local health checks that have not passed yet, each with its failure reason or ""."""
+        self.driver.execute(self._node.set_starting_checks(starting, now()))
+
+    def save(self) -> str:
+        return "" if self._snapshot_writer is None else self._snapshot_writer.save()
+
+    @property
+    def save_error(self) -> str:
+        return "" if self._snapshot_writer is None else self._snapshot_writer.last_error
+
+    def drain(self, why: str | None) -> None:
+        self.driver.execute(self._node.drain(why, now()))
+
+    def send_event(self, name: str, text: str, tags: Mapping[str, str]) -> None:
+        self.driver.execute(self._node.send_event(name, text, tags, now()))
+
+    def send_to_notifiers(self, name: str, text: str) -> None:
+        self.driver.execute(self._node.send_notifier_event(name, text, now()))
+
+    def ask(
+        self,
+        name: str,
+        text: str,
+        tags: Mapping[str, str],
+        timeout_s: float,
+        on_response: Callable[[QueryResponse], None],
+        only: Address | None = None,
+    ) -> None:
+        targets = [view for view in self.members() if matches_tags(view.tags, tags)]
+        if only is not None:
+            targets = [view for view in targets if view.entry.address == only]
+        self.driver.queries.ask(targets, name, text, timeout_s, on_response)
+
+    def block(self, address: Address) -> bool:
+        return bool(self.driver.execute(self._node.block(address, now())).events)
+
+    def unblock(self, address: Address) -> bool:
+        return bool(self.driver.execute(self._node.unblock(address, now())).events)
+
+    def retire(self, host: HostId) -> None:
+        self.driver.execute(self._node.retire(host, now()))
+
+    def explain(self, host: HostId) -> MemberReport:
+        """Return the core's report on `host`, together with its member history."""
+        return replace(
+            self._node.views.explain(host, now()),
+            history=tuple(self.history.entries_for(host)),
+            healthy_since=self.history.healthy_since(host),
+        )
+
+    def read_table(self, address: Address) -> TableReadResult:
+        return self.driver.requests.read_table(address)

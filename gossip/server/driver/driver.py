@@ -1,0 +1,153 @@
+"""The driver, which carries out the effects of the protocol core.
+
+Every input (a timer, a reply, lines on a stream, a user's command) goes to a handler of the core's `Node`,
+which returns events and effects. `Driver.execute` publishes the events and carries out the effects: it sets
+timers, sends requests, and opens or closes streams. The outcome of each effect comes back as another input.
+The core's handlers do no I/O, so they need no locks.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+import gevent
+from gevent import Greenlet
+
+from gossip.core import effects
+from gossip.core.adversarial_node import AdversarialNode
+from gossip.core.effects import Output, Timer
+from gossip.core.events import Event
+from gossip.core.settings import LiveSettings, Settings
+from gossip.core.user_messages import QUERY_PREFIX
+from gossip.core.wire.address import Address
+from gossip.server.driver.handlers import now
+from gossip.server.driver.joining import Joiner
+from gossip.server.driver.listeners import Listeners
+from gossip.server.driver.queries import AnswerQuery, Queries
+from gossip.server.driver.requests import Requests
+from gossip.server.driver.streams import Streams
+from gossip.server.driver.supervisor import Supervisor
+from gossip.server.driver.transport import Transport
+from gossip.server.net.connection import Connection
+
+_REQUEST_GRACE_S = 1.0  # how long requests in flight may continue at shutdown
+
+
+class Driver:
+    """Connects one protocol core to the network and the clock. Call `listeners.start`, then `start`.
+
+    `emit` publishes an event, `schedule_save` asks for a snapshot, and `on_round` runs after each gossip
+    round. `on_refusal` is as in `Streams`, and `answer_query` as in `Queries`.
+    """
+
+    def __init__(
+        self,
+        node: AdversarialNode,
+        supervisor: Supervisor,
+        transport: Transport,
+        settings: LiveSettings,
+        *,
+        emit: Callable[[Event], None],
+        schedule_save: Callable[[], None],
+        on_round: Callable[[], object],
+        on_refusal: Callable[[Address, str], None],
+        answer_query: AnswerQuery,
+    ) -> None:
+        self.node = node
+        self._supervisor = supervisor
+        self._settings = settings
+        self._emit = emit
+        self._schedule_save = schedule_save
+        self._on_round = on_round
+        self.listeners = Listeners(node, supervisor, settings, transport.tls, self._accept)
+        self.requests = Requests(node, self.execute, supervisor, transport)
+        self.streams = Streams(node, self.execute, supervisor, transport, settings, on_refusal)
+        self.queries = Queries(node, self.execute, supervisor, transport, settings, answer_query)
+        self._joiner = Joiner(node, self.execute, supervisor, settings)
+        self._timers: dict[Timer, Greenlet] = {}
+
+    def start(self) -> None:
+        """Start gossiping."""
+        self.execute(self.node.handle_start(now()))
+        if self._settings.current.node.join:
+            gevent.spawn(self._joiner.retry)
+
+    def shut_down(self, deadline: float, *, announce_leave: bool) -> None:
+        """Cancel timers and close all connections. Requests may continue until the monotonic `deadline`."""
+        self.listeners.stop()
+        background = [*self._timers.values(), self._joiner.attempt]
+        gevent.killall([greenlet for greenlet in background if greenlet is not None])
+        if announce_leave:
+            self.execute(self.node.handle_stop(now()))
+        self.streams.close_all()
+        self.requests.queues.finish(min(_REQUEST_GRACE_S, deadline - time.monotonic()))
+        self.listeners.close_clients()
+
+    def apply_settings(self, settings: Settings) -> None:
+        """Pass changed settings to the core and the listeners."""
+        self.execute(self.node.apply_settings(settings, now()))
+        for listener in self.listeners.by_address.values():
+            listener.apply_settings(settings.listener)
+
+    def execute(self, out: Output) -> Output:
+        """Publish the events of a core handler, start its effects in order, and return `out`.
+
+        Effects that need I/O run in their own greenlets. A stopping node starts no requests, streams or
+        timers.
+        """
+        stopping = self._supervisor.stopping
+        for event in out.events:
+            self._emit(event)
+        for effect in out.effects:
+            match effect:
+                case effects.SendLines(stream_id, data):
+                    self.streams.send(stream_id, data)
+                case effects.SendRequest():
+                    self.requests.start(effect)
+                case effects.CancelRequest(peer):
+                    self.requests.queues.cancel(peer)
+                case effects.OpenStream(peer, hello):
+                    if not stopping.is_set():
+                        gevent.spawn(self.streams.dial, peer, hello)
+                case effects.CloseStream(stream_id):
+                    self.streams.close(stream_id)
+                case effects.ListenOnAliases(addresses):
+                    self.listeners.set_aliases(() if stopping.is_set() else addresses)
+                case effects.SaveSnapshot():
+                    self._schedule_save()
+                case effects.Schedule(timer, at):
+                    if not stopping.is_set():
+                        self._set_timer(timer, at)
+                case effects.ResolveJoinNames():
+                    self._joiner.begin()
+        return out
+
+    def _set_timer(self, timer: Timer, at: float) -> None:
+        """Schedule `timer` for the monotonic time `at`, replacing any earlier schedule."""
+        earlier = self._timers.pop(timer, None)
+        if earlier is not None and earlier is not gevent.getcurrent():
+            earlier.kill(block=False)
+        self._timers[timer] = gevent.spawn_later(max(0.0, at - time.monotonic()), self._on_timer, timer)
+        self._timers[timer].link_exception(lambda _: self._supervisor.stopping.set())
+
+    def _on_timer(self, timer: Timer) -> None:
+        self.execute(self.node.handle_timer(timer, now()))
+        if timer is Timer.ROUND:
+            self._on_round()
+
+    def _accept(
+        self,
+        connection: Connection,
+        client_ip: str,
+        hello: bytes,
+        certificate_ips: frozenset[str] | None = None,
+    ) -> None:
+        """Take over an inbound connection from a listener, and serve its stream or query in a greenlet.
+
+        `certificate_ips` are the IPs that the client's certificate covers, or None without TLS.
+        """
+        if hello.startswith(QUERY_PREFIX):
+            gevent.spawn(self.queries.serve, connection, client_ip, hello, certificate_ips)
+        else:
+            self.streams.accept(connection, client_ip, hello, certificate_ips)

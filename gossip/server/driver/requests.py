@@ -1,0 +1,91 @@
+"""Send the core's requests, and those of the commands `join` and `pull`."""
+
+from __future__ import annotations
+
+import time
+from functools import partial
+
+from gevent import Greenlet, GreenletExit
+
+from gossip.common.util.slices import enable_time_slicing, in_slices
+from gossip.core.effects import SendRequest
+from gossip.core.events import PullFailed, PullFinished
+from gossip.core.node import Node
+from gossip.core.wire.address import Address
+from gossip.core.wire.reply import RequestFailure
+from gossip.server.api import JoinReport, TableReadResult, build_join_report
+from gossip.server.driver.handlers import Execute, now
+from gossip.server.driver.peer_requests import PeerRequests
+from gossip.server.driver.supervisor import Supervisor
+from gossip.server.driver.transport import Transport
+
+
+class Requests:
+    """The outbound requests of one node. Each runs in a greenlet of `queues`."""
+
+    def __init__(self, node: Node, execute: Execute, supervisor: Supervisor, transport: Transport) -> None:
+        self._node = node
+        self._execute = execute
+        self._stopping = supervisor.stopping
+        self._transport = transport
+        self.queues = PeerRequests()
+        self._queued_reads: dict[Address, Greenlet] = {}  # table reads that have not begun yet
+
+    def start(self, request: SendRequest) -> None:
+        """Queue a request of the core, or abandon it if the node is stopping. Never blocks."""
+        if self._stopping.is_set():
+            self._node.abandon_request(request.peer, now())
+        else:
+            self.queues.start(request.peer, partial(self._run, request))
+
+    def _run(self, request: SendRequest) -> PullFinished | PullFailed | None:
+        """Send a request, hand the core the reply or failure, and return the event that reports it."""
+        peer = request.peer
+        self._node.mark_request_started(peer, now())
+        result = None
+        try:
+            with self.queues.cancellable(peer):
+                result = self._transport.send_request(request)
+        finally:
+            if result is None:  # it was cancelled, the node is stopping, or there is a bug
+                self._node.abandon_request(peer, now())
+        if isinstance(result, RequestFailure):
+            return self._execute(self._node.handle_request_failure(peer, result, now())).finished
+        return self._execute(self._node.handle_reply(peer, result, now())).finished
+
+    def join(self, address: Address) -> JoinReport:
+        """Pull from `address` now, and wait for the outcome. A blocked address is not contacted."""
+        tombstones = self._node.membership.tombstones
+        if tombstones.is_blocked(address):
+            return JoinReport(str(address), "blocked by hand", is_blacklisted=True)
+        self._execute(self._node.connect(address, now()))
+        request = self.queues.latest(address)
+        finished = request.get() if request is not None else None
+        if isinstance(finished, GreenletExit) and not self._stopping.is_set():
+            return self.join(address)  # the open request was a probe that the core had just cancelled
+        if not isinstance(finished, PullFinished | PullFailed):  # the request never started, or was killed
+            return JoinReport(str(address), "the node is stopping")
+        entry = self._node.table.entry_of(address)
+        return build_join_report(finished, None if entry is None else entry.state, address in tombstones)
+
+    def read_table(self, address: Address) -> TableReadResult:
+        """Read a peer's table. Callers share a read that is still queued, so the queue cannot grow."""
+        if address not in self._queued_reads:
+            self._queued_reads[address] = self.queues.start_read(address, partial(self._read, address))
+        result = self._queued_reads[address].get()
+        if isinstance(result, TableReadResult):
+            return result
+        return TableReadResult(address, duration_ms=0.0, bytes=0, failure="the node is stopping")
+
+    def _read(self, peer: Address) -> TableReadResult:
+        """Fetch and inspect a table without merging it. Reading continues if the user stops waiting."""
+        del self._queued_reads[peer]
+        began = time.monotonic()
+        result = self._transport.fetch_table(peer)
+        duration_ms = round(1000 * (time.monotonic() - began), 3)
+        if isinstance(result, RequestFailure):
+            failure = f"{result.reason}: {result.detail}" if result.detail else result.reason
+            return TableReadResult(peer, duration_ms, result.received, failure)
+        enable_time_slicing()
+        inspection = self._node.inspect(peer, result, now(), in_slices)
+        return TableReadResult(peer, duration_ms, len(result.data), end=result.end, inspection=inspection)

@@ -1,0 +1,107 @@
+"""Open, accept and close streams, and pass their lines to the core."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+
+import gevent
+
+from gossip.core.effects import Output
+from gossip.core.node import Node
+from gossip.core.settings import LiveSettings
+from gossip.core.wire.address import Address
+from gossip.server.driver.handlers import Execute, find_refusal, now
+from gossip.server.driver.supervisor import Supervisor
+from gossip.server.driver.transport import Transport
+from gossip.server.net.connection import Connection
+from gossip.server.net.stream import REFUSAL_PREFIX, PeerStream, StreamRefusedError
+
+
+class Streams:
+    """The open streams of one node, by id. `on_refusal` receives a peer that refuses one, and its reason."""
+
+    def __init__(
+        self,
+        node: Node,
+        execute: Execute,
+        supervisor: Supervisor,
+        transport: Transport,
+        settings: LiveSettings,
+        on_refusal: Callable[[Address, str], None],
+    ) -> None:
+        self._node = node
+        self._execute = execute
+        self._supervisor = supervisor
+        self._transport = transport
+        self._settings = settings
+        self._on_refusal = on_refusal
+        self.open: dict[int, PeerStream] = {}
+        self._ids = count(1)
+
+    def dial(self, peer: Address, hello: bytes) -> None:
+        """Open an outbound stream and run it until it ends, or report the failure to the core."""
+        try:
+            stream = self._transport.open_stream(peer, hello)
+        except OSError as error:
+            if isinstance(error, StreamRefusedError):
+                self._on_refusal(peer, str(error))
+            if not self._supervisor.stopping.is_set():
+                self._execute(self._node.handle_dial_failure(peer, now()))
+            return
+        stream_id = next(self._ids)
+        self._run(stream_id, stream, lambda: self._node.handle_outbound_stream(stream_id, peer, now()))
+
+    def accept(
+        self, connection: Connection, client_ip: str, hello: bytes, certificate_ips: frozenset[str] | None
+    ) -> None:
+        """Run an inbound stream in a greenlet. If the core refuses the stream, send the reason."""
+        stream_id = next(self._ids)
+        is_verified = partial(self._node.is_stream_authenticated, stream_id)
+        stream = PeerStream(connection, self._settings.current.streams, is_verified=is_verified)
+
+        def announce() -> Output:
+            out = self._node.handle_inbound_stream(stream_id, client_ip, hello, now(), certificate_ips)
+            if refusal := find_refusal(out):
+                stream.send(REFUSAL_PREFIX + refusal.encode())
+            return out
+
+        gevent.spawn(self._run, stream_id, stream, announce)
+
+    def _run(self, stream_id: int, stream: PeerStream, begin: Callable[[], Output]) -> None:
+        """Register a stream, announce it to the core with `begin`, and deliver its lines until it ends."""
+        self.open[stream_id] = stream
+        if self._supervisor.stopping.is_set():
+            self.close(stream_id)  # it was still connecting when shutdown closed the other streams
+        else:
+            self._execute(begin())
+        stream.run(
+            lambda lines: self._execute(self._node.handle_stream_lines(stream_id, lines, now())),
+            lambda: self._execute(self._node.handle_missed_heartbeat(stream_id, now())),
+            partial(self._node.awaits_answer_on, stream_id),
+        )
+        self.end(stream_id)
+
+    def send(self, stream_id: int, data: bytes) -> None:
+        """Queue data on a stream, if it is still open. End the stream if its send queue overflows."""
+        stream = self.open.get(stream_id)
+        if stream is not None and not stream.send(data):  # the peer reads too slowly
+            gevent.spawn(self.end, stream_id)
+
+    def end(self, stream_id: int) -> None:
+        """Close a stream that failed or ended, and notify the core unless it was closed already."""
+        if self.close(stream_id) and not self._supervisor.stopping.is_set():
+            self._execute(self._node.handle_stream_end(stream_id, now()))
+
+    def close(self, stream_id: int) -> bool:
+        """Close a stream without notifying the core. Return whether it was open."""
+        stream = self.open.pop(stream_id, None)
+        if stream is not None:
+            stream.close()
+        return stream is not None
+
+    def close_all(self) -> None:
+        """Close all streams without notifying the core."""
+        for stream_id in list(self.open):
+            self.close(stream_id)

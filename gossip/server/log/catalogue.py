@@ -1,0 +1,108 @@
+"""The catalogue of all event classes, keyed by their names in the log."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from gossip.common.util.formatting import format_value
+from gossip.common.util.program import program_command
+from gossip.core import events as core_events
+from gossip.core.events import Event
+from gossip.core.settings import Level, Module
+from gossip.server.log import daemon_events
+from gossip.server.net.tls import events as tls_events
+
+
+class EventSpec(NamedTuple):
+    """How the events of one class are logged: name, module, level and repeat suppression."""
+
+    event: type[Event]
+    name: str
+    module: Module
+    level: Level
+    repeats: tuple[str, ...]
+    repeat_key: Callable[[Event], object] | None  # equal for repeats; None if repeats are never suppressed
+    member_field: str  # the attribute that holds a member's address, or ""
+
+
+class Synonym(NamedTuple):
+    """What the log writes for a name that readers look for: an event, and the value of its `status`."""
+
+    event: str
+    status: str = ""
+
+    def describe(self) -> str:
+        return f'{self.event} with "status":"{self.status}"' if self.status else self.event
+
+
+# Keyed by the words that the shell, hooks, the library and similar programs use, without `member_`.
+_SYNONYMS: Final[Mapping[str, Synonym]] = {
+    **dict.fromkeys(("dead", "death", "died", "down", "failed"), Synonym("member_blacklisted", "dead")),
+    **dict.fromkeys(("leave", "left"), Synonym("member_blacklisted", "left")),
+    **dict.fromkeys(("banned", "misbehaving"), Synonym("member_blacklisted", "misbehaving")),
+    **dict.fromkeys(("gone", "removed"), Synonym("member_blacklisted")),
+    **dict.fromkeys(("join", "joined"), Synonym("member_added")),
+    **dict.fromkeys(("back", "rejoined"), Synonym("member_forgiven")),
+    "flapping": Synonym("member_unsteady"),
+    "healthy": Synonym("member_well"),
+    "unhealthy": Synonym("member_ill"),
+}
+
+
+def find_synonym(name: str) -> Synonym | None:
+    """Return what the log writes for a name such as `member_dead`, `member-failed` or `MemberLeft`."""
+    return _SYNONYMS.get(re.sub(r"^(?:member|node)[_ -]?", "", name.lower()))
+
+
+def find_shadowed_fields(names: Iterable[str]) -> Iterator[str]:
+    """Yield a warning for each name in `log.fields` that is also a field of some event."""
+    for name in names:
+        events = [spec.name for spec in CATALOGUE.values() if name in spec.event.__struct_encode_fields__]
+        if events:
+            yield (
+                f"log.fields.{name}: events such as {events[0]} have a field of this name, and keep their "
+                "own value; choose another name"
+            )
+
+
+def check_event_names(names: Iterable[str]) -> None:
+    """Raise ValueError, with a one-line message, if a name in `log.leave_out` is not an event."""
+    for name in names:
+        if name not in CATALOGUE:
+            synonym = find_synonym(name)
+            close = [synonym.event] if synonym else difflib.get_close_matches(name[:100], CATALOGUE, 1)
+            hint = f"did you mean {close[0]}?" if close else f"`{program_command()} events` lists them"
+            raise ValueError(f"log.leave_out: there is no event {format_value(name)}; {hint}")
+
+
+def _build_spec(event: type[Event]) -> EventSpec:
+    """Build the spec of an event class. Its `repeats` may name fields by attribute or by log name."""
+    attributes = dict(zip(event.__struct_encode_fields__, event.__struct_fields__, strict=True))
+    log_names = {attribute: name for name, attribute in attributes.items()}
+    repeats = tuple(name if name in attributes else log_names[name] for name in event.repeats)
+    member_fields = (attributes[name] for name in ("member", "peer", "sender") if name in attributes)
+    return EventSpec(
+        event=event,
+        name=event.log_name,
+        module=event.module,
+        level=event.level,
+        repeats=repeats,
+        repeat_key=attrgetter(*(attributes[name] for name in repeats)) if repeats else None,
+        member_field=next(member_fields, ""),
+    )
+
+
+def _declared_events() -> Iterator[type[Event]]:
+    """Yield every event class in source order, regardless of which module was imported first."""
+    for module in (core_events, daemon_events, tls_events):
+        for each in vars(module).values():
+            is_event = isinstance(each, type) and issubclass(each, Event) and each is not Event
+            if is_event and each.__module__ == module.__name__:
+                yield each
+
+
+CATALOGUE: Final[Mapping[str, EventSpec]] = {spec.name: spec for spec in map(_build_spec, _declared_events())}

@@ -1,0 +1,43 @@
+"""Reformat the log's JSON lines for a local destination: the console format, and the journal's priorities.
+
+Every event is rendered as JSON first, because all destinations share that line.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+
+from gossip.common.util.journal import PRIORITY_PREFIXES, is_journal
+from gossip.server.log.console_format import ConsoleFormat
+from gossip.server.log.ship.event_header import parse_event_header
+
+LineFormat = Callable[[bytes], bytes]  # the result may have several lines, or be empty to omit the event
+
+
+def keep_json(line: bytes) -> bytes:
+    """The LineFormat that changes nothing."""
+    return line
+
+
+def choose_line_format(name: str, fd: int | None = None) -> LineFormat:
+    """Return the LineFormat for a value of `log.format`.
+
+    `fd` is the destination's descriptor, if it is a standard stream. A terminal gets colours, and the journal
+    gets priorities.
+    """
+    has_colours = (
+        fd is not None
+        and os.isatty(fd)
+        and not os.environ.get("NO_COLOR")
+        and os.environ.get("TERM") != "dumb"
+    )
+    if fd is None or not is_journal(fd):
+        return ConsoleFormat(has_colours=has_colours, wraps=True) if name == "console" else keep_json
+    reformat = ConsoleFormat(has_colours=False, wraps=False) if name == "console" else keep_json
+
+    def add_priority(line: bytes) -> bytes:
+        text = reformat(line)
+        return text and PRIORITY_PREFIXES[parse_event_header(line).level].encode() + text
+
+    return add_priority

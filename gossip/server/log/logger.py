@@ -1,0 +1,379 @@
+"""Render each event as one JSON object on a line of its own.
+
+`NodeLog.processors` turns an event into a line. It is a plain list of structlog processors, so this is all it
+takes to add a key to every line:
+
+    def add_host(logger, level, event_dict):
+        return event_dict | {"host": HOST}
+
+Insert the processor before the renderer, which comes last, and add the key to the schema
+(`tools/reference/event_schema.py`).
+
+- A line is printable ASCII whatever a peer sent, so it cannot forge other lines or control a terminal.
+- structlog's global configuration is not used, because the demo runs many nodes in one process.
+- Repeated events are rate-limited: the first few in a time window are written, and one line counts the rest.
+- An event that no destination wants costs one dictionary lookup and uses no line number.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+import time
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from datetime import UTC, datetime
+from functools import lru_cache
+from math import inf
+from typing import Any
+
+import gevent
+import msgspec
+import structlog
+from structlog.typing import EventDict, FilteringBoundLogger, Processor
+
+from gossip.common.config.sinks import parse_sink
+from gossip.common.util.terminal import json_escape
+from gossip.core.events import Event, get_log_level, to_json_fields
+from gossip.core.settings import LEVELS, Level, LogSettings, Module, parse_log_levels
+from gossip.core.text import replace_surrogates
+from gossip.core.wire.address import Address
+from gossip.server.log.catalogue import CATALOGUE, EventSpec
+from gossip.server.log.sink_levels import VERBOSE_MARK
+from gossip.server.log.writer import LineSink
+
+CallLater = Callable[[float, Callable[[], None]], Any]  # returns a timer with a `stop` method
+
+_EVENT_KEY = "_event"  # holds the Event object until `add_fields`; no static field can have this name
+_LEVEL_NUMBERS = {level: logging.getLevelNamesMapping()[level.upper()] for level in LEVELS}
+
+
+class _Window(msgspec.Struct):
+    """The rate-limiting window of one repeat key. `last` is the latest suppressed event."""
+
+    spec: EventSpec
+    ends_at: float
+    admitted: int = 0
+    suppressed: int = 0
+    last: Event | None = None
+
+
+class RepeatSampler:
+    """A fixed-window rate limiter for repeated events: admits the first `burst` per key and window.
+
+    Each class of events has at most `max_keys` separate windows; further keys share one. A `window_s` of 0
+    admits everything.
+    """
+
+    def __init__(self, window_s: float, burst: int, max_keys: int) -> None:
+        self._window_s = window_s
+        self._burst = burst
+        self._max_keys = max_keys
+        self._windows: dict[tuple[str, str, object], _Window] = {}  # in the order in which they began
+        self._keys: Counter[str] = Counter()
+
+    def admit(self, spec: EventSpec, event: Event, now: float) -> bool:
+        """Return whether to write an event now; otherwise count it. Call `close_due_windows` first."""
+        if not self._window_s or spec.repeat_key is None:
+            return True
+        level = get_log_level(event)  # or a sink could miss warnings because of repeats below its level
+        key = spec.name, level, spec.repeat_key(event)
+        if key not in self._windows and self._keys[spec.name] >= self._max_keys:
+            key = spec.name, level, None
+        window = self._windows.get(key)
+        if window is None:
+            window = self._windows[key] = _Window(spec, now + self._window_s)
+            self._keys[spec.name] += 1
+        if window.admitted < self._burst:
+            window.admitted += 1
+            return True
+        window.suppressed += 1
+        window.last = event
+        return False
+
+    def close_due_windows(self, now: float) -> list[tuple[EventSpec, Event, int]]:
+        """Close expired windows; return `(spec, last event, count)` for each that suppressed events."""
+        repeats = []
+        while self._windows:
+            key, window = next(iter(self._windows.items()))
+            if window.ends_at > now:
+                break
+            del self._windows[key]
+            self._keys[window.spec.name] -= 1
+            if window.last is not None:
+                repeats.append((window.spec, window.last, window.suppressed))
+        return repeats
+
+    def next_window_end(self) -> float | None:
+        """Return when the oldest window ends, or None if no window has suppressed an event."""
+        has_suppressed = any(window.suppressed for window in self._windows.values())
+        return next(iter(self._windows.values())).ends_at if has_suppressed else None
+
+
+def _call_later(after_s: float, function: Callable[[], None]) -> Any:
+    """Schedule a non-blocking function in the event loop; return the timer.
+
+    An exception in the function is logged as `hub_error`.
+    """
+    timer = gevent.get_hub().loop.timer(after_s)
+    timer.start(function)
+    return timer
+
+
+def create_event_log(writer: LineSink | None, settings: LogSettings) -> EventLog:
+    """Return an EventLog that writes to `writer`, configured from the [log] settings."""
+    sink_levels = [sink.level for sink in map(parse_sink, settings.sinks) if sink.level]
+    log = EventLog(writer, settings.level, fields=settings.fields, sink_levels=sink_levels)
+    log.apply_settings(settings)
+    return log
+
+
+class EventLog:
+    """The logs of all nodes in a process. They share levels and one writer; without a writer nothing is
+    logged.
+
+    `sampling` is `(window_s, burst, max_keys)` for each node's RepeatSampler. The default suppresses nothing.
+    `fields` are added to every line. Events that are logged only for the sake of `sink_levels`, the levels of
+    individual sinks, are marked for the LogRouter.
+    """
+
+    def __init__(
+        self,
+        writer: LineSink | None,
+        level: str,
+        levels: Sequence[str] = (),
+        sampling: tuple[float, int, int] = (0.0, 1, 1),
+        call_later: CallLater = _call_later,
+        clock: Callable[[], float] = time.monotonic,
+        fields: Mapping[str, str] | None = None,
+        *,
+        sink_levels: Sequence[str] = (),
+    ) -> None:
+        """Set the writer's `render_dropped`; raise ValueError for an unknown level or module."""
+        self.writer = writer
+        self.sampling = sampling
+        self.call_later = call_later
+        self.clock = clock
+        self.fields = fields or {}
+        self.boot_id = f"{time.time_ns() // 1_000_000:x}{os.urandom(2).hex()}"  # different after every start
+        self.enabled: dict[type, EventSpec | None] = {}
+        self.min_levels: Mapping[Module, int] = {}  # each module's lowest level, as an index into LEVELS
+        self._min_sink_level = min((LEVELS.index(each) for each in sink_levels), default=len(LEVELS))
+        self._left_out: Sequence[str] = ()
+        self._nodes: dict[str, NodeLog] = {}
+        self._drop_reports = 0
+        self.set_levels(level, levels)
+        if writer is not None:
+            writer.render_dropped = self._render_dropped
+
+    def set_levels(self, level: str, levels: Sequence[str] = ()) -> None:
+        """Apply a default level and `MODULE=LEVEL` overrides. If one is invalid, raise ValueError and keep
+        all.
+        """
+        self.min_levels = {
+            module: LEVELS.index(own) for module, own in parse_log_levels(level, levels).items()
+        }
+        for spec in CATALOGUE.values():
+            is_on = self.writer is not None and self.is_logged(spec.module, spec.level)
+            self.enabled[spec.event] = spec if is_on and spec.name not in self._left_out else None
+
+    def is_logged(self, module: Module, level: Level) -> bool:
+        """Return whether the module's level, or the level of any sink, admits an event."""
+        return LEVELS.index(level) >= min(self.min_levels[module], self._min_sink_level)
+
+    def is_verbose(self, module: Module, level: Level) -> bool:
+        """Return whether an event is logged only because of the level of a sink."""
+        return self._min_sink_level <= LEVELS.index(level) < self.min_levels[module]
+
+    def bind(self, node: str) -> NodeLog:
+        """Return the log of the node with this address, creating it on first use."""
+        if node not in self._nodes:
+            self._nodes[node] = NodeLog(node, self)
+        return self._nodes[node]
+
+    def apply_settings(self, settings: LogSettings) -> None:
+        """Apply new levels, omitted events and repeat limits. The destinations do not change."""
+        self._left_out = settings.leave_out
+        self.set_levels(settings.level, settings.levels)
+        sampling = settings.repeat_window_s, settings.repeat_burst, settings.repeat_max_keys
+        if self.sampling != sampling:
+            self.sampling = sampling
+            for node in self._nodes.values():
+                node.flush()
+                node.sampler = RepeatSampler(*sampling)
+
+    def close(self) -> None:
+        """Write the counts of all suppressed repeats. Call this before closing the writer."""
+        for node in self._nodes.values():
+            node.flush()
+
+    def _render_dropped(self, count: int) -> bytes:
+        """Render an `events_dropped` line, which names a node only if the process has exactly one.
+
+        The line uses no node's line number, because only the destination that missed lines receives it.
+        """
+        self._drop_reports += 1
+        line: dict[str, object] = {
+            "ts": format_timestamp(time.time_ns()),
+            "level": "warning",
+            "event": "events_dropped",
+        }
+        if len(self._nodes) == 1:
+            line["node"] = next(iter(self._nodes))
+        line["id"] = f"*/{self.boot_id}/{self._drop_reports}"
+        return encode_line({**line, **self.fields, "count": count})
+
+
+class NodeLog:
+    """The log of one node: filters events by level, suppresses repeats and numbers the lines."""
+
+    def __init__(self, node: str, log: EventLog) -> None:
+        self.processors: list[Processor] = [
+            self._add_id,
+            self._add_names,
+            add_time,
+            structlog.processors.add_log_level,
+            add_fields,
+            structlog.processors.JSONRenderer(serializer=encode_line),
+        ]
+        self._output = _SinkLogger(log.writer)
+        logger = structlog.wrap_logger(
+            self._output,
+            self.processors,
+            # `emit` filters by level, before it counts an event as a repeat.
+            wrapper_class=structlog.make_filtering_bound_logger(logging.NOTSET),
+            context_class=dict,
+        )
+        # These keys come first in every line, in this order; the processors fill in the missing values.
+        self._logger: FilteringBoundLogger = logger.bind(
+            ts=None, level=None, event=None, node=node, id=None, **log.fields
+        )
+        self.sampler = RepeatSampler(*log.sampling)
+        self._log = log
+        self._enabled = log.enabled
+        self._id_prefix = f"{node}/{log.boot_id}/"
+        self._own: Address | None = None
+        self._name_of: Callable[[Address], str] = str
+        self._line_number = 0
+        self._timer: Any = None
+
+    def emit(self, event: Event) -> None:
+        """Log an event without blocking; raise KeyError if its class is not in the catalogue."""
+        spec = self._enabled[type(event)]
+        if spec is None:
+            return
+        if event.lower and not self._log.is_logged(spec.module, get_log_level(event)):
+            return
+        if spec.repeat_key is not None:
+            now = self._log.clock()
+            self._write_repeats(now)
+            if not self.sampler.admit(spec, event, now):
+                self._start_timer(now)
+                return
+        self._write(spec, event)
+
+    def set_name_lookup(self, own: Address, name_of: Callable[[Address], str]) -> None:
+        """From now on, add `node_name` (of `own`) and `member_name` to lines, as `name_of` returns them."""
+        self._own = own
+        self._name_of = name_of
+
+    def flush(self) -> None:
+        """Write the counts of all suppressed repeats now, and stop the timer."""
+        if self._timer is not None:
+            self._timer.stop()
+            self._timer = None
+        self._write_repeats(inf)
+
+    def _write(self, spec: EventSpec, event: Event, repeated: int | None = None) -> None:
+        level = get_log_level(event)
+        self._output.is_verbose = self._log.is_verbose(spec.module, level)
+        self._logger.log(_LEVEL_NUMBERS[level], spec.name, _event=event, repeated=repeated)
+
+    def _add_id(self, _: object, __: str, event_dict: EventDict) -> EventDict:
+        """Processor: give the line its `id`, with the next line number."""
+        self._line_number += 1
+        event_dict["id"] = f"{self._id_prefix}{self._line_number}"
+        return event_dict
+
+    def _add_names(self, _: object, __: str, event_dict: EventDict) -> EventDict:
+        """Processor: add `node_name` and `member_name` if the names are known."""
+        if self._own is not None:
+            member_field = CATALOGUE[event_dict["event"]].member_field
+            if name := self._name_of(self._own):
+                event_dict["node_name"] = name
+            if member_field and (name := self._name_of(getattr(event_dict[_EVENT_KEY], member_field))):
+                event_dict["member_name"] = name
+        return event_dict
+
+    def _write_repeats(self, now: float) -> None:
+        """Write one summary line for each window that has ended by `now` with suppressed events."""
+        for repeat in self.sampler.close_due_windows(now):
+            self._write(*repeat)
+
+    def _start_timer(self, now: float) -> None:
+        """Schedule the next summary of repeats, unless a timer is running or nothing is suppressed."""
+        if self._timer is None and (end := self.sampler.next_window_end()) is not None:
+            self._timer = self._log.call_later(max(0.0, end - now), self._on_timer)
+
+    def _on_timer(self) -> None:
+        self._timer = None
+        now = self._log.clock()
+        self._write_repeats(now)
+        self._start_timer(now)
+
+
+class _SinkLogger:
+    """The logger that structlog wraps: passes each rendered line to a LineSink, whatever its level."""
+
+    def __init__(self, sink: LineSink | None) -> None:
+        self._sink = sink
+        self.is_verbose = False  # the next line is only for sinks with a level of their own
+
+    def write(self, line: bytes) -> None:
+        if self._sink is not None:
+            self._sink.write(VERBOSE_MARK + line if self.is_verbose else line)
+
+    debug = info = warning = error = write
+
+
+def add_time(_: object, __: str, event_dict: EventDict) -> EventDict:
+    """Processor: set `ts` to the current time."""
+    event_dict["ts"] = format_timestamp(time.time_ns())
+    return event_dict
+
+
+def add_fields(_: object, __: str, event_dict: EventDict) -> EventDict:
+    """Processor: replace the Event object with its JSON fields, omitting those that are None."""
+    event = event_dict.pop(_EVENT_KEY)
+    repeated = event_dict.pop("repeated")
+    event_dict.update(to_json_fields(event))
+    if repeated is not None:
+        event_dict["repeated"] = repeated  # reinserted to make it the last key
+    return event_dict
+
+
+_NOT_PRINTABLE = re.compile(r"[^\x20-\x7e]")
+_encode = msgspec.json.Encoder().encode
+
+
+def encode_line(event_dict: Mapping[str, object], **_json_options: object) -> bytes:
+    """Return one line of JSON in printable ASCII, with its newline. This is the JSONRenderer's serializer."""
+    try:
+        data = _encode(event_dict)
+    except UnicodeEncodeError:
+        data = _encode(replace_surrogates(event_dict, "\ufffd"))
+    if not data.isascii() or b"\x7f" in data:
+        data = _NOT_PRINTABLE.sub(lambda found: json_escape(found[0]), data.decode()).encode("ascii")
+    return data + b"\n"
+
+
+def format_timestamp(ns: int) -> str:
+    """Format nanoseconds since the epoch as ISO 8601 in UTC, always with six decimals."""
+    seconds, rest = divmod(ns, 1_000_000_000)
+    return f"{_format_second(seconds)}.{rest // 1000:06d}Z"
+
+
+@lru_cache(maxsize=2)
+def _format_second(seconds: int) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}"

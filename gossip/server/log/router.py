@@ -1,0 +1,232 @@
+"""Open `log.file` and all `log.sinks`, and fan each log line out to them without blocking."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import gevent
+
+from gossip.common.config.loader import advertised_address
+from gossip.common.config.sinks import Sink, parse_sink, sink_display_names
+from gossip.core.settings import LogSettings, Settings
+from gossip.core.text import describe_error
+from gossip.server.log.daemon_events import ShippingFailed, ShippingResumed
+from gossip.server.log.local_format import LineFormat, choose_line_format
+from gossip.server.log.sink_levels import VERBOSE_MARK, is_wanted
+from gossip.server.log.writer import (
+    LineSink,
+    LogOpenError,
+    LogWriter,
+    open_file_writer,
+    open_log_writer,
+    open_standard_stream,
+)
+
+if TYPE_CHECKING:
+    from gossip.server.log.ship.shipper import Emit, Shipper, ShipperView
+    from gossip.server.log.ship.spool import Spool
+
+CLOSE_S: Final = 1.0  # how long a process that stops waits for its log
+CONFIRM_LAST_S: Final = 4.0  # and then for TCP sinks; enough for the default of their option `confirm_s`
+_LINGER_S: Final = 0.02  # batches writes to the spool; `kill -9` loses at most this much of the log
+
+
+class _Route(NamedTuple):
+    """A destination, and the `Sink.level` of each sink that it serves. The spool serves several."""
+
+    destination: LineSink
+    levels: Collection[str] = ("",)
+    keeps_marks: bool = False
+
+
+class LogRouter:
+    """A LineSink that copies each line to the destinations that want it. Owns writers, spool and shippers."""
+
+    def __init__(
+        self, routes: Sequence[_Route], spool: Spool | None = None, shippers: Sequence[Shipper] = ()
+    ) -> None:
+        self.render_dropped: Callable[[int], bytes] | None = None
+        self._routes = routes
+        self._spool = spool
+        self._shippers = shippers
+        self._writers = [each.destination for each in routes if isinstance(each.destination, LogWriter)]
+        for writer in self._writers:
+            writer.render_dropped = self._render_drop_report
+
+    @property
+    def dropped(self) -> int:
+        """The number of lines dropped since the start, summed over all destinations."""
+        return sum(writer.dropped for writer in self._writers)
+
+    def write(self, line: bytes) -> None:
+        for destination, levels, keeps_marks in self._routes:
+            for level in levels:
+                if is_wanted(line, level):
+                    destination.write(line if keeps_marks else line.removeprefix(VERBOSE_MARK))
+                    break
+
+    def start_shipping(self, emit: Emit) -> None:
+        """Start the shippers. `emit` logs delivery problems."""
+
+        def log_status(name: str, failure: OSError | None) -> None:
+            emit(ShippingFailed(name, describe_error(failure)) if failure else ShippingResumed(name))
+
+        for writer in self._writers:
+            writer.watch_failures(partial(log_status, writer.name))
+        for shipper in self._shippers:
+            shipper.start(emit)
+
+    def reopen(self) -> None:
+        """Reopen all log files after external rotation. Call this on SIGHUP."""
+        for writer in self._writers:
+            writer.reopen()
+
+    def shipper_views(self) -> Sequence[ShipperView]:
+        """Return the current progress of each remote sink."""
+        return [shipper.view() for shipper in self._shippers]
+
+    def close(self, timeout_s: float, confirm_s: float = 0.0) -> None:
+        """Write and ship pending lines for up to `timeout_s`, then stop. The next start ships the rest.
+
+        A TCP sink that has sent everything gets up to `confirm_s` more for the confirmation.
+        """
+        deadline = time.monotonic() + timeout_s
+        gevent.joinall([gevent.spawn(writer.close, timeout_s) for writer in self._writers], raise_error=True)
+        for shipper in self._shippers:
+            shipper.finish(deadline + confirm_s)
+        greenlets = [shipper.greenlet for shipper in self._shippers if shipper.greenlet is not None]
+        gevent.joinall(greenlets, timeout=max(0.0, deadline - time.monotonic()))
+        gevent.joinall([each.greenlet for each in self._shippers if each.is_confirming], timeout=confirm_s)
+        for shipper in self._shippers:
+            shipper.close()
+        if self._spool is not None:
+            self._spool.release()
+
+    def _render_drop_report(self, count: int) -> bytes:
+        assert self.render_dropped is not None, "the log that writes to it sets this"
+        return self.render_dropped(count)
+
+
+class _ReformattingSink:
+    """A LineSink that applies a LineFormat and passes the line on."""
+
+    def __init__(self, sink: LineSink, line_format: LineFormat) -> None:
+        self.render_dropped: Callable[[int], bytes] | None = None  # unused: `write` accepts every line
+        self._sink = sink
+        self._line_format = line_format
+
+    def write(self, line: bytes) -> None:
+        for part in self._line_format(line).splitlines(keepends=True):
+            self._sink.write(part)
+
+
+def open_log_router(
+    settings: Settings, *, no_shell: bool, at_terminal: bool, above_prompt: LineSink | None
+) -> LogRouter | None:
+    """Open the destinations in `log.file` and `log.sinks`, or return None if there are none.
+
+    `above_prompt`, if given, replaces the destinations that would write over the
+    shell's prompt. Shipping starts only with `LogRouter.start_shipping`. Raises LogOpenError.
+    """
+    log = settings.log
+    sinks = [parse_sink(text) for text in log.sinks]
+    routes: list[_Route] = []
+    if above_prompt is not None:
+        prompt_sink = _ReformattingSink(above_prompt, choose_line_format(log.format))
+        routes.append(_Route(prompt_sink, find_terminal_levels(log) or {""}))
+    if (log.file or not sinks) and not (above_prompt is not None and is_on_terminal(log.file)):
+        with _translate_open_errors(f"log.file = {log.file!r}"):
+            writer = open_log_writer(
+                log.file,
+                no_shell=no_shell,
+                at_terminal=at_terminal,
+                max_events=log.buffer_max_events,
+                log_format=log.format,
+            )
+        routes += [] if writer is None else [_Route(writer)]
+    for sink in sinks:
+        if sink.is_local and not (above_prompt is not None and is_on_terminal(sink.name)):
+            routes.append(_Route(_open_local_sink(sink, log), {sink.level}))
+    remote = [sink for sink in sinks if not sink.is_local]
+    if not remote:
+        return LogRouter(routes) if routes else None
+    from gossip.server.log.ship.spool import Spool, adopt_former_spools, remove_stale_offsets
+    from gossip.server.log.ship.stream_shipper import create_shipper
+
+    directory = spool_directory(settings)
+    if not log.spool_dir:
+        adopt_former_spools(directory, advertised_address(settings), log.spool_max_bytes, remote)
+    # A node that has just been stopped may still hold the spool, while it waits for a confirmation.
+    lock_wait_s = CLOSE_S + CONFIRM_LAST_S if any(sink.is_confirmed_stream for sink in remote) else 0.0
+    spool = Spool(directory, log.spool_max_bytes, lock_wait_s)
+    shippers = [
+        create_shipper(name, sink, spool, log)
+        for name, sink in zip(sink_display_names(remote), remote, strict=True)
+    ]
+    # Only now, because a new Shipper may have renamed its sink's offset file.
+    remove_stale_offsets(spool.directory, [sink.key for sink in remote])
+    spool.readers = lambda: [shipper.saved_position for shipper in shippers]
+
+    def wake_shippers() -> None:
+        for shipper in shippers:
+            shipper.on_spool_grown()
+
+    spool_writer = LogWriter(
+        spool, log.buffer_max_events, linger_s=_LINGER_S, on_written=wake_shippers, name=f"file:{directory}"
+    )
+    routes.append(_Route(spool_writer, {sink.level for sink in remote}, keeps_marks=True))
+    return LogRouter(routes, spool, shippers)
+
+
+def _open_local_sink(sink: Sink, log: LogSettings) -> LogWriter:
+    """Open a `file:`, `stdout` or `stderr` sink. Raises LogOpenError."""
+    with _translate_open_errors(f"log.sinks: {sink.name!r}"):
+        if sink.kind == "file":
+            return open_file_writer(sink.target, log.buffer_max_events, rotation=log)
+        return open_standard_stream(sink.kind, log.buffer_max_events, log.format)
+
+
+@contextmanager
+def _translate_open_errors(what: str) -> Iterator[None]:
+    """Re-raise an error from opening a destination as a LogOpenError that names `what`."""
+    try:
+        yield
+    except (OSError, RuntimeError) as error:  # RuntimeError: there is no such ~user
+        raise LogOpenError(f"{what}: cannot be opened ({describe_error(error)})") from None
+
+
+def spool_directory(settings: Settings) -> Path:
+    """Return the spool's directory: `log.spool_dir`, or else this node's directory in `node.data_dir`."""
+    if settings.log.spool_dir:
+        return Path(settings.log.spool_dir)
+    return Path(settings.node.data_dir, f"{advertised_address(settings).file_name}.spool")
+
+
+def find_terminal_levels(log: LogSettings) -> set[str]:
+    """Return the `Sink.level` of each destination that writes to the same terminal as standard output."""
+    sinks = [sink for sink in map(parse_sink, log.sinks) if sink.is_local and is_on_terminal(sink.name)]
+    return {sink.level for sink in sinks} | ({""} if is_on_terminal(log.file) else set())
+
+
+def is_on_terminal(file: str) -> bool:
+    """Return whether a `log.file` or local sink writes to the same terminal as standard output.
+
+    Assumes that standard output is a terminal.
+    """
+    if file == "":
+        return False
+    if file in ("-", "stdout"):
+        return True
+    if file == "stderr":
+        return sys.stderr is not None and sys.stderr.isatty()
+    try:
+        return os.path.samefile(os.path.expanduser(file.removeprefix("file:")), sys.stdout.fileno())
+    except (OSError, ValueError):  # no such file yet
+        return False

@@ -1,0 +1,179 @@
+"""Find evidence that a collector has read what was sent over plain TCP, which has no acknowledgements.
+
+A collector answers a half-close by closing its side once it has read everything. But a load balancer whose
+collector is down also accepts, reads and closes. It cannot keep a connection open for long, however. So
+batches count as delivered only after these steps:
+
+1. The connection that carries them stays open for `confirm_s`.
+2. A second connection, the witness, is opened. Then the first is half-closed, and the collector closes it.
+3. The witness stays open for another `confirm_s`. As the two overlap, a restart of the collector closes it.
+
+The witness carries the next batches meanwhile, so its step 3 is also their step 1. After a pause or a
+failure, the witness is opened together with the first connection. A load balancer then gives up on both at
+the same moment, however long it waits for its collector. If the collector returns between these two connects,
+however, only the witness reaches it. After an early close, the first connection therefore carries no events.
+
+A collector at its connection limit closes the witness while the first connection stays open. For a while,
+each connection is then opened only after the previous one has ended. A restart still fails step 3, unless a
+load balancer hides it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from time import monotonic
+from typing import Any, Final
+
+import gevent
+from gevent import Greenlet, socket, ssl
+
+from gossip.common.config.sinks import Sink
+from gossip.common.util.system import unacknowledged_bytes
+from gossip.server.log.ship.delivery import Receipt, delivery_deadline
+from gossip.server.log.ship.tcp import closed_error, connect, send, shutdown_and_drain, stays_open
+from gossip.server.net.outbound.https import disconnect
+
+# HAProxy retries a refused connection for 3 s. A witness is idle for twice this time, which must stay below
+# the common idle timeout of 10 s.
+_DEFAULT_CONFIRM_S: Final = "4"
+PROMPT_S: Final = 0.5  # a collector accepts, refuses or closes a connection within this time
+_WITHOUT_WITNESS_S: Final = 3600.0  # after the collector has had no room for one
+_CLOSED_EARLY_HINT: Final = (
+    "if it is full, raise its connection limit; if it closes early by design, lower the option confirm_s"
+)
+_NEVER_CLOSES_HINT: Final = "if the collector never closes its side, set the option confirm=sent"
+
+
+class ConfirmedStream:
+    """The SinkTransport for TCP sinks, except that a batch is unconfirmed when `deliver` returns.
+
+    At `due_at`, the caller must call `check`, which confirms the batches of the previous connection, and then
+    `rotate` or, if the current connection carries no batch, `close`. After any OSError, call `close` and send
+    all unconfirmed batches again.
+    """
+
+    def __init__(self, sink: Sink) -> None:
+        self._sink = sink
+        self._confirm_s = float(sink.option("confirm_s", _DEFAULT_CONFIRM_S))
+        self._sock: Any = None
+        # It connects in the background: a collector that serves one connection at a time delays TLS.
+        self._witness: Greenlet | None = None
+        self._no_witness_until = 0.0
+        self.due_at = 0.0  # monotonic
+
+    @property
+    def is_connected(self) -> bool:
+        return self._sock is not None
+
+    def deliver(self, payload: Sequence[bytes], timeout_s: float | None = None) -> Receipt:
+        """Write a batch to the current connection, or to a new one. Raises OSError."""
+        with delivery_deadline(timeout_s):
+            if self._sock is None:
+                self._open()
+            else:
+                self.check()
+            send(self._sock, b"".join(payload))
+        return Receipt()
+
+    def probe(self, timeout_s: float) -> None:
+        """Take an empty connection through steps 1 and 2, and let its witness take over. Raises OSError."""
+        if self._confirm_s:
+            with delivery_deadline(timeout_s):
+                self._open()
+            self.check(self._confirm_s)
+            self.rotate(timeout_s)
+
+    def check(self, for_s: float = 0.0) -> None:
+        """Raise OSError if the other side has closed the current connection, or does so within `for_s`."""
+        if self._confirm_s and not stays_open(self._sock, for_s):
+            reason = "the connection was closed early: the collector is down, has restarted or is full"
+            raise closed_error(self._sock, reason, _CLOSED_EARLY_HINT)
+
+    def rotate(self, timeout_s: float) -> float:
+        """End the current connection with the half-close handshake, and let the witness take over.
+
+        Return how long the collector took to read the rest and close.
+        """
+        if self._is_witness_refused():
+            self.check(min(self._confirm_s, PROMPT_S))  # a collector that is down closes both
+            self._close_witness()
+            self._no_witness_until = monotonic() + _WITHOUT_WITNESS_S
+        self.check()
+        close_s = self._half_close(timeout_s)
+        with delivery_deadline(timeout_s):
+            following = connect(self._sink) if self._witness is None else self._witness.get()
+        if isinstance(following, OSError):
+            raise following
+        self._sock.close()
+        self._sock = following
+        self._witness = None
+        # A slow close may be a load balancer that gave up, so the next connection must last longer still.
+        self.due_at = monotonic() + (self._confirm_s and self._confirm_s + 2 * close_s)
+        return close_s
+
+    def finish(self, timeout_s: float) -> bool:
+        """Take the last connection through steps 1 and 2; return whether that confirms all batches.
+
+        A node that stops does not wait for step 3, so only a prompt close counts. Raises OSError.
+        """
+        self.check(self.due_at - monotonic())
+        return self._half_close(timeout_s) <= PROMPT_S or not self._confirm_s
+
+    def flush(self, timeout_s: float) -> None:
+        """Give the collector time to read everything before the node stops. This confirms nothing."""
+        with suppress(OSError):
+            self._half_close(timeout_s)
+
+    def close(self) -> None:
+        """Close both connections. Their unconfirmed batches must be sent again."""
+        if self._sock is not None:
+            disconnect(self._sock)
+            self._sock = None
+        self._close_witness()
+
+    def _open(self) -> None:
+        self._sock = connect(self._sink)
+        self.due_at = monotonic() + self._confirm_s
+        self._open_witness()
+
+    def _half_close(self, timeout_s: float) -> float:
+        """Wait until the collector has read everything and closed; return how long that took."""
+        began = monotonic()
+        with delivery_deadline(timeout_s, _NEVER_CLOSES_HINT):
+            shutdown_and_drain(self._sock)
+        if self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) or unacknowledged_bytes(self._sock):
+            raise closed_error(self._sock, "the collector closed the connection before it had everything")
+        return monotonic() - began
+
+    def _open_witness(self) -> None:
+        """Start to connect the witness, unless there is one or none is wanted."""
+        if self._confirm_s and self._witness is None and monotonic() >= self._no_witness_until:
+            self._witness = gevent.spawn(_try_connect, self._sink)
+
+    def _is_witness_refused(self) -> bool:
+        """Open the witness if necessary, and return whether the collector has promptly closed it."""
+        self._open_witness()
+        if self._witness is None:
+            return False
+        self._witness.join(PROMPT_S)
+        if not self._witness.ready():
+            return False
+        if isinstance(self._witness.value, OSError):  # a TLS handshake fails if the collector closes
+            return isinstance(self._witness.value, ConnectionResetError | BrokenPipeError | ssl.SSLError)
+        return not stays_open(self._witness.value, min(self._confirm_s, PROMPT_S) / 2)
+
+    def _close_witness(self) -> None:
+        if self._witness is not None:
+            self._witness.kill()
+            if isinstance(self._witness.value, socket.socket):
+                disconnect(self._witness.value)
+            self._witness = None
+
+
+def _try_connect(sink: Sink) -> Any:
+    """Return a socket connected to `sink`, or the OSError, which gevent would print."""
+    try:
+        return connect(sink)
+    except OSError as error:
+        return error

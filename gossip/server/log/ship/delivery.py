@@ -1,0 +1,94 @@
+"""What all transports share: their interface, their errors, and the TLS options of a sink."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple, Protocol
+
+from gevent import Timeout, ssl
+
+from gossip.common.config.sinks import Sink
+from gossip.core.text import describe_error
+from gossip.server.net.outbound.http_messages import is_certificate_refusal
+from gossip.server.net.outbound.https import TlsOptions
+
+REFUSAL_STATUSES: Final = frozenset({400, 413, 422})  # caused by the events; other statuses are retried
+_PRIVATE_CA_HINT: Final = "if the collector has a private CA, set the option ca=FILE"
+_VERIFY_HINTS: Final = {  # by OpenSSL's X509_V_ERR code
+    **dict.fromkeys((9, 10), "check the dates of the collector's certificate, and this host's clock"),
+    **dict.fromkeys((62, 64), "in log.sinks, use a name that the collector's certificate lists"),
+}
+
+
+class DeliveryError(OSError):
+    """The collector did not accept the batch, or the outcome is unknown. A retry may succeed."""
+
+    def __init__(self, reason: str, *, status: int = 0, hint: str = "", retry_after_s: float = 0.0) -> None:
+        super().__init__(reason)
+        self.status = status  # the HTTP status, or 0 if there was no response
+        self.hint = hint  # names the option that would help if the collector accepts no event at all
+        self.retry_after_s = retry_after_s
+
+
+class DeliveryTimeoutError(DeliveryError):
+    """The collector took too long. It may have stored the batch, or may still be processing it."""
+
+    def __init__(self, timeout_s: float | None, hint: str = "") -> None:
+        super().__init__(f"not accepted within {timeout_s or 0:g} s", status=408, hint=hint)
+
+
+class DatagramTooLongError(DeliveryError):
+    """An event in the batch does not fit into a datagram."""
+
+    def __init__(self) -> None:
+        super().__init__("too long for a datagram", status=413)
+
+
+class Receipt(NamedTuple):
+    """A collector's remarks on a batch that must not be sent again. Only OTLP has any."""
+
+    rejected: int = 0  # how many of the events the collector discarded; it does not say which
+    message: str = ""
+
+
+class SinkTransport(Protocol):
+    """Delivers batches to one collector. It connects on first use."""
+
+    def deliver(self, payload: Sequence[bytes], timeout_s: float | None = None) -> Receipt:
+        """Send an encoded batch and return once it is accepted. Call `close` after a failure.
+
+        Raises DeliveryError if the collector did not accept the batch, and another OSError if it could not
+        be reached.
+        """
+
+    def close(self) -> None:
+        """Close the connection, if one is open."""
+
+
+def delivery_deadline(timeout_s: float | None, hint: str = "") -> Timeout:
+    """Return a context manager that raises DeliveryTimeoutError after `timeout_s`."""
+    return Timeout(timeout_s, DeliveryTimeoutError(timeout_s, hint))
+
+
+def tls_options(sink: Sink) -> TlsOptions:
+    """Return the sink's `ca`, `cert` and `key` options."""
+    return TlsOptions(ca_file=sink.option("ca"), cert_file=sink.option("cert"), key_file=sink.option("key"))
+
+
+def explain_failure(failure: OSError) -> str:
+    """Return why a delivery failed, followed by the option that would help, if there is one."""
+    hint = _tls_hint(failure) or _tls_hint(failure.__cause__)
+    if not hint and isinstance(failure, DeliveryError):
+        hint = failure.hint
+    path = f"{failure.filename}: " if failure.filename else ""  # the spool has failed, not the collector
+    return "; ".join(filter(None, (path + describe_error(failure), hint)))
+
+
+def _tls_hint(error: BaseException | None) -> str:
+    """Return the remedy for a TLS error, or "" for any other error."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return _VERIFY_HINTS.get(error.verify_code, _PRIVATE_CA_HINT)
+    if is_certificate_refusal(error):
+        return "the collector requires a client certificate that it trusts: set the option cert=FILE"
+    reason = getattr(error, "reason", None) if isinstance(error, ssl.SSLError) else None
+    return "the port does not use TLS: check the sink's scheme" if reason == "WRONG_VERSION_NUMBER" else ""

@@ -1,0 +1,103 @@
+"""Encode log lines in the formats that collectors expect: JSON lines, syslog, Loki and OTLP. No I/O."""
+
+from __future__ import annotations
+
+import gzip
+import time
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from gossip.common.config.sinks import FACILITIES, Sink
+from gossip.server.log.ship import otlp
+from gossip.server.log.ship.event_header import parse_event_header, parse_timestamp_ns
+
+_SEVERITIES: Final = {"debug": 7, "info": 6, "warning": 4, "error": 3}  # RFC 5424, table 2
+_GZIP_LEVEL: Final = 1  # level 6 saves a fifth of the size, for three times the CPU
+
+
+def encode_batch(
+    sink: Sink, hostname: str, lines: Sequence[bytes], *, is_early: bool = False
+) -> Sequence[bytes]:
+    """Encode lines for a sink: one message per line for datagrams, otherwise a single payload.
+
+    `is_early` marks lines that are sent ahead of their order in the spool, which matters only to Loki.
+    """
+    if sink.kind == "syslog+unix":
+        return _encode_local_syslog(sink, lines)
+    if sink.format == "syslog":
+        messages = _encode_syslog(sink, hostname, lines)
+        if sink.kind == "syslog+udp":
+            return messages
+        if sink.option("framing") == "newline":  # RFC 6587, 3.4.2; JSON escapes every newline of its own
+            return [b"".join(message + b"\n" for message in messages)]
+        # Octet-counting framing (RFC 6587, 3.4.1): each message is prefixed with its length.
+        return [b"".join(b"%d %b" % (len(message), message) for message in messages)]
+    if sink.format == "loki":
+        data = msgspec.json.encode(_loki_push(sink, lines, is_early))
+    elif sink.format == "otlp":
+        data = otlp.encode_request(sink, hostname, lines)
+    else:
+        data = b"".join(lines)
+    return [_gzip(data) if sink.is_http and sink.option("gzip") != "no" else data]
+
+
+def _encode_syslog(sink: Sink, hostname: str, lines: Sequence[bytes]) -> Sequence[bytes]:
+    """Return one RFC 5424 message per line, with the JSON as its text and the event's name as MSGID."""
+    app = sink.option("app", "gossipd")
+    host = "".join(char for char in hostname if "!" <= char <= "~")[:255] or "-"
+    messages = []
+    for line in lines:
+        head = parse_event_header(line)
+        fields = (
+            f"<{_priority(sink, head.level)}>1 {head.ts or '-'} {host} {app} - {head.event[:32] or '-'} - "
+        )
+        messages.append(fields.encode("ascii", "replace") + line.rstrip(b"\n"))
+    return messages
+
+
+def _encode_local_syslog(sink: Sink, lines: Sequence[bytes]) -> Sequence[bytes]:
+    """Return one message per line as syslog(3) writes it. journald does not parse RFC 5424 on /dev/log."""
+    app = sink.option("app", "gossipd")
+    messages = []
+    for line in lines:
+        head = parse_event_header(line)
+        local_time = time.ctime(parse_timestamp_ns(head.ts) // 10**9 or None)[4:19]  # Dec  6 09:23:48
+        fields = f"<{_priority(sink, head.level)}>{local_time} {app}: "
+        messages.append(fields.encode("ascii") + line.rstrip(b"\n"))
+    return messages
+
+
+def _priority(sink: Sink, level: str) -> int:
+    """Return the syslog priority, which combines the sink's facility and the severity of `level`."""
+    return FACILITIES.index(sink.option("facility", "daemon")) * 8 + _SEVERITIES.get(level, 6)
+
+
+def _loki_push(sink: Sink, lines: Sequence[bytes], is_early: bool) -> dict[str, object]:
+    """Return the body of a Loki push request, with each line's time as a string of nanoseconds.
+
+    Loki rejects lines that are much older than the newest line of the same stream. So each node has its own
+    streams, and so do lines that are sent early.
+    """
+    given = (label.partition(":") for label in sink.option_values("label"))
+    labels = {name: value for name, _, value in given} or {"job": "gossipd"}
+    values: dict[tuple[str, str], list[tuple[str, str]]] = {}
+    for line in lines:
+        head = parse_event_header(line)
+        text = line.rstrip(b"\n").decode("ascii", "replace")
+        values.setdefault((head.node, head.level or "info"), []).append(
+            (str(parse_timestamp_ns(head.ts)), text)
+        )
+    streams: list[object] = []
+    for (node, level), found in values.items():
+        own: dict[str, str] = {"node": node} if node else {}
+        own |= {**labels, "level": level}
+        if is_early:
+            own["early"] = "yes"
+        streams.append({"stream": own, "values": found})
+    return {"streams": streams}
+
+
+def _gzip(data: bytes) -> bytes:
+    return gzip.compress(data, _GZIP_LEVEL, mtime=0)

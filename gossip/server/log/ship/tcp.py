@@ -1,0 +1,114 @@
+"""The steps of a TCP or TLS connection to a collector, which sends no acknowledgements of its own.
+
+In TLS 1.3, the client's handshake ends before the server has judged the client's certificate. A refusal
+therefore arrives later, as an alert. Every function here that reads raises such an alert as an SSLError.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from time import monotonic
+from typing import Any, Final
+
+import gevent
+from gevent import socket, ssl
+from gevent.socket import wait_read, wait_write
+
+from gossip.common.config.sinks import Sink
+from gossip.server.log.ship.delivery import DeliveryError, DeliveryTimeoutError, tls_options
+from gossip.server.net.outbound import dial
+from gossip.server.net.outbound.https import start_tls
+
+_READ_BYTES: Final = 65_536
+
+
+def connect(sink: Sink) -> Any:
+    """Return a TCP socket connected to a sink; with TLS, the certificate is verified. Raises OSError."""
+    sock = dial.open_socket(sink.host, sink.port)
+    try:
+        return start_tls(sock, sink.host, tls_options(sink)) if sink.is_tls else sock
+    except DeliveryTimeoutError:
+        hint = "if the port does not use TLS, use syslog+tcp://"
+        raise DeliveryError("no answer to the TLS handshake", hint=hint) from None
+
+
+def closed_error(
+    sock: Any, reason: str = "the collector closed the connection", hint: str = ""
+) -> DeliveryError:
+    """Return the error for a connection that the collector closed. Some refuse a certificate just so."""
+    tls_hint = "check that it accepts this node's certificate" if isinstance(sock, ssl.SSLSocket) else ""
+    return DeliveryError(reason, hint="; ".join(filter(None, (tls_hint, hint))))
+
+
+@contextmanager
+def _explain_reset(sock: Any) -> Iterator[None]:
+    """Replace the error of a broken connection by the collector's TLS alert, or else by `closed_error`."""
+    try:
+        yield
+    except OSError as error:
+        if not isinstance(error, ConnectionError | ssl.SSLEOFError) and error.errno != errno.ENOTCONN:
+            raise
+        _is_open(sock)
+        raise closed_error(sock) from error
+
+
+def send(sock: Any, data: bytes) -> None:
+    """Write all of `data`. Raises OSError."""
+    with _explain_reset(sock):
+        sock.sendall(data)
+
+
+def stays_open(sock: Any, seconds: float = 0.0) -> bool:
+    """Return whether the collector keeps the connection open for `seconds`. Discards what it sends."""
+    deadline = monotonic() + seconds
+    while _is_open(sock):
+        if (left_s := deadline - monotonic()) <= 0:
+            return True
+        with suppress(TimeoutError):
+            wait_read(sock.fileno(), left_s)
+    return False
+
+
+def _is_open(sock: Any) -> bool:
+    """Read once without blocking. Unlike `dial.is_open`, raise a TLS alert."""
+    sock.settimeout(0.0)
+    try:
+        return bool(sock.recv(_READ_BYTES))
+    except (BlockingIOError, ssl.SSLWantReadError):
+        return True
+    except OSError as error:
+        if "_ALERT_" in (getattr(error, "reason", None) or ""):
+            raise
+        return False
+    finally:
+        sock.settimeout(None)
+
+
+def shutdown_and_drain(sock: Any) -> None:
+    """Half-close a connection, then read until the peer closes it. Raises OSError, as after a reset."""
+    with _explain_reset(sock):
+        if isinstance(sock, ssl.SSLSocket):
+            _send_close_notify(sock)
+        # Through the base class, because an SSLSocket would stop decrypting, and so miss an alert.
+        socket.socket.shutdown(sock, socket.SHUT_WR)
+        while sock.recv(_READ_BYTES):
+            gevent.sleep(0)  # a collector that keeps sending must not block the hub
+
+
+def _send_close_notify(sock: Any) -> None:
+    """End TLS in this direction only.
+
+    If `unwrap` waits for the peer's close_notify, some Pythons (3.11.2) send a second one, which resets the
+    connection.
+    """
+    sock.settimeout(0.0)
+    with suppress(ssl.SSLWantReadError):
+        while True:
+            try:
+                sock.unwrap()
+                break
+            except ssl.SSLWantWriteError:  # the collector is slow to read
+                wait_write(sock.fileno())
+    sock.settimeout(None)

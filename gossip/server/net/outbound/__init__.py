@@ -1,0 +1,1 @@
+"""Connections to third parties: collectors, receivers and checked services."""

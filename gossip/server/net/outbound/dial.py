@@ -1,0 +1,113 @@
+"""Open TCP connections to third-party servers: webhook receivers, log collectors and checked services.
+
+A name's addresses are raced as in Happy Eyeballs (RFC 8305): an attempt starts every quarter of a second,
+alternating between IPv6 and IPv4, and earlier attempts continue. An unroutable address therefore costs little
+time, and a slow one can still win. Nothing here has a timeout; the caller sets one with `gevent.Timeout`.
+The sockets are gevent's, so no monkey patching is needed.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections import deque
+from collections.abc import Sequence
+from functools import partial
+from itertools import chain, zip_longest
+from typing import Any, Final
+
+import gevent
+from gevent import Greenlet, socket, ssl
+from gevent.monkey import get_original
+
+from gossip.common.util.exhaustion import exhausted_resource
+from gossip.common.util.system import try_setsockopt
+from gossip.server.net import resolver
+
+_ATTEMPT_DELAY_S: Final = 0.25
+_NO_ROUTE: Final = frozenset({errno.ENETUNREACH, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
+_READ_BYTES: Final = 65_536
+_READS_MAX: Final = 16
+_lookups: Final = resolver.SharedLookups()
+_getaddrinfo: Final = get_original("socket", "getaddrinfo")
+
+
+def open_socket(host: str, port: int) -> Any:
+    """Look up `host`, and return a TCP socket connected to one of its addresses. Raises OSError."""
+    return connect_to_any(lookup_addresses(host, port))
+
+
+def lookup_addresses(host: str, port: int, kind: int = socket.SOCK_STREAM) -> list[Any]:
+    """Return the current `getaddrinfo` tuples of a name or an IP. Raises OSError."""
+    try:  # an IP must not wait for a thread while the name server hangs
+        return list(_getaddrinfo(host, port, type=kind, flags=socket.AI_NUMERICHOST))
+    except socket.gaierror:
+        pass
+    return list(_lookups.result((host, port, kind), partial(resolver.lookup_host, host, port, kind)))
+
+
+def connect_to_any(addresses: Sequence[Any]) -> Any:
+    """Race `getaddrinfo` tuples and return the first connected socket, or raise the most telling OSError."""
+    waiting = deque(_alternate_families(addresses))
+    attempts: list[Greenlet] = []
+    errors: list[OSError] = []
+    try:
+        while waiting or attempts:
+            if waiting:
+                attempts.append(gevent.spawn(_attempt, waiting.popleft()))
+            for finished in gevent.wait(attempts, _ATTEMPT_DELAY_S if waiting else None, count=1):
+                attempts.remove(finished)
+                outcome = finished.get()
+                if not isinstance(outcome, OSError):
+                    return outcome
+                errors.append(outcome)
+    finally:
+        gevent.killall(attempts)
+        for attempt in attempts:
+            if isinstance(attempt.value, socket.socket):  # connected just after the winner
+                attempt.value.close()
+    if not errors:
+        raise OSError(errno.EADDRNOTAVAIL, "the host name has no address")
+    # "Connection refused" from the IPv4 address says more than a missing route for IPv6.
+    raise min(errors, key=lambda error: (not exhausted_resource(error), error.errno in _NO_ROUTE))
+
+
+def _alternate_families(addresses: Sequence[Any]) -> list[Any]:
+    """Interleave the address families, starting with the one that the resolver prefers."""
+    by_family: dict[int, list[Any]] = {}
+    for address in addresses:
+        by_family.setdefault(address[0], []).append(address)
+    return [address for address in chain(*zip_longest(*by_family.values())) if address is not None]
+
+
+def _attempt(address: Any) -> Any:
+    """Return a socket connected to a `getaddrinfo` tuple, or the OSError, which gevent would print."""
+    family, kind, protocol, _, socket_address = address
+    try:
+        sock = socket.socket(family, kind, protocol)
+        try:
+            sock.connect(socket_address)
+        except BaseException:  # including the kill after another attempt has won
+            sock.close()
+            raise
+    except OSError as error:
+        return error
+    try_setsockopt(
+        sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1
+    )  # a request's head and body are two writes
+    return sock
+
+
+def is_open(sock: Any) -> bool:
+    """Return, without blocking, whether the peer has kept the connection open. Discards what it sent."""
+    sock.settimeout(0.0)
+    try:
+        for _ in range(_READS_MAX):
+            if not sock.recv(_READ_BYTES):
+                return False
+    except (BlockingIOError, ssl.SSLWantReadError):
+        return True
+    except OSError:
+        return False
+    finally:
+        sock.settimeout(None)
+    return True

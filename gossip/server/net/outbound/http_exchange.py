@@ -1,0 +1,100 @@
+"""One HTTP request and its response on an open socket. This is the only module that imports urllib3.
+
+urllib3 writes the request and parses the response, but its pools do not open the connections: they try a
+name's addresses one at a time, block the hub in a process without monkey patches, and do not limit the
+size of a response.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from http.client import HTTPException, RemoteDisconnected
+from math import inf
+from time import monotonic
+from typing import Any, Final
+
+from gevent import Timeout, ssl
+from urllib3 import HTTPHeaderDict, HTTPResponse
+from urllib3.connection import HTTPConnection
+from urllib3.exceptions import HTTPError
+from urllib3.util import SKIP_HEADER
+
+from gossip.server.net.outbound.bounded_response import BoundedSocket
+from gossip.server.net.outbound.http_messages import (
+    RequestError,
+    Response,
+    Stage,
+    describe_error,
+    is_certificate_refusal,
+)
+
+_TUNNEL_HEADERS: Final = {"Accept-Encoding": SKIP_HEADER, "User-Agent": SKIP_HEADER}  # CONNECT needs neither
+_BODY_WAIT_S: Final = 2.0  # the status is the answer, so a body that never ends must not fail the request
+
+
+class _LentConnection(HTTPConnection):
+    """A urllib3 connection over a socket that is already connected, with or without TLS."""
+
+    def __init__(self, sock: Any) -> None:
+        super().__init__("", 0, timeout=None)  # the caller supplies the Host header
+        self._lent = sock
+
+    def connect(self) -> None:
+        self.sock = BoundedSocket(self._lent)
+
+
+def exchange(
+    sock: Any,
+    method: str,
+    target: str,
+    headers: Mapping[str, str],
+    body: bytes,
+    body_bytes_max: int,
+    body_deadline: float = inf,
+) -> tuple[Response, bool]:
+    """Send a request; return the response, and whether `sock` can carry another request.
+
+    Of headers that differ only in case, the last counts. A body that is incomplete at the monotonic time
+    `body_deadline` is dropped. Raises RequestError. Never closes `sock`.
+    """
+    unique = HTTPHeaderDict(_TUNNEL_HEADERS if method == "CONNECT" else {})
+    for name, value in headers.items():
+        unique[name] = value
+    with closing(_LentConnection(sock)) as connection:
+        try:
+            with suppress(ConnectionError, ssl.SSLError):  # a server may respond and close before the end
+                connection.request(
+                    method,
+                    target,
+                    body or None,
+                    unique,
+                    preload_content=False,
+                    decode_content=False,
+                    enforce_content_length=False,
+                )
+            raw = connection.getresponse()
+        except RemoteDisconnected as error:
+            raise RequestError(Stage.RECEIVER, "closed the connection without a response") from error
+        except OSError as error:
+            # In TLS 1.3, the server refuses a certificate only after the client has sent its request.
+            stage = Stage.TLS if is_certificate_refusal(error) else Stage.RECEIVER
+            raise RequestError(stage, describe_error(error)) from error
+        except (HTTPException, HTTPError, ValueError) as error:
+            raise RequestError(Stage.RECEIVER, "sent a response that is not HTTP") from error
+        with closing(raw):
+            response, is_read = _read_body(raw, body_bytes_max, body_deadline)
+            return response, is_read and not connection.is_closed
+
+
+def _read_body(raw: HTTPResponse, bytes_max: int, deadline: float) -> tuple[Response, bool]:
+    """Return the response with the start of its body, and whether the body was read to its end."""
+    response = Response(raw.status, raw.reason or "", raw.headers, b"")
+    if bytes_max:
+        try:
+            with Timeout(max(0.0, min(_BODY_WAIT_S, deadline - monotonic())), False):
+                body = raw.read(bytes_max, decode_content=False)
+                return response._replace(body=body), raw.isclosed()
+        except (HTTPError, ValueError):  # ValueError: a chunk has a negative size
+            return response._replace(is_body_broken=True), False
+    return response, False

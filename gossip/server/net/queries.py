@@ -1,0 +1,132 @@
+"""The transport for user queries: one connection per query, on which the response comes back.
+
+The client sends a signed `#question` line. The response is one of:
+
+    #answer 13        followed by that many bytes of UTF-8
+    #none no hook     the reason why there is no answer
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import closing, suppress
+from time import monotonic
+from typing import TYPE_CHECKING
+
+import gevent
+
+from gossip.common.util.system import seconds_left
+from gossip.core.settings import PullSettings
+from gossip.core.text import format_significant, printable
+from gossip.core.user_messages import MAX_ANSWER_BYTES
+from gossip.core.wire.address import Address
+from gossip.server.net.client import connect, drain_legacy_table
+from gossip.server.net.connection import Connection
+
+if TYPE_CHECKING:
+    from gossip.server.net.tls.policy import TlsPolicy
+
+_REASON_BYTES = 200
+_CHUNK = 16_384
+_ATTEMPTS = 3
+_HANDLER_TIMEOUT_MAX_S = 86_400.0  # no hook may run longer
+_FIRST_LINE = re.compile(rb"#(?:answer ([0-9]{1,4})|none ([^\n]{1,%d}))\n" % _REASON_BYTES)
+
+
+class QueryError(Exception):
+    """A query got no answer. The message gives the reason and is shown to the user who asked."""
+
+
+def send_query(
+    peer: Address, line: bytes, timeout_s: float, source: str | None, tls: TlsPolicy | None = None
+) -> str:
+    """Send a signed query line (without its newline) to `peer`, and return the answer. Raise QueryError.
+
+    If the line arrives too late, the peer replies with its legacy table, and the query is sent again. There
+    are three attempts, all within `timeout_s`.
+    """
+    deadline = monotonic() + timeout_s
+    try:
+        for _ in range(_ATTEMPTS):
+            with closing(connect(peer, line, deadline, source, tls)) as connection:
+                data = _read_response(connection, deadline)
+                if data is not None:
+                    return data.decode("utf-8", "replace")
+    except TimeoutError:
+        raise QueryError(f"no answer within {format_significant(timeout_s, 2)} s") from None
+    except OSError as error:
+        raise QueryError(f"no answer: {error.strerror or error}") from None
+    raise QueryError("it did not receive the query in time")
+
+
+def serve_query(connection: Connection, handler: Callable[[], bytes], timeout_s: float) -> None:
+    """Run `handler`, send its result or its QueryError as the response, and close the connection.
+
+    If the client disconnects first, the handler is killed, so that a hook does not outlive its query.
+    `timeout_s` limits only the sending, which may raise OSError.
+    """
+    handling = gevent.spawn(_run_handler, handler)
+    disconnect = gevent.spawn(_wait_for_disconnect, connection)
+    disconnect.link(lambda _: handling.kill(block=False))
+    try:
+        result = handling.get()
+    finally:
+        disconnect.kill()
+    if isinstance(result, gevent.GreenletExit):
+        connection.close()
+    else:
+        send_response(connection, result, timeout_s)
+
+
+def _run_handler(handler: Callable[[], bytes]) -> bytes | QueryError:
+    """Return the handler's answer, or the QueryError that it raised."""
+    try:
+        return handler()
+    except QueryError as error:
+        return error
+
+
+def _wait_for_disconnect(connection: Connection) -> None:
+    """Block until the client closes the connection or sends anything more."""
+    with suppress(OSError):
+        connection.settimeout(_HANDLER_TIMEOUT_MAX_S)
+        connection.recv(1)
+
+
+def send_response(connection: Connection, answer: bytes | QueryError, timeout_s: float) -> None:
+    """Send an answer or an error, truncated to its limit, and close the connection. Raise OSError."""
+    if isinstance(answer, QueryError):
+        data = b"#none %s\n" % printable(str(answer)).encode("utf-8")[:_REASON_BYTES]
+    else:
+        data = b"#answer %d\n%s" % (len(answer[:MAX_ANSWER_BYTES]), answer[:MAX_ANSWER_BYTES])
+    with closing(connection):
+        connection.settimeout(timeout_s)
+        connection.sendall(data)
+
+
+def _read_response(connection: Connection, deadline: float) -> bytes | None:
+    """Read a response and return the answer, or None if the peer sent its legacy table instead.
+
+    Raise QueryError for a `#none` response or an early close, and OSError for other socket errors.
+    """
+    data = b""
+    while True:
+        connection.settimeout(seconds_left(deadline))
+        try:
+            chunk = connection.recv(_CHUNK)
+        except ConnectionResetError:
+            chunk = b""
+        data += chunk
+        header = _FIRST_LINE.match(data)
+        if header is not None and header[2] is not None:
+            raise QueryError(printable(header[2].decode("utf-8", "replace")))
+        if header is not None and len(data) - header.end() >= int(header[1]):
+            return data[header.end() :][: int(header[1])]
+        if not chunk:
+            # Up to 0.8.0, a node refuses a query by closing the connection.
+            why = "its answer was truncated" if data else "it refused the query; see its log for the reason"
+            raise QueryError(why)
+        if header is None and (b"\n" in data or len(data) > MAX_ANSWER_BYTES):
+            drain_legacy_table(connection, data, PullSettings(), deadline)
+            return None

@@ -1,0 +1,89 @@
+"""Turn a secret or a pass into a key and parsed certificates, in a short-lived child process.
+
+The work needs `cryptography`, whose own copy of OpenSSL would add 12 MiB to a node for as long as it runs.
+
+The child is `gossipd.py --issue-certificate IP`, so it finds its packages as the node did. It reads the
+file's text on standard input, and writes a `Reply` in MessagePack; `issuer_child` is that side. After an
+upgrade, a running node starts the new version's child, so fields may be added to the reply but not changed.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from functools import lru_cache
+from typing import Final
+
+from msgspec import DecodeError, msgpack
+
+from gossip.common.config.secret_file import PASS_PREFIX, SECRET_PREFIX
+from gossip.common.util.program import ROOT
+from gossip.core.text import describe_error, printable
+from gossip.server.net.tls.certificates import Pass
+
+Reply = Pass | str  # a string says what is wrong with the text
+
+_TIMEOUT_S: Final = 120.0  # the child needs a fraction of a second, but the host may be saturated
+_ERROR_MAX: Final = 300
+
+
+class IssuerError(Exception):
+    """The child process gave no reply. The message says why, and what to do."""
+
+    def __init__(self, what_happened: str) -> None:
+        super().__init__(
+            f"the process that prepares the certificate {what_happened}; "
+            "try again, or restart the node if gossipd was upgraded"
+        )
+
+
+@lru_cache(maxsize=8)  # so a reload depends on a child only if the file has changed
+def run_issuer(text: str, host: str) -> Pass:
+    """Return the pass in `text`, or else a key and certificate for the IP `host` from the secrets in `text`.
+
+    Raise ValueError if the text is malformed, and IssuerError if the child fails. Under gevent's monkey
+    patches, only the calling greenlet blocks.
+    """
+    try:
+        child = subprocess.run(
+            [sys.executable, *_interpreter_options(), str(ROOT / "gossipd.py"), "--issue-certificate", host],
+            input=text.encode(errors="replace"),
+            capture_output=True,
+            env=_environment_without_secrets(),
+            timeout=_TIMEOUT_S,
+            start_new_session=True,  # Ctrl-C in the node's shell is not meant for the child
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        raise IssuerError(f"took longer than {_TIMEOUT_S:g} s") from None
+    except OSError as error:
+        raise IssuerError(f"cannot start ({sys.executable}: {describe_error(error)})") from None
+    if child.returncode < 0:
+        raise IssuerError(f"was ended by signal {-child.returncode}")
+    if child.returncode > 0:
+        last_line = child.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        why = printable(last_line, _ERROR_MAX) or "no message"
+        raise IssuerError(f"ended with exit status {child.returncode} ({why})")
+    try:
+        reply: Reply = msgpack.decode(child.stdout, type=Reply)
+    except DecodeError:
+        raise IssuerError("sent a reply that this node cannot read") from None
+    if isinstance(reply, str):
+        raise ValueError(reply)
+    return reply
+
+
+def _interpreter_options() -> list[str]:
+    """Return the options of this interpreter that limit where it finds packages, such as those of `-I`."""
+    options = {"-E": sys.flags.ignore_environment, "-s": sys.flags.no_user_site, "-S": sys.flags.no_site}
+    return [option for option, is_set in options.items() if is_set]
+
+
+def _environment_without_secrets() -> dict[str, str]:
+    """Return this process's environment without secrets and passes, which a container may be given there."""
+    return {
+        name: value
+        for name, value in os.environ.items()
+        if SECRET_PREFIX not in value and PASS_PREFIX not in value
+    }

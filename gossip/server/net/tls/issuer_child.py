@@ -1,0 +1,25 @@
+"""The child process that `issuer` starts."""
+
+from __future__ import annotations
+
+import sys
+
+from msgspec import msgpack
+
+from gossip.common.config.secret_file import PASS_PREFIX, parse_secrets
+from gossip.server.net.tls.issuer import Reply
+from gossip.server.net.tls.parsing import split_pass
+from gossip.server.net.tls.secret import issue_pass
+
+
+def main(host: str) -> int:
+    """Reply to the secrets or pass on standard input, for a node at the IP `host`. Return the status."""
+    text = sys.stdin.buffer.read().decode()
+    reply: Reply
+    try:
+        pem = text if PASS_PREFIX in text else issue_pass([host], parse_secrets(text), is_pass=False)
+        reply = split_pass(pem)
+    except ValueError as error:
+        reply = str(error)
+    sys.stdout.buffer.write(msgpack.encode(reply))
+    return 0

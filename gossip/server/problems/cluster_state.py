@@ -1,0 +1,64 @@
+"""The members and outages of a cluster at one moment, from which the problems of hosts are derived."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from gossip.common.presentation.outage import (
+    HostProblem,
+    Outage,
+    detect_outages,
+    filter_overdue,
+    group_outages,
+)
+from gossip.core.views.models import MemberView, filter_former_members
+from gossip.server.api import NodeApi
+
+
+class ClusterState(NamedTuple):
+    """The current and former members, and the outages among them, at the Unix time `wall`."""
+
+    members: Sequence[MemberView]
+    tombstones: Sequence[MemberView]
+    outages: Sequence[Outage]
+    wall: float
+
+
+def read_cluster_state(node: NodeApi, wall: float) -> ClusterState:
+    """Read the node's members and former members, and derive the outages at the Unix time `wall`."""
+    members = node.members()
+    tombstones = filter_former_members(node.blacklist())
+    is_partitioned = node.status().is_partitioned
+    history_of = node.history.entries_for
+    return ClusterState(
+        members,
+        tombstones,
+        detect_outages(members, tombstones, wall, history_of, is_partitioned=is_partitioned),
+        wall,
+    )
+
+
+def read_alerting_state(node: NodeApi, wall: float) -> ClusterState:
+    """Read the cluster's state as alerts judge it: a check within `health.startup_s` is no outage."""
+    members = [_without_excused_checks(view) if view.excused else view for view in node.members()]
+    tombstones = filter_former_members(node.blacklist())
+    outages = detect_outages(
+        members, tombstones, wall, node.history.entries_for, is_partitioned=node.status().is_partitioned
+    )
+    departures = (HostProblem(view, wall - (view.gone_s or 0.0)) for view in find_overdue(node))
+    outages += group_outages(departures, members, tombstones, wall)
+    return ClusterState(members, tombstones, outages, wall)
+
+
+def find_overdue(node: NodeApi) -> list[MemberView]:
+    """Return the hosts that left gracefully and have not returned within `notify.left_after_s`."""
+    after_s = node.config.current.notify.left_after_s
+    return filter_overdue(node.absent(), after_s) if after_s else []
+
+
+def _without_excused_checks(view: MemberView) -> MemberView:
+    failing = tuple(check for check in view.failing if check.name not in view.excused)
+    return replace(view, failing=failing, excused=())

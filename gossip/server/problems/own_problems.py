@@ -1,0 +1,246 @@
+"""The wording and the remedy of each problem that a node can have itself.
+
+`gossip.server.problems.tracker` detects these problems. `doctor` also calls `describe_faults` with the
+status of a node of an older version, which has no list of problems.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from gossip.common.config.sinks import is_local_sink
+from gossip.common.presentation.member_text import format_failure_cause
+from gossip.common.presentation.phrases import REJECTION_REASONS, escape_text, format_clock_skew
+from gossip.common.util.program import manual_page_reference
+from gossip.core.events import CLOCK_AHEAD
+from gossip.core.text import printable
+from gossip.core.user_messages import describe_rejection
+from gossip.core.wire.address import Address, is_loopback
+from gossip.server.api import Problem
+from gossip.server.problems import remedies
+from gossip.server.problems.remedies import HIDDEN_SOURCE_REMEDY, LISTEN_REMEDY, SET_CLOCK, quote_command
+
+_NO_INBOUND = "No member connects to this node"
+_SETTINGS_TEXT_MAX = 1000  # a message about a setting has its file, its value and what was expected
+
+
+def _describe_cause(reason: str, detail: str | None) -> str:
+    """Say why a connection or a request failed, given the `reason` and `detail` of an event."""
+    if reason == "tls_other_secret":  # the detail names a secret only by its fingerprint
+        return "that node has a different secret"
+    return escape_text(detail or REJECTION_REASONS.get(reason) or format_failure_cause(reason))
+
+
+def describe_failed_seed(name: str, reason: str, detail: str | None) -> Problem:
+    """Describe an entry of `node.join` that leads to no member. The arguments are those of `JoinFailed`."""
+    why = _describe_cause(reason, detail)
+    summary = f"This node cannot join its seed {escape_text(name)}"
+    remedy = remedies.find_join_remedy(reason)
+    if detail == CLOCK_AHEAD:
+        remedy = f"set the clocks of both hosts {remedies.SET_CLOCK}"
+    return Problem("seed_failing", "warning", name, summary, why, remedy, reason=reason)
+
+
+def describe_no_peers(own: Address, tls_error: str, *, had_peers: bool) -> Problem:
+    """Describe a node that has seeds but no member that replies, while none of the seeds has failed."""
+    summary = "This node has lost all its peers" if had_peers else "This node has not joined yet"
+    remedy = f"if this lasts, run {quote_command('doctor')}, which tests the seeds"
+    return Problem("no_peers", "critical", str(own), summary, escape_text(tls_error), remedy)
+
+
+def describe_loopback_listener(own: Address) -> Problem:
+    """Describe a node on loopback whose peers are on other hosts."""
+    detail = "it listens on a loopback address, and its peers are on other hosts"
+    return Problem("no_inbound", "critical", str(own), _NO_INBOUND, detail, LISTEN_REMEDY, reason="loopback")
+
+
+def describe_refusal_by_peer(own: Address, peer: Address, reason: str) -> Problem:
+    """Describe a node whose stream `peer` has refused, for a reason that `find_refusal_remedy` knows."""
+    detail = f"{peer} refuses it, because {describe_rejection(reason)}"
+    remedy = remedies.find_refusal_remedy(reason)
+    return Problem("no_inbound", "critical", str(own), _NO_INBOUND, detail, remedy, reason=reason)
+
+
+def describe_no_inbound(own: Address, tls_error: str = "") -> Problem:
+    """Describe a node that can connect to its peers, but to which none connects for no known cause."""
+    remedy = (
+        f"open TCP port {own.port} in this host's firewall, and check that {own} is the right address; "
+        f"{HIDDEN_SOURCE_REMEDY} on the peers"
+    )
+    if tls_error:
+        remedy = f"check the secrets and certificates: {manual_page_reference('SECURITY.md')}"
+    detail = escape_text(tls_error) or f"its port {own.port} seems closed to them"
+    return Problem("no_inbound", "critical", str(own), _NO_INBOUND, detail, remedy)
+
+
+def describe_skewed_clock(own: Address, ahead_s: float) -> Problem:
+    """Describe a clock that is so far off that peers reject the node."""
+    remedy = f"set the clock {SET_CLOCK}"
+    summary = "This host's clock is wrong"
+    detail = format_clock_skew(ahead_s, subject="it")
+    return Problem("clock_skew", "critical", str(own), summary, detail, remedy)
+
+
+def describe_invalid_certificate(own: Address, why: str) -> Problem:
+    """Describe a certificate that has expired or is not valid yet."""
+    page = manual_page_reference("SECURITY.md")
+    remedy = f"run {quote_command('reload')} if the certificate files have changed: {page}"
+    return Problem("certificate", "critical", str(own), "Peers reject this node's certificate", why, remedy)
+
+
+def describe_stopping(own: Address) -> Problem:
+    """Describe a node that has been asked to stop."""
+    remedy = "start it again when it has exited"
+    return Problem("stopping", "critical", str(own), "This node is stopping", "", remedy)
+
+
+def describe_internal_error(own: Address, why: str) -> Problem:
+    """Describe a node that fails its liveness check."""
+    remedy = "keep the log for a bug report, and restart the node"
+    return Problem("internal_error", "error", str(own), "This node is malfunctioning", why, remedy)
+
+
+def describe_exhaustion(resource: str) -> Problem:
+    """Describe a resource that has run out, named as in `shortage_began`."""
+    lacking, remedy = {
+        "disk": ("disk space", "free disk space"),
+        "descriptors": ("file descriptors", "raise the service's LimitNOFILE, or `ulimit -n`"),
+        "control_clients": ("slots on its control socket", "close clients, or raise control.max_clients"),
+    }.get(resource, (resource, f"free {resource} on this host, or raise the service's limit"))
+    return Problem("exhaustion", "error", resource, f"This node has run out of {lacking}", "", remedy)
+
+
+def describe_refused_peer(who: str, reason: str, detail: str | None = None) -> Problem:
+    """Describe an IP or a node that this node refuses. `reason` and `detail` are those of the event."""
+    summary = f"This node refuses connections from {who}"
+    remedy = f"if that is a node of this cluster, {remedies.find_peer_remedy(reason)}"
+    return Problem(
+        "peer_refused", "warning", who, summary, _describe_cause(reason, detail), remedy, reason=reason
+    )
+
+
+def describe_hidden_source(peer: Address, client_ip: str) -> Problem:
+    """Describe a peer that this node refuses, because it connects from an IP other than its own."""
+    summary = f"This node refuses connections from {peer}"
+    detail = f"they arrive from another IP, {client_ip}"
+    remedy = f"{HIDDEN_SOURCE_REMEDY} on this node; otherwise correct node.advertise on that peer"
+    if peer.is_loopback and not is_loopback(client_ip):
+        summary = f"This node refuses connections from {client_ip}"
+        detail = f"the node there advertises the loopback address {peer}"
+        remedy = f"on that host, {LISTEN_REMEDY}"
+    return Problem("source_ip_hidden", "warning", str(peer), summary, detail, remedy, reason="forged_address")
+
+
+def describe_rejected_record(peer: Address, why: str) -> Problem:
+    """Describe a member whose own record is invalid."""
+    summary = f"The name, tags and health of {peer} are ignored"
+    remedy = "find out which program runs at that address, and upgrade or restart it"
+    return Problem("record_rejected", "warning", str(peer), summary, escape_text(why), remedy)
+
+
+def describe_refused_reload(why: str) -> Problem:
+    """Describe settings or TLS files that the node could not load again."""
+    summary = "The latest reload was refused, so a restart may fail"
+    remedy = f"correct the error, then run {quote_command('reload')}"
+    return Problem("reload_refused", "error", "settings", summary, printable(why, _SETTINGS_TEXT_MAX), remedy)
+
+
+def describe_setting_warning(number: int, warning: str) -> Problem:
+    """Describe the warning with this position in `ConfigApi.warnings`."""
+    detail = printable(warning, _SETTINGS_TEXT_MAX)
+    remedy = f"unless this is intended, correct the setting and run {quote_command('reload')}"
+    return Problem("setting", "warning", f"warning {number}", "A setting looks wrong", detail, remedy)
+
+
+def describe_failing_hook(hook: str, on: str, why: str) -> Problem:
+    """Describe a hook whose latest run, for the event `on`, failed."""
+    summary = f"Hook {escape_text(hook)} failed on {escape_text(on)}"
+    remedy = f"fix the program; its next successful run or {quote_command('reload')} clears this"
+    return Problem("hook", "warning", hook, summary, escape_text(why), remedy)
+
+
+def describe_overloaded_hook(hook: str) -> Problem:
+    """Describe a hook that has missed events because its queue was full."""
+    summary = f"Hook {escape_text(hook)} is missing events"
+    remedy = "make the program faster, or raise hooks.queue_max"
+    return Problem("hook", "warning", hook, summary, "its queue is full", remedy)
+
+
+def describe_log_loss(destination: str, why: str, remedy: str) -> Problem:
+    """Describe a log destination that has recently missed events."""
+    return Problem("log_loss", "error", destination, f"Events for {destination} are being lost", why, remedy)
+
+
+def describe_unsaved_offset(sink: str) -> Problem:
+    """Describe a collector whose position in the spool cannot be saved."""
+    summary = f"This node cannot save its position in the spool, so a restart would send {sink} duplicates"
+    return Problem("unsaved", "error", sink, summary, "", "free disk space or fix the spool's permissions")
+
+
+def describe_missing_control_socket(why: str) -> Problem:
+    """Describe a node that could not open its control socket at the default path."""
+    summary = "This node has no control socket, so commands cannot reach it"
+    remedy = 'set control.socket to a usable path, or to "" for none, and restart the node'
+    return Problem("control_socket", "warning", "control.socket", summary, escape_text(why), remedy)
+
+
+def describe_unreachable_manager(path: str, why: str) -> Problem:
+    """Describe a service manager that does not accept the node's messages."""
+    summary = "The service manager does not accept this node's status and watchdog messages"
+    remedy = "make the socket in NOTIFY_SOCKET available to the node, or unset the variable"
+    return Problem("service_manager", "warning", path, summary, escape_text(why), remedy)
+
+
+def describe_expiring_certificate(subject: str, not_after: str) -> Problem:
+    """Describe a certificate in the node's chain that is due for renewal."""
+    summary = f"The certificate of {escape_text(subject)} expires on {not_after}"
+    remedy = f"replace the certificate: {manual_page_reference('SECURITY.md')}"
+    return Problem("certificate_expiring", "warning", subject, summary, "", remedy)
+
+
+def describe_expired_crl(issuer: str, next_update: str) -> Problem:
+    """Describe a certificate revocation list that may lack recent revocations."""
+    summary = f"The CRL of {escape_text(issuer)} expired on {next_update}"
+    remedy = f"issue a new CRL: {manual_page_reference('SECURITY.md')}"
+    return Problem("crl_expired", "error", issuer, summary, "", remedy)
+
+
+def describe_exposed_key(setting: str, path: str, remedy: str) -> Problem:
+    """Describe a key file that is not private. The arguments are those of `KeyExposed`."""
+    summary = f"Every user on this host can read {escape_text(path)}"
+    return Problem("key_exposed", "error", path, summary, f"it has the credential for {setting}", remedy)
+
+
+def describe_open_node(own: Address, remedy: str) -> Problem:
+    """Describe a node that admits any host as a member."""
+    summary = "Anyone who can reach this node can become a member"
+    return Problem("open_to_all", "warning", str(own), summary, "", remedy)
+
+
+def describe_adversary(strategy: str) -> Problem:
+    """Describe a node that attacks its peers."""
+    summary = f"Adversarial gossip is on, with the attack {strategy}"
+    remedy = "set adversary.on = false unless this is a test"
+    return Problem("adversary", "warning", strategy, summary, "", remedy)
+
+
+def describe_faults(
+    save_error: str, failing_sinks: Mapping[str, str], failing_receivers: Mapping[str, str]
+) -> Iterator[Problem]:
+    """Describe the destinations that the node cannot write to. The arguments are as in `NodeApi`."""
+    if save_error:
+        summary = "This node cannot save its state, so a restart would undo changes"
+        remedy = "free disk space or fix the permissions; the node retries automatically"
+        yield Problem("unsaved", "error", "node.data_dir", summary, escape_text(save_error), remedy)
+    for sink, why in failing_sinks.items():
+        page = manual_page_reference("LOGGING.md")
+        remedy = f"fix the collector or log.sinks; until then events wait in the spool: {page}"
+        if is_local_sink(sink):
+            remedy = "free disk space or log elsewhere; until then events are lost"
+        yield Problem("log_sink", "error", sink, f"{sink} is not accepting events", why, remedy)
+    for name, why in failing_receivers.items():
+        test = quote_command("notify --test")
+        reload = quote_command("reload")
+        remedy = f"fix the receiver or notify.urls, confirm with {test}, then run {reload} to clear this"
+        summary = f"The latest alert to {name} was not delivered"
+        yield Problem("receiver", "error", name, summary, escape_text(why), remedy)

@@ -1,0 +1,233 @@
+"""Liveness and readiness of the gossipd process itself. The host's health checks are in `features/checks/`.
+
+Each `why_...` method returns a one-line reason, or None if there is no problem:
+
+    why_unhealthy          liveness, for /healthz and the systemd watchdog
+    why_not_ready          readiness, for /readyz: the first critical problem of `find_readiness_problems`
+    why_incomplete         whether the member list is complete, for the control socket
+    why_not_discoverable   the same for DNS and /sd, whose clients cannot wait for long
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from gossip.common.presentation.phrases import format_clock_skew
+from gossip.core.bounded_dict import put_bounded
+from gossip.core.events import Event, JoinFailed, JoinRecovered, PullFailed, PullFinished, StreamOpened
+from gossip.core.settings import LiveSettings
+from gossip.core.text import format_count
+from gossip.core.views.models import filter_former_members
+from gossip.core.wire.address import Address, is_loopback
+from gossip.server.api import Problem, RunningNode
+from gossip.server.net.server import parse_listen_address
+from gossip.server.net.tls.errors import TlsReason
+from gossip.server.problems import own_problems, remedies
+
+TICK_S = 1.0
+_STALL_S_MIN = 10.0
+_STALL_ROUNDS = 3
+_SYNC_ROUNDS = 3
+_REFUSALS_MAX = 16
+_STOPPING = "the node is stopping"
+_TLS_REASONS = frozenset(TlsReason)
+_REDISCOVERY_S = 30.0  # peers retry a node that they have lost within this time
+
+
+class NodeHealth:
+    """Tracks one node's liveness and readiness. Call `tick` about every `TICK_S`, and pass it every event.
+
+    Time is counted in ticks rather than by a clock, so that a host does not look stalled after a suspend.
+    """
+
+    def __init__(self, node: RunningNode, settings: LiveSettings) -> None:
+        self._node = node
+        self._settings = settings
+        self._joined_round: int | None = None  # the round of the first reply from a member
+        self._is_synced = False
+        self._join_error = self._tls_error = ""
+        self._failed_seeds: dict[str, Problem] = {}  # by their entry in `node.join`
+        self._has_remote_peer = False  # a member on another host has replied
+        self._refusal: Problem | None = None  # of the latest stream that this node dialled
+        self.refused_by: dict[Address, str] = {}  # as in `NodeApi`
+        self._round = -1
+        self._stalled_s = 0.0
+
+    @property
+    def _seeds(self) -> list[str]:
+        """The entries of `node.join` other than this node's address; a first node may list only itself."""
+        own = str(self._node.address)
+        return [name for name in self._settings.current.node.join if name != own]
+
+    @property
+    def _has_other_seeds(self) -> bool:
+        """Whether `node.join` leads to another node. A first node may list its own host name."""
+        return bool(self._seeds) and not self._node.status().is_bootstrap
+
+    @property
+    def _interval_s(self) -> float:
+        return self._settings.current.gossip.interval_s
+
+    def handle_event(self, event: Event) -> None:
+        """Record the first successful pull and the latest join and TLS errors. Never blocks."""
+        match event:
+            case PullFailed(peer=peer, reason=reason, detail=detail):
+                if reason in _TLS_REASONS:
+                    self._tls_error = detail or reason
+                if self._failed_seeds and (name := str(peer)) in self._failed_seeds:
+                    # JoinFailed does not repeat a reason, so it may not give the latest.
+                    self._failed_seeds[name] = own_problems.describe_failed_seed(name, reason, detail)
+            case StreamOpened(peer, dialled=True):
+                self._refusal = None
+                self.refused_by.pop(peer, None)
+            case PullFinished(peer=peer, against=None):
+                self._tls_error = ""
+                self._has_remote_peer = self._has_remote_peer or not peer.is_loopback
+                if self._joined_round is None:
+                    self._joined_round = self._node.status().round
+            case JoinFailed(name, reason, detail):
+                self._join_error = f"{name}: {detail or reason}"
+                self._failed_seeds[name] = own_problems.describe_failed_seed(name, reason, detail)
+            case JoinRecovered(name):
+                self._join_error = ""
+                self._failed_seeds.pop(name, None)
+
+    def record_refusal(self, peer: Address, reason: str) -> None:
+        """Record why `peer` refused a stream. The reason is unverified, so it only explains a problem."""
+        if remedies.find_refusal_remedy(reason):
+            put_bounded(self.refused_by, peer, reason, _REFUSALS_MAX)
+            self._refusal = own_problems.describe_refusal_by_peer(self._node.address, peer, reason)
+
+    def tick(self, elapsed_s: float = TICK_S) -> None:
+        """Add `elapsed_s` to the stall time, or reset that time if a new gossip round has begun."""
+        current = self._node.status().round
+        self._stalled_s = 0.0 if current != self._round else self._stalled_s + elapsed_s
+        self._round = current
+
+    def why_unhealthy(self) -> str | None:
+        """Return why the node is unhealthy (a greenlet crashed, or gossip rounds have stalled), or None."""
+        if self._node.exit_status:
+            return "an internal task crashed; look for greenlet_crashed or hub_error in the log"
+        stall_limit_s = max(_STALL_S_MIN, _STALL_ROUNDS * self._interval_s)
+        if self._stalled_s > stall_limit_s and not self._node.stopping.is_set():
+            return f"no gossip round for {self._stalled_s:g} s; expected one every {self._interval_s:g} s"
+        return None
+
+    def why_not_ready(self) -> str | None:
+        """Return why the node is not ready, or None if it is."""
+        critical = (each for each in self.find_readiness_problems() if each.severity == "critical")
+        return next((each.readyz for each in critical), None)
+
+    def find_readiness_problems(self) -> Iterator[Problem]:
+        """Yield the critical problems, the likeliest cause first, and a warning for other failing seeds.
+
+        A node with seeds is ready once it knows a member and one has replied, or if the seeds lead only to
+        itself. No node is ready while it is stopping, while peers reject its clock or certificate, or while
+        no peer connects to it.
+        """
+        own = self._node.address
+        if self._node.stopping.is_set():
+            yield replace(own_problems.describe_stopping(own), readyz=_STOPPING)
+            return
+        status = self._node.status()
+        if (ahead_s := status.clock_ahead_s) is not None:
+            yield replace(own_problems.describe_skewed_clock(own, ahead_s), readyz=format_clock_skew(ahead_s))
+        if refused := self._node.certificate_problem():
+            yield replace(own_problems.describe_invalid_certificate(own, refused), readyz=refused)
+        failed_seeds = [self._failed_seeds[name] for name in self._seeds if name in self._failed_seeds]
+        if ahead_s is not None or refused:  # peers reject this node, which explains the symptoms below
+            yield from (each for each in failed_seeds if each.reason in remedies.NETWORK_REASONS)
+            return
+        is_alone = status.is_bootstrap and status.members < 2
+        if not is_alone and (why := self._why_not_joined()):
+            had_peers = self._joined_round is not None
+            causes = failed_seeds or [
+                own_problems.describe_no_peers(own, self._tls_error, had_peers=had_peers)
+            ]
+            yield from (replace(each, severity="critical", readyz=why) for each in causes)
+        else:
+            yield from failed_seeds
+        if not status.is_reachable:
+            problem = self._explain_no_inbound()
+            advice = (
+                f": {problem.detail}" if problem.reason or self._tls_error else "; run `doctor` to diagnose"
+            )
+            yield replace(problem, readyz=f"no member connects to this node{advice}")
+
+    def _explain_no_inbound(self) -> Problem:
+        """Describe why no peer connects. The firewall is suspected only if no cause is known."""
+        own = self._node.address
+        listen_ip, _ = parse_listen_address(self._settings.current.node.listen)
+        # A node that advertises another IP may be behind a local proxy, so a peer's refusal counts for more.
+        if self._has_remote_peer and is_loopback(listen_ip) and (own.is_loopback or self._refusal is None):
+            return own_problems.describe_loopback_listener(own)
+        return self._refusal or own_problems.describe_no_inbound(own, self._tls_error)
+
+    def _why_not_joined(self) -> str | None:
+        """Return why the node has not joined through its seeds, or is stopping; otherwise None."""
+        if self._node.stopping.is_set():
+            return _STOPPING
+        if self._seeds and self._node.status().members < 2:
+            names = format_count(len(self._seeds), "name", "names")
+            why = f"the node knows no other member yet; node.join has {names}"
+            error = self._join_error or self._tls_error
+        elif self._seeds and self._joined_round is None:
+            why = "no member from the snapshot has responded yet"
+            error = self._tls_error
+        else:
+            return None
+        return f"{why}: {error}" if error else why
+
+    def why_incomplete(self) -> str | None:
+        """Return why the member list may still be incomplete, or None.
+
+        Service discovery clients drop members that are missing from the list, and use those that are on it.
+        So the node first probes the members in its snapshot, and those that its first peer reports. If no
+        peer replies, a node that remembers its cluster takes itself for the last survivor. Losing all peers
+        later does not make the list incomplete again.
+        """
+        status = self._node.status()
+        if self._node.stopping.is_set():
+            return _STOPPING
+        if status.restored:
+            members = format_count(status.restored, "member", "members")
+            return f"the node is still probing {members} from its snapshot"
+        if not self._has_other_seeds:
+            return None
+        if self._joined_round is not None:
+            return self._why_syncing(self._joined_round)
+        is_survivor = self._has_waited_for_peers and filter_former_members(self._node.blacklist())
+        return None if is_survivor else self._why_not_joined()
+
+    def why_not_discoverable(self) -> str | None:
+        """Return why the member list should not be served for service discovery yet, or None.
+
+        Unlike in `why_incomplete`, every node waits `_REDISCOVERY_S` for a first peer, and no longer. One
+        without seeds may be the cluster's restarted seed, which knows no members until they contact it.
+        """
+        status = self._node.status()
+        if self._node.stopping.is_set() or status.restored:
+            return self.why_incomplete()
+        if self._joined_round is not None:
+            return self._why_syncing(self._joined_round)
+        if self._has_waited_for_peers:
+            return None
+        alone = f"the node knows no other member yet; waiting up to {_REDISCOVERY_S:g} s for one to connect"
+        return self.why_incomplete() or (alone if status.members < 2 else None)
+
+    @property
+    def _has_waited_for_peers(self) -> bool:
+        """Whether every seed has been tried, and any peer that has lost this node has retried it."""
+        return self._node.status().round * self._interval_s >= _REDISCOVERY_S
+
+    def _why_syncing(self, joined_round: int) -> str | None:
+        """Return a reason until the node has first run out of probes, or `_SYNC_ROUNDS` have passed since
+        joining. A malicious peer can invent candidates forever.
+        """
+        if not self._is_synced:
+            stats = self._node.stats()
+            is_idle = not stats.open_pulls and not stats.pending_probes
+            self._is_synced = is_idle or self._node.status().round >= joined_round + _SYNC_ROUNDS
+        return None if self._is_synced else "the node is still probing newly discovered members"

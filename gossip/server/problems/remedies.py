@@ -1,0 +1,69 @@
+"""What to do about a failed or refused connection, by its cause.
+
+Every view takes the remedy from here, so that a known cause is never answered with a guess.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossip.common.util.program import manual_page_reference, operator_command
+
+SET_CLOCK: Final = "with NTP; check `chronyc tracking` or `timedatectl`"
+HIDDEN_SOURCE_REMEDY: Final = "if NAT, a proxy or a sidecar hides source IPs, set gossip.trust_advertised"
+SAME_SECRET_REMEDY: Final = "start both nodes with the same secret file (--secret FILE)"
+LISTEN_REMEDY: Final = "set --listen or node.listen to an IP that the other hosts can reach"
+NETWORK_REASONS: Final = ("refused", "timeout", "unreachable", "reset")  # no gossipd has replied
+
+
+def quote_command(arguments: str) -> str:
+    """Return a subcommand of this program in backquotes, for a remedy."""
+    return f"`{operator_command()} {arguments}`"
+
+
+def find_remedy(reason: str) -> str:
+    """Return what to do about a request that failed for `reason`, a code as in `pull_failed`, or ""."""
+    copy_secret = (
+        f"copy the cluster's secret to this host, then {quote_command('reload')} or start with --secret"
+    )
+    remedies = {
+        "refused": "start gossipd on that host, or correct the address and port in node.join",
+        "timeout": "check that the host is up, and that no firewall blocks the port",
+        "unreachable": "check that the host is up, the route to it, and that no firewall rejects the port",
+        "reset": "check that the port belongs to gossipd, and not to another program",
+        "cluster_mismatch": "set the same node.cluster on both nodes",
+        "address_reused": f"if that node belongs to this cluster, run {quote_command('join ADDRESS')}",
+        "not_allowed": "add that node's network to gossip.allow on this node",
+        "table_full": "raise gossip.max_members",
+        "too_many_on_ip": "raise gossip.max_members_per_ip",
+        "not_in_certificate": "give that node a certificate or a pass for its advertised IP",
+        "tls_other_secret": copy_secret,
+        "tls_required": copy_secret,
+        "tls_plain_peer": SAME_SECRET_REMEDY,
+    }
+    if reason.startswith("tls_") and reason not in remedies:
+        return f"check the certificates and clocks of both hosts: {manual_page_reference('SECURITY.md')}"
+    return remedies.get(reason, "")
+
+
+def find_join_remedy(reason: str) -> str:
+    """Return what to do about a seed that failed for `reason`."""
+    return (
+        find_remedy(reason) or f"check the entry in node.join: {manual_page_reference('TROUBLESHOOTING.md')}"
+    )
+
+
+def find_peer_remedy(reason: str) -> str:
+    """Return what to do about another node that this node refuses or has lost for `reason`, or ""."""
+    is_about_secret = reason in ("tls_other_secret", "tls_plain_caller", "tls_required")
+    return SAME_SECRET_REMEDY if is_about_secret else find_remedy(reason)
+
+
+def find_refusal_remedy(reason: str) -> str:
+    """Return what to do about peers that refuse this node for `reason`, as in `caller_refused`, or ""."""
+    return {
+        "not_allowed": "add this host's network to gossip.allow on the peers",
+        "blacklisted": f"run {quote_command('unblock ADDRESS')} on the peers, with this node's address",
+        "forged_address": f"{HIDDEN_SOURCE_REMEDY} on the peers; otherwise correct node.advertise",
+        "not_in_certificate": "give this node a certificate or a pass for its advertised IP",
+    }.get(reason, "")

@@ -1,0 +1,297 @@
+"""What valid settings need from this host: files, directories, programs and distinct ports.
+
+A start, `--check-config` and `doctor` all use these checks, so they find the same faults. The checks write
+nothing. Conditions that may change before the start are left out: free ports, locks and name resolution.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import partial
+from ipaddress import ip_address
+from itertools import combinations
+from pathlib import Path
+
+from gossip.common.config.checks import parse_check
+from gossip.common.config.data_dir import make_private_directory
+from gossip.common.config.hooks import parse_hook
+from gossip.common.config.loader import get_setting_value
+from gossip.common.config.receivers import parse_receiver
+from gossip.common.config.sinks import Sink, needs_spool, parse_sink
+from gossip.common.util.formatting import abbreviate, format_value
+from gossip.common.util.password_redaction import redact_passwords
+from gossip.common.util.paths import expand_path
+from gossip.core.redaction import format_setting
+from gossip.core.settings import Settings, resolve_checks
+from gossip.core.text import describe_error, printable
+from gossip.server.log.catalogue import check_event_names
+from gossip.server.log.writer import STREAM_PATHS
+from gossip.server.net.server import parse_listen_address
+
+_SERVERS = ("node.listen", "http.listen", "dns.listen")  # all of them listen on TCP
+_SHEBANG_MAX_BYTES = 256
+
+
+def find_contradictions(settings: Settings, unknown_keys: Collection[str] = ()) -> Iterator[str]:
+    """Yield each fault that prevents a start on any host. The values of `unknown_keys` are placeholders."""
+    for name in settings.log.leave_out:
+        try:
+            check_event_names([name])
+        except ValueError as error:
+            yield str(error)
+    servers = {key: get_setting_value(settings, key) for key in _SERVERS if key not in unknown_keys}
+    for (first_key, first), (second_key, second) in combinations(servers.items(), 2):
+        if first and second and _is_same_port(first, second):
+            yield (
+                f"{second_key} = {format_value(second)}: {first_key} = {format_value(first)} "
+                "uses this port too; choose another port"
+            )
+
+
+def find_start_faults(settings: Settings) -> Iterator[str]:
+    """Yield a line for each path that prevents a start on this host."""
+    created = _list_own_directories(settings)
+    file_problem = partial(_file_problem, created=created)
+    if (file := settings.log.file) not in ("", "-"):
+        yield from _check("log.file", file, file_problem)
+    for sink in map(parse_sink, settings.log.sinks):
+        if sink.kind == "file":
+            yield from _check("log.sinks", sink.target, file_problem)
+    for key, directory in _find_directory_settings(settings):
+        yield from _check(key, directory, _directory_problem)
+    if (socket := settings.control.socket) not in ("", "auto"):  # the node can run without the default one
+        yield from _check("control.socket", socket, partial(_socket_problem, created=created))
+
+
+def find_runtime_faults(settings: Settings) -> Iterator[str]:
+    """Yield a line for each program or file that keeps a hook, receiver, health check or sink from working.
+
+    A node runs despite these faults, because it opens such files at each use and they may yet be installed.
+    """
+    for sink in map(parse_sink, settings.log.sinks):
+        yield from _find_sink_faults(sink)
+    for text in settings.hooks.run:
+        yield from _check_program("hooks.run", text, parse_hook(text).program)
+    for receiver in map(parse_receiver, settings.notify.urls):
+        yield from _check_program("notify.urls", receiver.name, receiver.program)
+    for name, check in resolve_checks(settings.checks, settings.health).items():
+        key = f"checks.{abbreviate(name)}"
+        spec = parse_check(check.run)
+        if spec.ca_file:
+            yield from _check(f"{key}, option ca", spec.ca_file, _ca_problem)
+        yield from _check_program(key, check.run, spec.program)
+
+
+def create_own_directories(settings: Settings) -> None:
+    """Create the directories that `find_start_faults` expects a start to create. Raises OSError."""
+    for directory in _list_own_directories(settings):
+        make_private_directory(directory)
+
+
+def _check(setting: str, value: str, find_problem: Callable[[str], str], target: str = "") -> Iterator[str]:
+    """Yield the line for the problem that `find_problem` finds with `target`, by default the `value`."""
+    try:
+        problem = find_problem(target or value)
+    except (OSError, ValueError) as error:  # an inaccessible directory, or a NUL in the path
+        problem = f"cannot be used ({describe_error(error)})"
+    except RuntimeError as error:  # ~user doesn't exist
+        problem = str(error)
+    if problem:
+        yield f"{setting} = {format_value(value)}: {printable(problem)}"
+
+
+def _is_same_port(first: str, second: str) -> bool:
+    """Return whether two listen addresses exclude each other. `[::]` covers IPv4, too."""
+    (first_host, first_port), (second_host, second_port) = map(parse_listen_address, (first, second))
+    ips = {ip_address(first_host), ip_address(second_host)}
+    highest_version = max(ip.version for ip in ips)
+    is_covered = any(ip.is_unspecified and ip.version == highest_version for ip in ips)
+    return first_port == second_port and (len(ips) == 1 or is_covered)
+
+
+# Directories, log files and the control socket.
+
+
+def _find_directory_settings(settings: Settings) -> Iterator[tuple[str, str]]:
+    """Yield the key and path of each directory that the node creates if it is missing."""
+    if settings.node.data_dir:
+        yield "node.data_dir", settings.node.data_dir
+    if settings.log.spool_dir and needs_spool(settings.log.sinks):
+        yield "log.spool_dir", settings.log.spool_dir
+
+
+def _list_own_directories(settings: Settings) -> list[Path]:
+    """Return the data and spool directories, and those below them that hold a log file or the socket."""
+    own = [_absolute(directory) for _, directory in _find_directory_settings(settings)]
+    files = [sink.target for sink in map(parse_sink, settings.log.sinks) if sink.kind == "file"]
+    files += [settings.log.file, settings.control.socket]
+    parents = [_absolute(file).parent for file in files if file not in ("", "-", "auto")]
+    return [*own, *(parent for parent in parents if any(map(parent.is_relative_to, own)))]
+
+
+def _absolute(text: str) -> Path:
+    """Return a path in a form that can be compared with others. Never raises."""
+    path = os.path.expanduser(text)
+    try:
+        return Path(os.path.abspath(path))
+    except OSError:  # the working directory was deleted
+        return Path(path)
+
+
+def _will_be_created(directory: Path, created: Sequence[Path]) -> bool:
+    """Return whether a directory is missing now, but is among those `created` or one of their parents."""
+    return not _file_mode(directory) and any(
+        each.is_relative_to(_absolute(str(directory))) for each in created
+    )
+
+
+def _may_access(path: Path, mode: int) -> bool:
+    """Like `os.access`, but count capabilities too, as opening a file does."""
+    return os.access(path, mode, effective_ids=os.access in os.supports_effective_ids)
+
+
+def _file_mode(path: Path) -> int:
+    """Return a file's `st_mode`, or 0 if it does not exist; raise OSError if it cannot be examined.
+
+    From Python 3.14, `Path.exists()` no longer distinguishes these two cases.
+    """
+    try:
+        return path.stat().st_mode
+    except (FileNotFoundError, NotADirectoryError):
+        return 0
+
+
+def _why_unwritable(directory: Path, created: Sequence[Path]) -> str:
+    """Return why the node could not create a file in a directory, or "" if it could."""
+    if directory.is_dir():
+        return "" if _may_access(directory, os.W_OK | os.X_OK) else "this user cannot write to its directory"
+    return "" if _will_be_created(directory, created) else "its directory does not exist"
+
+
+def _file_problem(text: str, created: Sequence[Path]) -> str:
+    """Return why the log file at this path could not be opened for writing, or ""."""
+    if text in STREAM_PATHS:
+        return ""
+    path = Path(text).expanduser()
+    mode = _file_mode(path)
+    if stat.S_ISDIR(mode) or _will_be_created(path, created):
+        return "is a directory; expected a file"
+    if mode:
+        why = "" if _may_access(path, os.W_OK) else "this user cannot write to it"
+    else:
+        why = _why_unwritable(path.parent, created)
+    return why and f"cannot be opened ({why})"
+
+
+def _directory_problem(text: str) -> str:
+    """Return why the directory at this path could be neither written to nor created, or ""."""
+    path = Path(text).expanduser().absolute()
+    existing = next(
+        directory for directory in (path, *path.parents) if _file_mode(directory) or directory.is_symlink()
+    )
+    if existing.is_dir() and _may_access(existing, os.W_OK | os.X_OK):
+        return ""
+    which = "it" if existing == path else format_setting(str(existing))
+    why = f"this user cannot write to {which}" if existing.is_dir() else f"{which} is not a directory"
+    return f"cannot be used ({why})"
+
+
+def _socket_problem(text: str, created: Sequence[Path]) -> str:
+    """Return why the control socket could not be created at this path, or ""."""
+    path = Path(text).expanduser()
+    mode = _file_mode(path)
+    if (mode and not stat.S_ISSOCK(mode)) or _will_be_created(path, created):
+        return "is not a socket; choose another path"
+    why = _why_unwritable(path.parent, created)
+    return why and f"cannot listen there ({why})"
+
+
+# Certificates and credentials. They are loaded as their users load them, and the modules only if needed.
+
+
+def _find_sink_faults(sink: Sink) -> Iterator[str]:
+    """Yield a line for each file that a sink's options name and that cannot be used."""
+    if ca := sink.option("ca"):
+        yield from _check("log.sinks, option ca", ca, _ca_problem)
+    if cert := sink.option("cert"):
+        yield from _check("log.sinks, option cert", cert, partial(_cert_problem, key_file=sink.option("key")))
+    if authorization := sink.option("authorization"):
+        yield from _check("log.sinks, option authorization", authorization, _authorization_problem)
+
+
+def _ca_problem(ca_file: str) -> str:
+    from gossip.server.net.outbound.https import TlsOptions, client_context
+
+    if problem := _unreadable_problem(ca_file):
+        return problem
+    try:
+        client_context(TlsOptions(ca_file=ca_file))
+    except OSError:
+        return "holds no usable certificate; expected a CA's certificate in PEM format"
+    return ""
+
+
+def _cert_problem(cert_file: str, key_file: str) -> str:
+    from gossip.server.net.outbound.https import TlsOptions, client_context
+
+    if problem := _unreadable_problem(cert_file):
+        return problem
+    try:
+        client_context(TlsOptions(cert_file=cert_file, key_file=key_file, verify=False))
+    except OSError as error:
+        expected = "expected a certificate and its private key, in PEM format and without a password"
+        return f"cannot be used ({describe_error(error)}); {expected}"
+    return ""
+
+
+def _authorization_problem(file: str) -> str:
+    from gossip.server.log.ship.http_transport import read_authorization
+
+    if problem := _unreadable_problem(file):
+        return problem
+    read_authorization(file)
+    return ""
+
+
+def _unreadable_problem(text: str) -> str:
+    path = Path(expand_path(text))
+    return "" if path.is_file() and _may_access(path, os.R_OK) else "expected a file that this user may read"
+
+
+# Programs.
+
+
+def _check_program(setting: str, value: str, program: Sequence[str]) -> Iterator[str]:
+    """Yield the line for a problem with `program`, if there is one. The line may end up in the log."""
+    if program:
+        yield from _check(setting, redact_passwords(value, program), _program_problem, program[0])
+
+
+def _program_problem(program: str) -> str:
+    """Return why the system could not run `program`, or ""."""
+    path = shutil.which(program)
+    if path is None:
+        return f"found no program {format_value(program)} that this user may run"
+    if not _may_access(Path(path), os.R_OK):  # a binary needs only the permission to execute it
+        return ""
+    with open(path, "rb") as file:
+        head = file.read(_SHEBANG_MAX_BYTES)
+    problem = "" if b"\0" in head else _script_problem(head.partition(b"\n")[0])
+    return problem and f"the script {format_value(path)} {problem}"
+
+
+def _script_problem(first_line: bytes) -> str:
+    """Return why a script with this first line cannot start, or ""."""
+    if not first_line.startswith(b"#!"):
+        return "does not begin with #!; expected a first line such as #!/bin/sh"
+    if first_line.endswith(b"\r"):
+        return "has Windows line ends (CRLF); convert it, for example with dos2unix"
+    interpreter, *arguments = os.fsdecode(first_line[2:]).split() or [""]
+    needed = [interpreter]
+    if interpreter.endswith("/env") and len(arguments) == 1 and not arguments[0].startswith("-"):
+        needed += arguments
+    missing = [name for name in needed if shutil.which(name) is None]
+    return f"needs the interpreter {format_value(missing[0])}, which is missing" if missing else ""

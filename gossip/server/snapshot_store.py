@@ -1,0 +1,232 @@
+"""Persist a node's snapshot: `SnapshotStore` owns the file, and `SnapshotWriter` saves in the background.
+
+The file has two lines: a header with the SHA-256 of the second line, and the snapshot as JSON. Its mode is
+0600, because it contains the node's private key. A save writes a temporary file, syncs it and renames it, so
+a crash at any moment leaves a loadable file. A damaged file is renamed, never overwritten.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+import gevent
+import msgspec
+from gevent import Greenlet
+from gevent.event import Event as Flag
+
+from gossip.common.config.data_dir import FileLock, quarantine_file, translate_directory_errors
+from gossip.common.util.atomic_file import replace_atomically
+from gossip.common.util.exhaustion import run_in_thread
+from gossip.core.snapshot import Snapshot
+from gossip.core.text import describe_error
+from gossip.core.wire.address import Address
+from gossip.server.log import daemon_events
+from gossip.server.log.logger import NodeLog
+
+_FORMAT = "gossipd snapshot"
+_VERSION = 2
+_SAVE_DELAY_S = 1.0
+_RETRY_S = 5.0  # after a failed save
+_SAVE_WAIT_S = 5.0  # how long `SnapshotWriter.save` waits for the disk
+
+
+class SnapshotStoreError(Exception):
+    """The data directory cannot be used. The message is one line for the user."""
+
+
+class DamagedSnapshotError(Exception):
+    """The file was not a usable snapshot, and has been renamed to `moved_to`."""
+
+    def __init__(self, reason: str, moved_to: Path) -> None:
+        super().__init__(reason)
+        self.moved_to = moved_to
+
+
+class _Header(msgspec.Struct, forbid_unknown_fields=True):
+    """The first line of a snapshot file."""
+
+    format: str
+    version: int
+    sha256: str
+
+
+class SnapshotStore:
+    """The snapshot file of the node at one address, locked against other processes until `close`."""
+
+    def __init__(self, directory: str, address: Address) -> None:
+        """Create the directory if it is missing, and take the lock. Raise SnapshotStoreError on failure."""
+        self.address = address
+        in_use = f"in use by another process for {address}; stop it, or choose another directory or address"
+        with translate_directory_errors("node.data_dir", directory, in_use, SnapshotStoreError):
+            self.directory = Path(directory).expanduser()
+            self.path = self.directory / f"{address.file_name}.json"
+            self._lock = FileLock(self.path.with_suffix(".lock"))
+            with suppress(OSError):  # the file is missing, or belongs to another user
+                self.path.chmod(0o600)  # restoring a backup may have loosened the mode
+
+    def load(self) -> Snapshot | None:
+        """Return the snapshot, or None if there is no file. The snapshot may carry the node's former address.
+
+        Rename a damaged file and raise DamagedSnapshotError. Raise SnapshotStoreError if the file cannot be
+        read or renamed.
+        """
+        try:
+            data = self.path.read_bytes()
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            raise SnapshotStoreError(f"{self.path}: cannot be read ({error.strerror})") from None
+        try:
+            return self._parse(data)
+        except (ValueError, msgspec.MsgspecError) as error:
+            reason = str(error)
+        try:
+            moved_to = quarantine_file(self.path)
+        except OSError as error:
+            raise SnapshotStoreError(
+                f"{self.path}: damaged, and cannot be quarantined ({error.strerror})"
+            ) from None
+        raise DamagedSnapshotError(reason, moved_to)
+
+    def adopt(self, other: SnapshotStore) -> None:
+        """Atomically rename the file of `other` to this store's path. Raise SnapshotStoreError."""
+        try:
+            os.replace(other.path, self.path)
+        except OSError as error:
+            raise SnapshotStoreError(f"{other.path}: cannot be renamed ({error.strerror})") from None
+        with suppress(OSError):  # not synced: if a power cut undoes the rename, the next start repeats it
+            other.path.with_suffix(".lock").unlink()
+
+    def save(self, snapshot: Snapshot) -> None:
+        """Write the snapshot atomically and durably, or raise OSError. This blocks; use a thread."""
+        body = msgspec.json.encode(snapshot)
+        header = msgspec.json.encode(_Header(_FORMAT, _VERSION, hashlib.sha256(body).hexdigest()))
+        temporary = self.path.with_suffix(".tmp")
+        temporary.unlink(missing_ok=True)  # another user may hold open a file that a crash left behind
+        with replace_atomically(self.path, temporary, 0o600) as file:
+            file.write(header + b"\n" + body + b"\n")
+        directory_fd = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            os.fsync(directory_fd)
+        finally:
+            os.close(directory_fd)
+
+    def close(self) -> None:
+        """Release the lock; a second call does nothing."""
+        self._lock.release()
+
+    def _parse(self, data: bytes) -> Snapshot:
+        """Decode a file and verify its version, digest and addresses. Raise ValueError or MsgspecError."""
+        head, _, body = data.partition(b"\n")
+        header = msgspec.json.decode(head, type=_Header)
+        if header.format != _FORMAT or header.version != _VERSION:
+            raise ValueError(f"it is {header.format!a} version {header.version}, not {_FORMAT!a} {_VERSION}")
+        body = body.removesuffix(b"\n")
+        if hashlib.sha256(body).hexdigest() != header.sha256:
+            raise ValueError("its digest does not match")
+        snapshot = msgspec.json.decode(body, type=Snapshot)
+        addresses = [member.entry.address for member in snapshot.members]
+        addresses += [record.address for record in snapshot.tombstones]
+        for address in [*addresses, *(entry.member for entry in snapshot.history)]:
+            Address.parse(str(address))
+        return snapshot
+
+
+class SnapshotWriter:
+    """Save the result of `take_snapshot` a second after a change (debounced), and once more at shutdown.
+
+    A thread does the writing, so a slow disk delays nothing else. A failed save is retried, and only the
+    first failure in a row is logged. `last_error` describes why the latest save failed, or is "".
+    """
+
+    def __init__(
+        self,
+        store: SnapshotStore,
+        take_snapshot: Callable[[], Snapshot],
+        log: NodeLog,
+    ) -> None:
+        self._store = store
+        self._take_snapshot = take_snapshot
+        self._log = log
+        self._is_due = False
+        self._is_closing = False
+        self._skip_delay = Flag()  # ends the delay before a save
+        self._waiting: list[Flag] = []  # each is set when the next save has finished
+        self._saver: Greenlet | None = None
+        self.last_error = ""
+
+    def schedule_save(self) -> None:
+        """Request a save soon. Never blocks, and does nothing after `close`."""
+        if self._is_closing:
+            return
+        self._is_due = True
+        # Run one save at a time, or a hanging disk would use up all threads.
+        if self._saver is None or self._saver.ready():
+            self._saver = gevent.spawn(self._save_while_due)
+
+    def save(self) -> str:
+        """Save now, wait up to five seconds, and return `last_error`.
+
+        If the disk is slower than that, the result still describes the previous save.
+        """
+        if not self._is_closing:
+            self.schedule_save()
+            self._waiting.append(saved := Flag())
+            self._skip_delay.set()
+            saved.wait(_SAVE_WAIT_S)
+        return self.last_error
+
+    def close(self, within_s: float) -> None:
+        """Save one last time and release the lock. After `within_s`, log a failure and keep the lock."""
+        if self._is_closing:
+            return
+        self.schedule_save()  # runs after any save that is still in progress
+        self._is_closing = True
+        self._skip_delay.set()
+        assert self._saver is not None
+        self._saver.join(within_s)
+        if self._saver.ready():
+            self._store.close()
+        else:  # Keep the lock until the process ends, because the write may still happen.
+            self._saver.kill(block=False)
+            self._record_result(OSError(f"timed out after {within_s:.1f} s"))
+
+    def abandon(self) -> None:
+        """Release the lock without a final save."""
+        self._is_closing = True
+        self._store.close()
+
+    def _save_while_due(self) -> None:
+        """Wait, save, and repeat for as long as there are unsaved changes or the save fails."""
+        while self._is_due:
+            self._skip_delay.wait(_RETRY_S if self.last_error else _SAVE_DELAY_S)
+            self._skip_delay.clear()
+            is_last = self._is_closing
+            waiting = self._waiting
+            self._waiting = []
+            self._is_due = False  # a change from here on needs another save
+            problem = None
+            try:
+                run_in_thread(gevent.get_hub().threadpool, self._store.save, self._take_snapshot())
+            except OSError as error:
+                problem = error
+            self._record_result(problem)
+            for saved in waiting:
+                saved.set()
+            if is_last:
+                return
+            self._is_due = self._is_due or bool(self.last_error)
+
+    def _record_result(self, error: OSError | None) -> None:
+        """Update `last_error`, and log when saving starts to fail or recovers."""
+        path = str(self._store.path)
+        previous_error = self.last_error
+        self.last_error = "" if error is None else f"{path}: {describe_error(error)}"
+        if error is not None and not previous_error:
+            self._log.emit(daemon_events.SnapshotFailed(path, describe_error(error)))
+        elif error is None and previous_error:
+            self._log.emit(daemon_events.SnapshotRecovered(path))

@@ -1,0 +1,88 @@
+"""Load, reload and renew a node's TLS policy. The TLS modules are imported only if TLS is on."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING
+
+from gevent.event import Event as Flag
+
+from gossip.common.config.loader import ConfigError
+from gossip.common.util.slices import enable_time_slicing
+from gossip.core.events import Event
+from gossip.core.settings import SettingDifference, Settings, TlsSettings
+from gossip.core.wire.address import Address
+from gossip.core.wire.binding import Binding
+
+if TYPE_CHECKING:
+    from gossip.server.net.tls.policy import BindingCheck, TlsPolicy
+
+_EXPIRY_CHECK_INTERVAL_S = 0.5  # some certificates last less than a minute
+
+
+class AddressNotCoveredError(ConfigError):
+    """The node's certificate or pass is for another IP than the node advertises."""
+
+
+class CertificateNotPreparedError(ConfigError):
+    """The child process that reads the secret or pass has failed, perhaps for lack of memory."""
+
+    exit_status = 1  # the settings may be valid, so systemd should retry
+
+
+def load_tls(
+    settings: TlsSettings,
+    address: Address,
+    emit: Callable[[Event], None],
+    *,
+    allow_invalid_dates: bool = False,
+    check_binding: BindingCheck = lambda _: None,
+) -> TlsPolicy | None:
+    """Return the node's TLS policy, or None if TLS is off. Raise ConfigError if a file cannot be used.
+
+    `emit` receives events about the certificate. `allow_invalid_dates` accepts a certificate outside its
+    validity period, because the clock may be wrong. `check_binding` is as in `TlsPolicy`.
+    """
+    if settings.mode == "off":
+        return None
+    from gossip.server.net.tls.files import IssuerFailedError, TlsFileError, WrongAddressError
+    from gossip.server.net.tls.policy import TlsPolicy
+
+    try:
+        return TlsPolicy(
+            settings, address, emit, allow_invalid_dates=allow_invalid_dates, check_binding=check_binding
+        )
+    except WrongAddressError as error:
+        raise AddressNotCoveredError(str(error)) from None
+    except IssuerFailedError as error:
+        raise CertificateNotPreparedError(str(error)) from None
+    except TlsFileError as error:
+        raise ConfigError(str(error)) from None
+
+
+def find_binding_conflict(settings: Settings, binding: Binding) -> str | None:
+    """Return why a node with these settings cannot use a certificate with this binding, or None."""
+    conflict = binding.explain_conflict(settings.node.name, settings.tags)
+    return conflict and f"{conflict}; remove the setting, or issue a new pass or certificate"
+
+
+def watch_expiry(tls: TlsPolicy, stopping: Flag) -> None:
+    """Run `TlsPolicy.check_expiry` regularly, with or without traffic. Blocks until `stopping` is set."""
+    if not (tls.settings.cert or tls.settings.ca):  # secrets and passes never expire, so save the wake-ups
+        return
+    enable_time_slicing()  # for a large CRL
+    while not stopping.wait(_EXPIRY_CHECK_INTERVAL_S):
+        tls.check_expiry()
+
+
+def reload_tls(tls: TlsPolicy, settings: Settings) -> str | SettingDifference | None:
+    """Read the TLS files again. Return an error message, the first change in their contents, or None."""
+    before = tls.file_summaries
+    problem = tls.reload(settings.tls, partial(find_binding_conflict, settings))
+    changes = (
+        SettingDifference(key, before[key], after)
+        for key, after in tls.file_summaries.items()
+        if after != before[key]
+    )
+    return problem or next(changes, None)

@@ -1,0 +1,97 @@
+"""The locustfile with a target that sometimes fails, and with invalid arguments."""
+
+from __future__ import annotations
+
+import csv
+import json
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.e2e.lab.load.test_load import TABLE, TableServer
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, ROOT
+
+# Runs Locust with short reporting intervals, so that its files are up to date.
+QUICK = """
+from locust import main, runners, stats
+runners.WORKER_REPORT_INTERVAL = stats.CSV_STATS_INTERVAL_SEC = 0.2
+stats.CSV_STATS_FLUSH_INTERVAL_SEC = 0
+main.main()
+"""
+HEADLESS = ("--headless", "--only-summary", "--json", "--spawn-rate", "100")
+
+
+@contextmanager
+def locust(home: Path, *args: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Run Locust in the project's root, where it finds the locustfile through pyproject.toml."""
+    with (home / "out").open("wb") as out, (home / "err").open("wb") as err:
+        command = [sys.executable, "-c", QUICK, *args]
+        process = subprocess.Popen(command, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=out, stderr=err)
+        try:
+            yield process
+        finally:
+            process.kill()
+            process.wait()
+
+
+def measure(
+    home: Path, target: str, callers: Callable[[], float], *args: str
+) -> tuple[int, list[dict[str, Any]]]:
+    """Load a node until `callers()` exceeds 500. Return Locust's exit status and statistics."""
+    with locust(home, *HEADLESS, "--host", target, *args) as process:
+        err = home / "err"
+        wait_until(lambda: callers() > 500 and "All users spawned" in err.read_text(), err.read_text)
+        process.terminate()
+        return process.wait(DEADLINE_S), json.loads((home / "out").read_text())
+
+
+def test_a_failed_pull_has_a_reason_and_no_latency(tmp_path: Path) -> None:
+    with closing(TableServer(lambda nth: TABLE[:40] if nth % 10 == 0 else TABLE)) as node:
+        args = ("--users", "5", "--csv", str(tmp_path / "run"))
+        status, (results,) = measure(tmp_path, node.address, lambda: node.callers, *args)
+    assert status == 1
+    with (tmp_path / "run_stats.csv").open() as file:
+        row = next(csv.DictReader(file))
+    times = [float(row[column]) for column in row if column.endswith("%")]
+    assert any(each % 1 > 0 for each in times), "whole milliseconds are too coarse"
+    assert results["num_requests"] > results["num_failures"] == results["num_none_requests"] > 0
+    assert "pull honest: truncated" in (tmp_path / "err").read_text()
+
+
+@pytest.mark.parametrize(
+    ("args", "message"),
+    [
+        (("--host", "192.0.2.1:5001"), "and confirm that with --allow-remote"),
+        (("--host", "127.0.0.1:5001", "--mix", "nice=1"), "gossipd: --mix: expected one of honest, ask"),
+    ],
+)
+def test_invalid_arguments_exit_before_any_connection(
+    tmp_path: Path, args: tuple[str, ...], message: str
+) -> None:
+    with locust(tmp_path, *HEADLESS, *args) as process:
+        assert process.wait(DEADLINE_S) == 2
+    assert message in (tmp_path / "err").read_text().splitlines()[-1]
+
+
+def test_locust_still_has_the_internals_that_the_adapter_replaces() -> None:
+    program = """
+from locust import stats
+from locust.env import Environment
+from gossip.lab.load.locust_precision import keep_fractions_of_milliseconds
+import csv, sys
+keep_fractions_of_milliseconds()
+environment = Environment()
+environment.stats.log_request("pull", "honest", 0.432, 1)
+print(*stats.get_percentile_stats_summary(environment.stats), sep="\\n")
+stats.StatsCSV(environment, [0.5]).requests_csv(csv.writer(sys.stdout))
+"""
+    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
+    table, _, rows = done.stdout.partition("Type,Name")
+    hint = f"update gossip/lab/load/locust_precision.py for this version of Locust\n{done.stderr}"
+    assert " 0.432" in table and rows.splitlines()[1].endswith(",0.432"), hint

@@ -1,0 +1,131 @@
+"""`replay` merges the logs of several nodes into one page, which a browser plays forwards and backwards.
+
+In the sample logs, B is killed after its last line and cannot log that. A declares B dead, and then stops
+gracefully.
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+import re
+from base64 import b64decode
+from functools import partial
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, expect
+
+from gossip.cli import main
+from gossip.lab.replay import command as replay
+from gossip.lab.replay.log_parser import LogExcerpt, parse_log_events
+
+A, B = "10.0.0.1:5001", "10.0.0.2:5001"
+
+
+def line(second: int, node: str, event: str, **fields: object) -> bytes:
+    level = "warning" if event == "member_blacklisted" else "info"
+    head = {"ts": f"2026-12-17T09:00:{second:02}.000000Z", "level": level, "event": event, "node": node}
+    return json.dumps(head | fields).encode()
+
+
+ONE = [
+    line(0, A, "listener_started", listen=A, trust="verify", state=0, timestamp=0),
+    line(10, A, "member_described", member=B, name="db-1", tags={}, source="first-hand"),
+    line(10, A, "state_changed", member=B, previous=1, state=7, timestamp=10, source="first-hand"),
+    line(40, A, "member_blacklisted", member=B, reason="refused", retry_in_s=10.0),
+    line(50, A, "node_stopped", round=9, exit_status=0),
+]
+OTHER = [
+    line(1, B, "own_state_set", previous=0, state=1, timestamp=1),
+    line(9, B, "own_state_set", previous=1, state=7, timestamp=10),
+]
+
+
+def embedded_lines(page: Path) -> list[bytes]:
+    """Return the lines in a page that `replay` has written."""
+    (log,) = re.findall(rb'id="log">([^<]+)<', page.read_bytes())
+    return gzip.decompress(b64decode(log)).splitlines()
+
+
+def test_logs_are_merged_by_time_and_skipped_lines_are_counted(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    one, other, html = tmp_path / "one", tmp_path / "other", tmp_path / "out.html"
+    one.write_bytes(b"\n".join([*ONE, b"Traceback", b"{}", b"", ONE[2][:-9]]))
+    other.write_bytes(b"\n".join([*OTHER, ONE[0], b"x" * (2 << 20)]))
+    assert main.main(["replay", str(one), str(other), "--html", str(html)]) == 0
+    assert embedded_lines(html) == [ONE[0], *OTHER, *ONE[1:]]
+    assert (
+        "skipped lines: 2 from other programs, 1 damaged, 1 too long, 1 duplicated" in capsys.readouterr().err
+    )
+
+
+def test_an_oversized_log_keeps_its_latest_events_and_the_prior_state() -> None:
+    """The order of the files must not matter, because rotated logs can be given in any order."""
+    lines = [
+        line(second, A, "state_changed", member=B, previous=0, state=second % 8, timestamp=1, source=B)
+        for second in range(60)
+    ]
+    for order in (lines, lines[::-1], lines[30:] + lines[:30]):
+        excerpt = LogExcerpt(max_events=10)
+        for event in parse_log_events([ONE[0], ONE[1], *order]):
+            assert not isinstance(event, str)
+            excerpt.add(event)
+        log, _ = excerpt.render()
+        assert log.splitlines() == [ONE[0], ONE[1], *lines[49:]]
+        assert (excerpt.begin[17:19], excerpt.earlier) == ("50", 52)
+
+
+def test_a_replay_goes_forward_and_back(
+    browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "one.log").write_bytes(b"\n".join(ONE))
+    (tmp_path / "other.log.gz").write_bytes(gzip.compress(b"\n".join(OTHER)))
+    html = tmp_path / "out.html"
+    files = [str(tmp_path / name) for name in ("one.log", "other.log.gz")]
+    assert main.main(["replay", *files, "--html", str(html)]) == 0
+    page, problems = browser.new_page(timezone_id="Asia/Tokyo"), list[str]()
+    page.on("console", lambda message: problems.append(message.text))
+    page.on("pageerror", lambda error: problems.append(str(error)))
+    page.goto(html.as_uri())
+    page.click("#problems")
+    expect(page.locator("#when")).to_have_text("09:00:40.0 UTC")
+    expect(page.locator("#news li").first).to_have_text("09:00:40db-1 is dead")
+    expect(page.locator("#summary")).to_have_text("1 member · 1 dead")
+    expect(page.locator("#tally")).to_have_text("1 of 1 entries are correct")
+    page.fill("#place", "5")
+    expect(page.locator("#when")).to_have_text("09:00:05.0 UTC")
+    expect(page.locator("#news")).not_to_contain_text("is dead")
+    page.click("#step")
+    expect(page.locator("#change")).to_have_text("10.0.0.2 is in state 7")  # nobody knows its name
+    page.fill("#place", "50")
+    expect(page.locator("#summary")).to_have_text("0 members · 1 dead · 1 left")
+    monkeypatch.setattr(replay, "LogExcerpt", partial(LogExcerpt, max_events=1))
+    assert main.main(["replay", *files, "--until", "2026-12-17 10:00:40+01:00", "--html", str(html)]) == 0
+    page.reload()
+    expect(page.locator("#when")).to_have_text("09:00:40.0 UTC")
+    expect(page.locator("#summary")).to_have_text("1 member · 1 dead")
+    expect(page.locator("#news li")).to_have_text(["09:00:40db-1 is dead"])
+    page.close()
+    assert not problems
+
+
+def test_a_file_without_events_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "notes.txt").write_text("hello\n")
+    assert main.main(["replay", str(tmp_path / "notes.txt")]) == 2
+    assert "expected events, one JSON object per line" in capsys.readouterr().err
+
+
+def test_a_log_without_update_timestamps_and_sources_plays(browser: Browser, tmp_path: Path) -> None:
+    events = ("state_changed", "member_added", "entry_restamped", "hint_heard", "state_changed")
+    log, html = tmp_path / "log", tmp_path / "out.html"
+    log.write_bytes(b"\n".join(line(at, A, event, member=B, state=at) for at, event in enumerate(events)))
+    assert main.main(["replay", str(log), "--html", str(html)]) == 0
+    page, problems = browser.new_page(), list[str]()
+    page.on("pageerror", lambda error: problems.append(str(error)))
+    page.goto(html.as_uri())
+    page.fill("#place", "4")
+    expect(page.locator("#news li").first).to_contain_text("10.0.0.2 is in state 4")
+    assert not problems
+    page.close()

@@ -1,0 +1,64 @@
+"""`doctor` names what keeps a host out of service, or an alert from being delivered."""
+
+from __future__ import annotations
+
+import json
+import socket
+
+import pytest
+
+from gossip.cli.main import main
+from gossip.common.config.loader import load_settings
+from gossip.ops.doctor.checks_and_alerts import check_alerts
+from tests.support.processes import HOST, Node, Spawn, free_ports, settings
+
+
+@pytest.fixture(autouse=True)
+def restores_the_directory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(".")  # doctor changes to the node's directory
+
+
+def test_doctor_names_the_check_the_drain_and_the_receiver(
+    spawn: Spawn, capsys: pytest.CaptureFixture[str]
+) -> None:
+    port, closed = free_ports(2)
+    own = settings(checks__shop=f"tcp://{HOST}:{closed}", health__startup_s=0, notify__urls="exec:false")
+    node: Node = spawn(Node, port, *own)
+    node.wait_event("people_not_told")
+    node.ask("drain new disk")
+    assert main(["doctor", node.address, "--json"]) == 1
+    found = {each["about"]: each for each in json.loads(capsys.readouterr().out)["findings"]}
+    assert found["health"]["found"].startswith("Health check shop has not passed since the start: refuses c")
+    assert "drained (new disk)" in found["drain"]["found"] and "undrain" in found["drain"]["do"]
+    assert found["notify"]["found"] == "The latest alert to exec:false was not delivered: exit status 1"
+    node.ask("reload")
+    assert json.loads(node.ask("status --json")[0])["failing_receivers"] == {}
+
+
+def test_a_receiver_is_tried_without_sending_it_anything() -> None:
+    (port,) = free_ports(1)
+    own = load_settings(sets=[f"notify.urls=http://{HOST}:{port}/hook"])
+    (finding,) = check_alerts(own, {}, has_checks=False, has_peers=False, others_notify=False)
+    assert finding.severity == "mend" and finding.message.endswith("(connect): refuses connections")
+    with socket.create_server((HOST, port)) as receiver:
+        assert not list(check_alerts(own, {}, has_checks=False, has_peers=False, others_notify=False))
+        with receiver.accept()[0] as connection:
+            assert connection.recv(1) == b""
+
+
+def test_the_receivers_of_a_planned_node_are_tried(capsys: pytest.CaptureFixture[str]) -> None:
+    port, closed = free_ports(2)
+    own = settings(notify__urls=f"http://{HOST}:{closed}/hook")
+    assert main(["doctor", "--listen", f"{HOST}:{port}", *own]) == 1
+    assert f"cannot connect to http://{HOST}:{closed}/" in capsys.readouterr().out
+
+
+def test_passing_checks_without_any_sender_of_alerts_get_a_note(
+    spawn: Spawn, capsys: pytest.CaptureFixture[str]
+) -> None:
+    node: Node = spawn(Node, *free_ports(1), *settings(checks__web="exec:true && true"))
+    node.ask("checks")
+    assert main(["doctor", node.address]) == 0
+    report = capsys.readouterr().out
+    assert "1 check passes" in report and "no member has notify.urls" in report
+    assert "checks.web: && is passed to the program as text" in report

@@ -1,0 +1,32 @@
+"""`attach` uses the [shell] settings of the node."""
+
+from unittest.mock import Mock
+
+from gossip.ops.attach import _adopt_shell_settings
+from tests.support.processes import GOSSIPD, HeadlessNode, free_ports, settings
+from tests.support.terminal.emulator import Terminal
+
+
+def test_attach_uses_the_history_file_and_keys_of_the_node(spawn, tmp_path):
+    own = settings(shell__history=tmp_path / "own.history", shell__keys="vi", control__socket=tmp_path / "s")
+    spawn(HeadlessNode, free_ports(1)[0], *own).wait_event("control_opened")
+    screen = Terminal(tmp_path / "home", [*GOSSIPD, "attach", str(tmp_path / "s")])
+    try:
+        screen.wait(lambda: screen.prompt() == "")
+        screen.type("xstate 7\x1b0x\r")  # in vi's normal mode, this deletes the first character
+        screen.wait_line(r".* --> 7")
+        screen.wait(lambda: screen.prompt() == "")
+        screen.type("quit\r")
+        assert screen.wait_exit() == 0
+    finally:
+        screen.close()
+    assert "+state 7" in (tmp_path / "own.history").read_text()
+    assert not (tmp_path / "home" / ".gossipd_history").exists()
+
+
+def test_only_a_node_of_the_same_user_chooses_the_file():
+    client = Mock(hello={}, directory="/srv")
+    client.request.return_value = {"ok": True, "lines": ['[{"setting": "shell.history", "value": "h"}]']}
+    assert _adopt_shell_settings(client, "own", "vi") == ("/srv/h", "vi")
+    client.is_same_user.return_value = False
+    assert _adopt_shell_settings(client, "own", "vi") == ("own", "vi")

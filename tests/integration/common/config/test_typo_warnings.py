@@ -1,0 +1,127 @@
+"""Valid but probably mistyped input is reported where it matters: at startup, and when nothing matches."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossip.cli import main
+from gossip.common.config.lint import find_setting_warnings
+from gossip.common.config.loader import load_settings
+from gossip.common.util.typos import find_tag_typo
+from gossip.core.wire.address import Address
+from gossip.server.commands.registry import run_command
+from tests.support.fake_node import FakeNodeApi
+
+
+@pytest.mark.parametrize(
+    ("tag", "slip"),
+    [
+        ("role=web,http=8080", "this is a single tag; for two tags, write --tag role=web --tag http=8080"),
+        ("role=web http=8080", "this is a single tag; for two tags, write --tag role=web --tag http=8080"),
+        ("role=“web”", "“ is taken literally; quote with \" or '"),
+        ("role:web", "a tag is written KEY=VALUE, such as role=web"),
+        ("role==web", "a tag is written KEY=VALUE, such as role=web"),
+        ('role="web"', 'the quotes " are taken literally; remove them'),
+        ("'role=web'", "the quotes ' are taken literally; remove them"),
+        ("role=web", ""),
+        ("role=a,b,c", ""),
+        ("query=SELECT a=1", "this is a single tag; for two tags, write --tag query=SELECT --tag a=1"),
+        ("canary", ""),
+        ("motto=it’s ours", ""),
+    ],
+)
+def test_typos_in_tags(tag: str, slip: str) -> None:
+    assert find_tag_typo(tag) == slip
+
+
+@pytest.mark.parametrize(
+    ("sets", "found"),
+    [
+        (["tags.cluster=prod"], ['cluster = "prod" is in the [tags] section; did you mean node.cluster?']),
+        (
+            ["tags.allow=10.0.0.0/8"],
+            ['allow = "10.0.0.0/8" is in the [tags] section; did you mean gossip.allow?'],
+        ),
+        (["tags.allow=yes"], []),
+        (
+            ["tags.interval_s=3"],
+            ['interval_s = "3" is in the [tags] section; did you mean gossip.interval_s?'],
+        ),
+        (["tags.cluster=prod", "node.cluster=prod"], []),
+        (["tags.state=ready", "tags.level=info", "tags.role=web"], []),
+        (
+            ["tags.a=b,c=d"],
+            ['tags.a = "b,c=d": this is a single tag; for two tags, write --tag a=b --tag c=d'],
+        ),
+        (["node.name=‘web’"], ['node.name = "‘web’": ‘ is taken literally; quote with " or \'']),
+        (
+            ["hooks.run=sh -c “df”"],
+            ['hooks.run = "sh -c “df”": “ is taken literally; quote with " or \''],
+        ),
+    ],
+)
+def test_warnings_about_settings(sets: list[str], found: list[str]) -> None:
+    assert list(find_setting_warnings(load_settings("/dev/null", sets))) == found
+
+
+@pytest.mark.parametrize(
+    ("line", "problem"),
+    [
+        ("members --tag role=“db”", "no member has role=“db”: “ is taken literally"),
+        ("members --name “web-1” --json", "no member has “web-1”: “ is taken literally"),
+        (
+            "event deploy --tag role=db,zone=eu",
+            "no member has role=db,zone=eu: this is a single tag; for two tags",
+        ),
+    ],
+)
+def test_a_mistyped_filter_that_matches_nothing_is_rejected(line: str, problem: str) -> None:
+    result = run_command(FakeNodeApi(), line)
+    assert not result.ok and result.lines[0].startswith(problem)
+
+
+def test_a_typo_in_a_new_tag_is_reported() -> None:
+    result = run_command(FakeNodeApi(), "tags role=db,zone=eu")
+    assert result.lines == (
+        "role=db,zone=eu",
+        "warning: this is a single tag; for two tags, write --tag role=db --tag zone=eu",
+    )
+
+
+def test_a_tag_that_looks_mistyped_still_matches() -> None:
+    console = FakeNodeApi()
+    console.own_tags = {"role": "“db”"}
+    assert run_command(console, "members --tag role=“db”").ok
+
+
+@pytest.mark.parametrize("typed", ["–tag", "—tag=role=db", "-tag", "–-tag"])
+def test_a_dash_that_begins_no_option(typed: str, capsys: pytest.CaptureFixture[str]) -> None:
+    result = run_command(FakeNodeApi(), ["members", typed, "role=db"])
+    assert (result.ok, result.lines[0]) == (False, f"{typed}: did you mean --tag?")
+    with pytest.raises(SystemExit):
+        main.main([typed, "role=db"])
+    assert capsys.readouterr().err.startswith(f"gossipd: {typed}: did you mean --tag?")
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        "10.0.0.7",
+        "http://10.0.0.7:5001/",
+        "seed.example.org",
+        "Seed.Example.org:5001",
+        "[::ffff:10.0.0.7]:5001",
+    ],
+)
+def test_a_node_is_joined_however_its_address_is_written(typed: str) -> None:
+    console, joined = FakeNodeApi(), list[Address]()
+    console.on_join = joined.append
+    console.resolved = {
+        name: Address("10.0.0.7", 5001) for name in ("seed.example.org:5001", "Seed.Example.org:5001")
+    }
+    run_command(console, ["join", typed])
+    assert joined == [Address("10.0.0.7", 5001)]
+
+
+def test_a_known_node_is_found_by_its_ip() -> None:
+    assert run_command(FakeNodeApi(), "explain 128.84.213.13").lines[0].startswith("128.84.213.13:5678")

@@ -1,0 +1,63 @@
+"""What `install` writes to a new or an existing settings file."""
+
+import sys
+from argparse import Namespace
+
+import pytest
+
+from gossip.cli.main import main
+from gossip.common.config.loader import ConfigError, load_settings
+from gossip.common.config.secret_file import generate_secret
+from gossip.core.wire.binding import Binding
+from gossip.ops.deploy import layout
+from gossip.ops.deploy.settings_file import prepare_settings
+from gossip.ops.deploy.target import InstallTarget
+from gossip.server.net.tls.secret import issue_pass
+
+LISTEN = "10.0.0.7:5001"
+
+
+def install(root, *assignments):
+    """Write only the settings file, and return its settings."""
+    unused = dict.fromkeys(("close", "name", "secret", "dry_run"))
+    args = Namespace(listen=LISTEN, set=assignments, at_first=[], join=[], tag=[], **unused)
+    file = root / layout.SETTINGS_FILE[1:]
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text(prepare_settings(args, InstallTarget(str(root)))[0])
+    return load_settings(file)
+
+
+def test_settings_must_agree_with_the_installed_pass(tmp_path):
+    file = tmp_path / layout.SECRET_FILE[1:]
+    file.parent.mkdir(parents=True)
+    file.write_text(issue_pass(["10.0.0.7"], [generate_secret()], binding=Binding("web-7", {"role": "web"})))
+    for assignment in ("tags.role=db", "node.name=db-1"):
+        with pytest.raises(ConfigError, match="contradicts this node's certificate"):
+            install(tmp_path, f"tls.secret={layout.SECRET_FILE}", assignment)
+    assert install(tmp_path, f"tls.secret={layout.SECRET_FILE}", "tags.zone=eu").tags == {"zone": "eu"}
+
+
+def test_only_a_new_installation_alerts_about_hosts_that_do_not_return(tmp_path):
+    assert install(tmp_path).notify.left_after_s == 600
+    (tmp_path / layout.SETTINGS_FILE[1:]).write_text("")
+    assert install(tmp_path).notify.left_after_s == 0
+
+
+def test_a_check_can_become_a_table(tmp_path):
+    install(tmp_path, "checks.a=exec:a", "checks.b=exec:b")
+    install(tmp_path, "checks.a.affects=redis", "checks.c.run=exec:c")
+    assert install(tmp_path, "checks.c.affects=[]", "checks.d=exec:d").checks == {
+        "a": {"run": "exec:a", "affects": ("redis",)},
+        "b": "exec:b",
+        "c": {"run": "exec:c", "affects": ()},
+        "d": "exec:d",
+    }
+
+
+def test_install_warns_about_a_command_that_needs_a_shell(tmp_path, capfd):
+    python = tmp_path / "usr" / "bin" / f"python3.{sys.version_info.minor}"
+    python.parent.mkdir(parents=True)
+    python.symlink_to(sys.executable)
+    options = ["--dry-run", "--root", str(tmp_path), "--listen", LISTEN, "--set", "checks.a=exec:a|b"]
+    assert main(["install", *options]) == 0
+    assert "write: exec:sh -c 'a|b'" in capfd.readouterr().out

@@ -1,0 +1,49 @@
+"""The settings of named services."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossip.common.config.loader import load_settings
+from gossip.common.config.setting_types import SERVICE_KEYS
+from gossip.core.redaction import format_setting
+from gossip.core.settings import ServiceSettings
+from tests.support.config_helpers import error_of
+
+
+def test_the_keys_of_a_service_may_come_from_several_sources(tmp_path, monkeypatch):
+    monkeypatch.setenv("ZONE", "eu")
+    path = tmp_path / "a.toml"
+    path.write_text(
+        '[services]\nold = {port_tag = "x"}\n[services.shop]\ntags = {zone = "${ZONE}", version = 1.10}'
+    )
+    sets = ["services.shop.port_tag=http,http2", "services.shop.fail_open=no", "services.old="]
+    (table,) = load_settings(str(path), sets).services.values()
+    assert ServiceSettings(**table) == ServiceSettings(
+        {"zone": "eu", "version": "1.10"}, ("http", "http2"), False
+    )
+    assert format_setting(table) == "tags={zone=eu,version=1.10},port_tag=[http,http2],fail_open=false"
+    assert tuple(SERVICE_KEYS) == ServiceSettings.__struct_fields__
+
+
+@pytest.mark.parametrize(
+    ("value", "problem"),
+    [
+        ("Shop.port_tag=http", "lower-case letters"),
+        ("shop=web", "expected a table with tags or port_tag"),
+        ("shop={}", "expected a table with tags or port_tag"),
+        ("shop.fail_open=true", "expected a table with tags or port_tag"),
+        ("shop={port=80}", 'unknown key "port"; expected one of tags, port_tag'),
+        ("shop.port=80", "one of the keys tags, port_tag"),
+        ("shop={port_tag='http',certified=true}", "certified applies only to them"),
+        ("shop.tags.role=web", "all tags at once"),
+        ("shop.tags=web", "tags: expected a table"),
+        ("shop={port_tag='8080'}", "not a port"),
+        ("shop.port_tag=8080", "not a port"),
+        ("shop.port_tag=http,http", "each tag once"),
+        ("shop={port_tag=''}", "expected the name of a tag"),
+        ("shop={port_tag='http', fail_open=2}", "fail_open: expected true or false"),
+    ],
+)
+def test_a_mistake_is_explained(value, problem):
+    assert problem in error_of(sets=[f"services.{value}"])

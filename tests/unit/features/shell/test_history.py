@@ -1,0 +1,91 @@
+"""The history file: no credentials, a size limit, and no waiting for the file."""
+
+from __future__ import annotations
+
+import fcntl
+from pathlib import Path
+
+import pytest
+from prompt_toolkit.history import FileHistory
+
+from gossip.features.shell.history import open_history
+from gossip.features.shell.history_file import FILE_MAX_BYTES, HistoryFile, encode_entry, is_safe_to_persist
+
+SECRET_LINES = [
+    "set notify.urls https://hooks.slack.com/services/T0/B0/hunter",
+    'set notify.urls=["https://ntfy.sh/hunter"]',
+    "set  notify.urls = exec:/bin/page hunter",
+    "set notify.url ntfy.sh/hunter",
+    "set notfy.urls https://ntfy.sh/hunter",
+    "sett notify https://ntfy.sh/hunter",
+    "https://ntfy.sh/hunter",
+    "set log.sinks loki+https://user:hunter@logs.example.org",
+    "set log.sinks https://logs.example.org/in#header=X-Scope:hunter",
+    "set checks.db exec:mysqladmin ping -phunter",
+    "members --json | curl -H 'Authorization: Bearer hunter' example.org",
+    "members | curl -d @- https://hooks.slack.com/services/T0/B0/hunter2hunter2hunter2",
+    "members | curl -d @- https://push.example.org/hunter",
+    "set hooks.run=member-failed=curl -d down https://push.example.org/hunter",
+    "set checks.cron=exec:curl https://push.example.org/hunter",
+    "set notify.urls --json https://push.example.org/hunter",
+    "event deploy https://discord.com/api/webhooks/1/hunter",
+    "set tls.secret gossipd-secret-1-hunter",
+    f"event deploy {'x ' * 900} password=hunter",
+]
+HARMLESS_LINES = [
+    "set notify.urls",
+    "set notify.urls --json",
+    "set checks.web http://127.0.0.1:8080/health",
+    "set log.sinks tcp://10.0.0.1:5170",
+    "tags docs=https://example.org/web",
+    "join 10.0.0.7:5001",
+    "+10.0.0.7:5001",
+    "members | grep web > /tmp/web.txt",
+]
+
+
+@pytest.mark.parametrize("line", SECRET_LINES, ids=lambda line: line[:50])
+def test_credentials_are_not_safe_to_persist(line: str) -> None:
+    assert not is_safe_to_persist(line)
+
+
+def test_only_harmless_commands_are_saved_but_all_can_be_recalled(tmp_path: Path) -> None:
+    path = tmp_path / "history"
+    history, _ = open_history(str(path), pytest.fail)
+    with history.saving():
+        for line in SECRET_LINES + HARMLESS_LINES:
+            history.append_string(line)
+    assert history.get_strings() == SECRET_LINES + HARMLESS_LINES
+    assert list(FileHistory(path).load_history_strings()) == HARMLESS_LINES[::-1]
+
+
+def test_credentials_are_removed_from_an_existing_file(tmp_path: Path) -> None:
+    path = tmp_path / "history"
+    for line in ["state 1", *SECRET_LINES, "state 2"]:
+        FileHistory(path).store_string(line)
+    history, _ = open_history(str(path), pytest.fail)
+    assert list(history.load_history_strings()) == ["state 2", "state 1"]
+    assert b"hunter" not in path.read_bytes()
+
+
+def test_the_oldest_commands_are_removed_on_loading_and_on_saving(tmp_path: Path) -> None:
+    path = tmp_path / "history"
+    filler = encode_entry("members") * 10_000
+    path.write_bytes(encode_entry("state 1") + filler + encode_entry("state 2"))
+    file = HistoryFile(str(path))
+    assert set(file.load()) == {"members", "state 2"}
+    assert path.stat().st_size <= FILE_MAX_BYTES
+    file.put([encode_entry("dead")] * 5000 + [encode_entry("x" * FILE_MAX_BYTES)], lambda: False)
+    assert FILE_MAX_BYTES / 2 < path.stat().st_size <= FILE_MAX_BYTES
+    assert set(file.load()) == {"dead"}
+
+
+def test_a_stuck_file_blocks_nothing_and_is_reported_once(tmp_path: Path) -> None:
+    path = tmp_path / "history"
+    warnings: list[str] = []
+    history, _ = open_history(str(path), warnings.append)
+    with history.saving(), path.open("rb") as other:
+        fcntl.flock(other, fcntl.LOCK_EX)
+        for _ in range(150):
+            history.append_string("members")
+        assert warnings == ["can't save the history: the file system does not respond"]

@@ -1,0 +1,75 @@
+"""Test wrapping and narrowing of output for narrow terminals."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.features.shell.output import narrow_table, shorten_toolbar, wrap_line
+from gossip.server.commands import as_json, as_text
+
+
+@pytest.mark.parametrize(
+    ("line", "columns", "expected"),
+    [
+        ("as it is", 8, ["as it is"]),
+        ("one two three four", 9, ["one two", "  three", "  four"]),
+        (
+            "  quit     leave this shell: the node's own stops it",
+            40,
+            ["  quit     leave this shell: the node's", "           own stops it"],
+        ),
+        # The last column starts too far right, so the line continues under the previous one.
+        (
+            "  2s ago  it happened again  state 8 of 5",
+            36,
+            ["  2s ago  it happened again  state 8", " " * 10 + "of 5"],
+        ),
+        ("aaaaaaaaaaaaaaaa b", 8, ["aaaaaaaaaaaaaaaa", "  b"]),
+        ("aaaaaaaaaaaaaaaa", 8, ["aaaaaaaaaaaaaaaa"]),
+        ("or: gossipd.py call trace", 8, ["or: gossipd.py call trace"]),
+        (as_json.encode_line({"reason": "it is said to be so"}), 8, ['{"reason":"it is said to be so"}']),
+        (as_json.encode_line([{"reason": "it is said to be so"}]), 8, ['[{"reason":"it is said to be so"}]']),
+        ("[::1]:5001 is no member", 14, ["[::1]:5001 is", "  no member"]),
+    ],
+)
+def test_a_line_is_broken_between_words(line: str, columns: int, expected: list[str]) -> None:
+    assert wrap_line(line, columns).split("\n") == expected
+
+
+@given(st.lists(st.text("ab:", max_size=30), max_size=12), st.integers(1, 60))
+def test_wrapping_keeps_every_word_whole_and_fits_if_possible(words: list[str], columns: int) -> None:
+    line = "  ".join(words[:3]) + " " + " ".join(words[3:])
+    shown = wrap_line(line, columns).split("\n")
+    assert "\n".join(shown).split() == line.split()
+    if all(len(word) <= 24 for word in words) and columns >= 48:  # 24 are left below the last column
+        assert all(len(row.rstrip()) <= columns for row in shown)
+
+
+@pytest.mark.parametrize(
+    ("columns", "expected"), [(9, "a | b | c"), (8, "a | b"), (5, "a | b"), (4, "a"), (0, "a")]
+)
+def test_toolbar_drops_its_last_parts_first(columns: int, expected: str) -> None:
+    assert shorten_toolbar("a | b | c", columns) == expected
+
+
+def test_narrow_table_keeps_the_health_and_drops_the_address() -> None:
+    rows = [
+        ("name", "address", "state", "health", "tags"),
+        ("東京-1", "10.0.0.1:5001", "0", "ok", "role=web"),
+    ]
+    lines = [
+        *as_text.format_table(rows[0], rows[1:], [""]),
+        "2 members are named web: 10.0.0.1:5001, 10.0.0.2:5001",
+    ]
+    assert narrow_table(lines, 55) == lines
+    assert narrow_table(lines, 45) == [
+        "name    state  health  tags",
+        "東京-1  0      ok      role=web",
+        lines[2],
+    ]
+    assert narrow_table(lines, 30) == ["name    health  tags", "東京-1  ok      role=web", lines[2]]
+    assert list(map(as_text.line_kind, narrow_table(lines, 30))) == list(map(as_text.line_kind, lines))
+    nameless = [line.replace("東京-1", "-     ") for line in lines]
+    assert narrow_table(nameless, 30) == nameless

@@ -1,0 +1,120 @@
+"""The shell without a terminal: commands from a pipe or a file."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import IO
+
+import gevent
+import pytest
+
+from gossip.features.shell.piped import run_piped_commands
+from gossip.server.commands.registry import LINE_MAX
+from tests.support.fake_node import FakeNodeApi
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S
+
+
+def _feed(tmp_path: Path, data: bytes) -> tuple[list[str], FakeNodeApi]:
+    """Run the commands in `data`, from a file to a file."""
+    source, sink, fake_node = tmp_path / "in", tmp_path / "out", FakeNodeApi()
+    source.write_bytes(data)
+    with source.open("rb") as input, sink.open("wb") as output:
+        run_piped_commands(fake_node, input, output)
+    return sink.read_text(encoding="utf-8").splitlines(), fake_node
+
+
+def test_lines_are_run_in_order(tmp_path: Path) -> None:
+    lines, fake_node = _feed(tmp_path, b"4\r\n\n ? \nxyzzy\n5")
+    assert lines == [
+        "127.0.0.1:5001 --> 4",
+        "127.0.0.1:5001 --> 4",
+        "128.84.213.13:5678 --> 1",
+        "no such command: xyzzy; help lists all commands",
+        "127.0.0.1:5001 --> 5",
+    ]
+    assert not fake_node.is_stopped
+
+
+def test_results_use_the_output_encoding(tmp_path: Path) -> None:
+    (tmp_path / "in").write_text("tags ort=Köln東\n", "utf-8")
+    with (tmp_path / "in").open("rb") as input, (tmp_path / "out").open("w", encoding="latin-1") as output:
+        run_piped_commands(FakeNodeApi(), input, output)
+    assert (tmp_path / "out").read_bytes() == b"ort=K\xf6ln\\u6771\n"
+
+
+def test_commands_that_need_a_terminal_are_refused(tmp_path: Path) -> None:
+    lines, _ = _feed(tmp_path, b"watch\n4\n")
+    assert lines == ["watch needs a terminal; use python gossipd.py attach", "127.0.0.1:5001 --> 4"]
+
+
+def test_undecodable_and_overlong_lines_are_reported(tmp_path: Path) -> None:
+    too_long = f"the line is too long: at most {LINE_MAX} bytes"
+    data = b"\xff\x00\n" + b"x" * LINE_MAX * 40 + b"\n1\n" + b"y" * (LINE_MAX + 1) + b"\n2\n" + b"z" * 70_000
+    lines, _ = _feed(tmp_path, data)
+    assert lines == [
+        "line 1 isn't valid UTF-8",
+        too_long,
+        "127.0.0.1:5001 --> 1",
+        too_long,
+        "127.0.0.1:5001 --> 2",
+        too_long,
+    ]
+
+
+def test_endless_input_is_refused(tmp_path: Path) -> None:
+    lines, fake_node = _feed(tmp_path, b"trace 10.0.0.2:7000 --json\n1\n")
+    refusal = "trace needs a terminal; use python gossipd.py call trace 10.0.0.2:7000 --json"
+    assert lines == [refusal, "127.0.0.1:5001 --> 1"]
+    assert not fake_node.watchers
+
+
+def test_quit_ends_the_lines(tmp_path: Path) -> None:
+    lines, fake_node = _feed(tmp_path, b"quit\n1\n")
+    assert lines == []
+    assert fake_node.is_stopped
+
+
+def test_closed_streams_end_the_lines_quietly(tmp_path: Path) -> None:
+    with open(os.devnull, "rb") as input, (tmp_path / "out").open("wb") as output:
+        run_piped_commands(FakeNodeApi(), input, output)
+        run_piped_commands(FakeNodeApi(), None, output)
+        run_piped_commands(FakeNodeApi(), input, None)
+    run_piped_commands(FakeNodeApi(), input, output)
+
+
+@pytest.fixture
+def pipe() -> Iterator[tuple[IO[bytes], IO[bytes]]]:
+    reading, writing = os.pipe()
+    with open(reading, "rb", buffering=0) as read_end, open(writing, "wb", buffering=0) as write_end:
+        yield read_end, write_end
+
+
+def test_waiting_for_a_line_does_not_stop_other_greenlets(
+    pipe: tuple[IO[bytes], IO[bytes]], tmp_path: Path
+) -> None:
+    read_end, write_end = pipe
+    sink = tmp_path / "out"
+    with sink.open("wb") as output:
+        shell = gevent.spawn(run_piped_commands, FakeNodeApi(), read_end, output)
+        for number in range(5):
+            write_end.write(b"%d\n" % number)
+            wait_until(lambda number=number: len(sink.read_bytes().splitlines()) > number)
+        assert not shell.ready()
+        write_end.close()
+        shell.get(timeout=DEADLINE_S)
+
+
+def test_a_broken_output_ends_the_lines_quietly(
+    pipe: tuple[IO[bytes], IO[bytes]], tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    read_end, write_end = pipe
+    read_end.close()
+    (tmp_path / "in").write_bytes(b"1\n2\n")
+    fake_node = FakeNodeApi()
+    with (tmp_path / "in").open("rb") as input:
+        run_piped_commands(fake_node, input, write_end)
+    assert fake_node.own.state == 1
+    assert capfd.readouterr() == ("", "")

@@ -1,0 +1,630 @@
+"""Hooks: when they run, what they receive, and isolation from faulty programs and malicious members."""
+
+from __future__ import annotations
+
+import json
+import resource
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from types import MappingProxyType
+
+import gevent
+import pytest
+from msgspec.structs import replace
+
+from gossip.common.config.hooks import HEALTH_EVENTS, parse_hook, split_hooks
+from gossip.core import events as ev
+from gossip.core.settings import HookSettings, LiveSettings, Settings
+from gossip.core.user_messages import MAX_ANSWER_BYTES
+from gossip.core.views.models import MemberView
+from gossip.core.wire.address import Address
+from gossip.core.wire.health_tags import FailingCheck
+from gossip.features.hooks import Hooks
+from gossip.server.net.queries import QueryError
+from tests.support.polling import wait_until
+from tests.support.processes import ROOT
+
+OWN, WEB, OTHER = (Address.parse(f"10.0.0.{number}:5001") for number in (1, 2, 3))
+
+
+class HookedNode:
+    """A fake node that has only hooks and a member table."""
+
+    def __init__(self, folder: Path) -> None:
+        self.members = dict[Address, MemberView]()
+        self.told: list[ev.Event] = []
+        self.folder = folder
+        self.hooks: Hooks | None = None
+        self.lacking: list[str] = []
+        self.set(OWN, 0, "web-01", {"role": "web", "zone.name": "eu"})
+
+    def set(
+        self, address: Address, state: int = 0, name: str = "", tags: Mapping[str, str] = MappingProxyType({})
+    ) -> None:
+        is_own = address == OWN
+        self.members[address] = MemberView(str(address), state, 1, 0, 0, is_own=is_own, name=name, tags=tags)
+
+    def run(self, *lines: str, **more: object) -> Hooks:
+        hooks = HookSettings(run=lines, **more)  # type: ignore[arg-type]
+        self.settings = LiveSettings(Settings(hooks=hooks))
+        known = list(self.members.values())
+        told, lacks = self.told.append, self.lacking.append
+        self.hooks = Hooks(self.settings, OWN, self.members.get, known, told, lacks)
+        return self.hooks
+
+    def script(self, text: str, name: str = "hook") -> str:
+        """Write a script for a shell, and return its path."""
+        path = self.folder / name
+        path.write_text(f"#!/bin/sh\ncd {self.folder}\n{text}\n")
+        path.chmod(0o755)
+        return str(path)
+
+    def wait(self, count: int) -> list[ev.Event]:
+        """Wait until this many programs ran, failed or were skipped."""
+        wait_until(lambda: len(self.told) >= count, f"{count} runs")
+        assert len(self.told) == count
+        return self.told
+
+    def read(self, name: str = "out") -> str:
+        return (self.folder / name).read_text()
+
+    # Membership changes.
+
+    def join(self, address: Address, name: str = "", tags: Mapping[str, str] = MappingProxyType({})) -> None:
+        self.set(address, 0, name, tags)
+        self.take(ev.MemberAdded(address, 0, 1, "first-hand"))
+
+    def lose(self, address: Address, reason: str = "refused") -> None:
+        del self.members[address]
+        self.take(ev.MemberBlacklisted(address, reason, 10.0))
+
+    def set_health(self, address: Address, ill: str | None = None, **fields: object) -> None:
+        healthy = {"failing": (), "starting": (), "drained": None}
+        self.members[address] = replace(self.members[address], ill=ill, **healthy | fields)
+        self.take(ev.MemberUnhealthy(address, ill, 1) if ill else ev.MemberHealthy(address, 1))
+
+    def send(self, sender: Address, name: str, text: str = "") -> None:
+        self.take(ev.UserEventReceived(sender, name, text))
+
+    def take(self, event: ev.Event) -> None:
+        assert self.hooks is not None
+        self.hooks.handle_event(event)
+
+
+@pytest.fixture
+def node(tmp_path: Path, closes_its_sockets: None) -> Iterator[HookedNode]:
+    made = HookedNode(tmp_path)
+    yield made
+    if made.hooks is not None:
+        made.hooks.close()
+
+
+def refused(ask: Callable[[], object]) -> str:
+    with pytest.raises(QueryError) as caught:
+        ask()
+    return str(caught.value)
+
+
+# Parsing the settings.
+
+
+@pytest.mark.parametrize(
+    ("line", "events", "program"),
+    [
+        ("/opt/all", (), ("/opt/all",)),
+        ("*=/opt/all", (), ("/opt/all",)),
+        ("/opt/all --to=me", (), ("/opt/all", "--to=me")),
+        ("member-failed=/opt/notify 'a b' c", ("member-failed",), ("/opt/notify", "a b", "c")),
+        ("member-join,member-leave=x", ("member-join", "member-leave"), ("x",)),
+        ("user:deploy,query=x a=b", ("user:deploy", "query"), ("x", "a=b")),
+        ("query:load=sh -c 'uptime | cut -c1-9'", ("query:load",), ("sh", "-c", "uptime | cut -c1-9")),
+    ],
+)
+def test_a_hook_is_written_as_for_serf(line: str, events: tuple[str, ...], program: tuple[str, ...]) -> None:
+    hook = parse_hook(line)
+    assert (hook.events, hook.program) == (events, program)
+
+
+@pytest.mark.parametrize(
+    "line", ["", "user=", "member-died=x", "user:=x", "member-join:web=x", "x 'y", "a\0b", "member-join"]
+)
+def test_a_wrong_line_says_what_is_wrong(line: str) -> None:
+    with pytest.raises(ValueError, match=r"expected|quotation"):
+        parse_hook(line)
+
+
+# Triggers.
+
+
+def test_a_handler_written_for_serf_runs_unchanged(node: HookedNode) -> None:
+    handler = node.script(
+        'echo "$SERF_EVENT/$SERF_SELF_NAME/$SERF_SELF_ROLE/$SERF_TAG_ZONE_NAME/$SERF_USER_EVENT" >> out\n'
+        "while read line; do printf '%s\\n' \"$line\" >> out; done"
+    )
+    node.run(handler, accept_from=("10.0.0.0/24",))
+    tags = {"role": "web", "zone": "us"}
+    node.join(WEB, "web-02", tags)
+    node.set(WEB, 7, "web-02", tags)
+    node.take(ev.StateChanged(WEB, 0, 7, 2, "first-hand"))
+    node.lose(WEB)
+    node.join(OTHER)
+    node.lose(OTHER, "left")
+    node.send(WEB, "deploy", "v 42")
+    node.wait(6)
+    row, plain = "web-02\t10.0.0.2\tweb\trole=web,zone=us", f"{OTHER}\t10.0.0.3\t\t"
+    assert node.read().splitlines() == [
+        "member-join/web-01/web/eu/",
+        row,
+        "member-update/web-01/web/eu/",
+        row,
+        "member-failed/web-01/web/eu/",
+        row,
+        "member-join/web-01/web/eu/",
+        plain.rstrip("\t"),  # `read` strips it
+        "member-leave/web-01/web/eu/",
+        plain.rstrip("\t"),
+        "user/web-01/web/eu/deploy",
+        "v 42",
+    ]
+
+
+def test_only_changes_run_a_hook(node: HookedNode) -> None:
+    node.set(WEB)
+    node.run(node.script("echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_ADDRESS $GOSSIPD_REASON >> out"))
+    node.take(ev.MemberDescribed(WEB, "", {}, "first-hand"))  # known from the snapshot, and unchanged
+    node.take(ev.MemberBlacklisted(OTHER, "refused", 10.0))  # never was a member
+    node.set(OTHER, name="new")
+    node.take(ev.MemberAdded(OTHER, 0, 1, "first-hand"))
+    node.take(ev.MemberDescribed(OTHER, "new", {}, "first-hand"))  # already reported with the join
+    del node.members[WEB]
+    node.take(ev.StateChanged(WEB, 0, 1, 1, "first-hand"))  # followed by its end
+    node.take(ev.MemberBlacklisted(WEB, "timeout", 10.0))
+    node.take(ev.MemberBlocked(WEB))
+    del node.members[OTHER]
+    node.take(ev.MemberExcluded(OTHER))
+    node.wait(3)
+    assert node.read() == (
+        f"member-join {OTHER}\nmember-failed {WEB} timeout\nmember-leave {OTHER} not_allowed\n"
+    )
+
+
+def test_forgotten_member_triggers_member_reap(node: HookedNode) -> None:
+    node.run(f"member-reap={node.script('cat')}")
+    for member, name in ((WEB, "web-02"), (OTHER, "back")):
+        node.join(member, name)
+        node.lose(member)
+    node.join(OTHER, "back")
+    node.take(ev.MemberForgotten(OTHER))  # it is a member
+    node.take(ev.MemberForgotten(WEB))
+    node.take(ev.MemberForgotten(WEB))
+    (ran,) = node.wait(1)
+    assert isinstance(ran, ev.HookFinished) and ran.output == "web-02\\t10.0.0.2"
+
+
+def test_each_hook_runs_one_program_at_a_time_in_order(node: HookedNode) -> None:
+    waits = "while [ ! -e other ]; do sleep 0.01; done"  # for the other hook's program
+    slow = node.script(f"read text; echo begin $text >> out; {waits}; echo end $text >> out")
+    node.run(f"user:a={slow}", f"user:b=touch {node.folder}/other")
+    for number in range(4):
+        node.send(OWN, "a", str(number))
+    node.send(OWN, "b")
+    node.wait(5)
+    assert node.read().split() == [word for n in "0123" for word in ("begin", n, "end", n)]
+    assert {type(event) for event in node.told} == {ev.HookFinished}, "a hook waited for another one"
+
+
+def test_queue_overflow_is_skipped_and_reported(node: HookedNode) -> None:
+    hook = node.script("cat >> out")
+    node.run(hook, queue_max=2)
+    for number in range(5):
+        node.send(OWN, "n", str(number))
+    told = node.wait(5)
+    assert told[:3] == [ev.HookSkipped(hook, "user:n", OWN, "queue_full")] * 3
+    assert node.read().split() == ["0", "1"]
+
+
+def test_an_event_without_a_free_descriptor_runs_its_program_later(node: HookedNode) -> None:
+    node.run(node.script("cat >> out"))
+    allowed = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (3, allowed[1]))
+    try:
+        node.send(OWN, "x", "late")
+        wait_until(lambda: node.lacking == ["descriptors"], "the shortage")
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, allowed)
+    node.wait(1)
+    assert node.read() == "late\n"
+
+
+ORPHAN = """
+import ctypes, os
+from gossip.common.util.child_process import reap_orphans, run_program
+
+def run(text):
+    return run_program(["sh", "-c", text], dict(os.environ), b"", 60.0, 100)
+
+ctypes.CDLL(None).prctl(36, 1, 0, 0, 0)  # orphans become children of this process, as of process 1
+reap_orphans()
+_, left = run("sleep 0.1 & echo $!")
+while os.path.exists(f"/proc/{int(left)}"):
+    assert run("sleep 0.01; exit 3")[0] == "exit status 3"
+"""
+
+
+def test_process_1_reaps_orphans_and_still_knows_how_its_programs_end() -> None:
+    subprocess.run([sys.executable, "-c", ORPHAN], cwd=ROOT, check=True, timeout=60)
+
+
+# Faulty programs.
+
+
+def test_a_program_that_takes_too_long_ends_with_its_children(node: HookedNode) -> None:
+    hook = node.script("sleep 60 & echo $! > child; echo tired; wait")
+    node.run(hook, timeout_s=1.0)
+    node.send(OWN, "x")
+    (failed,) = node.wait(1)
+    assert isinstance(failed, ev.HookFailed)
+    assert (failed.reason, failed.output) == ("took longer than 1 s", "tired")
+    child = Path(f"/proc/{int(node.read('child'))}")
+    wait_until(lambda: not child.exists() or ") Z " in (child / "stat").read_text(), "the end of the child")
+
+
+def test_a_program_may_ignore_its_input_and_print_without_end(node: HookedNode) -> None:
+    node.run("query=head -c 1000000 /dev/zero", accept_from=("10.0.0.2",))
+    assert node.run("query=head -c 1000000 /dev/zero").answer_query(OWN, "x", "y" * 4000) == bytes(
+        MAX_ANSWER_BYTES
+    )
+
+
+def test_background_children_survive_the_hook(node: HookedNode) -> None:
+    left = "(until [ -e answered ]; do sleep 0.01; done; touch late) & echo done"
+    assert node.run(f"query={node.script(left)}").answer_query(OWN, "x", "") == b"done\n"
+    (node.folder / "answered").touch()
+    wait_until((node.folder / "late").exists, "what was left behind")
+
+
+@pytest.mark.parametrize(
+    ("program", "reason"),
+    [
+        ("/nowhere/hook", "/nowhere/hook: No such file or directory"),
+        ("sh -c 'echo oh; exit 3'", "exit status 3"),
+        ("sh -c 'echo oh; kill -15 $$'", "ended by signal 15"),
+    ],
+)
+def test_failure_is_reported(node: HookedNode, program: str, reason: str) -> None:
+    hooks = node.run(f"query={program}")
+    assert refused(lambda: hooks.answer_query(OWN, "x", "")) == f"its hook failed: {reason}"
+    (failed,) = node.wait(1)
+    assert isinstance(failed, ev.HookFailed) and failed.reason == reason
+
+
+def test_closing_ends_what_runs(node: HookedNode) -> None:
+    hooks = node.run(node.script("echo $$ > pid; exec sleep 60"))
+    node.send(OWN, "x")
+    wait_until(lambda: (node.folder / "pid").exists() and bool(node.read("pid")), "the program")
+    hooks.close()
+    assert not Path(f"/proc/{node.read('pid').strip()}").exists()
+
+
+# Malicious members.
+
+
+def test_a_hostile_name_breaks_neither_columns_nor_variables(node: HookedNode) -> None:
+    node.run(node.script('cat > out; printf %s "$GOSSIPD_JSON" > json; env > env'))
+    name, tags = "a\tb\nc\0d\x1b[2J\u2028=`id`$(id)", {"role": "x\ty\nz", "LD_PRELOAD=x\n": "\0"}
+    node.join(WEB, name, tags)
+    node.wait(1)
+    assert node.read() == (
+        "a\\tb\\nc\\x00d\\x1b[2J\\u2028=`id`$(id)\t10.0.0.2\tx\\ty\\nz\tLD_PRELOAD\\x3dx\\n=\\x00,role=x\\ty\\nz\n"
+    )
+    assert json.loads(node.read("json"))["member"] == {
+        "address": str(WEB),
+        "name": name,
+        "state": 0,
+        "tags": tags,
+    }
+    names = {line.partition("=")[0] for line in node.read("env").splitlines()}
+    assert not any("LD_PRELOAD" in name for name in names)
+
+
+def test_a_tag_cannot_look_like_two(node: HookedNode) -> None:
+    node.run(node.script("cat > out"))
+    node.join(WEB, "web", {"note": "x,role=db", "a,b=c": "d=e"})
+    node.wait(1)
+    assert node.read() == "web\t10.0.0.2\t\ta\\x2cb\\x3dc=d=e,note=x\\x2crole=db\n"
+
+
+def test_frequent_updates_of_one_member_do_not_starve_others(node: HookedNode) -> None:
+    for member in (WEB, OTHER):
+        node.set(member)
+    node.run(node.script("echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_NAME >> out"), queue_max=5)
+
+    def change(*names: int) -> None:
+        for number in names:
+            node.set(WEB, name=f"web-{number}")
+            node.take(ev.MemberDescribed(WEB, f"web-{number}", {}, "first-hand"))
+
+    change(*range(50))
+    node.lose(OTHER)
+    node.lose(WEB)
+    node.join(WEB, "back")
+    change(50)
+    node.wait(5)
+    assert node.read().splitlines() == [
+        "member-update web-49",
+        f"member-failed {OTHER}",
+        "member-failed web-49",
+        "member-join back",
+        "member-update web-50",
+    ]
+
+
+def test_only_senders_in_accept_from_run_hooks(node: HookedNode) -> None:
+    node.set(WEB, name="web-01")  # anybody can take this node's name
+    hook = node.script("cat >> out; echo yes")
+    hooks = node.run(hook)
+    node.send(WEB, "deploy", "evil")
+    assert refused(lambda: hooks.answer_query(WEB, "load", "evil")) == f"it accepts nothing from {WEB}"
+    assert node.wait(2) == [
+        ev.HookSkipped(hook, f"{on}", WEB, "not_accepted") for on in ("user:deploy", "query:load")
+    ]
+    node.settings.current = Settings(hooks=HookSettings(accept_from=("10.0.0.2/32",)))
+    assert hooks.answer_query(WEB, "load", "good") == b"yes\n"
+    assert refused(lambda: hooks.answer_query(OTHER, "load", "evil")) == f"it accepts nothing from {OTHER}"
+    assert node.read() == "good\n"
+
+
+# Queries.
+
+
+def test_the_first_output_is_the_answer(node: HookedNode) -> None:
+    hooks = node.run("true", "query:up=sh -c 'echo $SERF_QUERY_NAME $SERF_EVENT; cat'", "query:none=true")
+    assert hooks.answer_query(OWN, "up", "a b") == b"up query\na b\n"
+    assert hooks.answer_query(OWN, "none", "") == b""
+
+
+def test_queued_query_does_not_run_after_its_client_has_left(node: HookedNode) -> None:
+    waits = "while [ ! -e go ]; do sleep 0.01; done"
+    hooks = node.run(node.script(f"read text; echo $text >> out; {waits}"))
+    asking = [gevent.spawn(hooks.answer_query, OWN, "x", text) for text in "abc"]
+    wait_until(lambda: (node.folder / "out").exists(), "the first program")
+    asking[1].kill()
+    (node.folder / "go").touch()
+    gevent.joinall(asking)
+    assert node.read() == "a\nc\n"
+
+
+def test_without_a_hook_there_is_no_answer(node: HookedNode) -> None:
+    assert (
+        refused(lambda: node.run("query:up=true").answer_query(OWN, "down", "")) == "it has no hook for down"
+    )
+
+
+def test_lamport_time_increases(node: HookedNode) -> None:
+    node.run(node.script("echo $SERF_USER_LTIME >> out"))
+    for _ in range(3):
+        node.send(OWN, "x")
+    node.wait(3)
+    times = list(map(int, node.read().split()))
+    assert times == sorted(set(times))
+
+
+def test_deaths_are_deferred_during_a_partition(node: HookedNode) -> None:
+    hook = node.script("echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_NAME >> out")
+    node.run(f"member-failed,member-join={hook}")
+    node.join(WEB, "web")
+    node.join(OTHER, "other")
+    node.take(ev.PartitionDetected(3))
+    node.lose(WEB)
+    node.lose(OTHER)
+    node.set(WEB, name="web")
+    node.take(ev.MemberRejoined(WEB, 0, 60.0, "web"))
+    node.take(ev.PartitionHealed(60.0))
+    node.wait(3)
+    assert node.read() == "member-join web\nmember-join other\nmember-failed other\n"
+
+
+def test_flapping_member_runs_no_hook_until_stable(node: HookedNode) -> None:
+    node.run(node.script("echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_NAME >> out"))
+    node.join(WEB, "web")
+    node.lose(WEB)
+    node.take(ev.MemberFlapping(WEB, 3, "web"))
+    for _ in range(3):
+        node.set(WEB, name="web")
+        node.take(ev.MemberRejoined(WEB, 0, 1.0, "web"))
+        node.lose(WEB)
+    node.take(ev.MemberStable(WEB, 60.0, "web"))  # unchanged since the last hook
+    node.set(WEB, name="web")
+    node.take(ev.MemberRejoined(WEB, 0, 1.0, "web"))
+    node.wait(3)
+    assert node.read() == "member-join web\nmember-failed web\nmember-join web\n"
+
+
+@pytest.mark.parametrize("removal", [ev.MemberForgotten, ev.MemberUnblocked])
+def test_a_death_held_back_by_a_partition_is_reported_before_the_member_is_forgotten(node, removal):
+    hooks = node.run(f"member-failed={node.script('echo $GOSSIPD_MEMBER_NAME >> out')}")
+    node.join(WEB, "web")
+    node.take(ev.PartitionDetected(3))
+    node.lose(WEB)
+    node.take(removal(WEB))
+    node.take(ev.PartitionHealed(60.0))
+    node.wait(1)
+    assert node.read() == "web\n"
+    assert WEB not in {*hooks._members, *hooks._deferred_deaths, *hooks._tombstones}
+
+
+# Health.
+
+ON_HEALTH = ",".join(HEALTH_EVENTS)
+SHOP = FailingCheck("shop", 1, "HTTP 503")
+CACHE = FailingCheck("cache", 1, "refused", ("redis", "role=cache"))
+DISK = FailingCheck("disk", 1, "full", ())
+PRINT_MEMBER = "echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_ADDRESS >> out"
+
+
+@pytest.mark.parametrize(
+    ("events", "is_run"),
+    [("", False), ("*=", False), ("member-update=", False), ("*,member-unhealthy=", True)],
+)
+def test_only_a_hook_that_names_a_health_event_receives_it(events, is_run):
+    (text,) = split_hooks(f"{events}x")
+    hook = parse_hook(text)
+    assert hook.matches("member-update") and not hook.matches("member-healthy")
+    assert hook.matches("member-unhealthy") == is_run
+
+
+def test_health_hooks_report_what_is_affected(node):
+    node.set(WEB, name="web")
+    script = 'echo "$GOSSIPD_EVENT/$GOSSIPD_CHECKS/$GOSSIPD_AFFECTS/$GOSSIPD_REASON/$(cut -f1)" >> out'
+    node.run(f"{ON_HEALTH}={node.script(script)}")
+    node.set_health(WEB, failing=(DISK,))  # advisory
+    node.set_health(WEB, "a", failing=(DISK, CACHE))
+    node.wait(1)
+    node.set_health(WEB, "another reason", failing=(CACHE,))
+    node.set_health(OWN, "b", failing=(CACHE, SHOP))
+    node.set_health(WEB, "c", drained="")
+    node.wait(3)
+    node.set_health(WEB, "d", starting=(SHOP,), failing=(DISK,))
+    node.wait(4)
+    node.set_health(WEB, failing=(DISK,))
+    node.wait(5)
+    assert node.read().splitlines() == [
+        "member-unhealthy/cache/redis,role=cache/a/web",
+        "member-unhealthy/cache,shop/*/b/web-01",
+        "member-drained//*/c/web",
+        "member-starting/shop/*/d/web",
+        "member-healthy////web",
+    ]
+
+
+def test_a_flapping_check_does_not_fill_the_queue(node):
+    node.set(WEB)
+    node.run(f"{ON_HEALTH}={node.script(PRINT_MEMBER)}", queue_max=2)
+    for _ in range(20):
+        node.set_health(WEB, "a", failing=(SHOP,))
+        node.set_health(WEB)
+    node.wait(1)
+    assert node.read() == f"member-healthy {WEB}\n"
+
+
+def test_a_member_that_joins_unhealthy_is_reported_as_both(node):
+    node.run(f"member-join,{ON_HEALTH}={node.script(PRINT_MEMBER)}")
+    node.members[WEB] = MemberView(str(WEB), 0, ill="a", failing=(SHOP,))
+    node.take(ev.MemberAdded(WEB, 0, 1, "first-hand"))
+    node.take(ev.MemberUnhealthy(WEB, "a", 1))
+    node.wait(2)
+    assert node.read() == f"member-join {WEB}\nmember-unhealthy {WEB}\n"
+
+
+@pytest.mark.parametrize("story", ["rejoins", "is replaced", "is replaced before it is missed"])
+def test_an_unhealthy_host_that_comes_back_healthy_is_reported(node, story):
+    node.set(WEB, name="web")
+    node.run(f"{ON_HEALTH}={node.script(PRINT_MEMBER)}")
+    node.set_health(WEB, "a", failing=(SHOP,))
+    node.wait(1)
+    new = WEB if story == "rejoins" else OTHER
+    steps = [lambda: node.lose(WEB), lambda: node.join(new, "web")]
+    for step in reversed(steps) if story.endswith("missed") else steps:
+        step()
+    node.wait(2)
+    assert node.read().splitlines()[-1] == f"member-healthy {new}"
+
+
+# A name that moves to another address.
+
+
+@pytest.mark.parametrize(("reason", "event"), [("timeout", "member-failed"), ("left", "member-leave")])
+def test_the_last_hook_for_a_replaced_name_is_a_join(node, reason, event):
+    node.set(WEB, name="web")
+    node.run(node.script(PRINT_MEMBER))
+    node.join(OTHER, "web")
+    node.lose(WEB, reason)
+    node.take(ev.MemberForgotten(WEB))
+    node.lose(OTHER)
+    node.wait(6)
+    join = f"member-join {OTHER}"
+    expected = [join, f"{event} {WEB}", join, f"member-reap {WEB}", join, f"member-failed {OTHER}"]
+    assert node.read().splitlines() == expected
+
+
+def test_a_deferred_death_of_a_replaced_host_is_followed_by_a_join(node):
+    node.set(WEB, name="web")
+    node.run(node.script(PRINT_MEMBER))
+    node.take(ev.MemberFlapping(WEB, 3, "web"))
+    node.lose(WEB)
+    node.join(OTHER, "web")
+    node.take(ev.MemberStable(WEB, 60.0, "web"))
+    node.wait(3)
+    assert node.read().splitlines()[1:] == [f"member-failed {WEB}", f"member-join {OTHER}"]
+
+
+def test_the_repeated_join_waits_for_a_separate_failure_hook(node):
+    node.set(WEB, name="web")
+    node.set(OTHER, name="web")
+    slow = node.script(f"until [ -e go ]; do sleep 0.01; done; {PRINT_MEMBER}", "slow")
+    node.run(f"member-failed={slow}", f"member-join={node.script(PRINT_MEMBER)}", "query=true")
+    node.lose(WEB)
+    node.hooks.answer_query(OWN, "x", "")  # gives the join hook time to run too early
+    (node.folder / "go").touch()
+    node.wait(3)
+    assert node.read().splitlines() == [f"member-failed {WEB}", f"member-join {OTHER}"]
+
+
+# Hosts that lose their address, and hosts that only the snapshot knows.
+
+_RECORD = 'echo "$GOSSIPD_EVENT $GOSSIPD_MEMBER_NAME" >> out'
+
+
+def test_a_replacement_at_the_same_address_is_a_failure_and_then_a_join(node: HookedNode) -> None:
+    node.set(WEB, name="old")
+    slow = node.script(f"sleep 0.1; {_RECORD}", "slow")
+    node.run(f"member-failed,member-reap={slow}", f"member-join,member-update={node.script(_RECORD)}")
+    node.set(WEB, name="new")
+    node.take(ev.MemberDisplaced(WEB, "old", "new"))
+    node.take(ev.MemberBlacklisted(WEB, ev.ADDRESS_TAKEN, 0.0, "old"))
+    node.take(ev.MemberAdded(WEB, 0, 1, "first-hand", "new"))
+    node.wait(2)
+    node.take(ev.DisplacedHostSettled(WEB, "old", "expired"))
+    node.wait(4)
+    assert node.read().splitlines() == [
+        "member-failed old",
+        "member-join new",
+        "member-reap old",
+        "member-join new",
+    ]
+
+
+def test_a_newcomer_ends_the_deferral_for_a_flapping_predecessor(node: HookedNode) -> None:
+    node.set(WEB, name="old")
+    node.run(node.script(_RECORD))
+    node.take(ev.MemberFlapping(WEB, 3))
+    node.lose(WEB)
+    node.set(WEB, name="new")
+    node.take(ev.MemberDisplaced(WEB, "old", "new"))
+    node.take(ev.MemberAdded(WEB, 0, 1, "first-hand", "new"))
+    node.wait(2)
+    assert node.read().splitlines() == ["member-failed old", "member-join new"]
+
+
+@pytest.mark.parametrize(
+    "ending",
+    [
+        [ev.MemberForgotten(WEB)],
+        [
+            ev.MemberDisplaced(WEB, "old", "new", unconfirmed=True),
+            ev.DisplacedHostSettled(WEB, "old", "expired"),
+        ],
+    ],
+)
+def test_a_missing_member_runs_no_hook(node: HookedNode, ending: list[ev.Event]) -> None:
+    node.set(WEB, name="old")
+    node.run(node.script(_RECORD))
+    del node.members[WEB]
+    node.take(ev.MemberMissing(WEB, "timeout", "old"))
+    for event in ending:
+        node.take(event)
+    node.join(WEB, "new")
+    node.wait(1)
+    assert node.read() == "member-join new\n"

@@ -1,0 +1,142 @@
+"""The load tester's argument validation, distribution of clients, and report."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.lab.load.clients import CLIENT_KINDS
+from gossip.lab.load.options import distribute_clients, parse_mix, parse_options
+from gossip.lab.load.report import format_summary, summary_to_json
+from gossip.lab.load.summary import LoadSummary, ServerUsage
+from gossip.lab.load.tally import Tally
+from tests.support.config_helpers import refused_in_one_line
+
+MIX = "honest=85,ask=4,pull=1,never_read=2,slow=2,rubbish=4,flood=2"
+
+# Invalid arguments.
+
+
+@pytest.mark.parametrize(
+    ("args", "message"),
+    [
+        (["192.0.2.1:5001"], "--allow-remote"),
+        (["[2001:db8::1]:5001"], "--allow-remote"),
+        (["example.org:5001"], "TARGET 'example.org:5001'"),
+        ([], "TARGET"),
+        (["127.0.0.1:5001", "--spawn"], "--spawn"),
+        (["127.0.0.1:5001", "--members", "5"], "--spawn"),
+        (["127.0.0.1:5001", "--clients", "0"], "--clients"),
+        (["127.0.0.1:5001", "--rate", "nan"], "--rate"),
+        (["127.0.0.1:5001", "--warmup-s", "-1"], "--warmup-s"),
+        (["127.0.0.1:5001", "--expect", "p999<1ms"], "as in p99<20ms"),
+        (["127.0.0.1:5001", "--expect", "p99<1"], "expected us or µs or ms or s after 1"),
+        (["127.0.0.1:5001", "--processes", "0"], "--processes"),
+        (["127.0.0.1:5001", "--pulls", "5", "--duration-s", "5"], "--pulls"),
+        (["127.0.0.1:5001", "--mix", "honset=1"], "honset"),
+        (["127.0.0.1:5001", "--mix", "honest=-1"], "weight"),
+        (["127.0.0.1:5001", "--mix", "flood=1"], "no client in --mix"),
+        (["127.0.0.1:5001", "--mix", MIX, "--clients", "6"], "too few"),
+    ],
+)
+def test_refused_in_one_line(args: list[str], message: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert message in refused_in_one_line(parse_options, args, capsys)
+
+
+def test_loopback_needs_no_permission() -> None:
+    for target in ("127.0.0.1:5001", "127.200.0.1:5001", "[::1]:5001"):
+        assert str(parse_options([target]).target) == target
+
+
+# Client distribution and the report.
+
+MIXES = st.dictionaries(st.sampled_from(list(CLIENT_KINDS)), st.integers(1, 1000), min_size=1)
+
+
+@given(MIXES, st.integers(len(CLIENT_KINDS), 5000))
+def test_clients_are_distributed_by_weight(mix: dict[str, int], clients: int) -> None:
+    assert parse_mix(",".join(f"{kind}={weight}" for kind, weight in mix.items())) == mix
+    given_ = distribute_clients(mix, clients)
+    assert sum(given_.values()) == clients
+    for kind, weight in mix.items():
+        assert given_[kind] >= 1
+        assert abs(given_[kind] - clients * weight / sum(mix.values())) <= len(mix)
+
+
+def summary(
+    *args: str, failed: int = 0, is_node_busy: bool = False, processes: int = 1, **tally: float
+) -> LoadSummary:
+    """Return the summary of a 2 s load test with 100 pulls that took 1 ms, 2 ms, ... 100 ms."""
+    parts = [Tally(**{"elapsed_s": 2.0, "cpu_s": 1.0, **tally}) for _ in range(processes)]  # type: ignore[arg-type]
+    for value in range(1000, 101_000, 1000):
+        parts[value // 1000 % processes].latency_us["honest"].record(value)
+    parts[0].connections["honest"] = 100
+    if failed:
+        parts[0].errors["honest", "reset"] = failed
+    server = ServerUsage(123, 0.01, 1.9 * is_node_busy, 50 * 2**20, 2**20)
+    return LoadSummary("x", parse_options(["127.0.0.1:5001", *args]), parts, server, False)
+
+
+def test_the_summary_reports_quantiles_and_server_cost() -> None:
+    report = summary_to_json(summary())
+    times = {"p50": 50.015, "p90": 90.047, "p99": 99.007, "p99_9": 100.0, "max": 100.0, "mean": 50.5}
+    assert report["latency_ms"] == times
+    assert report["pulls_per_s"] == 50
+    cost = {"cpu_us_per_pull": 100.0, "cpu_share": 0.005, "rss_bytes": 50 * 2**20, "rss_growth_bytes": 2**20}
+    assert report["server"] == {"pid": 123} | cost
+    json.dumps(report)
+    assert any("CPU 100 µs per pull" in line for line in format_summary(summary()))
+
+
+@pytest.mark.parametrize(
+    ("result", "message"),
+    [
+        (summary(cpu_s=1.8), "The clients were the bottleneck: they used 90% of a core"),
+        (summary(cpu_s=0.2, wait_s=1.6, processes=2), "The clients were the bottleneck: they spent 80%"),
+        (summary(generator_late=2), "The clients fell behind"),
+    ],
+)
+def test_a_generator_bottleneck_is_reported_first(result: LoadSummary, message: str) -> None:
+    assert result.was_bottleneck
+    assert format_summary(result)[0].startswith(message)
+    for unhindered in (summary(), summary(cpu_s=1.8, is_node_busy=True)):
+        assert not unhindered.was_bottleneck
+        assert "clients" not in str(summary_to_json(unhindered)["notes"])
+
+
+@pytest.mark.parametrize(
+    ("limit", "status", "found"),
+    [
+        ("p99 < 100ms", 0, "yes, it was 99.01ms"),
+        ("p95<96ms", 0, "yes, it was 95.04ms"),
+        ("p99.99<100ms", 3, "NO, it was 100ms"),
+        ("p100<=100ms", 0, "yes, it was 100ms"),
+        ("p99.9<0.1s", 3, "NO, it was 0.1s"),
+        ("mean<=50500us", 0, "yes, it was 50,500us"),
+        ("rate>=50", 0, "yes, it was 50"),
+        ("rate>50/s", 3, "NO, it was 50/s"),
+        ("cpu<0.1ms", 3, "NO, it was 0.1ms"),
+        ("failed<5%", 0, "yes, it was 3.846%"),
+        ("failed<4", 3, "NO, it was 4"),
+    ],
+)
+def test_a_missed_limit_gives_exit_status_3(limit: str, status: int, found: str) -> None:
+    result = summary("--expect", limit, failed=4 if "failed" in limit else 0)
+    assert result.exit_status == status
+    assert format_summary(result)[0] == f"expected {limit}: {found}"
+    assert summary_to_json(result)["expected"][0]["is_met"] == (status == 0)  # type: ignore[index]
+
+
+def test_a_load_without_replies_misses_its_limit() -> None:
+    nothing = LoadSummary(
+        "x", parse_options(["127.0.0.1:5001", "--expect", "p99<1s"]), [Tally()], None, False
+    )
+    assert nothing.exit_status == 3
+
+
+def test_failed_pulls_give_exit_status_1() -> None:
+    assert (summary().exit_status, summary(failed=3).exit_status) == (0, 1)
+    assert any("honest reset 3" in line for line in format_summary(summary(failed=3)))

@@ -1,0 +1,124 @@
+"""The schedule of a worker's pulls, and the outcome that each pull gets."""
+
+import os
+import sys
+from collections import Counter
+from itertools import count, islice
+from time import monotonic
+
+import gevent
+import pytest
+from gevent.event import Event
+from gevent.monkey import get_original
+
+from gossip.lab.load import worker
+from gossip.lab.load.clients import PULLING_CLIENTS, LoadContext
+from gossip.lab.load.options import parse_options
+from gossip.lab.load.tally import BadReply, Tally
+from gossip.lab.load.worker import PullSchedule, Worker, WorkerJob, interleave_kinds, is_hanging
+from tests.support.polling import wait_until
+
+block = get_original("time", "sleep")  # stops the whole event loop
+
+
+def test_a_backlog_does_not_start_after_the_duration_but_was_due():
+    schedule = PullSchedule(100.0, pulls=None, duration_s=2.0, rate=1000.0)
+    assert all(schedule.take_next(101.9) is not None for _ in range(300))
+    assert schedule.take_next(102.0) is None
+    assert schedule.count_due(102.5) == 2000
+
+
+@pytest.mark.parametrize("now", [100.0, 102.01])
+def test_a_schedule_that_was_nearly_kept_misses_nothing(now):
+    schedule = PullSchedule(100.0, pulls=None, duration_s=2.0, rate=10.0)
+    assert all(schedule.take_next(100.0) is not None for _ in range(19))
+    assert len(list(iter(lambda: schedule.take_next(now), None))) == 1
+    assert schedule.count_due(102.5) == 20
+
+
+@pytest.mark.parametrize(
+    ("slowest_s", "waited_s", "expected"),
+    [(None, 0.5, False), (None, 1.1, True), (0.2, 1.1, True), (1.5, 1.6, False), (1.5, 3.1, True)],
+)
+def test_an_abandoned_pull_fails_if_it_waited_much_longer_than_the_others(slowest_s, waited_s, expected):
+    tally = Tally()
+    if slowest_s is not None:
+        tally.count_start("ask")
+        tally.count_answer("ask", slowest_s)
+    assert is_hanging(waited_s, tally) == expected
+
+
+def test_the_counts_add_up_during_a_run_and_after_an_interrupt(monkeypatch):
+    numbers = count(1)
+
+    def pull(load):
+        tally = load.tally
+        assert tally.connections.total() == tally.pulls + tally.errors.total() + tally.unfinished
+        number = next(numbers)
+        if number % 10 == 0:
+            Event().wait()
+        if number % 10 == 5:
+            raise BadReply("truncated")
+
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", pull)
+    monkeypatch.setattr(worker, "_HANGS_S", float("inf"))
+    options = parse_options(["127.0.0.1:5001", "--clients", "3"])
+    reading, writing = os.pipe()
+    with open(reading) as stdin, open(writing, "w") as parent:
+        monkeypatch.setattr(sys, "stdin", stdin)
+        running = Worker(WorkerJob(options, options.target, (0, 1), None))
+        tally = running.load.tally
+        run = gevent.spawn(running.run, PullSchedule(monotonic(), pulls=100, duration_s=None, rate=None))
+        wait_until(lambda: tally.unfinished == 3 or run.ready(), "three hanging pulls")
+        parent.close()
+        run.get()
+    assert (tally.connections.total(), tally.pulls, tally.errors.total(), tally.unfinished) == (30, 24, 3, 3)
+    assert tally.peak_concurrency == 3
+
+
+@pytest.mark.parametrize(
+    "weights", [{"honest": 50, "ask": 25, "pull": 25}, {"honest": 1, "ask": 90, "pull": 9}]
+)
+def test_every_stretch_of_pulls_has_the_shares_of_the_mix(weights):
+    kinds = list(islice(interleave_kinds(weights), 300))
+    for length in (4, 10, 100):
+        for start in range(200):
+            found = Counter(kinds[start : start + length])
+            assert all(abs(found[kind] - length * weight / 100) < 2 for kind, weight in weights.items())
+
+
+@pytest.fixture
+def run_worker(monkeypatch):
+    """Return a function that runs a worker in this process, and returns its tally."""
+    reading, writing = os.pipe()
+    monkeypatch.setattr(LoadContext, "exchange", lambda *_: b"")  # a canary's pull
+
+    def run(*args, shard=(0, 1)):
+        options = parse_options(["127.0.0.1:5001", *args])
+        running = Worker(WorkerJob(options, options.target, shard, None))
+        running.run(PullSchedule(monotonic(), options.pulls, None, options.rate))
+        return running.load.tally
+
+    with open(reading) as stdin, open(writing, "w") as parent:
+        monkeypatch.setattr(sys, "stdin", stdin)
+        yield run
+        parent.close()
+        gevent.idle()  # the workers stop watching standard input
+
+
+@pytest.mark.parametrize("args", [("--rate", "1000"), (), ("--clients", "3")], ids=str)
+def test_a_short_test_sends_every_kind_in_its_share(args, run_worker, monkeypatch):
+    for kind in PULLING_CLIENTS:
+        monkeypatch.setitem(PULLING_CLIENTS, kind, lambda _: gevent.sleep(0))
+    mix = ("--mix", "honest=8,ask=1,pull=1", *args)
+    assert run_worker(*mix, "--pulls", "20").connections == {"honest": 16, "ask": 2, "pull": 2}
+    one_each = [run_worker(*mix, "--pulls", "1", shard=(index, 10)).connections for index in range(10)]
+    assert sum(one_each, Counter()) == {"honest": 8, "ask": 1, "pull": 1}
+
+
+def test_a_backlog_after_a_pause_of_the_worker_is_not_the_nodes(run_worker, monkeypatch):
+    pauses_s = iter([0.0, 0.4])
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", lambda _: block(next(pauses_s, 0.0)))
+    tally = run_worker("--clients", "2", "--rate", "100", "--pulls", "30")
+    assert tally.generator_late >= 25
+    assert tally.longest_pause_s > 0.3

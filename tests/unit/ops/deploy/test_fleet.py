@@ -1,0 +1,48 @@
+"""How parallel work on hosts reacts to signals."""
+
+from __future__ import annotations
+
+import signal
+import time
+from threading import Semaphore, get_ident, main_thread
+
+import pytest
+
+from gossip.ops.deploy.fleet import Fleet
+from tests.support.processes import DEADLINE_S
+
+
+def test_every_signal_is_handled_even_if_a_worker_thread_receives_it() -> None:
+    """The kernel may pick any thread, and such a signal does not wake a blocked main thread."""
+    handled = Semaphore(0)
+
+    def work(_: object) -> None:
+        for _ in range(2):
+            signal.pthread_kill(get_ident(), signal.SIGUSR1)
+            assert handled.acquire(timeout=DEADLINE_S)
+
+    before = signal.getsignal(signal.SIGUSR1)
+    with pytest.raises(KeyboardInterrupt):
+        Fleet().run_parallel(work, [None], lambda _: handled.release(), [signal.SIGUSR1])
+    assert signal.getsignal(signal.SIGUSR1) == before
+
+
+def test_a_signal_is_handled_even_if_the_main_thread_is_delayed_beyond_its_tick() -> None:
+    """The handler of SIGUSR2 stands in for a busy machine, which keeps the interrupted thread waiting."""
+    handled = Semaphore(0)
+
+    def delay(*_: object) -> None:
+        time.sleep(0.2)
+        signal.raise_signal(signal.SIGUSR1)
+
+    def work(_: object) -> None:
+        time.sleep(0.05)  # to interrupt the main thread in the middle of its wait
+        signal.pthread_kill(main_thread().ident, signal.SIGUSR2)
+        assert handled.acquire(timeout=DEADLINE_S)
+
+    before = signal.signal(signal.SIGUSR2, delay)
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            Fleet().run_parallel(work, [None], lambda _: handled.release(), [signal.SIGUSR1])
+    finally:
+        signal.signal(signal.SIGUSR2, before)

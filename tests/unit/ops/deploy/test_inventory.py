@@ -1,0 +1,218 @@
+"""The names and routes under which members reach Ansible and ssh, and the completeness of their list."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+from collections.abc import Callable
+from itertools import count
+from pathlib import Path
+from threading import Event
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from gossip.common.control.members import Member, members_from_view
+from gossip.ops.deploy import DeployError, bootstrap, member_list, routes
+from gossip.ops.deploy.fleet import Fleet
+from gossip.ops.deploy.inventory import build_inventory
+from gossip.ops.deploy.ssh import Destination
+from gossip.ops.follow.templates import Template
+
+
+def view_of(*names: str, **tags: str) -> dict[str, Any]:
+    rows = [
+        {"address": f"10.0.0.{at}:5001", "name": name, "tags": tags, "state": 0, "status": "ok"}
+        for at, name in enumerate(names, 1)
+    ]
+    return {"address": "10.0.0.1:5001", "members": len(rows), "rows": rows}
+
+
+def members(*names: str, **tags: str) -> list[Member]:
+    return members_from_view(view_of(*names, **tags))[0]
+
+
+def inventory_names(*names: str) -> list[str]:
+    found = members(*names)
+    listed = build_inventory(found, {each.id: Destination("", each.host, "") for each in found})
+    return list(listed["all"]["hosts"])
+
+
+def ssh_names(*names: str) -> list[str]:
+    lines = Template("ssh_config", {}).render(view_of(*names), (), "").splitlines()
+    return [line.removeprefix("Host ") for line in lines if line.startswith("Host ")]
+
+
+# Names.
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "localhost",
+        "LocalHost",
+        "localhost.",
+        "localhost.localdomain",
+        "a.localhost",
+        "ip6-localhost",
+        "localhost6",
+        "127.0.0.1",
+        "127.1",
+        "10.0.0.9",
+        "::1",
+        "0",
+        "*",
+        "a b",
+        "-oProxyCommand",
+        "!a",
+        "a,b",
+    ],
+)
+def test_no_member_takes_over_a_special_name(name: str) -> None:
+    assert inventory_names(name) == ssh_names(name) == ["node-10-0-0-1-5001"]
+
+
+@pytest.mark.parametrize("name", ["web-1", "Web-1", "web_1", "db.example.com", "wéb", "all", "a" * 64])
+def test_every_other_name_is_in_the_ssh_config(name: str) -> None:
+    assert name in ssh_names(name)[0].split()
+
+
+def test_inventory_uses_member_names_where_possible() -> None:
+    assert inventory_names("Web-1", "db.lan", "x.lan", "X.lan", "all", "ungrouped") == [
+        "Web-1",
+        "db.lan",
+        *(f"node-10-0-0-{at}-5001" for at in range(3, 7)),
+    ]
+
+
+def test_tags_cannot_inject_code_into_ansible() -> None:
+    (liar,) = members("evil", ansible_ssh_common_args="-oProxyCommand=x", note="{{ lookup('pipe', 'x') }}")
+    listed = build_inventory([liar], {liar.id: Destination("ada", "evil", "")})
+    assert listed["_meta"]["hostvars"] == {
+        "evil": {
+            "ansible_host": "evil",
+            "ansible_user": "ada",
+            "gossipd_address": liar.id,
+            "gossipd_state": 0,
+            "gossipd_tags": {"ansible_ssh_common_args": "-oProxyCommand=x"},
+        }
+    }
+
+
+# Routes.
+
+
+@pytest.fixture
+def ssh_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The only config file of the `ssh` in PATH."""
+    if shutil.which("ssh") is None:
+        pytest.skip("needs ssh")
+    (tmp_path / "config").touch()
+    (tmp_path / "ssh").write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} -F {tmp_path}/config "$@"\n')
+    (tmp_path / "ssh").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.setattr(routes, "resolve_names", lambda names: {name: [name] for name in names})
+    return tmp_path / "config"
+
+
+def routes_for(view: dict[str, Any], at: str) -> list[str]:
+    return [*map(str, routes.choose_routes(members_from_view(view)[0], at, view, Fleet()).values())]
+
+
+@pytest.mark.parametrize(
+    ("config", "route"),
+    [
+        ("Host *\n ControlPath ~/.ssh/%C", "ada@10.0.0.2:2222"),
+        ("Host web-2\n HostName 10.0.0.2", "ada@web-2:2222"),
+        ("Host web-2\n HostName 10.0.0.2\n Port 23", "ada@web-2"),
+        ("Host web-2\n HostName 10.9.9.2", "ada@10.0.0.2:2222"),
+        ("Host web-*\n User root", "ada@10.0.0.2:2222"),
+        ("Host web-*\n HostName %h.dual", "ada@web-2:2222"),
+        ("Host web-*\n HostName %h.pool", "ada@10.0.0.2:2222"),
+        ("Host web-* lb\n ProxyJump gate", "ada@web-2:2222"),  # resolved on lb
+        ("Host web-*\n ProxyJump lb", "ada@web-2:2222"),
+        ("Host web-*\n ProxyJump production", "ada@10.0.0.2:2222"),
+    ],
+)
+def test_an_alias_must_resolve_to_the_member(
+    config: str, route: str, ssh_config: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ssh_config.write_text(config)
+    dns = {"web-2.dual": ["10.0.0.2", "fd00::2"], "web-2.pool": ["10.0.0.2", "10.0.0.3"], "web-2": []}
+    monkeypatch.setattr(
+        routes, "resolve_names", lambda names: {name: dns.get(name, [name]) for name in names}
+    )
+    inside = Mock(request=lambda resolve: {"addresses": {name: ["10.0.0.2"] for name in resolve}})
+    monkeypatch.setattr(Fleet, "connect", lambda *_: inside)
+    assert routes_for(view_of("first", "web-2"), "ada@lb:2222") == ["ada@lb:2222", route]
+
+
+@pytest.mark.parametrize(("started", "route"), [(1000, "web-2"), (2000, "10.0.0.2"), (None, "10.0.0.2")])
+def test_a_private_ip_behind_another_jump_host_must_lead_to_the_member(
+    started: int | None, route: str, ssh_config: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ssh_config.write_text("Host web-2\n HostName 10.0.0.2\n ProxyJump gate")
+    view = view_of("first", "web-2")
+    view["rows"][1]["started"] = 1000
+    there = Mock(request=lambda **_: {"picture": {"rows": [view["rows"][1] | {"started": started}]}})
+    monkeypatch.setattr(Fleet, "connect", Mock(side_effect=[there if started else DeployError("denied")]))
+    assert routes_for(view, "lb") == ["lb", route]
+
+
+@pytest.mark.usefixtures("ssh_config")
+def test_loopback_members_of_a_remote_host_are_not_looked_for_on_this_host() -> None:
+    view = view_of("a", "b") | {"address": "127.0.0.1:5001"}
+    for port, row in enumerate(view["rows"], 5001):
+        row["address"] = f"127.0.0.1:{port}"
+    assert routes_for(view, "ada@lab") == ["ada@lab", "ada@lab"]
+
+
+@pytest.mark.parametrize("text", ["a", "ada@example.org@a:22", "fd00::7", "ada@[fd00::7]:22"])
+def test_a_destination_survives_parsing(text: str) -> None:
+    assert str(Destination.parse(text)) == str(Destination.parse(f"ssh://{text}")) == text
+
+
+# Completeness.
+
+
+@pytest.fixture
+def wait_for_view(monkeypatch: pytest.MonkeyPatch) -> Callable[..., dict[str, Any]]:
+    """`wait_for_complete_view` for replies that come a second apart, of which the last one repeats."""
+    monkeypatch.setattr(member_list, "time", Mock(monotonic=count().__next__))
+
+    def wait(*replies: dict[str, Any]) -> dict[str, Any]:
+        look = Mock(side_effect=[*replies, *[replies[-1]] * 40])
+        return member_list.wait_for_complete_view(look, Mock(Event, wait=lambda _: False))
+
+    return wait
+
+
+def test_a_joining_node_is_awaited_only_briefly(wait_for_view: Callable[..., dict[str, Any]]) -> None:
+    joining = {"picture": view_of("a"), "incomplete": "it is joining"}
+    assert wait_for_view(joining, {"picture": view_of("a", "b")})["members"] == 2
+    with pytest.raises(DeployError, match="incomplete: it is joining"):
+        wait_for_view(joining)
+
+
+@pytest.mark.parametrize(("uptime_s", "found"), [(1, 3), (60, 1)])
+def test_a_restarted_seed_is_given_time_to_be_found(
+    wait_for_view: Callable[..., dict[str, Any]], uptime_s: int, found: int
+) -> None:
+    alone = view_of("a")
+    alone["rows"][0] |= {"started": 1000, "timestamp": 1000, "age_s": uptime_s}
+    views = [alone, alone, view_of("a", "b"), view_of("a", "b", "c")]
+    assert wait_for_view(*({"picture": view} for view in views))["members"] == found
+    assert wait_for_view({"picture": alone}) == alone
+
+
+def test_a_host_with_musl_reports_no_glibc(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "confstr", Mock(side_effect=OSError(errno.EINVAL, "Invalid argument")))
+    assert bootstrap.gather_facts("", "/")["libc"] == ""
+
+
+@pytest.mark.skipif(shutil.which("ssh") is None, reason="needs ssh")
+def test_a_round_robin_name_is_no_route_to_one_member(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(routes, "resolve_names", lambda names: dict.fromkeys(names, ("10.0.0.1", "10.0.0.2")))
+    assert routes_for(view_of("first", "second"), "ada@web.role.gossip") == ["ada@10.0.0.1", "ada@10.0.0.2"]

@@ -1,0 +1,403 @@
+"""`gossipd follow`: when it writes the file and runs the command, with scripted and real nodes."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gossip.ops.follow import command as follow
+from gossip.ops.follow import exec_command as follow_command
+from gossip.ops.follow.command import Follower, FollowError, write_file
+from gossip.ops.follow.exec_command import ExecError, run_command
+from gossip.ops.follow.templates import Template
+from tests.support.hosts.network import find_skip_reason
+from tests.support.polling import wait_until
+from tests.support.processes import ROOT, HeadlessNode, Process, Spawn, free_ports, settings
+
+OWN, TWO, THREE = (f"127.0.0.1:500{number}" for number in (1, 2, 3))
+NEWS = {"is": "news", "line": "x", "lost": 0}
+Look = dict[str, Any]
+
+
+def look(*live: str, dead: Sequence[str] = (), incomplete: str | None = None) -> Look:
+    status = {**dict.fromkeys([OWN, *live], "ok"), **dict.fromkeys(dead, "dead")}
+    rows = [{"address": a, "status": s, "name": None, "tags": {}, "state": 0} for a, s in status.items()]
+    return {"is": "picture", "id": 1, "incomplete": incomplete, "picture": {"address": OWN, "rows": rows}}
+
+
+class ScriptedConnection:
+    """A fake control connection that returns a sequence of `look` replies and then ends."""
+
+    address = OWN
+
+    def __init__(self, looks: Sequence[Look], written: Callable[[], str], news: int = 0) -> None:
+        self.disconnected_error = EndOfScript()
+        self.skipped = 0
+        self.seen: list[str] = []  # what was in the file at each look
+        self._looks: Iterator[Look] = iter(looks)
+        self._written = written
+        self._news = news
+
+    def request(self, do: str) -> Look:
+        self.seen.append(self._written())
+        found = next(self._looks, None)
+        if found is None:
+            raise self.disconnected_error
+        return found
+
+    def read(self, timeout_s: float) -> Look:
+        if self._news <= 0:
+            raise TimeoutError
+        self._news -= 1
+        return NEWS
+
+
+class EndOfScript(Exception):
+    """The scripted node has no replies left."""
+
+
+class Bench:
+    """A follower with a template that lists the members, and a command that counts its runs."""
+
+    def __init__(self, folder: Path, *args: str) -> None:
+        self.path, self.runs, self.template = folder / "out", folder / "runs", folder / "t.j2"
+        self.template.write_text("{{ members | map(attribute='port') | join(',') }}")
+        command = f"sh -c 'echo x >> {self.runs}'"
+        words = [
+            "--template",
+            str(self.template),
+            "--output",
+            str(self.path),
+            "--wait-s",
+            "0",
+            "--exec",
+            command,
+        ]
+        self.args = follow._parse_arguments([*words, *args])
+        self.follower = Follower(self.args, Template(str(self.template), {}))
+
+    def show(self, *looks: Look) -> list[str]:
+        """Return the file's content after each `look` reply."""
+        node: Any = ScriptedConnection(looks, self.text)
+        with pytest.raises(EndOfScript):
+            self.follower.follow(node)
+        return node.seen[1:]
+
+    def text(self) -> str:
+        return self.path.read_text() if self.path.exists() else "-"
+
+    def count(self) -> int:
+        return len(self.runs.read_text().split()) if self.runs.exists() else 0
+
+
+@pytest.fixture
+def bench(tmp_path: Path) -> Bench:
+    return Bench(tmp_path)
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """Stop the clock of the command's back-off. A test sets the time in `clock[0]`."""
+    now = [0.0]
+    monkeypatch.setattr(follow_command, "monotonic", lambda: now[0])
+    return now
+
+
+def failing_bench(folder, *args):
+    """Return a Bench whose command fails until the file `fixed` exists."""
+    return Bench(folder, "--exec", f"sh -c 'echo x >> {folder}/runs; test -e {folder}/fixed'", *args)
+
+
+def test_it_writes_and_runs_only_when_something_changed(bench: Bench) -> None:
+    seen = bench.show(
+        look(TWO), look(TWO), look(TWO, THREE), look(THREE, dead=[TWO]), look(THREE, dead=[TWO])
+    )
+    assert seen == ["5001,5002", "5001,5002", "5001,5002,5003", "5001,5003", "5001,5003"]
+    assert bench.count() == 3
+
+
+def test_a_node_that_is_still_joining_empties_no_file(
+    bench: Bench, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert bench.show(look(TWO, THREE)) == ["5001,5002,5003"]
+    # The node has restarted with seeds, so it reports that it is joining.
+    assert bench.show(look(incomplete="the node knows no other member yet")) == ["5001,5002,5003"]
+    # Without seeds, it is alone until peers connect. It never learns what became of the last member.
+    monkeypatch.setattr(follow, "_REJOIN_GRACE_S", 600.0)
+    assert bench.show(*[look()] * 3, look(TWO)) == ["5001,5002,5003"] * 4
+    shown = capsys.readouterr().err.splitlines()
+    assert [line.partition("; ")[0] for line in shown[1:]] == [
+        f"gossipd: {OWN} is joining: the node knows no other member yet",
+        f"gossipd: {OWN} restarted and has not rediscovered 2 members yet",
+        f"gossipd: {OWN} restarted and has not rediscovered 1 member yet",
+    ]
+    monkeypatch.setattr(follow, "_REJOIN_GRACE_S", 0)
+    assert bench.show(look(TWO)) == ["5001,5002"]
+
+
+def test_isolated_node_with_tombstones_is_trusted(bench: Bench) -> None:
+    assert bench.show(look(TWO, THREE), look(dead=[TWO, THREE])) == ["5001,5002,5003", "5001"]
+
+
+def test_a_burst_of_changes_is_one_write(bench: Bench) -> None:
+    bench.args.wait_s = 0.001
+    node: Any = ScriptedConnection([look(TWO)], bench.text, news=5)
+    assert bench.follower._fetch_when_quiet(node) == look(TWO)
+    assert node._news == 0
+
+
+def test_a_broken_template_leaves_the_file(bench: Bench, capsys: pytest.CaptureFixture[str]) -> None:
+    bench.show(look(TWO))
+    good = bench.template.read_text()
+    bench.template.write_text("\n{{ nobody }}")
+    assert bench.show(look(), look(TWO, THREE), look(TWO, THREE)) == ["5001,5002"] * 3
+    assert capsys.readouterr().err.count(f"{bench.template}:2: 'nobody' is undefined") == 1
+    bench.template.write_text(f"{good}!")
+    assert bench.show(look(TWO, THREE)) == ["5001,5002,5003!"]
+    assert bench.count() == 2
+
+
+def test_a_command_that_fails_runs_again_at_the_next_change(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], clock: list[float]
+) -> None:
+    bench = Bench(tmp_path, "--exec", f"sh -c 'echo x >> {tmp_path}/runs; exit 3'")
+    bench.show(look(TWO), look(TWO), look(TWO, THREE))
+    assert bench.count() == 2
+    assert capsys.readouterr().err.count("exited with status 3; will retry in") == 2
+    bench.args.once = True
+    with pytest.raises(ExecError, match="exited with status 3"):
+        bench.show(look(TWO, dead=[THREE]))
+
+
+def test_a_failed_command_is_retried_with_backoff_until_it_succeeds(tmp_path, clock, capsys):
+    bench = failing_bench(tmp_path)
+    bench.show(look(TWO))
+    for runs, pause_s in enumerate([1, 2, 4, 8, 16, 30, 30], 1):
+        assert capsys.readouterr().err.endswith(f"exited with status 1; will retry in {pause_s} s\n")
+        clock[0] += pause_s - 0.5
+        bench.show(look(TWO))
+        assert bench.count() == runs
+        clock[0] += 0.5
+        bench.show(look(TWO))
+        assert bench.count() == runs + 1
+    (tmp_path / "fixed").touch()
+    for _ in range(2):
+        clock[0] += 30
+        bench.show(look(TWO))
+    assert bench.count() == 9
+    assert capsys.readouterr().err.endswith(": done\n")
+
+
+def test_the_retry_needs_neither_a_template_nor_a_node(tmp_path, clock, monkeypatch):
+    bench = failing_bench(tmp_path, "--socket", str(tmp_path / "none.sock"))
+    bench.show(look(TWO))
+    bench.template.write_text("{{ nobody }}")
+    clock[0] += 30
+    bench.show(look(TWO))
+    assert bench.count() == 2
+
+    def sleep(_):
+        if clock[0] > 30:
+            raise EndOfScript
+        clock[0] += 30
+
+    monkeypatch.setattr(follow, "sleep", sleep)
+    with pytest.raises(EndOfScript):
+        bench.follower.run()
+    assert bench.count() == 3
+
+
+@pytest.mark.parametrize("args", [(), ("--once",)])
+def test_a_restart_runs_a_command_that_has_not_succeeded_yet(tmp_path, clock, args):
+    failing_bench(tmp_path).show(look(TWO))
+    (tmp_path / "fixed").touch()
+    for _ in range(2):
+        bench = failing_bench(tmp_path, *args)
+        with suppress(EndOfScript):
+            bench.follower.follow(ScriptedConnection([look(TWO)], bench.text))
+        assert bench.count() == 2
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["fixed", "out", "runs", "t.j2"]
+
+
+@pytest.mark.parametrize(("args", "runs"), [((), 1), (("--once",), 0)])
+def test_without_a_place_for_the_marker_only_a_service_runs_the_command_at_startup(
+    tmp_path, monkeypatch, args, runs
+):
+    (tmp_path / "out").write_text("5001,5002")
+    monkeypatch.setattr(os, "access", lambda path, mode: path != tmp_path)
+    bench = Bench(tmp_path, *args)
+    with suppress(EndOfScript):
+        bench.follower.follow(ScriptedConnection([look(TWO), look(TWO)], bench.text))
+    assert bench.count() == runs
+
+
+def test_a_failed_write_is_retried_without_a_change(tmp_path):
+    bench = Bench(tmp_path, "--output", str(tmp_path / "later" / "out"))
+    bench.show(look(TWO), look(TWO))
+    assert bench.count() == 0
+    (tmp_path / "later").mkdir()
+    bench.show(look(TWO))
+    assert ((tmp_path / "later" / "out").read_text(), bench.count()) == ("5001,5002", 1)
+
+
+def test_the_former_address_of_a_moved_node_is_not_waited_for(bench):
+    bench.show(look(TWO))
+    moved = look(TWO)
+    moved["picture"]["address"] = moved["picture"]["rows"][0]["address"] = THREE
+    node = ScriptedConnection([moved], bench.text)
+    node.address = THREE
+    with pytest.raises(EndOfScript):
+        bench.follower.follow(node)
+    assert sorted(bench.text().split(",")) == ["5002", "5003"]
+
+
+def test_up_to_date_file_is_reported_at_startup(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    for said in ("written", "is up to date"):
+        Bench(tmp_path).show(look(TWO), look(TWO))
+        (line,) = capsys.readouterr().err.splitlines()
+        assert said in line
+
+
+def test_a_stop_waits_for_the_command(tmp_path: Path) -> None:
+    bench = Bench(tmp_path)
+    bench.follower._is_busy = True
+    bench.follower.stop()
+    with pytest.raises(KeyboardInterrupt):  # the second Ctrl-C doesn't wait
+        bench.follower.stop()
+    node: Any = ScriptedConnection([look(TWO), look(TWO)], bench.text)
+    with pytest.raises(KeyboardInterrupt):
+        bench.follower.follow(node)
+    assert (bench.text(), bench.count()) == ("5001,5002", 1)
+
+
+def test_a_command_that_hangs_is_killed_with_what_it_started(tmp_path: Path) -> None:
+    pid = tmp_path / "pid"
+    with pytest.raises(ExecError, match=r"was killed after 1 s"):
+        run_command(["sh", "-c", f"sleep 60 & echo $! > {pid}; wait"], 1.0)
+    child = Path(f"/proc/{pid.read_text().strip()}/stat")
+    wait_until(lambda: not child.exists() or child.read_text().split()[2] == "Z", "the end of its child")
+
+
+def test_a_file_keeps_its_mode_and_nothing_is_left_beside_it(tmp_path: Path) -> None:
+    path = tmp_path / "a"
+    before = os.umask(0o027)
+    try:
+        write_file(path, b"1")
+    finally:
+        os.umask(before)
+    assert path.stat().st_mode & 0o777 == 0o640
+    path.chmod(0o604)
+    if os.geteuid() == 0:
+        os.chown(path, 12, 34)
+    before = path.stat()
+    write_file(path, b"2")
+    after = path.stat()
+    assert path.read_bytes() == b"2" and after.st_ino != before.st_ino
+    assert (after.st_mode, after.st_uid, after.st_gid) == (before.st_mode, before.st_uid, before.st_gid)
+    (tmp_path / "folder").mkdir()
+    with pytest.raises(OSError):
+        write_file(tmp_path / "folder", b"3")
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["a", "folder"]
+
+
+def test_a_mounted_file_is_written_in_place(tmp_path: Path) -> None:
+    """As /etc/hosts of a container."""
+    if reason := find_skip_reason():
+        pytest.skip(reason)
+    (tmp_path / "outside").write_text("a long line\n")
+    (tmp_path / "hosts").touch()
+    write = "from gossip.ops.follow.command import *; write_file(Path(sys.argv[1]), b'short\\n')"
+    script = f'mount --bind "$1/outside" "$1/hosts" && "$2" -c "import sys; {write}" "$1/hosts"'
+    entering = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, "sh", tmp_path, sys.executable]
+    subprocess.run(entering, cwd=ROOT, check=True, timeout=60)
+    assert (tmp_path / "outside").read_text() == "short\n"
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["hosts", "outside"]
+
+
+def test_a_file_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
+    bench = Bench(tmp_path, "--output", str(tmp_path / "no" / "out"), "--once")
+    node: Any = ScriptedConnection([look()], bench.text)
+    with pytest.raises(FollowError, match=r"no/out: cannot be written \(No such file or directory\)"):
+        bench.follower.follow(node)
+
+
+@pytest.mark.parametrize(
+    ("args", "error"),
+    [
+        (["--exec", "no-such-program -x"], "argument --exec: program not found: no-such-program"),
+        (["--exec", "a 'b"], "argument --exec: No closing quotation"),
+        (["--var", "x"], "argument --var: expected NAME=VALUE, got x"),
+        (["--wait-s", "nan"], "argument --wait-s: expected 0 to 3600 seconds, got nan"),
+        (["--output", "/"], "argument --output: / is not a regular file"),
+    ],
+)
+def test_wrong_usage_is_one_line(args: list[str], error: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit) as ended:
+        follow.main(["--template", "nginx", *args, *([] if "--output" in args else ["--output", "x"])])
+    assert ended.value.code == 2
+    assert capsys.readouterr().err == f"gossipd: {error}; see --help\n"
+
+
+def test_follow_imports_no_node_dependencies(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("COVERAGE_PROCESS_CONFIG", raising=False)  # `make coverage` would import gevent
+    command = "import gossip.ops.follow.command, gossip.ops.follow.templates, sys; print(*sys.modules)"
+    imported = subprocess.run([sys.executable, "-c", command], capture_output=True, text=True, check=True)
+    assert not {"gevent", "msgspec", "structlog", "nacl", "prompt_toolkit"} & set(imported.stdout.split())
+
+
+# End to end, with real processes.
+
+
+def test_a_file_follows_the_members(spawn: Spawn, tmp_path: Path) -> None:
+    output, runs = tmp_path / "members.conf", tmp_path / "runs"
+    ports = free_ports(2)
+    first = spawn(HeadlessNode, ports[0], *settings(tags__http=8001))
+    join = settings(node__join=first.address)
+    second = spawn(HeadlessNode, ports[1], *join, *settings(tags__http=8002))
+    words = ("follow", "--template", "nginx", "--output", str(output), "--socket", first.address)
+    following = spawn(Process, *words, "--wait-s", "0.1", "--exec", f"sh -c 'echo ran >> {runs}'")
+
+    def wait_for(*served: int) -> None:
+        def is_so() -> bool:
+            lines = output.read_text().splitlines() if output.exists() else []
+            return [int(line[21:25]) for line in lines if line.startswith("    server ")] == list(served)
+
+        wait_until(is_so, lambda: f"{served}; {following.stderr}")
+
+    wait_for(8001, 8002)
+    # The node goes away, and another member with it. It starts again without `node.join`, and is alone.
+    held = output.stat().st_ino
+    first.kill()
+    wait_until(
+        lambda: "is left unchanged until a node responds" in following.stderr, lambda: following.stderr
+    )
+    second.kill()
+    spawn(HeadlessNode, ports[0], *settings(tags__http=8001))
+    wait_until(lambda: "has not rediscovered 1 member yet" in following.stderr, lambda: following.stderr)
+    assert output.stat().st_ino == held
+    again = spawn(HeadlessNode, ports[1], *join, *settings(tags__http=8003))
+    wait_for(8001, 8003)
+    ran = runs.read_text()
+    again.kill()
+    wait_for(8001)
+    wait_until(lambda: runs.read_text() != ran, lambda: following.stderr)
+    following.popen.send_signal(signal.SIGTERM)
+    assert following.wait_exit() == 0
+    once = spawn(Process, *words, "--once")
+    assert (once.wait_exit(), once.stderr) == (0, "")
+
+
+def test_a_new_follower_waits_until_a_restarted_seed_is_found(bench: Bench) -> None:
+    alone = look()
+    alone["picture"]["members"] = 1
+    alone["picture"]["rows"][0] |= {"started": 1000, "timestamp": 1000, "age_s": 1}
+    bench.path.write_text("5001,5002")
+    assert bench.show(alone, alone, look(TWO, THREE)) == ["5001,5002", "5001,5002", "5001,5002,5003"]

@@ -1,0 +1,27 @@
+"""Concurrent `look` requests share an overview, but never one from before the request."""
+
+from __future__ import annotations
+
+import json
+
+import gevent
+from gevent.event import Event as Flag
+
+from gossip.server.control.shared_overview import SharedOverview
+from tests.support.control_socket import DEADLINE_S
+from tests.support.fake_node import FakeNodeApi
+
+
+def test_requests_during_a_build_share_the_next_one():
+    node, may_finish = FakeNodeApi(), Flag()
+    node.convergence = lambda: may_finish.wait() and None
+    shared = SharedOverview(node, lambda: None)
+    requests = [gevent.spawn(shared.encode_response, number) for number in range(50)]
+    gevent.sleep(0)
+    node.own = node.own._replace(state=9)
+    may_finish.set()
+    responses = [request.get(timeout=DEADLINE_S) for request in requests]
+    messages = [json.loads(b"".join(parts)) for parts in responses]
+    assert [message["id"] for message in messages] == [*range(50)]
+    assert [message["picture"]["state"] for message in messages] == [3] + [9] * 49
+    assert len({id(tail) for _, tail in responses}) == 2

@@ -1,0 +1,167 @@
+"""Changing settings at run time: which ones can, and that a change applies completely or not at all."""
+
+from __future__ import annotations
+
+from operator import attrgetter
+from typing import Any
+
+import gevent
+import pytest
+from gevent.event import Event
+
+from gossip.common.config.loader import SETTINGS, with_values
+from gossip.core.redaction import format_setting
+from gossip.core.settings import SettingDifference, Settings
+from gossip.server.reload import ConfigReloader
+from tests.support.config_helpers import KEYS
+from tests.support.fake_node import FakeNodeApi
+from tests.support.live_settings import LIVE, NEEDS_RESTART, with_other_value
+
+
+def test_every_setting_either_changes_at_once_or_needs_a_restart() -> None:
+    marked = {key for key, setting in SETTINGS.items() if setting.restart is not None}
+    assert marked == set(NEEDS_RESTART), "what only a start reads is marked Restart, in settings.py"
+    assert sorted(KEYS) == sorted([*NEEDS_RESTART, *LIVE])
+
+
+# `ConfigReloader.change` and `reload`.
+
+
+def reloader_for(console: FakeNodeApi, settings: Settings, reread: Any = None) -> ConfigReloader:
+    return ConfigReloader(
+        settings, reread, console.applied_settings.append, console.status, console.config._log
+    )
+
+
+def set_strategy(strategy: str | None) -> FakeNodeApi:
+    console = FakeNodeApi()
+    console.strategy = strategy
+    return console
+
+
+def test_reload_replaces_secrets_but_cannot_switch_tls_on_or_off() -> None:
+    def reload_counts(before: tuple[str, ...], after: tuple[str, ...], cert: str = "") -> tuple[int, int]:
+        running, wanted = (
+            with_values(Settings(), [("tls.secret", it), ("tls.cert", cert)]) for it in (before, after)
+        )
+        result = reloader_for(FakeNodeApi(), running, lambda: wanted).reload()
+        return len(result.changed), len(result.needs_restart)
+
+    assert reload_counts(("old",), ("new", "old")) == reload_counts((), ("new",), "cert.pem") == (1, 0)
+    assert reload_counts((), ("new",)) == reload_counts(("new",), ()) == (0, 1)
+
+
+@pytest.mark.parametrize("key", KEYS)
+def test_displayed_value_of_a_setting_is_valid_input(key: str) -> None:
+    for settings in (Settings(), with_other_value(Settings(), key) if key in LIVE else Settings()):
+        console = FakeNodeApi()
+        reloader = reloader_for(console, settings)
+        done = reloader.change(f"{key}={format_setting(attrgetter(key)(settings))}")
+        assert done.changed == () and console.applied_settings == []
+        assert (done.problem != "") == (key in NEEDS_RESTART)
+
+
+def test_subscribers_are_notified_in_order_and_only_of_real_changes() -> None:
+    console, reload_counts = FakeNodeApi(), list[Settings]()
+    console.config.subscribe(reload_counts.append)
+    assert console.config.change("streams.dialled=4").changed == ()
+    assert reload_counts == []
+    assert console.config.change(" streams.dialled = 3 ").changed == (
+        SettingDifference("streams.dialled", 4, 3),
+    )
+    assert reload_counts == console.applied_settings == [console.config.current]
+    assert console.config.current.streams.dialled == 3
+
+
+@pytest.mark.parametrize(
+    ("text", "problem", "is_misuse"),
+    [
+        ("streams.dialled=99", "set streams.dialled=99: expected a whole number from 0 to 32", True),
+        ("gossip.trust=nobody", 'set gossip.trust=nobody: expected "verify" or "hearsay"', True),
+        ("streams.dialed=1", "set streams.dialed=1: unknown setting; did you mean streams.dialled?", True),
+        ("pull.quiet_s=9", "set pull.quiet_s=9.0: expected at most pull.pull_timeout_s = 5.0", False),
+        (
+            "node.listen=127.0.0.1:1",
+            "node.listen needs a restart: write it to the settings first; it is 127.0.0.1:5001",
+            False,
+        ),
+        (
+            "node.listen=rubbish",
+            "node.listen needs a restart: write it to the settings first; it is 127.0.0.1:5001",
+            False,
+        ),
+        (
+            "node.state=5",
+            "node.state needs a restart; it is 0 (state DIGIT applies the change immediately)",
+            False,
+        ),
+        (
+            "adversary.on=true",
+            "adversary.on needs a restart; it is false (adversary on|off applies the change immediately)",
+            False,
+        ),
+    ],
+)
+def test_invalid_change_changes_nothing(text: str, problem: str, is_misuse: bool) -> None:
+    console = FakeNodeApi()
+    done = console.config.change(text)
+    assert (done.problem, done.is_misuse, done.changed) == (problem, is_misuse, ())
+    assert console.config.current == Settings() and console.applied_settings == []
+
+
+REMOTE = [("node.listen", "10.0.0.7:5001"), ("adversary.allow_remote", True)]
+
+
+def test_requirements_of_a_running_strategy_cannot_be_removed() -> None:
+    console = set_strategy("forge")
+    reloader = reloader_for(console, with_values(Settings(), REMOTE))
+    problem = reloader.change("adversary.allow_remote=false").problem
+    assert problem.startswith(
+        "while adversarial gossip is on (forge): expected a node.listen on loopback for forge"
+    )
+    console.strategy = None
+    assert reloader.change("adversary.allow_remote=false").problem == ""
+    reflecting = reloader_for(set_strategy("reflect"), Settings())
+    refused = reflecting.change("adversary.victim=8.8.8.8:53").problem
+    assert "expected an adversary.victim on loopback" in refused
+
+
+def test_a_reload_is_refused_where_only_a_restart_would_make_it_right() -> None:
+    running = with_values(Settings(), [*REMOTE, ("adversary.on", True), ("adversary.strategy", "forge")])
+    wanted = with_values(running, [("node.listen", "127.0.0.1:5001"), ("adversary.allow_remote", False)])
+    reloader = reloader_for(FakeNodeApi(), running, lambda: wanted)
+    assert reloader.reload().problem.startswith(
+        "while adversarial gossip is on (forge): expected a node.listen on loop"
+    )
+    assert reloader.current == running
+
+
+def test_a_reload_undoes_what_was_set_and_keeps_what_needs_a_restart() -> None:
+    wanted = with_values(Settings(), [("node.listen", "127.0.0.1:7"), ("streams.dialled", 5)])
+    console = FakeNodeApi()
+    reloader = reloader_for(console, Settings(), lambda: wanted)
+    reloader.change("pull.max_new_lines=99")
+    done = reloader.reload()
+    assert done.changed == (
+        SettingDifference("pull.max_new_lines", 99, 256),
+        SettingDifference("streams.dialled", 4, 5),
+    )
+    assert done.needs_restart == (SettingDifference("node.listen", "127.0.0.1:5001", "127.0.0.1:7"),)
+    assert reloader.current == with_values(Settings(), [("streams.dialled", 5)])
+    assert len(console.applied_settings) == 2
+    assert reloader.reload().changed == () and len(console.applied_settings) == 2
+
+
+def test_what_changes_while_a_reload_waits_comes_after_it() -> None:
+    console, answered = FakeNodeApi(), Event()
+    dialled = iter((4, 3))
+    reloader = reloader_for(
+        console, Settings(), lambda: with_values(Settings(), [("streams.dialled", next(dialled))])
+    )
+    reloader.add_reload_hook(lambda _: None if answered.wait() else "never")
+    waiting = [gevent.spawn(reloader.reload), gevent.spawn(reloader.reload)]
+    waiting.append(gevent.spawn(reloader.change, "streams.dialled=5"))
+    gevent.sleep(0)
+    answered.set()
+    assert len(gevent.joinall(waiting)) == 3
+    assert [settings.streams.dialled for settings in console.applied_settings] == [3, 5]

@@ -1,0 +1,1 @@
+"""Randomised simulations that search for violated invariants; `command.py` describes the three searches."""

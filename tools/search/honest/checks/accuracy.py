@@ -1,0 +1,52 @@
+"""Accuracy: no node declares a member dead that runs and can be reached."""
+
+from __future__ import annotations
+
+from gossip.core import events as ev
+from gossip.lab.sim.node import SimNode
+from tools.search.honest.checks.base import Check, Violation
+from tools.search.honest.cluster import HonestCluster
+from tools.search.honest.plan import Restart
+
+_VERDICT_S = 10.0  # a verdict may rest on what happened this long ago
+
+
+class Accuracy(Check):
+    name = "accuracy"
+
+    def __init__(self, cluster: HonestCluster, violations: list[Violation]) -> None:
+        super().__init__(cluster, violations)
+        self.world.observe(self._check_verdict, ev.MemberBlacklisted)
+
+    def _check_verdict(self, sim_node: SimNode, event: ev.Event, now: float) -> None:
+        """Report the removal of a member that was running and reachable throughout the last `_VERDICT_S`.
+
+        Its pauses in that period must add up to less than `suspicion.silent_s`. If a firewall answered the
+        observer with resets, the limit is `suspicion.refused_s`, because resets look like a stopped process.
+        Distance, packet loss, CPU quotas, wrong clocks, commands and the observer's own pauses excuse
+        nothing. No honest node may ever be found misbehaving.
+        """
+        assert isinstance(event, ev.MemberBlacklisted)
+        observer = self.cluster.numbers[sim_node.address]
+        member = self.cluster.numbers[event.member]
+        text = f"node {observer} declares node {member} {event.status} ({event.reason})"
+        if event.status == "misbehaving":
+            self.report(observer, member, text)
+            return
+        tombstone = sim_node.node.views.tombstone(event.member, self.world.read_clock(sim_node))
+        if tombstone is not None and tombstone.state is None:  # never a member
+            return
+        period = self.look_back(_VERDICT_S)
+        suspicion = sim_node.settings.suspicion
+        is_refused = any(cut.how == "refused" for cut in period.list_cuts(observer, member))
+        longest_pause_s = suspicion.refused_s if is_refused else suspicion.silent_s
+        if member in period.stopped or period.paused_s[member] >= longest_pause_s:
+            return
+        if event.status == "left" and any(member in each.nodes for each in self.plan.find(Restart, 0, now)):
+            return  # the leave did happen, and its record may arrive late
+        if member in self.list_strangers(observer) and self.has_unseen_key(sim_node, member):
+            return  # the verdict is about its previous process
+        if period.is_linked(observer, member):
+            self.report(observer, member, f"{text}, although the link between them works")
+        elif self.is_reached_by_neighbours(sim_node, member, period):
+            self.report(observer, member, f"{text}, although most of its neighbours reach it")
