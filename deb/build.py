@@ -13,13 +13,12 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from gossip import __version__
 from gossip.common.util.program import ROOT
 from gossip.ops.deploy.layout import PACKAGE_DIR, Resource
 from gossip.ops.deploy.local_install import ProgramLocation
 from gossip.ops.deploy.program_files import pinned_requirements, program_fingerprint
 from gossip.ops.deploy.target import InstallTarget
-from gossip.version import full_version
+from gossip.version import __version__, full_version
 
 HERE: Final = Path(__file__).parent
 HOME: Final = Path(PACKAGE_DIR)

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import os
 
-__version__ = "0.9.0"  # of 29 December 2026
+from gossip.version import __version__ as __version__
 
 if os.name == "nt":
     raise ImportError("gossip runs on Linux, macOS and BSD; on Windows, run your program in WSL")

@@ -1,10 +1,10 @@
-"""The version: the number in `gossip/__init__.py` and, for a later commit, a suffix.
+"""The version: the release's number and, for a later commit, a suffix.
 
 The commit that changes the `__version__` line is the release; to redo a release, change the date in that
 line. Later commits get their commit time as a suffix, so that pip and apt sort them after the release and
 before the next one.
 
-The build (pyproject.toml) loads this file to call `full_version`, so it must not import third-party packages.
+The build (pyproject.toml) loads this file to call `full_version`, so it imports only the standard library.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from gossip import __version__
+__version__ = "0.9.0"  # of 29 December 2026
 
 _PACKAGE: Final = Path(__file__).resolve().parent
 _ROOT: Final = _PACKAGE.parent
 # Prints HEAD if it changed the version, also as a merge; prints nothing in a clone without history.
 _GIT_VERSION_CHANGED: Final = (
     *("log", "--first-parent", "-m", "--format=%h", "-G^__version__", "HEAD~..HEAD", "--"),
-    f"{_PACKAGE.name}/__init__.py",
+    f"{_PACKAGE.name}/version.py",
 )
 _GIT_COMMIT_TIME: Final = ("log", "-1", "--format=%cd", "--date=format-local:+%Y%m%d%H%M%S")
 

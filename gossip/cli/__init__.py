@@ -1,1 +1,1 @@
-"""The command line: the table of subcommands in `main.py`, and the `doctor` and `events` subcommands."""
+"""The command line: `main.py` dispatches to a subcommand, or to `node.py`, which starts a node."""

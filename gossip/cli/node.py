@@ -202,7 +202,7 @@ def run_node(args: argparse.Namespace) -> int:
         print_lines(map(printable, [*report, *(f"warning: {each}" for each in warnings)]))
         return 0
     with defer_interrupt():
-        from gossip.process import run as process
+        from gossip.process import run
         from gossip.process.network_wait import find_offline_warning
         from gossip.server.tls_setup import AddressNotCoveredError
 
@@ -210,7 +210,7 @@ def run_node(args: argparse.Namespace) -> int:
         warnings.append(offline)
     shell = not (args.no_shell or args.until_eof)
     try:
-        return process.run_node(
+        return run.run_node(
             settings, source, args.config, shell=shell, until_eof=args.until_eof, warnings=warnings
         )
     except AddressNotCoveredError as error:
@@ -317,6 +317,6 @@ def run_doctor(argv: Sequence[str]) -> int:
 def run_notify(argv: Sequence[str]) -> int:
     """Run `notify`, which accepts the arguments of a node."""
     with defer_interrupt():
-        from gossip.ops import notify as notify_command
+        from gossip.ops import notify
 
-    return notify_command.main(argv, _settings_from_argv)
+    return notify.main(argv, _settings_from_argv)

@@ -118,7 +118,3 @@ def _import_package_by_path(*, run_init_file: bool) -> None:
     package = sys.modules["gossip"] = module_from_spec(spec)
     if run_init_file:
         spec.loader.exec_module(package)
-    else:
-        from importlib.metadata import version
-
-        vars(package)["__version__"] = version("gossipd")

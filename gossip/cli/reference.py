@@ -52,9 +52,9 @@ def _reference_lines(command: str, name: str | None) -> Iterable[str]:
         )
     if command == "events":
         with defer_interrupt():
-            from gossip.cli import event_help as events
+            from gossip.cli import event_help
 
-        return events.list_events() if name is None else events.explain_events(name)
+        return event_help.list_events() if name is None else event_help.explain_events(name)
     with defer_interrupt():
         from gossip.common.config import reference
 

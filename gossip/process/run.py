@@ -1,6 +1,6 @@
-"""The life cycle of a gossipd process: open the log, start nodes and services, run the shell, shut down.
+"""The life cycle of a gossipd process: open the log, start nodes and features, run the shell, shut down.
 
-A process normally runs one node; the demo runs several. The first node owns the shell and the services, and
+A process normally runs one node; the demo runs several. The first node owns the shell and the features, and
 the process ends when any node stops.
 """
 
@@ -28,7 +28,7 @@ from gossip.core.settings import Settings, parse_log_levels
 from gossip.core.text import printable
 from gossip.features.shell.local import LocalShell, PromptLogSink
 from gossip.features.shell.piped import run_piped_commands
-from gossip.process import wiring as services
+from gossip.process import wiring
 from gossip.process.address_watch import AddressWatch
 from gossip.process.banner import startup_banner
 from gossip.process.hangup import HangupHandler
@@ -148,16 +148,16 @@ def run_daemons(
             first = daemons[0]
             gevent.get_hub().print_exception = first.supervisor.report_error
             opened.callback(first.features.close)
-            services.open_checks(first, settings)
+            wiring.open_checks(first, settings)
             _start_daemons(daemons, started)
             first_log = log.bind(str(first.address))
             first.register(Feature(on_settings=lambda changed: log.apply_settings(changed.log)))
-            services.open_programs(first, settings)
-            if http := services.open_http(first, settings, first_log, router, open_site):
+            wiring.open_programs(first, settings)
+            if http := wiring.open_http(first, settings, first_log, router, open_site):
                 settings = with_values(settings, [("http.listen", http.address)])
-            services.open_dns(first, settings, first_log)
-            services.open_control_socket(first, settings, first_log, is_required=until_eof)
-            services.open_systemd_notifier(first, first_log)
+            wiring.open_dns(first, settings, first_log)
+            wiring.open_control_socket(first, settings, first_log, is_required=until_eof)
+            wiring.open_systemd_notifier(first, first_log)
         except (LogOpenError, SnapshotStoreError, StartError) as error:
             return _abort_start(error, started, opened)
         # The nodes shut down first, so that the servers can answer "it is stopping" until the end.

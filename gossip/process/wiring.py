@@ -1,6 +1,6 @@
-"""Start a node's optional services, and register each with the daemon as a `Feature`.
+"""Start a node's optional features, and register each with the daemon as a `Feature`.
 
-The services are HTTP, DNS, the control socket, hooks, health checks, alerts and systemd notification. Most
+The features are HTTP, DNS, the control socket, hooks, health checks, alerts and systemd notification. Most
 are imported only if they are configured.
 """
 
@@ -308,10 +308,10 @@ def _open_notifier(daemon: Daemon) -> Callable[[Settings], None]:
 def open_systemd_notifier(daemon: Daemon, log: NodeLog) -> None:
     """Report the node's state to the service manager, if the environment names one."""
     if manager := pop_service_manager(os.environ, os.getpid()):
-        service = SystemdNotifier(daemon, daemon.health, manager, log)
-        service.start()
-        daemon.config.add_reload_context(service.reloading)
-        daemon.register(Feature(problems=service.list_problems, close=service.close))
+        systemd = SystemdNotifier(daemon, daemon.health, manager, log)
+        systemd.start()
+        daemon.config.add_reload_context(systemd.reloading)
+        daemon.register(Feature(problems=systemd.list_problems, close=systemd.close))
 
 
 def forward_query_to_programs(

@@ -1,6 +1,6 @@
 """The API of a running node, as protocols, and the results that it returns.
 
-Commands use `NodeApi`, and services in the node's process use `RunningNode`. `gossip.server.daemon.Daemon`
+Commands use `NodeApi`, and features in the node's process use `RunningNode`. `gossip.server.daemon.Daemon`
 implements both; the protocols let those layers work without importing it.
 """
 
@@ -191,7 +191,7 @@ class NodeApi(Protocol):
 
 
 class RunningNode(NodeApi, Protocol):
-    """The wider interface for services in the node's own process: HTTP, DNS, the web UI and systemd."""
+    """The wider interface for features in the node's own process: HTTP, DNS, the web UI and systemd."""
 
     stopping: Flag  # set once the node has been asked to stop
 

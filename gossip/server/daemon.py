@@ -1,4 +1,4 @@
-"""The daemon: assembles a running node, and offers its API to commands and services.
+"""The daemon: assembles a running node, and offers its API to commands and features.
 
 `gossip.server.driver` runs the protocol core on the network. The daemon adds the settings, TLS, the snapshot,
 the member history and the node's problems. Optional features plug in through `Daemon.register`; see
@@ -11,7 +11,6 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from random import Random, SystemRandom
-from typing import TYPE_CHECKING
 
 import gevent
 from msgspec.structs import replace
@@ -45,7 +44,7 @@ from gossip.server.driver.handlers import now
 from gossip.server.driver.supervisor import Supervisor
 from gossip.server.driver.transport import Transport
 from gossip.server.exhaustion import exhaustion_reporter
-from gossip.server.feature_set import Feature, FeatureSet
+from gossip.server.feature_set import AlertingFeature, ChecksFeature, Feature, FeatureSet
 from gossip.server.log import daemon_events
 from gossip.server.log.logger import NodeLog
 from gossip.server.machine import read_origin
@@ -59,10 +58,6 @@ from gossip.server.restore import Claim, claim_data_directory
 from gossip.server.retire_query import handle_retire
 from gossip.server.snapshot_store import SnapshotStore, SnapshotWriter
 from gossip.server.tls_setup import find_binding_conflict, load_tls, reload_tls, watch_expiry
-
-if TYPE_CHECKING:
-    from gossip.features.alerts.notifier import Notifier
-    from gossip.features.checks.checker import HealthChecker
 
 
 class Daemon:
@@ -97,9 +92,9 @@ class Daemon:
         listen_host, _ = split_host_port(settings.node.listen)
         source_ip = choose_source_ip(listen_host.strip("[]"), address)
         self.features = FeatureSet()
-        # Set by those who start these services.
-        self.checker: HealthChecker | None = None
-        self.notifier: Notifier | None = None
+        # Set by those who start these features.
+        self.checker: ChecksFeature | None = None
+        self.notifier: AlertingFeature | None = None
         self.failing_sinks: Mapping[str, str] = {}
         self.health = NodeHealth(self, self._settings)
         self.refused_by = self.health.refused_by

@@ -12,8 +12,9 @@ features.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack
+from typing import Protocol
 
 from msgspec import Struct
 
@@ -42,6 +43,22 @@ class Feature(Struct, frozen=True, kw_only=True):
     answer_query: Callable[[Address, str, str], bytes | None] | None = None
     problems: Callable[[], Iterable[Problem]] | None = None
     close: Callable[[], object] | None = None
+
+
+class ChecksFeature(Protocol):
+    """What the daemon needs of the health checks, besides their `Feature`. See `HealthChecker`."""
+
+    redirects: dict[str, str]
+
+    def run_all(self) -> Mapping[str, str | None]: ...
+
+
+class AlertingFeature(Protocol):
+    """What the daemon needs of alerting, besides its `Feature`. See `Notifier`."""
+
+    def failing_receivers(self) -> Mapping[str, str]: ...
+    def snapshot(self) -> object: ...
+    def finish(self, within_s: float, /) -> None: ...
 
 
 class FeatureSet:

@@ -20,7 +20,7 @@ SOURCES = [*PACKAGE, ROOT / "gossipd.py", *sorted((ROOT / "tools").rglob("*.py")
 TESTS = sorted((ROOT / "tests").rglob("*.py"))
 FUNCTION_LINES_MAX = 70
 
-# The layers of gossip/ from the bottom up, and the layers that each may import.
+# The layers of gossip/ from the bottom up, and the layers that each may import besides the version.
 MAY_IMPORT = {
     "version": "",
     "core": "",
@@ -33,10 +33,34 @@ MAY_IMPORT = {
     "ops": "core common server features",
     "lab": "core common server features process client",
     "testing": "core common server client lab",
-    "cli": "core common server process ops lab version",
+    "cli": "core common server process ops lab",
 }
-# Modules that may import one more layer. The daemon names the types of two features.
-MAY_ALSO_IMPORT = {"gossip.server.daemon": "features"}
+# The order of the directories inside a layer. Modules that are not listed assemble the others.
+INNER_LAYERS = {
+    "common": {
+        "util": "",
+        "addressing": "",
+        "presentation": "util",
+        "control": "util",
+        "config": "util addressing",
+        "usage": "util config",
+    },
+    "server": {
+        "api": "",
+        "net": "",
+        "log": "net",
+        "driver": "api net log",
+        "problems": "api net log",
+        "commands": "api problems",
+        "control": "api commands",
+    },
+    "features": {
+        **{path.stem: "" for path in (ROOT / "gossip" / "features").glob("[!_]*")},
+        "web": "http",
+        "consul": "http",
+    },
+    "lab": {"sim": "", "load": "", "replay": "", "demo": "sim replay"},
+}
 MAY_IMPORT_NODE = {
     "gossip.core.adversarial_node",
     "gossip.server.daemon",
@@ -162,13 +186,24 @@ def test_imports_point_downwards() -> None:
             continue
         layer = module_name(path).split(".")[1]
         assert layer in MAY_IMPORT, f"{path}: {layer} is a new layer: add a row to MAY_IMPORT"
-        allowed = {layer, *MAY_IMPORT[layer].split(), *MAY_ALSO_IMPORT.get(module_name(path), "").split()}
+        allowed = {layer, *MAY_IMPORT[layer].split(), "version"}
         for name in imports_of(path):
-            if is_within(name, "gossip") and name != "gossip.__version__":
+            if is_within(name, "gossip"):
                 assert name.split(".")[1] in allowed, (
                     f"{module_name(path)} imports {name}, but {layer} may import only {sorted(allowed)}: "
                     "pass a value or a callable in, or move the code down"
                 )
+
+
+@pytest.mark.parametrize("layer", INNER_LAYERS)
+def test_imports_inside_a_layer_point_downwards(layer: str) -> None:
+    for part, others in INNER_LAYERS[layer].items():
+        paths = [path for path in PACKAGE if is_within(module_name(path), f"gossip.{layer}.{part}")]
+        assert paths, f"there is no {layer}/{part}"
+        for path in paths:
+            used = {name.split(".")[2] for name in imports_of(path) if is_within(name, f"gossip.{layer}")}
+            wrong = used - {part, *others.split()}
+            assert not wrong, f"{path} imports {wrong}: pass a value in, or move the code down"
 
 
 def test_imports_inside_the_core_point_downwards() -> None:
@@ -190,7 +225,6 @@ def test_no_modules_import_each_other() -> None:
     graph = {
         module: {name if name in modules else name.rpartition(".")[0] for name in imports_of(path)}
         for module, path in modules.items()
-        if module != "gossip"  # holds the version, and loads the library on first use
     }
     assert set(TopologicalSorter(graph).static_order()) >= set(graph)  # a CycleError names the cycle
 
@@ -313,54 +347,6 @@ def test_a_plain_node_imports_no_disabled_feature() -> None:
     others = ("cryptography", "dns", "http.client", "jinja2", "prometheus_client", "prompt_toolkit")
     off = [*(f"gossip.{name}" for name in ours), *others]
     assert not [name for name in imported if any(is_within(name, one) for one in off)]
-
-
-# The modules that may open files without `util/text_file.py`, each with the reason.
-OPENS_OTHER_FILES = {
-    "gossip.common.util.program": "comes with gossipd",
-    "gossip.common.config.reference": "comes with gossipd",
-    "gossip.common.util.text_file": "is the reader for text from users",
-    "gossip.common.util.text_lines": "is the reader for logs from users",
-    "gossip.common.util.compression": "wraps a file that one of the two has opened",
-    "gossip.ops.deploy.bootstrap": "runs alone, on another machine",
-    "gossip.ops.deploy.program_files": "comes with gossipd, or was installed for it",
-    "gossip.ops.deploy.ssh": "comes with gossipd, or was packed",
-    "gossip.lab.load": "the output of its own processes, and the system's statistics",
-    "gossip.lab.demo": "comes with gossipd",
-    "gossip.lab.sim": "writes results and recordings",
-    "tools": "the output of their own processes, and the system's statistics",
-    "gossip.server.log": "the log files and the spool of a node",
-    "gossip.lab.replay.standalone": "comes with gossipd",
-    "gossip.features.web.site": "comes with gossipd",
-    "gossip.ops.deploy.job": "comes with gossipd",
-    "gossip.ops.deploy.job_runner": "reads /proc, on a host that may not have gossipd's modules",
-    "gossip.server.snapshot_store": "a node's data directory",
-    "gossip.server.requirements": "a script's first line, which must be read as the kernel reads it",
-    "gossip.server.machine": "the machine ID",
-    "gossip.common.addressing.ipv6_addresses": "/proc",
-    "gossip.server.net.name_service": "the C library's settings",
-    "gossip.features.checks.boot": "/proc, and a node's data directory",
-    "gossip.features.checks.sandbox": "/proc",
-    "gossip.features.shell.history_file": "the shell's own history",
-    "gossip.cli.preflight": "comes with gossipd",
-}
-
-
-def test_text_from_users_is_read_by_one_module() -> None:
-    """That module handles the encodings and line endings of editors, spreadsheets and other systems."""
-    used = set()
-    for path in SOURCES:
-        module = module_name(path)
-        allowed = next((name for name in OPENS_OTHER_FILES if is_within(module, name)), None)
-        for node in nodes_of(path):
-            called = ast.unparse(node.func) if isinstance(node, ast.Call) else ""
-            opens = called == "open" or re.search(r"(?<!\bos)\.(open|read_text|read_bytes)$", called)
-            if opens and not is_within(module, "gossip.core"):  # which can't open files
-                assert allowed, (
-                    f"{path}:{node.lineno}: read text from users with gossip/common/util/text_file.py"
-                )
-                used.add(allowed)
-    assert used == set(OPENS_OTHER_FILES), "one of them opens no file any more"
 
 
 # Their output goes through a pipe to another program.

@@ -35,14 +35,14 @@ def _version(folder: Path) -> str:
 def clone(tmp_path: Path) -> Path:
     """The parts of a clone that the version needs, with a release that merges a branch."""
     (tmp_path / "gossip").mkdir()
-    shutil.copy(ROOT / "gossip" / "version.py", tmp_path / "gossip")
-    own = tmp_path / "gossip" / "__init__.py"
-    own.write_text('__version__ = "1.9.0"\n')
+    (tmp_path / "gossip" / "__init__.py").touch()
+    own = tmp_path / "gossip" / "version.py"
+    own.write_text((ROOT / "gossip" / "version.py").read_text().replace(__version__, "1.9.0"))
     _git(tmp_path, "init")
     _git(tmp_path, "add", ".")
     _git(tmp_path, "commit", "-m", "before")
     _git(tmp_path, "checkout", "-b", "work")
-    own.write_text('__version__ = "1.10.0"\n')
+    own.write_text(own.read_text().replace("1.9.0", "1.10.0"))
     _git(tmp_path, "commit", "-am", "new number")
     return tmp_path
 
@@ -60,8 +60,8 @@ def test_the_commit_that_changes_the_number_has_no_suffix(clone: Path) -> None:
 
 def test_a_release_can_be_redone_by_editing_the_version_line(clone: Path) -> None:
     _git(clone, "commit", "--allow-empty", "-m", "more")
-    own = clone / "gossip" / "__init__.py"
-    own.write_text(own.read_text().rstrip() + "  # 24 December 2026\n")
+    own = clone / "gossip" / "version.py"
+    own.write_text(own.read_text().replace("  # of ", "  # again, of "))
     _git(clone, "commit", "-am", "all of today")
     assert _version(clone) == "1.10.0"
     own.write_text(own.read_text() + "other = 1\n")

@@ -1,1 +1,1 @@
-"""Health checks for the services on this host."""
+"""Health checks of the applications on this host."""

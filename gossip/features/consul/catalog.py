@@ -14,11 +14,11 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 from uuid import NAMESPACE_URL, uuid5
 
-from gossip import __version__
 from gossip.common.presentation.service_report import InstanceReport, list_hosts, report_service
 from gossip.common.util.slices import in_slices
 from gossip.core.settings import ServiceSettings
 from gossip.core.views.models import MemberView, find_policy
+from gossip.version import __version__
 
 DATACENTER: Final = "dc1"  # Consul's default; a gossipd cluster spans all sites
 _SERF_ALIVE: Final = 1

@@ -34,8 +34,8 @@ from gossip.lab.demo.controls import DemoControls
 from gossip.lab.demo.lie_monitor import LieMonitor, report_lies_forever
 from gossip.lab.demo.node import DemoNode
 from gossip.lab.demo.site import DemoSite, register_demo_commands
-from gossip.process import run as process
 from gossip.process.banner import join_command, web_ui_url
+from gossip.process.run import PrintLine, run_daemons
 from gossip.server.check_config import prepare_start
 from gossip.server.daemon import Daemon
 from gossip.server.log.logger import EventLog
@@ -65,7 +65,7 @@ def run_demo(
     refused = find_unmet_requirement(settings, settings.adversary.strategy) if liars else None
     if refused:
         raise ConfigError(f"demo --liars {liars}: expected {refused}")
-    return process.run_daemons(
+    return run_daemons(
         demo.node_settings[0],
         demo.build,
         demo.format_banner,
@@ -129,7 +129,7 @@ class _Demo:
         register_demo_commands(self._controls)
         return cluster
 
-    def narrate(self, print_line: process.PrintLine) -> None:
+    def narrate(self, print_line: PrintLine) -> None:
         """If the demo has liars, start reporting periodically what their attack has achieved."""
         if self._liars:
             gossip = self._settings.gossip

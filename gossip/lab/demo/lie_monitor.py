@@ -11,7 +11,7 @@ from gossip.core import events as ev
 from gossip.core.text import printable
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.process import run as process
+from gossip.process.run import PrintLine
 from gossip.server.daemon import Daemon
 
 
@@ -71,7 +71,7 @@ class LieMonitor:
                 self._accusers.setdefault(accused, set()).add(daemon.address)
 
 
-def report_lies_forever(monitor: LieMonitor, print_line: process.PrintLine, every_s: float) -> None:
+def report_lies_forever(monitor: LieMonitor, print_line: PrintLine, every_s: float) -> None:
     """Check the monitor's summary every `every_s` seconds, and print it when it has changed."""
     last_line = ""
     while True:

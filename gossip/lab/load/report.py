@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from gossip import __version__
 from gossip.core.text import format_significant
 from gossip.lab.load.histogram import Histogram
 from gossip.lab.load.notes import find_notes
 from gossip.lab.load.summary import LoadOptions, LoadSummary
 from gossip.lab.load.timeline import format_chart, split_into_intervals
+from gossip.version import __version__
 
 QUANTILES = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "p99_9": 0.999}
 _MIB = 1024 * 1024

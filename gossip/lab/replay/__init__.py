@@ -1,1 +1,1 @@
-"""`gossipd replay`."""
+"""`gossipd replay`, which shows a log or a simulation in the web UI."""

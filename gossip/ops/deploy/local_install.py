@@ -20,8 +20,7 @@ from typing import Final, NamedTuple
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.util.program import MANUAL_DIR, ROOT, python_executable, render_systemd_unit
 from gossip.common.util.terminal import print_lines
-from gossip.ops.deploy import DeployError, layout
-from gossip.ops.deploy import systemd_unit as service
+from gossip.ops.deploy import DeployError, layout, systemd_unit
 from gossip.ops.deploy.layout import COPY_DIR
 from gossip.ops.deploy.program_files import dependency_files, program_fingerprint, source_files
 from gossip.ops.deploy.secret_passes import credential_for_local_host
@@ -62,7 +61,7 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     """
     os.umask(0o022)  # the service user must read the files, and nobody else may write them
     if TLS_MODE_BY_PHASE.get(args.close) == "require":
-        service.wait_for_tls_peers(_print_line)
+        systemd_unit.wait_for_tls_peers(_print_line)
     credential = _choose_credential(args, target)
     text, settings, new_settings = prepare_settings(args, target, credential)
     location = choose_location(target)
@@ -79,7 +78,7 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
         )
     todo = [resource for resource in wanted if not target.is_up_to_date(resource)]
     changed = {*shadowing, *(resource.path for resource in todo)}
-    has_systemd = target.is_live_system and service.has_systemd()
+    has_systemd = target.is_live_system and systemd_unit.has_systemd()
     target.has_begun = not args.dry_run
     if has_systemd:
         changed |= _track_pending_changes(target, changed, args.dry_run)
@@ -108,10 +107,10 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
         return ""
     if action:
         run_tool("systemctl", "daemon-reload")
-        service.control_service(action)
+        systemd_unit.control_service(action)
         target.locate(layout.PENDING_CHANGES_FILE).unlink(missing_ok=True)
         _print_line(f"{action}ed the service")
-    peer_count = service.wait_ready(settings, _print_line)
+    peer_count = systemd_unit.wait_ready(settings, _print_line)
     if peer_count is None:
         return ""
     return MEMBER if peer_count else ALONE
@@ -129,7 +128,7 @@ def _choose_credential(args: argparse.Namespace, target: InstallTarget) -> str |
 
 
 def _is_service_running() -> bool:
-    return service.active_state() in ("active", "activating", "reloading")
+    return systemd_unit.active_state() in ("active", "activating", "reloading")
 
 
 def _print_line(line: str) -> None:
@@ -151,7 +150,7 @@ def _print_manual_start(location: ProgramLocation, args: argparse.Namespace) -> 
     """Print the commands that start the node without systemd, and return NO_SYSTEMD."""
     advice = "After installing, start" if args.dry_run else "Start"
     _print_line(f"systemd is not running on this host. {advice} the node with:")
-    print_lines(f"    {line}" for line in service.manual_start_commands(location.unit_text()))
+    print_lines(f"    {line}" for line in systemd_unit.manual_start_commands(location.unit_text()))
     return NO_SYSTEMD
 
 
@@ -179,9 +178,9 @@ def uninstall(args: argparse.Namespace, target: InstallTarget) -> str:
         _print_line("gossipd is not installed")
         return ""
     target.has_begun = not args.dry_run
-    has_service = target.is_live_system and service.has_systemd() and not args.dry_run
+    has_service = target.is_live_system and systemd_unit.has_systemd() and not args.dry_run
     if has_service and _is_service_running():
-        service.control_service("stop")
+        systemd_unit.control_service("stop")
         _print_line("stopped the service")
     if has_service and args.purge:  # leftover child processes would prevent removing the user
         with suppress(DeployError):  # the unit is unloaded if it has no processes

@@ -38,8 +38,7 @@ from gossip.common.util.toml_file import parse_toml
 from gossip.core.settings import Settings
 from gossip.core.text import split_key_value
 from gossip.core.wire.address import DEFAULT_PORT
-from gossip.ops.deploy import DeployError, layout
-from gossip.ops.deploy import systemd_unit as service
+from gossip.ops.deploy import DeployError, layout, systemd_unit
 from gossip.ops.deploy.bootstrap import TRANSITION_COMMENT
 from gossip.ops.deploy.secret_passes import accepted_secrets, read_binding
 from gossip.ops.deploy.target import InstallTarget
@@ -98,7 +97,7 @@ def prepare_settings(
     )
     could_lose_peers = (was_unsecured and not has_explicit_mode) or is_other_cluster
     if target.is_live_system and args.secret and could_lose_peers:
-        service.require_no_live_peers(was_unsecured=was_unsecured)
+        systemd_unit.require_no_live_peers(was_unsecured=was_unsecured)
     changes = [format_assignment(key, value) for key, value in after.items() if value != before.get(key)]
     if args.dry_run and target.is_live_system and not after.get("node.listen"):
         address = settings.node.advertise or wildcard_addresses(str(DEFAULT_PORT), settings.node.join)[1]

@@ -1,1 +1,1 @@
-"""`gossipd doctor`."""
+"""`gossipd doctor`, which diagnoses a running or a planned node. Start with `command.py`."""

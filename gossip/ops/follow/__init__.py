@@ -1,4 +1,4 @@
-"""Service discovery: how other programs learn the members, through DNS, hooks and generated files."""
+"""`gossipd follow`, which keeps a file rendered from the members and a template."""
 
 
 class FollowError(Exception):

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 
 import msgspec
 
-from gossip import __version__
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.presentation import member_text
 from gossip.common.presentation.outage import Outage
@@ -24,6 +23,7 @@ from gossip.server.commands.as_text import StyledLine
 from gossip.server.commands.overview import local_name
 from gossip.server.problems.cluster_state import ClusterState, read_cluster_state
 from gossip.server.problems.listing import find_host_problems, list_problems
+from gossip.version import __version__
 
 
 def is_ready(node: NodeApi) -> bool:

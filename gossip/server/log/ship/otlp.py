@@ -12,9 +12,9 @@ from typing import Any, Final
 
 import msgspec
 
-from gossip import __version__
 from gossip.common.config.sinks import Sink
 from gossip.server.log.ship.event_header import parse_event_header, parse_timestamp_ns
+from gossip.version import __version__
 
 JSON: Final = "application/json"
 PROTOBUF: Final = "application/x-protobuf"
