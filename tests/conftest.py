@@ -14,9 +14,8 @@ from typing import TYPE_CHECKING
 import pytest
 from gevent import get_hub
 
-from tests.support import isolation, strict_skips
+from tests.support import crashes, isolation, strict_skips
 from tests.support.control_socket import ControlFactory, control_sockets
-from tests.support.crashes import CRASHED
 from tests.support.daemons import StartDaemon, running_daemons
 from tests.support.hypothesis_profiles import load_profiles
 from tests.support.log import line_schema
@@ -56,11 +55,9 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.fixture(autouse=True)
 def no_greenlet_crashes() -> Iterator[None]:
     """Fail if any greenlet or callback raised, which a node would report as an internal error."""
-    get_hub().print_exception = lambda context, *_: CRASHED.append(context)
+    get_hub().print_exception = crashes.record_crash
     yield
-    crashed = [(each, getattr(each, "exception", None)) for each in CRASHED]
-    CRASHED.clear()
-    assert not crashed
+    crashes.raise_recorded_crashes()
 
 
 @pytest.fixture(autouse=True)

@@ -70,10 +70,9 @@ class SystemdNotifier:
         self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._greenlet: Greenlet | None = None
 
-    def start(self) -> Greenlet:
-        """Report readiness and keep reporting in the background. Return the greenlet that does so."""
+    def start(self) -> None:
+        """Report readiness and keep reporting in the background."""
         self._greenlet = gevent.spawn(self._run)
-        return self._greenlet
 
     def close(self) -> None:
         """Stop reporting and close the socket."""

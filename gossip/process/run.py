@@ -144,9 +144,9 @@ def run_daemons(
             log = _open_event_log(opened, router, settings)
             _warn(log, settings, {text: ConfigWarning(text) for text in warnings})
             daemons = build(log)
-            opened.callback(_shut_down, started)  # in case a later step fails
             first = daemons[0]
-            gevent.get_hub().print_exception = first.supervisor.report_error
+            opened.enter_context(first.supervisor.reporting_crashes())
+            opened.callback(_shut_down, started)  # in case a later step fails
             opened.callback(first.features.close)
             wiring.open_checks(first, settings)
             _start_daemons(daemons, started)

@@ -43,7 +43,6 @@ from gossip.server.driver.driver import Driver
 from gossip.server.driver.handlers import now
 from gossip.server.driver.supervisor import Supervisor
 from gossip.server.driver.transport import Transport
-from gossip.server.exhaustion import exhaustion_reporter
 from gossip.server.feature_set import AlertingFeature, ChecksFeature, Feature, FeatureSet
 from gossip.server.log import daemon_events
 from gossip.server.log.logger import NodeLog
@@ -81,8 +80,8 @@ class Daemon:
         claim: Claim | None = None,
     ) -> None:
         self._log = log
-        self.report_exhaustion = exhaustion_reporter(self._log_fault)
-        self.supervisor = Supervisor(log, self.report_exhaustion)
+        self.supervisor = Supervisor(log, self._log_fault)
+        self.report_exhaustion = self.supervisor.report_exhaustion
         self.stopping = self.supervisor.stopping
         self.config = ConfigReloader(
             settings, reread, lambda changed: self.driver.apply_settings(changed), self.status, log

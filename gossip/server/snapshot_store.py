@@ -143,12 +143,7 @@ class SnapshotWriter:
     first failure in a row is logged. `last_error` describes why the latest save failed, or is "".
     """
 
-    def __init__(
-        self,
-        store: SnapshotStore,
-        take_snapshot: Callable[[], Snapshot],
-        log: NodeLog,
-    ) -> None:
+    def __init__(self, store: SnapshotStore, take_snapshot: Callable[[], Snapshot], log: NodeLog) -> None:
         self._store = store
         self._take_snapshot = take_snapshot
         self._log = log

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import IO, Any, Protocol, TypeVar
 
 from tests.support import launch
+from tests.support.crashes import find_logged_crashes
 from tests.support.isolation import RUNTIME as RUNTIME
 from tests.support.log.line_schema import schema_violation
 from tests.support.polling import DEADLINE_S as DEADLINE_S
@@ -122,13 +123,15 @@ class Process:
         return self.wait_exit()
 
     def kill(self) -> None:
-        """Kill the process at once. Safe to call more than once."""
+        """Kill the process at once, and fail if it has logged a crash. Safe to call more than once."""
         if self.popen.poll() is None:
             self.popen.kill()
         self.popen.wait()
         if self.popen.stdin is not None:
             with contextlib.suppress(BrokenPipeError):
                 self.popen.stdin.close()
+        crashes = find_logged_crashes(self._out.read_bytes() + self._err.read_bytes())
+        assert not crashes, crashes
 
 
 class Node(Process):
@@ -219,8 +222,9 @@ def starting(home: Path) -> Iterator[Spawn]:
             for process in started:
                 process.popen.terminate()
             poll(lambda: all(process.popen.poll() is not None for process in started), within_s=10)
-        for process in started:
-            process.kill()
+        with contextlib.ExitStack() as killing:  # goes on if one of them fails its checks
+            for process in reversed(started):
+                killing.callback(process.kill)
 
 
 def fetch(port: int) -> bytes:

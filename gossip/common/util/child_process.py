@@ -130,7 +130,7 @@ def _open_files_limit(open_files: int) -> Iterator[None]:
     `select()` fails above 1,024, and some programs close every possible descriptor one by one.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    is_low = open_files == resource.RLIM_INFINITY or 0 <= soft <= open_files
+    is_low = 0 <= soft <= open_files
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft if is_low else open_files, hard))
     try:
         yield

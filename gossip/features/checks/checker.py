@@ -55,8 +55,7 @@ class HealthChecker:
 
     `on_result(name, reason)` is called after each result that agrees with the check's status, with None for a
     success. `on_exhaustion(resource)` is called instead if a check could not run for lack of a local
-    resource.
-    `on_starting` is called whenever the starting checks change.
+    resource. `on_starting` is called whenever the starting checks change.
     """
 
     def __init__(

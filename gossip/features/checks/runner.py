@@ -41,9 +41,7 @@ _NOISE = re.compile(
 
 
 def run_check(
-    check: CheckSpec,
-    timeout_s: float,
-    on_redirect: Callable[[str], object] = lambda text: None,
+    check: CheckSpec, timeout_s: float, on_redirect: Callable[[str], object] = lambda text: None
 ) -> str | None:
     """Run a check, and return a short failure reason, or None if it passed.
 

@@ -75,15 +75,10 @@ _ENDPOINTS: Final = {
 class ConsulApi:
     """Serves the paths under /v1/ for one node.
 
-    While `why_not_discoverable` returns a reason, the catalog answers 503, so that clients keep what they
-    have.
+    While `why_not_discoverable` returns a reason, the catalog answers 503, so that clients keep their lists.
     """
 
-    def __init__(
-        self,
-        node: RunningNode,
-        why_not_discoverable: Callable[[], str | None],
-    ) -> None:
+    def __init__(self, node: RunningNode, why_not_discoverable: Callable[[], str | None]) -> None:
         self._why_not_discoverable = why_not_discoverable
         self._queries = BlockingQueries(node)
 

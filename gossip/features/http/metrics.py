@@ -181,6 +181,7 @@ class EventMetrics:
             handler(event)
 
     def count_response(self, code: str) -> None:
+        """Count an HTTP response by its status code."""
         self._responses.labels(_label(code, _HTTP_CODES)).inc()
 
     def collect(self) -> Iterable[Metric]:
@@ -268,6 +269,7 @@ def _count_event(counter: Counter, event: ev.Event) -> None:
 
 
 def _count_by_reason(counter: Counter, reasons: Sequence[str], event: Any) -> None:
+    """Increment the series of `counter` that is labelled with the event's `reason`."""
     counter.labels(_label(event.reason, reasons)).inc()
 
 

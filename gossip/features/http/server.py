@@ -59,8 +59,8 @@ class HttpServer:
     """Serves HTTP at `settings.listen`. The constructor binds the socket and raises OSError if it cannot.
 
     `site` sees each request's WSGI environment first. If it returns None, `respond` is called with the
-    method, path, query string and Accept header.
-    `expects_long_polls` returns whether hundreds of clients may connect at once.
+    method, path, query string and Accept header. `expects_long_polls` returns whether hundreds of clients may
+    connect at once.
     """
 
     def __init__(
@@ -144,11 +144,7 @@ class _ClientPool(Pool):  # type: ignore[misc]
     read. Otherwise a burst of reconnecting long polls would evict clients before their requests arrive.
     """
 
-    def __init__(
-        self,
-        max_clients: int,
-        expects_long_polls: Callable[[], bool],
-    ) -> None:
+    def __init__(self, max_clients: int, expects_long_polls: Callable[[], bool]) -> None:
         super().__init__()
         self._expects_long_polls = expects_long_polls
         self._polling: set[Greenlet] = set()

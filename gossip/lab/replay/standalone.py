@@ -21,7 +21,7 @@ from secrets import token_urlsafe
 
 import gevent
 from gevent import subprocess
-from gevent.event import AsyncResult
+from gevent.event import Event as Flag
 
 from gossip.common.config.loader import ConfigError
 from gossip.common.usage.arguments import bounded_int
@@ -136,7 +136,7 @@ def write_or_serve(
         return 0
 
     private = PrivatePage(page, others or {})
-    ended: AsyncResult[int] = AsyncResult()
+    ended = Flag()
     try:
         listen = HttpSettings(listen=f"{_HOST}:{args.port}")
         server = HttpServer(lambda *_: _NOT_FOUND, listen, private.answer)
@@ -151,10 +151,10 @@ def write_or_serve(
         browser = [sys.executable, "-m", "webbrowser", url + private.one_time_token]
         subprocess.Popen(browser, stdin=none, stdout=none, stderr=none)
     for number in (signal.SIGINT, signal.SIGTERM):
-        gevent.signal_handler(number, ended.set, 0)
-    status: int = ended.get()
+        gevent.signal_handler(number, ended.set)
+    ended.wait()
     server.close()
-    return status
+    return 0
 
 
 class PrivatePage:

@@ -17,8 +17,6 @@ from gossip.core.wire.reply import TRUNCATING_ENDS
 from gossip.server.api import NodeApi, TableReadResult
 from gossip.server.commands.registry import CommandError
 
-#
-
 SURVEY_PEERS_MAX = 50
 _LINES_MAX = 100_000  # in all tables together; each has a line per member
 _CONCURRENT_PULLS = 8

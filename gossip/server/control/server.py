@@ -83,8 +83,8 @@ _Encoded = tuple[bytes, ...]  # one message, in parts that other clients may sha
 class ControlServer:
     """Serve a node's control socket, given as a socket that is already listening at `path`.
 
-    `why_incomplete` returns why
-    the node may not know all members yet, or None. `on_refusal` is called whenever a limit refuses a client.
+    `why_incomplete` returns why the node may not know all members yet, or None. `on_refusal` is called
+    whenever a limit refuses a client.
     """
 
     def __init__(
@@ -389,13 +389,7 @@ def _pre_encode_if_long(line: str) -> str:
 class _Connection:
     """One client's connection: its input, its bounded send queue, its subscriptions and pending queries."""
 
-    def __init__(
-        self,
-        sock: socket.socket,
-        node: NodeApi,
-        settings: LiveSettings,
-        slot: Slot,
-    ) -> None:
+    def __init__(self, sock: socket.socket, node: NodeApi, settings: LiveSettings, slot: Slot) -> None:
         self.slot = slot
         self.can_write = slot.can_write
         self.node = node if slot.can_write else read_only_node(node)  # with this client's privileges

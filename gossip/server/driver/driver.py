@@ -129,6 +129,7 @@ class Driver:
         if earlier is not None and earlier is not gevent.getcurrent():
             earlier.kill(block=False)
         self._timers[timer] = gevent.spawn_later(max(0.0, at - time.monotonic()), self._on_timer, timer)
+        # A handler that crashed has not set its timer again, so the node could not go on.
         self._timers[timer].link_exception(lambda _: self._supervisor.stopping.set())
 
     def _on_timer(self, timer: Timer) -> None:

@@ -80,7 +80,7 @@ class Queries:
         pool = Pool(_CONCURRENT_QUERIES_MAX)
         responses = pool.imap_unordered(ask_one, members)
         try:
-            for response in responses:
+            for response in responses:  # in this greenlet, because it raises if the client has disconnected
                 on_response(response)
         finally:
             responses.kill()

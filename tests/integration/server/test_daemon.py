@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+from contextlib import ExitStack
 from typing import Any
 
 import gevent
@@ -276,12 +277,19 @@ def test_a_stream_that_opens_while_the_node_stops_is_closed(start: StartDaemon) 
         dialling.get(timeout=WAIT_TIMEOUT_S)
 
 
+@pytest.fixture
+def report_crashes():
+    """Provide a function that lets a node report crashes, as in a real process, until the test ends."""
+    with ExitStack() as stack:
+        yield lambda node: stack.enter_context(node.daemon.supervisor.reporting_crashes())
+
+
 def test_crash_in_a_round_is_logged_and_stops_the_node(
-    start: StartDaemon, monkeypatch: pytest.MonkeyPatch
+    start: StartDaemon, report_crashes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (one,) = free_addresses(1)
     node = start(one)
-    gevent.get_hub().print_exception = node.daemon.supervisor.report_error
+    report_crashes(node)
     monkeypatch.setattr(node.daemon.driver.node, "handle_timer", lambda timer, now: 1 / 0)
     assert node.daemon.stopping.wait(WAIT_TIMEOUT_S)
     assert node.daemon.exit_status == 1
@@ -290,12 +298,12 @@ def test_crash_in_a_round_is_logged_and_stops_the_node(
 
 
 def test_crash_in_one_pull_is_logged_and_the_node_continues(
-    start: StartDaemon, monkeypatch: pytest.MonkeyPatch
+    start: StartDaemon, report_crashes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one, other = free_addresses(2)
     node, peer = start(one, other), start(other, one)
     wait_until(lambda: other in node.states() and one in peer.states())
-    gevent.get_hub().print_exception = node.daemon.supervisor.report_error
+    report_crashes(node)
     monkeypatch.setattr(node.daemon.driver.node, "handle_reply", lambda *_: 1 / 0)
     wait_until(lambda: node.log.named("greenlet_crashed"), "the report")
     monkeypatch.undo()
@@ -307,11 +315,11 @@ def test_crash_in_one_pull_is_logged_and_the_node_continues(
 
 
 def test_crash_while_replying_is_logged_and_the_node_continues(
-    start: StartDaemon, monkeypatch: pytest.MonkeyPatch
+    start: StartDaemon, report_crashes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (one,) = free_addresses(1)
     node = start(one)
-    gevent.get_hub().print_exception = node.daemon.supervisor.report_error
+    report_crashes(node)
     with monkeypatch.context() as broken:
         broken.setattr(node.daemon.driver.node, "reply_to", lambda *args: 1 / 0)
         with connect_client(one) as sock:
@@ -325,10 +333,10 @@ def test_crash_while_replying_is_logged_and_the_node_continues(
 
 
 def test_crash_in_an_event_loop_callback_is_logged(
-    start: StartDaemon, monkeypatch: pytest.MonkeyPatch
+    start: StartDaemon, report_crashes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = start(free_addresses(1)[0])
-    gevent.get_hub().print_exception = node.daemon.supervisor.report_error
+    report_crashes(node)
     gevent.get_hub().loop.run_callback(lambda: 1 / 0)
     wait_until(lambda: node.daemon.exit_status == 1, "the report")
     (error,) = node.log.named("hub_error")

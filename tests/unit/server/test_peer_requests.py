@@ -10,7 +10,7 @@ from gevent.event import Event as Flag
 
 from gossip.core.wire.address import Address
 from gossip.server.driver.peer_requests import PeerRequests
-from tests.support.crashes import CRASHED
+from tests.support.crashes import CRASHES
 
 PEER, OTHER = Address("10.0.0.2", 7000), Address("10.0.0.3", 7000)
 
@@ -42,7 +42,7 @@ def test_request_waits_only_for_earlier_ones_to_the_same_peer(calls: PeerRequest
 def test_crashed_request_is_reported_and_blocks_no_other(calls: PeerRequests) -> None:
     calls.start(PEER, lambda: {}["bug"])
     assert calls.start(PEER, lambda: "answer").get(timeout=60) == "answer"
-    assert isinstance(CRASHED.pop().exception, KeyError)
+    assert isinstance(CRASHES.pop(), KeyError)
 
 
 def test_finish_waits_briefly_and_then_kills_requests(calls: PeerRequests) -> None:

@@ -14,7 +14,7 @@ import pytest
 
 from gossip.server import snapshot_store
 from gossip.server.snapshot_store import SnapshotWriter
-from tests.support.crashes import CRASHED
+from tests.support.crashes import CRASHES
 from tests.support.daemons import RecordingLog
 from tests.support.peers import WAIT_TIMEOUT_S
 from tests.support.polling import wait_until
@@ -177,8 +177,8 @@ def test_a_bug_in_a_save_is_reported_and_the_next_change_is_saved(rig: WriterFix
     times(0.001, NEVER)
     rig.store.error = TypeError("a bug")
     rig.ask()
-    wait_until(lambda: CRASHED, "the report")
-    CRASHED.clear()
+    wait_until(lambda: CRASHES, "the report")
+    CRASHES.clear()
     rig.store.error = None
     rig.ask()
     wait_until(lambda: rig.store.saved, "the next save")

@@ -150,14 +150,13 @@ class Shipper:
         self._thread = WorkerThread()
         self.greenlet: Any = None
 
-    def start(self, emit: Emit) -> Greenlet:
-        """Start and return the shipping greenlet. `emit` logs delivery problems."""
+    def start(self, emit: Emit) -> None:
+        """Start the shipping greenlet. `emit` logs delivery problems."""
         self._emit = emit
         if self._is_offset_damaged:
             emit(daemon_events.OffsetDamaged(self._name, str(self._offset_path)))
         self._log_spool_damage()
         self.greenlet = Greenlet.spawn(self._run)
-        return self.greenlet
 
     def on_spool_grown(self) -> None:
         """Wake the shipping greenlet if it is idle or a full batch is ready."""

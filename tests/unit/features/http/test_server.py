@@ -22,7 +22,7 @@ from gossip.features.http.pages import HttpResponse
 from gossip.features.http.server import HttpServer
 from gossip.process.wiring import open_http
 from tests.support.config_helpers import error_of
-from tests.support.crashes import CRASHED
+from tests.support.crashes import CRASHES
 from tests.support.daemons import StartDaemon
 from tests.support.metrics import parse_samples
 from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, free_addresses
@@ -180,8 +180,8 @@ def test_handler_bug_returns_500_is_reported_and_the_next_client_is_served() -> 
 
     with serving(answer) as port:
         assert get(port, "/bug")[0] == 500
-        wait_until(lambda: CRASHED)
-        assert "a bug of ours" in repr(CRASHED.pop().exception.__cause__)
+        wait_until(lambda: CRASHES)
+        assert "a bug of ours" in repr(CRASHES.pop().__cause__)
         assert get(port, "/")[0] == 200
 
 
@@ -220,8 +220,8 @@ def test_bug_in_a_stream_is_reported() -> None:
 
     with serving(lambda *request: HttpResponse("200 OK", b"", stream=pieces())) as port:
         assert b"fine" in ask(port)
-        wait_until(lambda: CRASHED)
-    assert "a bug of ours" in repr(CRASHED.pop().exception.__cause__)
+        wait_until(lambda: CRASHES)
+    assert "a bug of ours" in repr(CRASHES.pop().__cause__)
 
 
 def test_running_out_of_descriptors_passes_and_is_no_bug(

@@ -35,7 +35,7 @@ from tests.support.control_socket import (
     RawControlClient,
     to_gevent_socket,
 )
-from tests.support.crashes import CRASHED
+from tests.support.crashes import CRASHES
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT
@@ -332,8 +332,8 @@ def test_crash_in_a_command_is_reported_and_ends_only_that_connection(serve: Con
     served = serve(fake_node)
     fake_node.on_join = _crash
     assert served.connect_shell().run("join 10.0.0.2:7000").lines == (f"no response: {OWN} is disconnected",)
-    wait_until(lambda: bool(CRASHED))
-    assert isinstance(CRASHED.pop().exception, ValueError)
+    wait_until(lambda: bool(CRASHES))
+    assert isinstance(CRASHES.pop(), ValueError)
     assert served.connect_shell().run("state").ok
 
 

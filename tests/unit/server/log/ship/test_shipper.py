@@ -12,7 +12,7 @@ import pytest
 from gossip.core.redaction import redact_secrets
 from gossip.server.log.router import open_log_router
 from gossip.server.log.ship.spool import load_offset
-from tests.support.crashes import CRASHED
+from tests.support.crashes import CRASHES
 from tests.support.log.collectors import ShippingLogFactory, event_numbers, shipping_logs, with_sinks
 from tests.support.log.failing_collector import FAULTS, FailingCollector, running_collector
 from tests.support.polling import wait_until
@@ -325,6 +325,6 @@ def test_a_crash_in_a_writer_is_reported(tmp_path: Path) -> None:
     outlet.start_shipping(lambda event: None)
     (writer,) = outlet._writers
     writer.greenlet.kill(ZeroDivisionError())
-    wait_until(lambda: CRASHED, "the crash")
+    wait_until(lambda: CRASHES, "the crash")
     outlet.close(1)
-    assert CRASHED.pop() is writer.greenlet
+    assert CRASHES.pop() is writer.greenlet.exception
