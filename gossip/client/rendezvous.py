@@ -7,7 +7,7 @@ The score is the 8-byte BLAKE2b hash of the member's address, a space and the ke
 must never change: programs that run different versions share keys, and have to agree on the owners.
 
 Scoring every member is slow in a large cluster, so the winner is cached per key, together with the snapshot
-version. While that winner remains a member, only members added since that version need to be scored.
+revision. While that winner remains a member, only members added since that revision need to be scored.
 """
 
 from __future__ import annotations
@@ -28,23 +28,23 @@ if TYPE_CHECKING:
 class MemberSelection:
     """The members of one snapshot that match one tag filter, with lookups of owners and the oldest member.
 
-    `added_at` and `version` are those of the MemberSnapshot. Derived data is cached without a lock, because a
-    forked child could inherit a lock that nobody will release.
+    `added_at` and `revision` are those of the MemberSnapshot. Derived data is cached without a lock, because
+    a forked child could inherit a lock that nobody will release.
     """
 
     def __init__(
-        self, members: Sequence[Member], added_at: Mapping[str, int], version: int, owner_cache: OwnerCache
+        self, members: Sequence[Member], added_at: Mapping[str, int], revision: int, owner_cache: OwnerCache
     ) -> None:
         self.members = members
         self._added_at = added_at
-        self._version = version
+        self._revision = revision
         self._owner_cache = owner_cache
         self._index: _ScoreIndex | None = None
         self._oldest: Member | None = None
 
     def with_owner_cache(self, owner_cache: OwnerCache) -> MemberSelection:
         """Return a selection of the same members that uses `owner_cache` instead of the shared cache."""
-        return MemberSelection(self.members, self._added_at, self._version, owner_cache)
+        return MemberSelection(self.members, self._added_at, self._revision, owner_cache)
 
     def owner(self, key: object) -> Member | None:
         """Return the member with the highest score for `key`, or None if there are no members.
@@ -56,13 +56,13 @@ class MemberSelection:
             return None
         index = self._index or self._build_index()
         cached = self._owner_cache.get(encoded)
-        is_later = cached is not None and cached.version > self._version  # cached from a newer snapshot
+        is_later = cached is not None and cached.revision > self._revision  # cached from a newer snapshot
         if cached is None or is_later or cached.address not in index.positions:
             scores = index.scores(encoded)
             best = max(scores)
-            cached = CachedOwner(self._version, best, self.members[scores.index(best)].address)
+            cached = CachedOwner(self._revision, best, self.members[scores.index(best)].address)
             self._owner_cache[encoded] = cached
-        elif cached.version < index.newest[0][0]:
+        elif cached.revision < index.newest[0][0]:
             cached = self._rescore_newcomers(encoded, cached, index)
             self._owner_cache[encoded] = cached
         return self.members[index.positions[cached.address]]
@@ -84,14 +84,14 @@ class MemberSelection:
         address = cached.address
         highest = cached.score
         for added_at, position in index.newest:
-            if added_at <= cached.version:
+            if added_at <= cached.revision:
                 break
             hashed = index.prefix_hashes[position].copy()
             hashed.update(key)
             if hashed.digest() > highest:
                 address = self.members[position].address
                 highest = hashed.digest()
-        return CachedOwner(self._version, highest, address)
+        return CachedOwner(self._revision, highest, address)
 
     def _build_index(self) -> _ScoreIndex:
         """Build, cache and return the per-member data for scoring keys."""
@@ -110,7 +110,7 @@ class _ScoreIndex(NamedTuple):
     """Precomputed data for scoring keys against a list of members.
 
     positions: each address's position in the list.
-    newest: `(version added, position)` for each member, the newest first.
+    newest: `(revision added, position)` for each member, the newest first.
     prefix_hashes: for each member, the hash state after its address, to be copied and fed a key.
     """
 
@@ -151,9 +151,9 @@ def encode_key(key: object) -> bytes:
 
 
 class CachedOwner(NamedTuple):
-    """The owner of a key and its score, among the members of snapshot `version`."""
+    """The owner of a key and its score, among the members of snapshot `revision`."""
 
-    version: int
+    revision: int
     score: bytes
     address: str
 
@@ -161,7 +161,7 @@ class CachedOwner(NamedTuple):
 class OwnerCache(dict[bytes, CachedOwner]):
     """The last known owner of each encoded key. It is emptied when it reaches `keys_max` entries.
 
-    No lock is needed: each entry carries its version, so concurrent writes are correct in any order.
+    No lock is needed: each entry carries its revision, so concurrent writes are correct in any order.
     """
 
     def __init__(self, keys_max: int = 20_000) -> None:

@@ -24,21 +24,21 @@ class MemberSnapshot:
         self,
         members: Mapping[str, Member] | None = None,
         added_at: Mapping[str, int] | None = None,
-        version: int = 0,
+        revision: int = 0,
         owner_caches: dict[_TagFilter, OwnerCache] | None = None,
         own_address: str = "",
     ) -> None:
         """Create a snapshot.
 
-        added_at: for each address, the version in which that member joined or last changed its tags.
-        version: increases by one with each successor.
+        added_at: for each address, the revision in which that member joined or last changed its tags.
+        revision: increases by one with each successor.
         owner_caches: an OwnerCache per tag filter, shared with earlier and later snapshots.
         own_address: the address of the node whose view this is, or "" before the first sync.
         """
         self.own_address = own_address
         self.members: Mapping[str, Member] = members or {}
-        self._added_at = dict.fromkeys(self.members, version) if added_at is None else added_at
-        self._version = version
+        self._added_at = dict.fromkeys(self.members, revision) if added_at is None else added_at
+        self._revision = revision
         self._owner_caches = {} if owner_caches is None else owner_caches
         self._selections: dict[_TagFilter, MemberSelection] = {}
 
@@ -46,7 +46,7 @@ class MemberSnapshot:
         """Return the next snapshot. `changes` maps an address to its new Member, or to None to remove it."""
         members = dict(self.members)
         added_at = dict(self._added_at)
-        version = self._version + 1
+        revision = self._revision + 1
         for address, member in changes.items():
             before = members.get(address)
             if member is None:
@@ -55,11 +55,11 @@ class MemberSnapshot:
             else:
                 members[address] = member
                 if before is None or before.tags != member.tags:
-                    added_at[address] = version
+                    added_at[address] = revision
         return MemberSnapshot(
             members=members,
             added_at=added_at,
-            version=version,
+            revision=revision,
             owner_caches=self._owner_caches,
             own_address=own_address or self.own_address,
         )
@@ -77,6 +77,6 @@ class MemberSnapshot:
             members = [member for member in self.members.values() if member.has(required)]
             owner_cache = self._owner_caches.setdefault(tag_filter, OwnerCache())
             selection = self._selections[tag_filter] = MemberSelection(
-                members, self._added_at, self._version, owner_cache
+                members, self._added_at, self._revision, owner_cache
             )
         return selection

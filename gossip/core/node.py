@@ -116,7 +116,7 @@ class Node:
         self._next_round_at = now.mono
         self._wake_at = inf
         self._has_had_reply = False
-        self._saved_version: int | None = -1  # None while a SaveSnapshot effect is outstanding
+        self._saved_revision: int | None = -1  # None while a SaveSnapshot effect is outstanding
 
         self._local = LocalNode(live, address, signatures, now, saved.identity if saved else None, binding)
         self._streams = StreamOverlay(live, rng)
@@ -698,7 +698,7 @@ class Node:
 
     def snapshot(self, now: Instant) -> Snapshot:
         """Return the state to persist across a restart. The caller must write it."""
-        self._saved_version = self._version
+        self._saved_revision = self._revision
         return take_snapshot(self.membership, self._local, self.messages, now)
 
     def mark_request_started(self, peer: Address, now: Instant) -> None:
@@ -733,8 +733,8 @@ class Node:
         self._dial(self._streams.choose_peers_to_dial(self.table, now.mono, is_available), out, now)
         self._broadcaster.flush(out, now)
         self._provenance.observe_events(out.events, now.wall, self.table)
-        if self._settings.current.node.data_dir and self._saved_version not in (None, self._version):
-            self._saved_version = None  # until `snapshot` is called
+        if self._settings.current.node.data_dir and self._saved_revision not in (None, self._revision):
+            self._saved_revision = None  # until `snapshot` is called
             out.effects.insert(0, SaveSnapshot())
         due = min(
             self._requests.next_due(now),
@@ -768,7 +768,7 @@ class Node:
                 self._streams.cancel_dial(peer, now.mono)
 
     @property
-    def _version(self) -> int:
+    def _revision(self) -> int:
         """A number that changes whenever the state to persist does."""
         parts = self.table, self.membership.tombstones, self.membership.displaced, self.messages
-        return sum(part.version for part in parts)
+        return sum(part.revision for part in parts)

@@ -32,7 +32,7 @@ from gossip.core.membership.address_reuse import (
     ADDRESS_REUSED,
     has_unexplained_key,
     identifies_cluster,
-    lists_only_strangers,
+    lists_only_unknown_nodes,
 )
 from gossip.core.membership.failure_novelty import FailureNovelty
 from gossip.core.membership.hearsay import HearsayVerifier
@@ -288,7 +288,7 @@ class ReplyHandler:
             if reply.raw.end is ReplyEnd.ENOUGH or (reply.request.payload and record is not None):
                 return NeedsTable()
             rules = build_entry_rules(self._settings.current, peer, reply.now)
-            if lists_only_strangers(self._membership, peer, decoded.seen, rules):
+            if lists_only_unknown_nodes(self._membership, peer, decoded.seen, rules):
                 return Invalid(ADDRESS_REUSED)
         is_leaving = record is not None and record.is_leaving
         if is_leaving and (member is None or self._membership.is_other_host(peer, record)):

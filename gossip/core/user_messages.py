@@ -161,7 +161,7 @@ class _SecondBatch(Struct):
 class UserMessages:
     """Signs outgoing messages, validates incoming ones, and keeps the replay cache.
 
-    `restored` are the `lines` from before a restart. `version` grows whenever the cache changes.
+    `restored` are the `lines` from before a restart. `revision` grows whenever the cache changes.
     """
 
     def __init__(
@@ -181,7 +181,7 @@ class UserMessages:
         self._by_sender: Counter[_QuotaKey] = Counter()
         self._by_ip: Counter[str] = Counter()
         self._by_network: Counter[str] = Counter()
-        self.version = 0
+        self.revision = 0
         messages = [*filter(None, map(parse_user_message, restored))]
         # Messages signed for a former cluster name would look forged to peers.
         if messages and local_node.verify(messages[0].line, messages[0].key):
@@ -280,7 +280,7 @@ class UserMessages:
                 self._by_ip.subtract(origin.sender.host for origin in batch.lines.values())
                 self._by_network.subtract(origin.sender.network for origin in batch.lines.values())
                 del self._batches[second]
-                self.version += 1
+                self.revision += 1
         # Unary plus drops the counts that have reached zero.
         self._by_sender = +self._by_sender
         self._by_ip = +self._by_ip
@@ -358,7 +358,7 @@ class UserMessages:
         self._by_sender[message.quota_key] += 1
         self._by_ip[message.sender.host] += 1
         self._by_network[message.sender.network] += 1
-        self.version += 1
+        self.revision += 1
 
 
 def _has_used_share(counts: Counter[_Key], key: _Key) -> bool:

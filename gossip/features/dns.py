@@ -253,7 +253,7 @@ class DnsZone:
         self._why_not_discoverable = why_not_discoverable
         self.run_in_background: Callable[[Callable[[], None]], object] = lambda rebuild: rebuild()
         self._is_rebuilding = False
-        self._version: tuple[int, Policy, int] | None = None
+        self._revision: tuple[int, Policy, int] | None = None
         self._expires_at = inf  # when the first departed member must leave the index
         self._next_rebuild_at = 0.0
         own = f"{address_label(node.status().own.address)}.{_ADDRESS_TAG}.{self._domain}"
@@ -315,8 +315,8 @@ class DnsZone:
         """Rebuild the index if it is out of date, unless a rebuild is running or was too recent."""
         status = self._node.status()
         now = monotonic()
-        version = (status.version, status.policy, self._settings().ttl_s)
-        is_current = self._version == version and now < self._expires_at
+        revision = (status.revision, status.policy, self._settings().ttl_s)
+        is_current = self._revision == revision and now < self._expires_at
         if is_current or self._is_rebuilding or now < self._next_rebuild_at:
             return
         self._is_rebuilding = True
@@ -339,7 +339,7 @@ class DnsZone:
             self._expires_at = min(
                 (began + DEPARTED_S - (view.gone_s or 0) for view in departed), default=inf
             )
-            self._version = (status.version, status.policy, ttl_s)
+            self._revision = (status.revision, status.policy, ttl_s)
             now = monotonic()
             self._next_rebuild_at = now + (now - began) / _REBUILD_TIME_SHARE
         finally:

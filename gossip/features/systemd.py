@@ -23,7 +23,7 @@ from gossip.server.api import Problem, RunningNode
 from gossip.server.log.daemon_events import ServiceManagerUnreachable
 from gossip.server.log.logger import NodeLog
 from gossip.server.problems.own_problems import describe_unreachable_manager
-from gossip.server.problems.readiness import TICK_S, NodeHealth
+from gossip.server.problems.readiness import TICK_S, Readiness
 
 _SEND_TIMEOUT_S = 1.0
 _VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
@@ -60,9 +60,11 @@ class SystemdNotifier:
     `close`.
     """
 
-    def __init__(self, node: RunningNode, health: NodeHealth, manager: ServiceManager, log: NodeLog) -> None:
+    def __init__(
+        self, node: RunningNode, readiness: Readiness, manager: ServiceManager, log: NodeLog
+    ) -> None:
         self._node = node
-        self._health = health
+        self._readiness = readiness
         self._manager = manager
         self._log = log
         self._last_status = ""
@@ -114,9 +116,9 @@ class SystemdNotifier:
                 is_stopping = True
                 self._send("STOPPING=1", "STATUS=stopping")
                 continue
-            self._health.tick(interval_s)
+            self._readiness.tick(interval_s)
             assignments = []
-            if watchdog_s is not None and self._health.why_unhealthy() is None:
+            if watchdog_s is not None and self._readiness.why_unhealthy() is None:
                 assignments.append("WATCHDOG=1")
             if not is_stopping:
                 if not is_ready_sent:
@@ -128,7 +130,7 @@ class SystemdNotifier:
     def _new_status(self) -> list[str]:
         """Return a list with the STATUS= assignment, or an empty list if the status has not changed."""
         status = self._node.status()
-        why = self._health.why_unhealthy() or self._health.why_not_ready()
+        why = self._readiness.why_unhealthy() or self._readiness.why_not_ready()
         members = format_count(status.members, "member", "members")
         known = ", ".join(filter(None, (members, format_tombstone_counts(status.tombstones))))
         line = f"{known}; {f'not ready: {why}' if why else 'ready'}"

@@ -32,12 +32,12 @@ def describe_exposure(settings: Settings) -> str:
     """Describe which of gossip, HTTP and DNS other hosts can reach. A bare `:port` exposes only gossip."""
     listeners = {"gossip": settings.node.listen, "HTTP": settings.http.listen, "DNS": settings.dns.listen}
     is_exposed = {
-        service: not is_loopback(parse_listen_address(listen)[0])
-        for service, listen in listeners.items()
+        feature: not is_loopback(parse_listen_address(listen)[0])
+        for feature, listen in listeners.items()
         if listen
     }
-    exposed = " and ".join(service for service in is_exposed if is_exposed[service])
-    local = " or ".join(service for service in is_exposed if not is_exposed[service])
+    exposed = " and ".join(feature for feature in is_exposed if is_exposed[feature])
+    local = " or ".join(feature for feature in is_exposed if not is_exposed[feature])
     if not exposed:
         return "not reachable from other hosts"
     exception = f", but not {local}" if local else ""

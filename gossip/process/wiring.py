@@ -52,7 +52,7 @@ def open_http(
     router: LogRouter | None = None,
     open_site: Callable[[], WebSite] | None = None,
 ) -> HttpServer | None:
-    """Serve metrics, health, members and the web UI at `http.listen`. Return None if that is empty.
+    """Serve metrics, readiness, members and the web UI at `http.listen`. Return None if that is empty.
 
     `router` supplies the log's metrics. `open_site` creates a web UI other than the default one. Raise
     StartError if the server cannot listen.
@@ -66,16 +66,15 @@ def open_http(
     from gossip.features.http.server import HttpServer
     from gossip.features.web.site import WebSite
 
-    health = daemon.health
     event_metrics = EventMetrics()
-    # Under systemd, the notifier ticks the health state. The copy leaves the environment for it to consume.
+    # Under systemd, the notifier ticks `readiness`. The copy leaves the environment for it to consume.
     has_service_manager = pop_service_manager(dict(os.environ), os.getpid()) is not None
     site = cache(
         open_site
         or partial(WebSite, [daemon], invitation=join_command(operator_command(), daemon.address, settings))
     )
     registry = build_registry(event_metrics, _build_state_metrics(daemon, router))
-    endpoints = HttpEndpoints(daemon, health, registry, event_metrics.count_response)
+    endpoints = HttpEndpoints(daemon, daemon.readiness, registry, event_metrics.count_response)
 
     catalog = _LazyCatalog(daemon)
 
@@ -98,7 +97,7 @@ def open_http(
 
     def on_tick(late_s: float) -> None:
         if not has_service_manager:
-            health.tick()
+            daemon.readiness.tick()
         event_metrics.loop_lag.observe(late_s)
 
     server.start(on_tick)
@@ -115,7 +114,7 @@ def _build_state_metrics(daemon: Daemon, router: LogRouter | None) -> StateMetri
     return StateMetrics(
         daemon,
         settings=lambda: daemon.config.current,
-        is_ready=lambda: daemon.health.why_not_ready() is None,
+        is_ready=lambda: daemon.readiness.why_not_ready() is None,
         lines_dropped=lambda: 0 if router is None else router.dropped,
         shipping=lambda: () if router is None else router.shipper_views(),
         problems=problems.list_all,
@@ -145,7 +144,7 @@ class _LazyCatalog:
             from gossip.features.consul.api import ConsulApi
 
             daemon = self._daemon
-            self._api = ConsulApi(daemon, daemon.health.why_not_discoverable)
+            self._api = ConsulApi(daemon, daemon.readiness.why_not_discoverable)
         return None if self._api is None else self._api.answer(environ)
 
 
@@ -156,7 +155,7 @@ def open_dns(daemon: Daemon, settings: Settings, log: NodeLog) -> DnsServer | No
     from gossip.features.dns import DnsServer, DnsZone
 
     zone = DnsZone(
-        settings.dns.domain, daemon, daemon.health.why_not_discoverable, lambda: daemon.config.current.dns
+        settings.dns.domain, daemon, daemon.readiness.why_not_discoverable, lambda: daemon.config.current.dns
     )
     try:
         server = DnsServer(zone, settings.dns)
@@ -195,7 +194,7 @@ def open_control_socket(daemon: Daemon, settings: Settings, log: NodeLog, *, is_
         path,
         daemon,
         daemon.config.live,
-        daemon.health.why_incomplete,
+        daemon.readiness.why_incomplete,
         on_refusal=partial(daemon.report_exhaustion, "control_clients"),
     )
     control.start()
@@ -308,7 +307,7 @@ def _open_notifier(daemon: Daemon) -> Callable[[Settings], None]:
 def open_systemd_notifier(daemon: Daemon, log: NodeLog) -> None:
     """Report the node's state to the service manager, if the environment names one."""
     if manager := pop_service_manager(os.environ, os.getpid()):
-        systemd = SystemdNotifier(daemon, daemon.health, manager, log)
+        systemd = SystemdNotifier(daemon, daemon.readiness, manager, log)
         systemd.start()
         daemon.config.add_reload_context(systemd.reloading)
         daemon.register(Feature(problems=systemd.list_problems, close=systemd.close))

@@ -50,7 +50,7 @@ from gossip.server.machine import read_origin
 from gossip.server.net.resolver import narrow_own_name, resolve_all
 from gossip.server.net.signatures import Ed25519
 from gossip.server.net.source_ip import choose_source_ip
-from gossip.server.problems.readiness import NodeHealth
+from gossip.server.problems.readiness import Readiness
 from gossip.server.problems.tracker import ProblemTracker
 from gossip.server.reload import ConfigReloader
 from gossip.server.restore import Claim, claim_data_directory
@@ -95,9 +95,9 @@ class Daemon:
         self.checker: ChecksFeature | None = None
         self.notifier: AlertingFeature | None = None
         self.failing_sinks: Mapping[str, str] = {}
-        self.health = NodeHealth(self, self._settings)
-        self.refused_by = self.health.refused_by
-        self._problems = ProblemTracker(self, self.health, self.features.problems)
+        self.readiness = Readiness(self, self._settings)
+        self.refused_by = self.readiness.refused_by
+        self._problems = ProblemTracker(self, self.readiness, self.features.problems)
         self.tls = load_tls(
             settings.tls,
             address,
@@ -123,7 +123,7 @@ class Daemon:
         self.saved_alert_state = snapshot.alert_state if snapshot is not None else {}
         self._snapshot_writer = None if store is None else SnapshotWriter(store, self._snapshot, log)
         self._watchers: list[Callable[[Event], None]] = [
-            self.health.handle_event,
+            self.readiness.handle_event,
             self._problems.handle_event,
         ]
         self._is_down = False
@@ -150,7 +150,7 @@ class Daemon:
             emit=self.emit,
             schedule_save=self._schedule_save,
             on_round=self._problems.list_own,  # notes when each problem began
-            on_refusal=self.health.record_refusal,
+            on_refusal=self.readiness.record_refusal,
             answer_query=self._answer_query,
         )
 

@@ -74,4 +74,4 @@ def test_doctor_reports_failing_sinks(tmp_path: Path) -> None:
     assert found().severity == "ok"
     assert "wait in the spool" in found(collector="refused").remedy
     assert "are lost" in found(**{"file:log": "the disk is full"}).remedy
-    assert found(collector="refused")[:3] == ("mend", "log", "collector is not accepting events: refused")
+    assert found(collector="refused")[:3] == ("fail", "log", "collector is not accepting events: refused")

@@ -29,7 +29,7 @@ from gossip.core.wire.record import check_tags_size, merge_tags
 from gossip.core.wire.reply import RawReply, ReplyEnd
 from gossip.server.api import JoinReport, Problem, QueryResponse, TableReadResult
 from gossip.server.log.logger import EventLog
-from gossip.server.problems.readiness import NodeHealth
+from gossip.server.problems.readiness import Readiness
 from gossip.server.problems.tracker import ProblemTracker
 from gossip.server.reload import ConfigReloader
 
@@ -97,12 +97,12 @@ class FakeNodeApi:
         self.refused: str | None = None
         self.fake_stats = NodeStats(1, 3, 8, 4, 500, 6, 700)
         self.feature_problems: list[Problem] = []
-        self.health = NodeHealth(self, self.config.live)
-        self.problem_tracker = ProblemTracker(self, self.health, lambda: self.feature_problems)
+        self.readiness = Readiness(self, self.config.live)
+        self.problem_tracker = ProblemTracker(self, self.readiness, lambda: self.feature_problems)
 
     @property
     def refused_by(self) -> Mapping[Address, str]:
-        return self.health.refused_by
+        return self.readiness.refused_by
 
     def own_problems(self) -> Sequence[Problem]:
         return self.problem_tracker.list_own()

@@ -1,8 +1,9 @@
 """The members in a node's `look` reply, as templates, the Ansible inventory and `roll` use them. No I/O.
 
-The fields of `Member` are visible to users' templates and must not be renamed. That keeps it apart from the
-library's `Member`, whose released fields differ (there, `name` may be empty and equality is by address), and
-from `MemberView`, which is the node's side of the reply, while this module must read older nodes too.
+The fields of `TemplateMember` are visible to users' templates and must not be renamed. That keeps it apart
+from the library's `Member`, whose released fields differ (there, `name` may be empty and equality is
+by address), and from `MemberView`, which is the node's side of the reply, while this module must read older
+nodes too.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ _HOSTNAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 
 
 @dataclass(frozen=True)
-class Member:
+class TemplateMember:
     """A member as templates see it.
 
     aliases: the names by which ssh may know it. None of them has a special meaning, as localhost has.
@@ -78,7 +79,7 @@ class Member:
         return f"{self.hostname}_{self.port}" if self.service else self.hostname
 
 
-def members_from_view(view: Mapping[str, Any]) -> tuple[list[Member], list[Member]]:
+def members_from_view(view: Mapping[str, Any]) -> tuple[list[TemplateMember], list[TemplateMember]]:
     """Return the live members and the tombstones in a node's `look` picture, each sorted by address."""
     rows = _sort_rows(view["rows"])
     policy = find_view_policy(view)
@@ -87,7 +88,7 @@ def members_from_view(view: Mapping[str, Any]) -> tuple[list[Member], list[Membe
     return _members_from_rows(live, policy), [replace(each, availability=AVAILABLE) for each in tombstones]
 
 
-def list_departed(view: Mapping[str, Any]) -> list[Member]:
+def list_departed(view: Mapping[str, Any]) -> list[TemplateMember]:
     """Return the members that left so recently that the selection rule may still return them."""
     rows = _sort_rows(row for row in view["rows"] if find_departure_left_s(row))
     return _members_from_rows(rows, find_view_policy(view))
@@ -118,7 +119,7 @@ def may_be_undiscovered(view: Mapping[str, Any]) -> bool:
     return bool(own.get("started")) and own["timestamp"] + own["age_s"] - own["started"] < REDISCOVERY_S
 
 
-def _members_from_rows(rows: Sequence[Mapping[str, Any]], policy: Policy) -> list[Member]:
+def _members_from_rows(rows: Sequence[Mapping[str, Any]], policy: Policy) -> list[TemplateMember]:
     """Convert the rows of a cluster view to Members, giving each a hostname that is unique among them."""
     addresses = [Address.parse(row["address"]) for row in rows]
     fallbacks = [hostname_for_address(address) for address in addresses]
@@ -130,7 +131,7 @@ def _members_from_rows(rows: Sequence[Mapping[str, Any]], policy: Policy) -> lis
         hostname = name if is_unique and _HOSTNAME.fullmatch(name) else fallback
         failing = sum(not is_advisory(check) for check in row.get("failing", ())) + row.get("more_failing", 0)
         members.append(
-            Member(
+            TemplateMember(
                 id=str(address),
                 address=str(address),
                 host=address.host,

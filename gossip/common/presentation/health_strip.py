@@ -11,7 +11,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from gossip.common.presentation.member_text import describe_condition
+from gossip.common.presentation.member_text import Label, describe_condition
 from gossip.core.views.history import DAY_S, HistoryEntry
 from gossip.core.views.models import MemberReport, MemberView
 
@@ -92,6 +92,6 @@ def _read_current_health(view: MemberView, wall: float) -> tuple[Health, float]:
         return "drained", view.ill_since or 0
     if view.tombstone_status is not None:
         return _DEPARTURES[view.tombstone_status], wall - (view.gone_s or 0.0)
-    if describe_condition(view).label == "failing":
+    if describe_condition(view).label == Label.UNHEALTHY:
         return "unhealthy", view.ill_since or 0
     return "healthy", view.started or 0

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from enum import StrEnum
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -22,64 +23,73 @@ from gossip.core.views.models import MemberReport, MemberView, find_policy
 from gossip.core.views.selection import Policy, find_served
 from gossip.core.wire.health_tags import FailingCheck, describe_starting
 
-UNNAMED_SERVICE: Final = "a service"  # stands in for check names that did not fit in the record
+UNNAMED_CHECK: Final = "a service"  # stands in for check names that did not fit in the record
 TimeFormatter = Callable[[float, float], str]  # formats a Unix time, given the current time
 _REASON_MAX = 200
 _MINUTE_S = 60
 _HOUR_S = 3600
 
 
+class Label(StrEnum):
+    """The kinds of `Condition`, the worst first. The values are released: the web UI's feed has them."""
+
+    DEAD = "dead"
+    UNRESPONSIVE = "cut off"  # its whole failure domain does not respond
+    PARTITIONED = "silent"  # no response, but this node may be the partitioned one
+    BANNED = "shut out"
+    ABSENT = "absent"  # it left, and is overdue
+    UNHEALTHY = "failing"
+    FLAPPING = "unsteady"
+    STARTING = "starting"
+    DRAINED = "drained"
+    MISSING = "missing"  # known only from the snapshot
+    DISTRUSTED = "distrusted"
+    UNREACHABLE = "out of reach"
+    SUSPECT = "in doubt"
+    ADVISORY = "advisory"  # only advisory checks fail
+    BLOCKED = "blocked"
+    LEFT = "away"
+    HEALTHY = "well"
+
+
 class Condition(NamedTuple):
     """A member's condition in words.
 
     Attributes:
-        label: An enumerated value, which the web UI matches on. `format_label` gives the word to show.
+        label: The kind of condition. `format_label` gives the word to show.
         note: The cause, in a few words.
         meaning: What an on-call engineer should conclude, in a sentence or two.
     """
 
-    label: str
+    label: Label
     note: str = ""
     meaning: str = ""
 
 
-HEALTHY: Final = Condition("well")
-# The values of `Condition.label`, the worst first.
-DOWN_LABELS: Final = ("dead", "cut off", "silent", "shut out")  # the host is not serving
-PROBLEM_LABELS: Final = (*DOWN_LABELS, "absent", "failing", "unsteady")  # needs attention
-LABELS_BY_SEVERITY: Final = (
-    *PROBLEM_LABELS,
-    "starting",
-    "drained",
-    "missing",
-    "distrusted",
-    "out of reach",
-    "in doubt",
-    "advisory",
-    "blocked",
-    "away",
-    "well",
-)
-_LABEL_WORDS: Final = {  # the other labels are shown as they are
-    "cut off": "dead",
-    "silent": "dead",
-    "shut out": "banned",
-    "failing": "unhealthy",
-    "unsteady": "flapping",
-    "out of reach": "unreachable",
-    "in doubt": "suspect",
-    "away": "left",
-    "advisory": "healthy",
-    "well": "healthy",
+HEALTHY: Final = Condition(Label.HEALTHY)
+_DOWN_LABELS: Final = (Label.DEAD, Label.UNRESPONSIVE, Label.PARTITIONED, Label.BANNED)  # not serving
+PROBLEM_LABELS: Final = (*_DOWN_LABELS, Label.ABSENT, Label.UNHEALTHY, Label.FLAPPING)  # needs attention
+LABELS_BY_SEVERITY: Final = tuple(Label)
+_LABEL_WORDS: Final = {  # the other labels are shown as their values
+    Label.UNRESPONSIVE: "dead",
+    Label.PARTITIONED: "dead",
+    Label.BANNED: "banned",
+    Label.UNHEALTHY: "unhealthy",
+    Label.FLAPPING: "flapping",
+    Label.UNREACHABLE: "unreachable",
+    Label.SUSPECT: "suspect",
+    Label.LEFT: "left",
+    Label.ADVISORY: "healthy",
+    Label.HEALTHY: "healthy",
 }
 # The symbol, a colour and a shape, that the web UI draws for each label. The others get "other".
 _MARKS: Final = {
-    **dict.fromkeys(DOWN_LABELS, "dead"),
-    "failing": "unhealthy",
-    "unsteady": "unhealthy",
-    "drained": "drained",
-    "advisory": "healthy",
-    "well": "healthy",
+    **dict.fromkeys(_DOWN_LABELS, "dead"),
+    Label.UNHEALTHY: "unhealthy",
+    Label.FLAPPING: "unhealthy",
+    Label.DRAINED: "drained",
+    Label.ADVISORY: "healthy",
+    Label.HEALTHY: "healthy",
 }
 # Why a request failed; then what each cause means.
 _CAUSES: Final = {
@@ -136,31 +146,31 @@ _DISRUPTIONS: Final[Mapping[HistoryKind, str]] = {
 }
 
 
-def format_label(label: str) -> str:
-    """Return a `Condition.label` as a word, such as "healthy". All but "left" fit after "has been"."""
-    return _LABEL_WORDS.get(label, label)
+def format_label(label: Label) -> str:
+    """Return a label as a word, such as "healthy". All but "left" fit after "has been"."""
+    return _LABEL_WORDS.get(label, label.value)
 
 
-def choose_mark(label: str) -> str:
-    """Return the web UI's symbol for a `Condition.label`: healthy, unhealthy, drained, dead or other."""
+def choose_mark(label: Label) -> str:
+    """Return the web UI's symbol for a label: healthy, unhealthy, drained, dead or other."""
     return _MARKS.get(label, "other")
 
 
 def describe_tombstone(status: TombstoneStatus, reason: str) -> Condition:
     """Return the condition of a former member, from its tombstone's status and reason."""
     if status == "misbehaving" and reason == "contradicts_certificate":
-        return Condition("shut out", "its name or tags contradict its certificate", _CONTRADICTS)
+        return Condition(Label.BANNED, "its name or tags contradict its certificate", _CONTRADICTS)
     if status == "misbehaving":
-        return Condition("shut out", "it sent false information", _BANNED)
+        return Condition(Label.BANNED, "it sent false information", _BANNED)
     if status == "blocked":
-        return Condition("blocked", "by an operator", "An operator blocked it.")
+        return Condition(Label.BLOCKED, "by an operator", "An operator blocked it.")
     why = printable(reason, _REASON_MAX)
     if status == "left" and reason not in ("", LEFT):
-        return Condition("away", f"was {why}", f"It died and was {why}, which now has its name.")
+        return Condition(Label.LEFT, f"was {why}", f"It died and was {why}, which now has its name.")
     if status == "left":
-        return Condition("away", "left", "It left the cluster gracefully.")
+        return Condition(Label.LEFT, "left", "It left the cluster gracefully.")
     note = _CAUSES.get(reason, f"probe failed: {why}")
-    return Condition("dead", note, _MEANINGS.get(reason, end_sentence(f"The last probe failed: {why}")))
+    return Condition(Label.DEAD, note, _MEANINGS.get(reason, end_sentence(f"The last probe failed: {why}")))
 
 
 def format_failure_cause(reason: str) -> str:
@@ -175,31 +185,33 @@ def describe_condition(view: MemberView) -> Condition:
         off = describe_tombstone("dead", view.blacklisted or "").note if view.tombstone_status else ""
         note = "; ".join(filter(None, [view.drained or "no reason given", why, off]))
         return Condition(
-            "drained", note, end_sentence(": ".join(filter(None, ["An operator drained it", view.drained])))
+            Label.DRAINED,
+            note,
+            end_sentence(": ".join(filter(None, ["An operator drained it", view.drained]))),
         )
     if view.tombstone_status is not None and view.unconfirmed:
-        return Condition("missing", "known only from this node's snapshot", _MISSING)
+        return Condition(Label.MISSING, "known only from this node's snapshot", _MISSING)
     if view.tombstone_status is not None:
         return describe_tombstone(view.tombstone_status, view.blacklisted or "")
     is_failing = any(not (check.is_advisory or check.name in view.excused) for check in view.failing)
     if is_failing or view.more_failing or (view.ill is not None and not view.starting):
-        return Condition("failing", why, _describe_failing_host(view))
+        return Condition(Label.UNHEALTHY, why, _describe_failing_host(view))
     if view.unsteady_s is not None:
-        return Condition("unsteady", "keeps dying or pausing", _FLAPPING)
+        return Condition(Label.FLAPPING, "keeps dying or pausing", _FLAPPING)
     if view.starting:
         checks = _name_checks(_explain_checks(each for each in view.starting if each.name), 0)
         is_partial = all(each.affects is not None for each in view.starting)
         traffic = "Some of its services get" if is_partial else "It gets"
         return Condition(
-            "starting", f"waiting for {checks}", f"{traffic} no traffic until it passes {checks}."
+            Label.STARTING, f"waiting for {checks}", f"{traffic} no traffic until it passes {checks}."
         )
     if view.distrusted_s is not None or view.strikes or view.contradicts:
-        return Condition("distrusted", "sent false information", _DISTRUSTED)
+        return Condition(Label.DISTRUSTED, "sent false information", _DISTRUSTED)
     if view.unreachable_s is not None:
-        return Condition("out of reach", "no direct connection from this node", _UNREACHABLE)
+        return Condition(Label.UNREACHABLE, "no direct connection from this node", _UNREACHABLE)
     if view.failures:
-        return Condition("in doubt", "not responding to probes", _SUSPECT)
-    return Condition("advisory", why, _describe_failing_host(view)) if view.failing else HEALTHY
+        return Condition(Label.SUSPECT, "not responding to probes", _SUSPECT)
+    return Condition(Label.ADVISORY, why, _describe_failing_host(view)) if view.failing else HEALTHY
 
 
 def _describe_failing_host(view: MemberView) -> str:
@@ -219,7 +231,7 @@ def list_failing_checks(view: MemberView) -> Sequence[FailingCheck]:
     """Return a member's failing checks, or one placeholder if no name fitted in its record."""
     if view.failing or not view.more_failing:
         return view.failing
-    return [FailingCheck(UNNAMED_SERVICE, view.ill_since or 0, view.ill or "")]
+    return [FailingCheck(UNNAMED_CHECK, view.ill_since or 0, view.ill or "")]
 
 
 def get_failure_reasons(view: MemberView) -> dict[str, str]:
@@ -357,7 +369,7 @@ def format_member_report(
     lasts_s = view.gone_s
     if view.tombstone_status is not None:
         condition = inferred or condition
-        if view.state is None and condition.label == "dead":  # a mistyped address, for example
+        if view.state is None and condition.label == Label.DEAD:  # a mistyped address, for example
             return [f"{report.address} has never been a member.", condition.meaning]
     elif (at := find_condition_start(view, report.healthy_since, report.wall)) is not None:
         lasts_s = report.wall - at
@@ -366,13 +378,13 @@ def format_member_report(
     who += ", this node," if view.is_own else ""
     state = format_label(condition.label)
     lasts = f"is {state}" if lasts_s is None else f"has been {state} for {format_rough_duration(lasts_s)}"
-    if condition.label == "away":
+    if condition.label == Label.LEFT:
         lasts = "has left" if lasts_s is None else f"left {format_rough_duration(lasts_s)} ago"
     kinds = Counter(each.kind for each in report.history)
     # The current condition was just described, so do not count it again.
-    if condition.label in DOWN_LABELS:
+    if condition.label in _DOWN_LABELS:
         kinds["dead"] -= 1
-    elif condition.label == "away":
+    elif condition.label == Label.LEFT:
         kinds["left"] -= 1
     before = [
         f"joined {format_time(each.at, report.wall)}" for each in report.history if each.kind == "joined"

@@ -13,12 +13,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from enum import StrEnum
 from functools import lru_cache
 from ipaddress import ip_network
-from typing import Final, Literal, NamedTuple
+from typing import Final, NamedTuple
 
 from gossip.common.presentation import member_text
-from gossip.common.presentation.member_text import Condition
+from gossip.common.presentation.member_text import Condition, Label
 from gossip.core.detection.flapping import STABLE_S, find_flapping_start
 from gossip.core.host import HostId
 from gossip.core.views.history import HistoryEntry
@@ -33,18 +34,30 @@ _MAY_RUN: Final = "The hosts may still be running."
 
 HostViews = Sequence[MemberView]
 HistoryLookup = Callable[[HostId], Iterable[HistoryEntry]]  # returns a host's history, oldest first
-OutageKind = Literal["dead", "stopped", "cut off", "silent", "unsteady", "shut out", "failing", "left"]
+
+
+class OutageKind(StrEnum):
+    """What is wrong in an outage. The values are released: alerts and `status --json` have them."""
+
+    DEAD = "dead"  # none of the others
+    STOPPED = "stopped"  # the hosts are up, but gossipd is not
+    UNRESPONSIVE = "cut off"  # a whole failure domain does not respond
+    PARTITIONED = "silent"  # the survivors may be the partitioned side
+    FLAPPING = "unsteady"
+    BANNED = "shut out"
+    UNHEALTHY = "failing"  # a health check fails
+    ABSENT = "left"  # the hosts stopped gracefully, and are overdue
 
 
 class HostProblem(NamedTuple):
-    """One problem of a host since a Unix time: the failing check `service`, or if "" the host itself.
+    """One problem of a host since a Unix time: the failing `check`, or if "" the host itself.
 
     `affects` is the check's scope, as in `FailingCheck`.
     """
 
     host: MemberView
     since: float
-    service: str = ""
+    check: str = ""
     is_flapping: bool = False
     affects: tuple[str, ...] | None = None
 
@@ -53,16 +66,12 @@ class Outage(NamedTuple):
     """Hosts that have the same problem.
 
     Attributes:
-        kind: "stopped" if the hosts are up but gossipd is not, "cut off" if a whole failure domain does not
-            respond, "silent" if the survivors may be the partitioned side, "unsteady" if the hosts are
-            flapping, "shut out" if they are banned, "failing" if a health check fails, "left" if they
-            stopped gracefully and are overdue, and otherwise "dead".
         hosts: The affected hosts, sorted by address.
         since: When the first problem began, in Unix seconds.
         failure_domains: The affected hosts by failure domain, the largest domain first.
         survivors: The members that are not affected.
         total_hosts: The size of the cluster, including hosts that are down.
-        service: The failing health check, or "".
+        check: The failing health check, or "".
         reason: The cause in a few words, or "".
         ambiguous_names: Names that several hosts have or had.
         is_flapping: Whether all the affected hosts or checks are flapping.
@@ -76,7 +85,7 @@ class Outage(NamedTuple):
     failure_domains: Mapping[str, HostViews]
     survivors: HostViews
     total_hosts: int
-    service: str = ""
+    check: str = ""
     reason: str = ""
     ambiguous_names: Collection[str] = ()
     is_flapping: bool = False
@@ -107,7 +116,7 @@ def group_outages(
     """Group problems into outages: hosts that are down, newest first, then checks, most widespread first.
 
     `is_isolated` means that the `alive` hosts may be the partitioned side. All hosts that are down then form
-    a single outage of the kind "silent".
+    a single outage of the kind PARTITIONED.
     """
     problems = sorted(problems, key=lambda each: (each.since, each.host.entry.address.sort_key))
     if not problems:
@@ -119,16 +128,16 @@ def group_outages(
     )
     ambiguous_names = find_ambiguous_names((view.name, view.address) for view in known.values())
     lost: list[list[HostProblem]] = []
-    services: dict[str, list[HostProblem]] = {}
+    checks: dict[str, list[HostProblem]] = {}
     for each in problems:
-        if each.service:
-            services.setdefault(each.service, []).append(each)
+        if each.check:
+            checks.setdefault(each.check, []).append(each)
         elif matching := [other for other in lost if is_isolated or _is_same_outage(other[-1], each)]:
             matching[-1].append(each)
         else:
             lost.append([each])
     outages = []
-    for group in (*reversed(lost), *sorted(services.values(), key=len, reverse=True)):
+    for group in (*reversed(lost), *sorted(checks.values(), key=len, reverse=True)):
         first = group[0]
         hosts = [each.host for each in group]
         hosts.sort(
@@ -139,28 +148,25 @@ def group_outages(
             view for host, view in known.items() if host not in affected and not view.tombstone_status
         ]
         outage = Outage(
-            kind="dead",  # refined below
+            kind=OutageKind.DEAD,  # refined below
             hosts=hosts,
             since=first.since,
             failure_domains=find_failure_domains(hosts, survivors),
             survivors=survivors,
             total_hosts=total_hosts,
-            service=first.service,
+            check=first.check,
             ambiguous_names=ambiguous_names,
             is_flapping=all(each.is_flapping for each in group),
             wall=wall,
             scopes={each.host.host_id: each.affects for each in group if each.affects is not None},
         )
-        reasons = [
-            member_text.get_failure_reasons(view).get(first.service) for view in hosts if first.service
-        ]
+        reasons = [member_text.get_failure_reasons(view).get(first.check) for view in hosts if first.check]
         if len(hosts) == 1 and hosts[0].tombstone_status:
             reasons = [member_text.describe_condition(hosts[0]).note]
-        kind: OutageKind
-        if first.service:
-            kind = "failing"
+        if first.check:
+            kind = OutageKind.UNHEALTHY
         elif is_isolated:
-            kind = "silent"
+            kind = OutageKind.PARTITIONED
         else:
             kind = _classify_outage(outage)
         outages.append(outage._replace(kind=kind, reason=next(filter(None, reasons), "")))
@@ -187,14 +193,16 @@ def _classify_outage(outage: Outage) -> OutageKind:
     """Return the kind of an outage whose hosts are down or flapping."""
     hosts = outage.hosts
     if outage.is_flapping:
-        return "unsteady"
+        return OutageKind.FLAPPING
     if hosts[0].tombstone_status == "misbehaving":
-        return "shut out"
+        return OutageKind.BANNED
     if hosts[0].tombstone_status == "left":
-        return "left"
+        return OutageKind.ABSENT
     if all(view.blacklisted == _REFUSED for view in hosts):
-        return "stopped"
-    return "cut off" if outage.failure_domain and len(filter_unresponsive(hosts)) == len(hosts) else "dead"
+        return OutageKind.STOPPED
+    if outage.failure_domain and len(filter_unresponsive(hosts)) == len(hosts):
+        return OutageKind.UNRESPONSIVE
+    return OutageKind.DEAD
 
 
 def detect_outages(
@@ -234,8 +242,8 @@ def find_problems(
     return found
 
 
-def find_check_flapping_start(history: Iterable[HistoryEntry], service: str, wall: float) -> float | None:
-    """Return when the health check `service` began to flap, or None if it is not flapping.
+def find_check_flapping_start(history: Iterable[HistoryEntry], check: str, wall: float) -> float | None:
+    """Return when the health `check` began to flap, or None if it is not flapping.
 
     Each time that the check starts failing counts as one transition.
     """
@@ -243,20 +251,18 @@ def find_check_flapping_start(history: Iterable[HistoryEntry], service: str, wal
     before: frozenset[str] = frozenset()
     for each in history:
         if each.kind in ("ill", "well"):
-            if service in each.failing.keys() - before:
+            if check in each.failing.keys() - before:
                 began.append(each.at)
             before = frozenset(each.failing)
     return find_flapping_start(began, wall)
 
 
-def find_check_scope(
-    view: MemberView, history: Iterable[HistoryEntry], service: str
-) -> tuple[str, ...] | None:
-    """Return what the check `service` affects; if it passes now, what its latest failure affected."""
-    if any(check.name == service for check in view.failing):
-        return view.scopes.get(service)
-    failures = [each for each in history if service in each.failing]
-    return failures[-1].affects.get(service) if failures else None
+def find_check_scope(view: MemberView, history: Iterable[HistoryEntry], check: str) -> tuple[str, ...] | None:
+    """Return what the `check` affects; if it passes now, what its latest failure affected."""
+    if any(each.name == check for each in view.failing):
+        return view.scopes.get(check)
+    failures = [each for each in history if check in each.failing]
+    return failures[-1].affects.get(check) if failures else None
 
 
 def is_host_flapping(view: MemberView) -> bool:
@@ -333,26 +339,24 @@ def _format_network(host: str, bits: int) -> str:
 
 
 def infer_conditions(outages: Iterable[Outage]) -> dict[HostId, Condition]:
-    """Return a more specific `Condition` for each former member that an outage explains.
-
-    The condition is "silent" if this node may be the partitioned one, "cut off" if the host's whole failure
-    domain is unresponsive, and "absent" if the host left and is overdue.
-    """
+    """Return a more specific `Condition` for each former member that an outage explains."""
     known: dict[HostId, Condition] = {}
     for outage in outages:
-        if outage.kind == "silent":
+        if outage.kind == OutageKind.PARTITIONED:
             condition = Condition(
-                "silent", "no response", "The node that reports this may itself be partitioned."
+                Label.PARTITIONED, "no response", "The node that reports this may itself be partitioned."
             )
             known |= dict.fromkeys((view.host_id for view in filter_unresponsive(outage.hosts)), condition)
-        if outage.kind == "left":
-            absent = Condition("absent", "left and has not returned")
+        if outage.kind == OutageKind.ABSENT:
+            absent = Condition(Label.ABSENT, "left and has not returned")
             known |= dict.fromkeys((view.host_id for view in outage.hosts), absent)
-        if outage.kind not in ("dead", "cut off"):
+        if outage.kind not in (OutageKind.DEAD, OutageKind.UNRESPONSIVE):
             continue
         for domain, in_domain in outage.failure_domains.items():
             if len(filter_unresponsive(in_domain)) == len(in_domain):
                 advice = f"No host in {domain} responds: check its power and network."
-                condition = Condition("cut off", f"no response from all of {domain}", f"{advice} {_MAY_RUN}")
+                condition = Condition(
+                    Label.UNRESPONSIVE, f"no response from all of {domain}", f"{advice} {_MAY_RUN}"
+                )
                 known |= dict.fromkeys((view.host_id for view in in_domain), condition)
     return known

@@ -10,7 +10,14 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
 from gossip.common.presentation import member_text
-from gossip.common.presentation.outage import HostViews, Outage, find_covering_domain, find_failure_domains
+from gossip.common.presentation.member_text import Label
+from gossip.common.presentation.outage import (
+    HostViews,
+    Outage,
+    OutageKind,
+    find_covering_domain,
+    find_failure_domains,
+)
 from gossip.core.host import HostId
 from gossip.core.text import format_count, printable
 from gossip.core.views.models import MemberView
@@ -32,7 +39,7 @@ def format_outage(outage: Outage, escape: Escaper = printable, *, identify_host:
     headline, details = describe_outage(outage, escape, identify_host=identify_host)
     if not details:
         return f"{headline}."
-    if outage.kind == "stopped" or (outage.kind == "unsteady" and len(outage.hosts) == 1):
+    if outage.kind == OutageKind.STOPPED or (outage.kind == OutageKind.FLAPPING and len(outage.hosts) == 1):
         return member_text.end_sentence(f"{headline}. {capitalize_first(details)}")
     return member_text.end_sentence(f"{headline}: {details}")
 
@@ -42,7 +49,7 @@ def describe_outage(
 ) -> tuple[str, str]:
     """Return a headline (who, what, since when) and details (which hosts or why), which may be "".
 
-    The details of an outage of several hosts begin with a host's name, unless its kind is "stopped".
+    The details of an outage of several hosts begin with a host's name, unless its kind is STOPPED.
     """
     kind = outage.kind
     hosts = outage.hosts
@@ -57,27 +64,27 @@ def describe_outage(
     else:
         who = format_host_name(hosts[0], escape, outage.ambiguous_names)
     domain = escape(outage.failure_domain)
-    if kind == "failing":
+    if kind == OutageKind.UNHEALTHY:
         why = escape(outage.reason, MAX_REASON_CHARS)
         state = "flapping" if outage.is_flapping else "failing"
         details = f"{names}. Reason: {why}" if names and why else names or why
         details = member_text.add_scope(details, _escape_scope(outage.affects, escape))
         return f"{_format_check_subject(outage, escape)} been {state} on {who} {since}", details
-    if kind == "silent":
+    if kind == OutageKind.PARTITIONED:
         survivors, is_plural = _format_survivors(outage, escape)
         target = who if is_one else f"{len(hosts)} other hosts"
         return f"{survivors} {'have' if is_plural else 'has'} been unable to reach {target} {since}", names
-    if kind == "stopped":
+    if kind == OutageKind.STOPPED:
         where = f"in {domain}" if domain else f"on {who}"
         details = "the host is still up" if is_one else f"the hosts are still up: {names}"
         return f"gossipd {where} has been dead {since}", details
-    if kind == "left":
+    if kind == OutageKind.ABSENT:
         left = f"left the cluster at {member_text.format_time_with_age(outage.since, outage.wall)}"
         subject = who if is_one else capitalize_first(domain or who)
         return f"{subject} {left} and {'has' if is_one or domain else 'have'} not returned", names
-    state = "unresponsive" if kind == "cut off" else member_text.format_label(kind)
+    state = "unresponsive" if kind == OutageKind.UNRESPONSIVE else member_text.format_label(Label(kind))
     if is_one:
-        is_dead_now = kind == "unsteady" and outage.reason
+        is_dead_now = kind == OutageKind.FLAPPING and outage.reason
         details = f"it is currently dead ({outage.reason})" if is_dead_now else outage.reason
         return f"{who} has been {state} {since}", details
     if domain:
@@ -96,8 +103,8 @@ def _escape_scope(affects: Sequence[str] | None, escape: Escaper) -> list[str] |
 def _format_check_subject(outage: Outage, escape: Escaper) -> str:
     """Return "Health check web has", or a count of the checks whose names did not fit in the records."""
     number = sum(view.more_failing for view in outage.hosts)
-    if outage.service != member_text.UNNAMED_SERVICE or not number:
-        return f"Health check {escape(outage.service)} has"
+    if outage.check != member_text.UNNAMED_CHECK or not number:
+        return f"Health check {escape(outage.check)} has"
     if any(view.failing for view in outage.hosts):
         return format_count(number, "more health check has", "more health checks have")
     return "A health check has" if number == 1 else f"{number} health checks have"
@@ -106,7 +113,7 @@ def _format_check_subject(outage: Outage, escape: Escaper) -> str:
 def format_host_list(outage: Outage, escape: Escaper = printable) -> str:
     """List the affected hosts, and up to two failure domains that contain only some of them."""
     names = list_names([format_host_name(view, escape, outage.ambiguous_names) for view in outage.hosts])
-    if outage.failure_domain or not outage.failure_domains or outage.service:
+    if outage.failure_domain or not outage.failure_domains or outage.check:
         return names
     domains = " and ".join([*map(escape, outage.failure_domains)][:2])
     return f"{names}. This includes every host in {domains}"
@@ -126,14 +133,14 @@ def list_names(names: Sequence[str], max_bytes: int = _MAX_LIST_BYTES) -> str:
 
 def count_unnamed_checks(outages: Collection[Outage]) -> int:
     """Count failing checks that no outage covers, because their names did not fit in a record."""
-    hosts = {view.host_id: view for each in outages if each.service for view in each.hosts}
+    hosts = {view.host_id: view for each in outages if each.check for view in each.hosts}
     covered = {
-        view.host_id for each in outages if each.service == member_text.UNNAMED_SERVICE for view in each.hosts
+        view.host_id for each in outages if each.check == member_text.UNNAMED_CHECK for view in each.hosts
     }
     return sum(view.more_failing for address, view in hosts.items() if address not in covered)
 
 
-def format_more_services(number: int, state: str = "failing") -> str:
+def format_more_checks(number: int, state: str = "failing") -> str:
     """Return "2 more health checks are failing.", with the given `state`, or "" if `number` is 0."""
     if not number:
         return ""
@@ -144,16 +151,16 @@ def format_recovery(outage: Outage, lasted: str, escape: Escaper = printable) ->
     """Return a sentence saying that an outage has ended after the duration `lasted`."""
     hosts = outage.hosts
     names = list_names([format_host_name(view, escape, outage.ambiguous_names) for view in hosts])
-    domain = "" if outage.service else escape(outage.failure_domain)
+    domain = "" if outage.check else escape(outage.failure_domain)
     is_one = len(hosts) == 1
     who = names if is_one else domain or f"{len(hosts)} hosts"
     end = f"after {lasted}." if is_one else f"after {lasted}: {names}."
-    if outage.service == member_text.UNNAMED_SERVICE:
+    if outage.check == member_text.UNNAMED_CHECK:
         other = "other " if any(view.failing for view in hosts) else ""
         return f"All {other}health checks are passing again on {who} {end}"
-    if outage.service:
-        return f"Health check {escape(outage.service)} is passing again on {who} {end}"
-    if outage.kind == "silent":
+    if outage.check:
+        return f"Health check {escape(outage.check)} is passing again on {who} {end}"
+    if outage.kind == OutageKind.PARTITIONED:
         survivors, _ = _format_survivors(outage, escape)
         return f"{survivors} can reach {who} again {end}"
     subject = capitalize_first(who) if domain else who
@@ -231,7 +238,7 @@ def format_remaining_capacity(
     """
     lost: dict[HostId, list[tuple[str, ...] | None]] = {}  # the scopes of each host's outages
     for each in outages:
-        for view in each.hosts if each.kind != "stopped" else ():
+        for view in each.hosts if each.kind != OutageKind.STOPPED else ():
             lost.setdefault(view.host_id, []).append(each.scopes.get(view.host_id))
     services = {
         service

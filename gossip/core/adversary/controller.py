@@ -82,7 +82,7 @@ class Adversary:
         self._others: list[Entry] = []
         self._records: list[Record] = []
         self._seen_records: dict[tuple[Address, bytes], Record] = {}  # the latest per member and key
-        self._others_version = -1  # the table version that `_others` and `_records` were taken from
+        self._others_revision = -1  # the table revision that `_others` and `_records` were taken from
         if settings.current.adversary.on:
             self._activate(settings.current.adversary.strategy)
 
@@ -145,7 +145,7 @@ class Adversary:
         )
         self._seen_records = {}
         self.aliases = self._find_free_addresses(self._attack.aliases) if self._attack is not None else ()
-        self._others_version = -1
+        self._others_revision = -1
 
     def _find_free_addresses(self, count: int) -> tuple[Address, ...]:
         """Return `count` addresses on the following ports of this IP that no known node uses."""
@@ -157,16 +157,16 @@ class Adversary:
         return tuple(islice(free, count))
 
     def _build_context(self, client_ip: str, request: bytes, now: Instant) -> AttackContext:
-        """Collect the node's knowledge for an attack. Member lists are cached per table version."""
+        """Collect the node's knowledge for an attack. Member lists are cached per table revision."""
         table = self._membership.table
         settings = self._settings.current
-        if table.version != self._others_version:
+        if table.revision != self._others_revision:
             others = [each for each in table.members.values() if each.entry.address not in self.aliases]
             self._others = [member.entry for member in others]
             self._records = [member.record for member in others if member.record is not None]
             self._seen_records |= {(record.address, record.key): record for record in self._records}
             evict_oldest(self._seen_records, 2 * settings.gossip.max_members)
-            self._others_version = table.version
+            self._others_revision = table.revision
         return AttackContext(
             own=table.local_record.entry,
             others=self._others,

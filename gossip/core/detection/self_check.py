@@ -150,13 +150,13 @@ class SelfCheck:
             *self._report_clock_skew(),
         ]
 
-    def _check_inbound(self, has_callers: bool) -> list[ev.Event]:
+    def _check_inbound(self, has_clients: bool) -> list[ev.Event]:
         """Count a round without inbound connections, and report once when there have been too many.
 
         A partition explains their absence, so it restarts the count. It does not end an earlier report.
         """
         is_explained = self.is_partitioned and self._inbound_rounds_left > 0
-        if self._saw_inbound or has_callers or is_explained:
+        if self._saw_inbound or has_clients or is_explained:
             self._saw_inbound = False
             interval_s = self._settings.current.gossip.interval_s
             self._inbound_rounds_left = max(_NO_INBOUND_ROUNDS, int(_NO_INBOUND_S / interval_s))

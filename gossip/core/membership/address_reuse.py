@@ -50,7 +50,7 @@ def has_unexplained_key(
     return known.entry is not None and key != (known.record.key if known.record is not None else None)
 
 
-def lists_only_strangers(
+def lists_only_unknown_nodes(
     membership: Membership, peer: Address, lines: Iterable[bytes], rules: EntryRules
 ) -> bool:
     """Return whether the legacy table of `peer` lists at least one other node, and none of this cluster.
@@ -58,7 +58,7 @@ def lists_only_strangers(
     The addresses of suspects and tombstones may have been reused too, so they count as strangers.
     """
     table = membership.table
-    has_stranger = False
+    has_unknown_node = False
     for line in lines:
         entry = parse_entry(line, rules)
         if not isinstance(entry, Entry) or entry.address == peer:
@@ -66,5 +66,5 @@ def lists_only_strangers(
         is_live_member = entry.address in table and not membership.detector.failed_probes(entry.address)
         if is_live_member or line in table.lines or entry.address == table.local_record.address:
             return False
-        has_stranger = True
-    return has_stranger
+        has_unknown_node = True
+    return has_unknown_node

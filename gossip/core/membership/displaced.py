@@ -22,7 +22,7 @@ class DisplacedHosts:
     def __init__(self, settings: LiveSettings) -> None:
         self._settings = settings
         self._by_host: dict[DisplacedHost, Tombstone] = {}
-        self.version = 0  # increases with every change
+        self.revision = 0  # increases with every change
 
     def __len__(self) -> int:
         return len(self._by_host)
@@ -43,12 +43,12 @@ class DisplacedHosts:
         host = DisplacedHost(tombstone.address, tombstone.record.name)
         self._by_host.pop(host, None)
         self._by_host[host] = tombstone
-        self.version += 1
+        self.revision += 1
 
     def mark_replaced(self, tombstone: Tombstone) -> None:
         """Note that the host of a stored tombstone has returned."""
         tombstone.state = MemberState.REPLACED
-        self.version += 1
+        self.revision += 1
 
     def find_leaver(self, record: Record) -> Tombstone | None:
         """Return the host that counts as dead, but has left if `record` is genuine; or else None."""
@@ -65,14 +65,14 @@ class DisplacedHosts:
         tombstone.reason = "left"
         tombstone.record = tombstone.record_at_removal = record
         tombstone.successor = None
-        self.version += 1
+        self.revision += 1
         return [ev.DisplacedHostSettled(record.address, record.name, "left")]
 
     def remove(self, host: DisplacedHost, outcome: ev.DisplacedOutcome) -> list[ev.Event]:
         """Forget a host. Return no event if it was unknown."""
         if self._by_host.pop(host, None) is None:
             return []
-        self.version += 1
+        self.revision += 1
         return [ev.DisplacedHostSettled(host.address, host.name, outcome)]
 
     def expire(self, mono: float) -> list[ev.Event]:

@@ -76,7 +76,7 @@ class HistoryEntry(Struct, frozen=True):
 
 
 class History:
-    """A bounded log of membership changes. `version` grows whenever a display of the members may be stale.
+    """A bounded log of membership changes. `revision` grows whenever a display of the members may be stale.
 
     Args:
         own: This node's address.
@@ -96,7 +96,7 @@ class History:
         members: Iterable[Address] = (),
         was_member: Callable[[Address], bool] = lambda member: True,
     ) -> None:
-        self.version = 0
+        self.revision = 0
         self._own = own
         self._get_record = get_record
         self._was_member = was_member
@@ -107,7 +107,7 @@ class History:
         for entry in restored:
             if entry.kind == "ill" and not (entry.failing or entry.more_failing) and entry.drained is None:
                 health = parse_health_summary(0, entry.detail)  # older snapshots have only the text
-                failing = {service.name: service.why for service in health.failing}
+                failing = {check.name: check.why for check in health.failing}
                 entry = replace(
                     entry, failing=failing, more_failing=health.more_failing, drained=health.drained
                 )
@@ -150,18 +150,18 @@ class History:
                 | ev.MemberMissing()
                 | ev.DisplacedHostSettled()
             ):
-                self.version += 1
+                self.revision += 1
             case ev.MemberDisplaced():
                 self._displace(event.host)
             case ev.MemberForgotten(member) | ev.MemberExcluded(member):
                 self._forget(member)
-                self.version += 1
+                self.revision += 1
             case ev.MemberAdded(member):
                 earlier = self.entries_for(member)  # of a host that was retired or has expired
                 if earlier and earlier[-1].name not in ("", event.name):
                     self._displace(DisplacedHost(member, earlier[-1].name))
                 self._detect_restart(member)
-                self.version += 1
+                self.revision += 1
                 if not self._predates_this_node(member, at):
                     self.append("joined", member, at)
             case ev.StateChanged(member) | ev.EntryRefreshed(member) if self._detect_restart(member):
@@ -216,13 +216,13 @@ class History:
             case ev.PeerDistrusted(member) | ev.StrikeGiven(member) | ev.OwnEntryRefuted(member):
                 self.append("false", member, at)
             case ev.MemberUnhealthy(failing=failing, more_failing=0, drained=None) if not failing:
-                self.version += 1  # it is only starting, which is part of its join or restart
+                self.revision += 1  # it is only starting, which is part of its join or restart
                 if event.undrained:
                     name = self._get_name(event.member)
                     self._add(HistoryEntry(at, "well", event.member, name, undrained=True))
             case ev.MemberHealthy(member) if not self._has_open_health_entry(member):
                 self._healthy_since[member] = at
-                self.version += 1
+                self.revision += 1
             case ev.MemberUnhealthy(member, why):
                 entry = HistoryEntry(
                     at=at,
@@ -258,7 +258,7 @@ class History:
             self._log.replace(host.address, entry_id, replace(entry, displaced_as=host.name))
         self._log.move_member(host.address, host)
         self._forget(host.address)
-        self.version += 1
+        self.revision += 1
 
     def _forget(self, member: Address) -> None:
         """Drop the state of a node that is neither a member nor a tombstone any more."""
@@ -326,14 +326,14 @@ class History:
             elif last.kind == new.kind == "ill" and _failure_signature(last) == _failure_signature(new):
                 # Only a check's output changed. Some checks print a different number each time.
                 self._log.replace(new.host_id, entry_id, replace(new, at=last.at, undrained=last.undrained))
-                self.version += 1
+                self.revision += 1
                 return
             elif last.kind == new.kind and new.kind in _COALESCED_KINDS:
                 self._log.remove(new.host_id, entry_id)
         if new.kind in get_args(_ArrivalKind) and new.displaced_as is None:
             self._healthy_since[new.member] = new.at
         self._log.append(new.host_id, new)
-        self.version += 1
+        self.revision += 1
         self._enforce_limits(new)
 
     def _enforce_limits(self, new: HistoryEntry) -> None:

@@ -98,7 +98,7 @@ class NodeViews:
         own = self._membership.table.local_record
         listed = [each.state for each in membership.tombstones if each.state not in _UNCOUNTED]
         displaced = [each.state for each in membership.displaced if each.state not in _UNCOUNTED]
-        versions = membership.table.version + membership.detector.version + membership.flapping.version
+        revisions = membership.table.revision + membership.detector.revision + membership.flapping.revision
         return NodeStatus(
             own=own.entry,
             round=self._requests.rounds,
@@ -106,7 +106,7 @@ class NodeViews:
             tombstones=Counter(STATUS_BY_STATE[state] for state in (*listed, *displaced)),
             strategy=self.get_strategy(),
             trust=self._settings.current.gossip.trust,
-            version=versions + membership.displaced.version - len(membership.restored),
+            revision=revisions + membership.displaced.revision - len(membership.restored),
             is_reachable=self_check.is_reachable,
             is_partitioned=self_check.is_partitioned,
             clock_ahead_s=self_check.clock_ahead_s,

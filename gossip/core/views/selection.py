@@ -80,7 +80,7 @@ class Policy(NamedTuple):
         return self if service.fail_open is None else self._replace(fail_open=service.fail_open)
 
 
-class Problem(NamedTuple):
+class Impairment(NamedTuple):
     """A failing check, a starting check or a drain. `affects` is as in `FailingCheck`."""
 
     tier: Tier
@@ -88,14 +88,14 @@ class Problem(NamedTuple):
 
 
 class Availability(NamedTuple):
-    """The facts that decide a member's tier: its connectivity (`base`), and the problems that it reports."""
+    """The facts that decide a member's tier: its connectivity (`base`), and its reported impairments."""
 
     base: Tier = Tier.HEALTHY
-    problems: tuple[Problem, ...] = ()
+    impairments: tuple[Impairment, ...] = ()
 
     def with_drain(self) -> Availability:
         """Return what the availability of a live member will be once it is drained."""
-        return Availability(self.base, (*self.problems, Problem(Tier.DRAINED)))
+        return Availability(self.base, (*self.impairments, Impairment(Tier.DRAINED)))
 
 
 AVAILABLE: Final = Availability()
@@ -136,7 +136,7 @@ class Query(NamedTuple):
         return all(parse_port(tags.get(name, "")) is not None for name in self.port_tags)
 
     def is_affected(self, affects: Iterable[str] | None, tags: Mapping[str, str]) -> bool:
-        """Return whether a problem with this scope counts, for a matching member that has these tags."""
+        """Return whether an impairment with this scope counts, for a matching member that has these tags."""
         if affects is None:
             return True
         names = [*self.port_tags, *(name for name, _ in self.tags)]
@@ -166,11 +166,11 @@ def select(members: Iterable[_Member], query: Query, policy: Policy) -> list[_Me
 
 
 def find_tier(member: Selectable, query: Query, policy: Policy) -> Tier:
-    """Return the tier of a member that matches `query`. Its worst problem that affects the query decides."""
-    base, problems = member.availability
-    if policy.keep_ill or not problems:
+    """Return the tier of a member that matches `query`. Its worst relevant impairment decides."""
+    base, impairments = member.availability
+    if policy.keep_ill or not impairments:
         return base
-    return max([base, *(tier for tier, affects in problems if query.is_affected(affects, member.tags))])
+    return max([base, *(tier for tier, affects in impairments if query.is_affected(affects, member.tags))])
 
 
 def list_services(tags: Mapping[str, str]) -> Iterator[Query]:
@@ -248,13 +248,13 @@ def read_availability(row: Mapping[str, Any]) -> Availability:
     is_usable = row.get("usable", True)
     if is_usable and not (row.get("ill") and "discovery" in row):  # `keep_ill` of an older node shows here
         return AVAILABLE
-    problems = tuple(_read_problems(row))
+    impairments = tuple(_read_impairments(row))
     is_unstable = row.get("unreachable_s") is not None or row.get("unsteady_s") is not None
-    return Availability(Tier.DEGRADED if is_unstable or not problems else Tier.HEALTHY, problems)
+    return Availability(Tier.DEGRADED if is_unstable or not impairments else Tier.HEALTHY, impairments)
 
 
-def _read_problems(row: Mapping[str, Any]) -> Iterator[Problem]:
-    """Yield the problems that a live member reports. One without details affects the whole host."""
+def _read_impairments(row: Mapping[str, Any]) -> Iterator[Impairment]:
+    """Yield the impairments that a live member reports. One without details affects the whole host."""
 
     def read_scope(check: Mapping[str, Any]) -> tuple[str, ...] | None:
         return None if check.get("affects") is None else tuple(check["affects"])
@@ -262,10 +262,10 @@ def _read_problems(row: Mapping[str, Any]) -> Iterator[Problem]:
     failing = [check for check in row.get("failing", ()) if check["name"] not in row.get("excused", ())]
     overdue = {check["name"] for check in failing}
     starting = [check for check in row.get("starting", ()) if check["name"] not in overdue]
-    yield from (Problem(Tier.UNHEALTHY, read_scope(check)) for check in failing)
-    yield from (Problem(Tier.EXCLUDED, read_scope(check)) for check in starting)
+    yield from (Impairment(Tier.UNHEALTHY, read_scope(check)) for check in failing)
+    yield from (Impairment(Tier.EXCLUDED, read_scope(check)) for check in starting)
     is_drained = row.get("drained") is not None
     if is_drained:
-        yield Problem(Tier.DRAINED)
+        yield Impairment(Tier.DRAINED)
     if row.get("more_failing") or (row.get("ill") and not (failing or starting or is_drained)):
-        yield Problem(Tier.UNHEALTHY)
+        yield Impairment(Tier.UNHEALTHY)

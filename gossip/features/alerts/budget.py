@@ -29,7 +29,7 @@ from gossip.features.alerts.incidents import Incident
 
 _DAY_S: Final = 86_400.0
 # Each limit is (alerts per day without delay, first delay, longest delay). The cluster's limits are keyed by
-# whether the alert is about a service.
+# whether the alert is about a check.
 _REPEAT_LIMIT: Final = (3, 300.0, 14_400.0)
 _MEMBER_LIMIT: Final = (10, 300.0, 14_400.0)
 _CLUSTER_LIMITS: Final = {False: (20, 60.0, 600.0), True: (20, 300.0, 1800.0)}
@@ -58,7 +58,7 @@ class BudgetCharge(NamedTuple):
     """
 
     member: Address
-    is_service: bool
+    is_check: bool
     sender: Address
     alert_id: int
     at: float
@@ -87,14 +87,14 @@ class AlertBudget:
     """Count the failure alerts of the last 24 hours, whichever node sent them. Times are monotonic."""
 
     def __init__(self) -> None:
-        # (member, or None for the cluster; is_service) -> (sender, alert id) -> alert
+        # (member, or None for the cluster; is_check) -> (sender, alert id) -> alert
         self._sent: dict[tuple[Address | None, bool], dict[tuple[Address, int], _CountedAlert]] = {}
 
     def snapshot(self, now: Instant) -> list[BudgetCharge]:
         """Return all charges with their times in Unix seconds, for `restore` after a restart."""
         return [
-            BudgetCharge(member, is_service, sender, alert_id, alert.at + now.wall - now.mono, check)
-            for (member, is_service), alerts in self._sent.items()
+            BudgetCharge(member, is_check, sender, alert_id, alert.at + now.wall - now.mono, check)
+            for (member, is_check), alerts in self._sent.items()
             if member is not None
             for (sender, alert_id), alert in alerts.items()
             for check in sorted(alert.subjects)
@@ -108,27 +108,27 @@ class AlertBudget:
     def charge(self, charge: BudgetCharge) -> None:
         """Count an alert against its check, its member and the cluster. Repeating a charge has no effect."""
         for owner, subject in ((charge.member, charge.check), (None, str(charge.member))):
-            alerts = self._sent.get((owner, charge.is_service), {})
+            alerts = self._sent.get((owner, charge.is_check), {})
             alert = alerts.setdefault((charge.sender, charge.alert_id), _CountedAlert(charge.at, set()))
             alert.subjects.add(subject)
             if len(alerts) > BUDGET_ALERTS_MAX:
                 del alerts[min((each.at, key) for key, each in alerts.items())[1]]
-            put_bounded(self._sent, (owner, charge.is_service), alerts, BUDGET_MEMBERS_MAX)
+            put_bounded(self._sent, (owner, charge.is_check), alerts, BUDGET_MEMBERS_MAX)
 
     def allowed_at(self, incident: Incident) -> float:
         """Return when all limits first allow an alert about `incident`, or -inf if none applies."""
-        is_service = bool(incident.service)
-        of_member = self._sent.get((incident.member, is_service), {}).values()
-        of_cluster = self._sent.get((None, is_service), {}).values()
-        repeats = [alert.at for alert in of_member if incident.service in alert.subjects]
+        is_check = bool(incident.check)
+        of_member = self._sent.get((incident.member, is_check), {}).values()
+        of_cluster = self._sent.get((None, is_check), {}).values()
+        repeats = [alert.at for alert in of_member if incident.check in alert.subjects]
         member_allows_at = max(
             _next_allowed_at(repeats, *_REPEAT_LIMIT),
             _next_allowed_at(_count_shares(of_member, _CHECK_SHARE), *_MEMBER_LIMIT),
         )
         waits_since = max(incident.alert_at, member_allows_at)
         earlier = [alert for alert in of_cluster if alert.at <= waits_since]
-        counted = _count_shares(earlier, _MEMBER_SHARES[is_service])
-        return max(member_allows_at, _next_allowed_at(counted, *_CLUSTER_LIMITS[is_service]))
+        counted = _count_shares(earlier, _MEMBER_SHARES[is_check])
+        return max(member_allows_at, _next_allowed_at(counted, *_CLUSTER_LIMITS[is_check]))
 
     def expire(self, now: float) -> None:
         """Forget the alerts that are more than a day old."""

@@ -37,9 +37,9 @@ class DeliveryClaim(NamedTuple):
 
 
 @lru_cache(maxsize=16_384)
-def incident_fingerprint(member: HostId, service: str = "") -> str:
-    """Return six hex digits that identify a member's death, or its failing `service`, on all nodes."""
-    return blake2b(f"{member} {service}".encode("utf-8", "replace"), digest_size=3).hexdigest()
+def incident_fingerprint(member: HostId, check: str = "") -> str:
+    """Return six hex digits that identify a member's death, or its failing `check`, on all nodes."""
+    return blake2b(f"{member} {check}".encode("utf-8", "replace"), digest_size=3).hexdigest()
 
 
 _CLAIM_PATTERN: Final = re.compile(r"([0-9a-f]{6}) ([0-9]{1,15}) (sure|unsure)((?: [0-9a-f]{6})+)", re.ASCII)

@@ -86,20 +86,18 @@ def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:
     problems = [_host_problem(each, view, alert, context) for each, view in known]
     # In a partition, each side saw the other as lost, so neither side was simply down.
     is_minority = all(each.is_minority for each, _ in known) if is_back else alert.is_minority
-    reported = {(each.host.host_id, each.service) for each in problems}
+    reported = {(each.host.host_id, each.check) for each in problems}
     if alert.kind == "lost":  # describe the whole outage, even if a part was already reported
         seen = outage.find_problems(others, context.tombstones, context.wall, context.history_of)
         problems += [
             each
             for each in seen
-            if (each.host.host_id, each.service) not in reported and each.service not in each.host.excused
+            if (each.host.host_id, each.check) not in reported and each.check not in each.host.excused
         ]
     outages = outage.group_outages(
         problems, others, context.tombstones, context.wall, is_isolated=is_minority
     )
-    outages = [
-        each for each in outages if any((view.host_id, each.service) in reported for view in each.hosts)
-    ]
+    outages = [each for each in outages if any((view.host_id, each.check) in reported for view in each.hosts)]
     if is_back:
         text = _describe_recoveries(outages, [each for each, _ in known])
     else:
@@ -129,31 +127,31 @@ def _host_problem(
 ) -> HostProblem:
     """Convert one of `alert`'s incidents to the form in which `status` groups and describes problems."""
     if alert.kind == "back":
-        return HostProblem(view, incident.since, incident.service, False)
+        return HostProblem(view, incident.since, incident.check, False)
     if incident.is_departure:
         return HostProblem(view, incident.since)
     history = [*context.history_of(incident.host)]
-    flapping_since = outage.find_check_flapping_start(history, incident.service, context.wall)
-    if incident.service:
+    flapping_since = outage.find_check_flapping_start(history, incident.check, context.wall)
+    if incident.check:
         # A check that passes at the moment is in a failure alert only because it is flapping.
         is_flapping = flapping_since is not None or incident.recovered_at is not None
     else:
         is_flapping = outage.is_host_flapping(view) or incident.is_flapping(alert.refreshed_at)
-    affects = outage.find_check_scope(view, history, incident.service)
-    return HostProblem(view, flapping_since or incident.since, incident.service, is_flapping, affects)
+    affects = outage.find_check_scope(view, history, incident.check)
+    return HostProblem(view, flapping_since or incident.since, incident.check, is_flapping, affects)
 
 
 def _payload_row(incident: Incident, view: MemberView, context: AlertContext) -> dict[str, object]:
     """Return an incident's entry in the payload field "machines"."""
-    if incident.service:
-        reason = member_text.get_failure_reasons(view).get(incident.service, "")
+    if incident.check:
+        reason = member_text.get_failure_reasons(view).get(incident.check, "")
     else:
         reason = member_text.describe_condition(view).note
-    affects = outage.find_check_scope(view, context.history_of(incident.host), incident.service)
+    affects = outage.find_check_scope(view, context.history_of(incident.host), incident.check)
     return {
         "address": view.address,
         "name": view.name or "",
-        "service": incident.service or None,
+        "service": incident.check or None,
         "why": reason,
         **({} if affects is None else {"affects": [*affects]}),
     }
@@ -172,7 +170,7 @@ def _describe_recoveries(outages: Sequence[Outage], incidents: Sequence[Incident
 
     Hosts that are up again but still fail a check are named, so that the alert is no false all-clear.
     """
-    hosts = [view for each in outages if not each.service for view in each.hosts]
+    hosts = [view for each in outages if not each.check for view in each.hosts]
     unhealthy = [
         outage_text.format_host_name(view, escape_for_chat)
         for view in hosts
@@ -216,15 +214,15 @@ def _fit_sentences(
             room += capacity_bytes
         if not sentences or room >= 0:
             sentences.append(sentence)
-        elif each.service:
+        elif each.check:
             more += 1
         else:
             omitted_hosts += len(each.hosts)
     hosts_are = format_count(omitted_hosts, "more host is", "more hosts are")
     others = f"{hosts_are} {'back' if is_recovery else 'affected'}." if omitted_hosts else ""
-    end = sum(not each.service for each in outages[: len(sentences)]) or 1
+    end = sum(not each.check for each in outages[: len(sentences)]) or 1
     sentences[end:end] = [others, *capacity]
-    more_checks = outage_text.format_more_services(more, "passing again" if is_recovery else "failing")
+    more_checks = outage_text.format_more_checks(more, "passing again" if is_recovery else "failing")
     return " ".join(filter(None, [*sentences, more_checks]))
 
 

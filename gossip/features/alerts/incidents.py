@@ -41,7 +41,7 @@ _GAP_S: Final = 3.0  # a suspicion this long counts as a failure, even without a
 _REPORTABLE_S: Final = 30.0  # a longer outage should have caused an alert
 _CLAIMS_MAX: Final = 1000
 _PRESUMED_ID: Final = 10**15  # the id of a presumed alert; greater than any real id
-_SERVICES_MAX: Final = 50  # per member, because a malicious member can invent checks
+_CHECKS_MAX: Final = 50  # per member, because a malicious member can invent checks
 _MEMBERS_MAX: Final = 20_000
 
 
@@ -61,7 +61,7 @@ class Incident(Struct, eq=False):
     """The death of a member, or the failure of one of its health checks. Compared by identity.
 
     Attributes:
-        service: The name of the failing check, or "" for a death.
+        check: The name of the failing check, or "" for a death.
         is_silent: The host does not respond at all, so it may be down or partitioned.
         began_at: When the failure began.
         since: The same in Unix seconds.
@@ -84,7 +84,7 @@ class Incident(Struct, eq=False):
 
     # The encoded names are part of the snapshot format.
     member: Address = field(name="member")
-    service: str = field(name="service")
+    check: str = field(name="service")
     is_silent: bool = field(name="is_silent")
     began_at: float = field(name="began")
     since: float = field(name="since")
@@ -111,7 +111,7 @@ class Incident(Struct, eq=False):
     @property
     def fingerprint(self) -> str:
         """The identifier of this incident in delivery claims."""
-        return incident_fingerprint(self.host, self.service)
+        return incident_fingerprint(self.host, self.check)
 
     @property
     def fails_often(self) -> bool:
@@ -128,7 +128,7 @@ class Incident(Struct, eq=False):
     @property
     def alert_at(self) -> float:
         """When the failure alert is due. A dead process first gets time to restart, or its host to boot."""
-        if self.service or self.fails_often:
+        if self.check or self.fails_often:
             return self.detected_at
         if self.is_at_startup:
             return self.detected_at + _BOOT_S
@@ -167,7 +167,7 @@ class Incident(Struct, eq=False):
     def presumption_expires_at(self) -> float:
         """When to stop presuming, without evidence, that a peer reported this failing check; else inf."""
         evidence = {(sent.alert_id, sent.is_confirmed) for sent in self.deliveries.values()}
-        is_presumed = self.service and self.recovered_at is None and evidence == {(_PRESUMED_ID, False)}
+        is_presumed = self.check and self.recovered_at is None and evidence == {(_PRESUMED_ID, False)}
         return self.deliveries["lost"].at + _REPORTABLE_S if is_presumed else inf
 
     def matches_claim(self, kind: AlertKind, at: float) -> bool:
@@ -222,7 +222,7 @@ class IncidentTracker:
     """
 
     def __init__(self) -> None:
-        self._by_member: dict[HostId, dict[str, Incident]] = {}  # by member and service
+        self._by_member: dict[HostId, dict[str, Incident]] = {}  # by member and check
         self.isolated_at = -inf  # when this node last may have been in a minority
         self._absence = inf, inf  # the interval in which peers knew more than this node
         # Each claim with its effective time (for matching incidents), its send time and its sender.
@@ -236,16 +236,16 @@ class IncidentTracker:
         """Add the incidents of a `snapshot`, converting their times to the monotonic clock."""
         for each in saved:
             by_s = min(now.mono - now.wall, now.mono - each.detected_at)  # the clock may have been set back
-            self._by_member.setdefault(each.host, {})[each.service] = each.shift_times(by_s)
+            self._by_member.setdefault(each.host, {})[each.check] = each.shift_times(by_s)
 
     def __iter__(self) -> Iterator[Incident]:
-        return (each for services in self._by_member.values() for each in services.values())
+        return (each for checks in self._by_member.values() for each in checks.values())
 
     def record_failure(
         self,
         member: HostId,
         now: Instant,
-        service: str = "",
+        check: str = "",
         *,
         name: str | None = None,
         since_s: float = 0.0,
@@ -255,22 +255,22 @@ class IncidentTracker:
         is_additional: bool = False,
         is_departure: bool = False,
     ) -> None:
-        """Record that a member died, or that its check `service` has been failing for `since_s` seconds.
+        """Record that a member died, or that its `check` has been failing for `since_s` seconds.
 
         A failure before the recovery alert continues the existing incident. `is_additional` means that more
         unnamed checks fail than before, which opens a new incident if the previous one was reported. A death
         suspends the member's other incidents. See `Incident` for the other flags.
         """
-        services = self._by_member.setdefault(member, {})
+        checks = self._by_member.setdefault(member, {})
         evict_oldest(self._by_member, _MEMBERS_MAX)
-        existing = services.get(service)
-        for other in services.values():
+        existing = checks.get(check)
+        for other in checks.values():
             if other.recovery_group is not None and other.recovered_at is not None and other is not existing:
                 other.recovered_at = now.mono  # a host has recovered only once all its checks pass
         if existing is None or "back" in existing.deliveries or (is_additional and existing.deliveries):
             new = Incident(
                 member=address_of(member),
-                service=service,
+                check=check,
                 is_silent=is_silent,
                 began_at=now.mono - since_s,
                 since=now.wall - since_s,
@@ -284,7 +284,7 @@ class IncidentTracker:
                     new.failure_count += existing.failure_count
                 new.previous_alert_at = max(sent.at for sent in existing.deliveries.values())
                 new.previous_was_resolved = "back" in existing.deliveries
-            put_bounded(services, service, new, _SERVICES_MAX)
+            put_bounded(checks, check, new, _CHECKS_MAX)
         elif existing.recovered_at is not None:
             # Leave the time of an unreported flap alone, or every failure would postpone its alert.
             if existing.deliveries or not existing.fails_often:
@@ -297,10 +297,10 @@ class IncidentTracker:
                 # The earlier failure was too short to report.
                 existing.began_at = now.mono
                 existing.since = now.wall - since_s
-        services[service].name = name
-        services[service].is_stable = is_stable
-        services[service].resume(now.mono)
-        if not service:
+        checks[check].name = name
+        checks[check].is_stable = is_stable
+        checks[check].resume(now.mono)
+        if not check:
             self.update_checks(member, now, failing=(), undecided=None)
 
     def record_suspicion(self, member: HostId, now: Instant) -> None:
@@ -309,13 +309,13 @@ class IncidentTracker:
         if death is not None and death.recovered_at is not None and death.suspected_at is None:
             death.suspected_at = now.mono
 
-    def record_recovery(self, member: HostId, now: Instant, service: str = "") -> None:
-        """Record that a member is alive, or that its check `service` passes.
+    def record_recovery(self, member: HostId, now: Instant, check: str = "") -> None:
+        """Record that a member is alive, or that its `check` passes.
 
         If this ends a suspicion of `_GAP_S` or more during the hold-down, the gap counts as another failure,
         unless this node may have been isolated itself.
         """
-        incident = self._by_member.get(member, {}).get(service)
+        incident = self._by_member.get(member, {}).get(check)
         if incident is None:
             return
         incident.left_at = None
@@ -337,20 +337,20 @@ class IncidentTracker:
         The checks in `failing` may cause alerts. Those in `undecided` neither cause alerts nor count as
         passing; None stands for all that are not in `failing`. Every other check passes or was removed.
         """
-        for service, incident in self._by_member.get(member, {}).items():
-            if not service or "back" in incident.deliveries:
+        for check, incident in self._by_member.get(member, {}).items():
+            if not check or "back" in incident.deliveries:
                 continue
-            if service in failing:
+            if check in failing:
                 if incident.left_at is not None:
                     incident.recovered_at = None
                     incident.resume(now.mono)
-            elif undecided is None or service in undecided:
+            elif undecided is None or check in undecided:
                 if incident.recovery_group is not None:
                     incident.recovered_at = None  # it must pass again,
                     incident.is_stable = True  # but that is no flapping
                 incident.suspend(now.mono)
             else:
-                self.record_recovery(member, now, service)
+                self.record_recovery(member, now, check)
 
     def suspend(self, member: HostId, now: Instant) -> None:
         """Suspend a member's incidents, until `record_recovery` or `update_checks` shows their outcome."""
@@ -363,7 +363,7 @@ class IncidentTracker:
         A dead member counts as recovered instead: it has returned at another address.
         """
         for each in self._by_member.get(member, {}).values():
-            if each.service or each.recovered_at is not None:
+            if each.check or each.recovered_at is not None:
                 each.suspend(now.mono)
             else:
                 self.record_recovery(member, now)
@@ -383,9 +383,9 @@ class IncidentTracker:
     def _displace(self, host: DisplacedHost) -> None:
         """Keep a host's incidents, and the claims about them, apart from the next host at its address."""
         incidents = self._by_member.pop(host.address, {})
-        services = {"", *incidents}
+        checks = {"", *incidents}
         renamed = {
-            incident_fingerprint(host.address, each): incident_fingerprint(host, each) for each in services
+            incident_fingerprint(host.address, each): incident_fingerprint(host, each) for each in checks
         }
         for index, (effective_at, sent_at, sender, claim) in enumerate([*self.claims]):
             fingerprints = frozenset(renamed.get(each, each) for each in claim.fingerprints)
@@ -428,7 +428,7 @@ class IncidentTracker:
         # Were both the sender and the member partitioned from this node when the check failed?
         deaths = [self._by_member.get(each, {}).get("") for each in (sender, incident.host)]
         until = min(-inf if each is None else each.recovered_at or -inf for each in deaths)
-        return kind == "lost" and bool(incident.service) and incident.began_at < until
+        return kind == "lost" and bool(incident.check) and incident.began_at < until
 
     def presume_reported(self, witnesses: Mapping[Address, float], since: float, now: Instant) -> None:
         """Presume that peers have reported the incidents detected from `since` on, because this node was
@@ -446,7 +446,7 @@ class IncidentTracker:
             if incident.detected_at < since or not starts:
                 continue
             if incident.recovered_at is not None:
-                del self._by_member[incident.host][incident.service]
+                del self._by_member[incident.host][incident.check]
             if incident.is_departure:
                 continue
             is_confirmed = min(starts) < incident.since
@@ -466,5 +466,5 @@ class IncidentTracker:
             else:
                 keep_until = inf if incident.left_at is None else incident.left_at + _SUSPENSION_MAX_S
             if now > keep_until:
-                del self._by_member[incident.host][incident.service]
-        self._by_member = {member: services for member, services in self._by_member.items() if services}
+                del self._by_member[incident.host][incident.check]
+        self._by_member = {member: checks for member, checks in self._by_member.items() if checks}

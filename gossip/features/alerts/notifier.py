@@ -180,7 +180,7 @@ class Notifier:
             deliveries: dict[AlertKind, Delivery] = {"lost": delivery, "again": delivery}
             incident = Incident(
                 member=row.entry.address,
-                service="",
+                check="",
                 is_silent=is_silent,
                 began_at=since,
                 since=since,

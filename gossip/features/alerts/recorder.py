@@ -91,7 +91,7 @@ class IncidentRecorder:
         by_name = {view.name: view for view in self._node.members() if view.name}
         for incidents in self._list_trackers():
             unsettled = [each for each in incidents if each.recovered_at is None or each.left_at is not None]
-            dead = {each.host for each in unsettled if not each.service and each.recovered_at is None}
+            dead = {each.host for each in unsettled if not each.check and each.recovered_at is None}
             for host in dict.fromkeys(each.host for each in unsettled):
                 row = self._node.explain(host).row
                 if row is None:
@@ -156,14 +156,14 @@ class IncidentRecorder:
         host_name = None if report.row is None else report.row.name or ""
         new = [name for name, number in checks.failing.items() if number > before.get(name, 0)]
         for incidents in self._list_trackers():
-            for service in [name for name in new if name != member_text.UNNAMED_SERVICE] or new:
-                since_s = max(0.0, min(_DAY_S, now.wall - since.get(service, now.wall)))
-                is_stable = find_check_flapping_start(report.history, service, now.wall) is None
-                is_additional = service in before
+            for check in [name for name in new if name != member_text.UNNAMED_CHECK] or new:
+                since_s = max(0.0, min(_DAY_S, now.wall - since.get(check, now.wall)))
+                is_stable = find_check_flapping_start(report.history, check, now.wall) is None
+                is_additional = check in before
                 incidents.record_failure(
                     member,
                     now,
-                    service,
+                    check,
                     name=host_name,
                     since_s=since_s,
                     is_stable=is_stable,
@@ -183,7 +183,7 @@ class _CheckStates(NamedTuple):
 
     def silence(self) -> _CheckStates:
         """Return these states with the failing checks as undecided, so that they cause no alert."""
-        if self.undecided is None or member_text.UNNAMED_SERVICE in self.failing:
+        if self.undecided is None or member_text.UNNAMED_CHECK in self.failing:
             return _CheckStates({}, None)
         return _CheckStates({}, {*self.failing, *self.undecided})
 
@@ -197,6 +197,6 @@ def _read_checks(source: MemberView | ev.MemberUnhealthy) -> _CheckStates:
         failing = dict.fromkeys(source.failing, 1)
         starting = {*source.starting}
     if source.more_failing:
-        failing[member_text.UNNAMED_SERVICE] = source.more_failing
+        failing[member_text.UNNAMED_CHECK] = source.more_failing
     checks = _CheckStates(failing, None if "" in starting else starting)  # "" stands for omitted names
     return checks if source.drained is None else checks.silence()

@@ -285,7 +285,7 @@ class AlertScheduler:
             else:
                 new.append(incident)
         for incident in over_budget:
-            if new and not incident.service:  # an alert goes out anyway, so it lists all dead hosts
+            if new and not incident.check:  # an alert goes out anyway, so it lists all dead hosts
                 new.append(incident)
             elif len(self._suppressed) < _SUPPRESSED_MAX:
                 incident.is_suppressed = True
@@ -415,7 +415,7 @@ class AlertScheduler:
         """Count a failure alert about `incidents` against the budget."""
         for each in incidents:
             charge = BudgetCharge(
-                each.member, bool(each.service), sent.sender, sent.alert_id, sent.at, each.service
+                each.member, bool(each.check), sent.sender, sent.alert_id, sent.at, each.check
             )
             self._budget.charge(charge)
 

@@ -19,7 +19,7 @@ from gossip.core.text import printable
 from gossip.features.checks.sandbox import explain_failure, read_sandbox
 from gossip.server.net.outbound.dial import open_socket
 from gossip.server.net.outbound.http_client import HttpClient
-from gossip.server.net.outbound.http_messages import Content, Response, describe_error
+from gossip.server.net.outbound.http_messages import Content, Response, describe_request_error
 from gossip.server.net.outbound.https import TlsOptions
 
 _REASON_CHARS_MAX = 60  # of a program's output
@@ -68,7 +68,9 @@ def run_check(
     except OSError as error:
         if missing := exhausted_resource(error):
             raise SpawnResourceError(missing) from None
-        return _CERTIFICATE_HINTS.get(getattr(error.__cause__, "verify_code", 0)) or describe_error(error)
+        return _CERTIFICATE_HINTS.get(getattr(error.__cause__, "verify_code", 0)) or describe_request_error(
+            error
+        )
 
 
 def _send_request(check: CheckSpec, body_deadline: float) -> Response:

@@ -61,7 +61,7 @@ class BlockingQueries:
         self._answers: dict[Hashable, Answer] = {}  # the least recently asked first
         self._index = 0
         self._catalog: Catalog | None = None
-        self._version: tuple[object, ...] = ()
+        self._revision: tuple[object, ...] = ()
         self._expires_at = inf
         self._follower: Greenlet | None = None
 
@@ -101,13 +101,13 @@ class BlockingQueries:
         node = self._node
         status = node.status()
         services = node.config.current.services
-        version = (status.version, status.blacklisted, node.history.version, status.policy, services)
+        revision = (status.revision, status.blacklisted, node.history.revision, status.policy, services)
         now = time.monotonic()
-        if self._catalog is None or version != self._version or now >= self._expires_at:
+        if self._catalog is None or revision != self._revision or now >= self._expires_at:
             self._catalog = Catalog(node.members(), node.blacklist(), services)
             departed = (view.gone_s or 0 for view in self._catalog.hosts if view.status == "left")
             self._expires_at = now + DEPARTED_S - max(departed, default=-inf)
-            self._version = version
+            self._revision = revision
         return self._catalog
 
     def _update(self, answer: Answer, catalog: Catalog) -> None:

@@ -29,7 +29,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.record import matches_tags
 from gossip.server.api import RunningNode
 from gossip.server.commands import as_json, overview
-from gossip.server.problems.readiness import NodeHealth
+from gossip.server.problems.readiness import Readiness
 
 CATALOG_PREFIX = "/v1/"
 _TEXT = "text/plain; charset=utf-8"
@@ -71,19 +71,19 @@ class HttpEndpoints:
     def __init__(
         self,
         node: RunningNode,
-        health: NodeHealth,
+        readiness: Readiness,
         registry: CollectorRegistry,
         count_response: Callable[[str], None],
     ) -> None:
         self._node = node
-        self._health = health
+        self._readiness = readiness
         self._registry = registry
         self._count_response = count_response
         self._routes: dict[str, Callable[[str, str], HttpResponse]] = {
             "/": self._index,
             "/metrics": self._metrics,
-            "/healthz": lambda query, accept: _status_response(self._health.why_unhealthy(), "ok"),
-            "/readyz": lambda query, accept: _status_response(self._health.why_not_ready(), "ready"),
+            "/healthz": lambda query, accept: _status_response(self._readiness.why_unhealthy(), "ok"),
+            "/readyz": lambda query, accept: _status_response(self._readiness.why_not_ready(), "ready"),
             "/members": self._members,
             "/sd": self._targets,
         }
@@ -154,7 +154,7 @@ class HttpEndpoints:
         are out of service. `service` names a service if this node defines it, and is otherwise a tag. Returns
         503 while the member list may be incomplete, so that Prometheus keeps its previous targets.
         """
-        problem = self._health.why_not_discoverable()
+        problem = self._readiness.why_not_discoverable()
         if problem is not None:
             return _status_response(problem, "")
         try:

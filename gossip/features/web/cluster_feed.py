@@ -17,6 +17,8 @@ from gevent.lock import Semaphore
 from msgspec.structs import replace
 
 from gossip.common.presentation import member_text, outage, outage_text
+from gossip.common.presentation.member_text import Label
+from gossip.common.presentation.outage import OutageKind
 from gossip.common.presentation.timeline import TimelineLine, build_timeline
 from gossip.common.util.slices import in_slices
 from gossip.core.text import format_count
@@ -34,7 +36,7 @@ _REFRESH_TIME_SHARE = 0.2  # the largest share of time spent on refreshes, which
 _HEARTBEAT_S = 5.0
 _LISTED_MAX = 8  # problems below the headline
 _INSTANCES_MAX = 50  # of one service
-_UNREMARKABLE = ("well", "advisory", "in doubt")  # a suspicion is settled within seconds
+_UNREMARKABLE = (Label.HEALTHY, Label.ADVISORY, Label.SUSPECT)  # a suspicion is settled within seconds
 
 
 class HostRow(msgspec.Struct, frozen=True):
@@ -42,7 +44,7 @@ class HostRow(msgspec.Struct, frozen=True):
 
     Attributes:
         address: The `HostId`, which is `ADDRESS/NAME` if another host has taken the address.
-        health: One of `member_text.LABELS_BY_SEVERITY`, which scripts match on.
+        health: The label of its condition, which scripts match on.
         health_text: The word to show for `health`. It fits after "has been".
         mark: The symbol to draw for `health`; see `member_text.choose_mark`.
         rank: The severity; lower is worse.
@@ -56,7 +58,7 @@ class HostRow(msgspec.Struct, frozen=True):
     name: str
     tags: Mapping[str, str]
     state: int
-    health: str
+    health: Label
     health_text: str
     mark: str
     rank: int
@@ -105,7 +107,7 @@ class ClusterFeed:
         self._node = node
         self._invitation = invitation
         self._refresh_lock = Semaphore()
-        self._version = -1  # grows with each refresh
+        self._revision = -1  # grows with each refresh
         self._inputs: tuple[object, ...] = ()  # what the last refresh depended on
         self._services: Sequence[ServiceRow] = ()
         self._next_refresh_at = 0.0
@@ -119,16 +121,16 @@ class ClusterFeed:
         hosts: Mapping[str, HostRow] = {}
         lines: Mapping[int, TimelineLine] = {}
         services: Sequence[ServiceRow] = ()
-        version = -1
+        revision = -1
         sent_at = 0.0
         while True:
             self._refresh()
             now = time.monotonic()
-            if version != self._version:
-                first = self._describe_node() if version < 0 else {}
+            if revision != self._revision:
+                first = self._describe_node() if revision < 0 else {}
                 before = hosts
                 past = lines
-                version = self._version
+                revision = self._revision
                 sent_at = now
                 hosts = self._hosts
                 lines = self._lines
@@ -156,7 +158,7 @@ class ClusterFeed:
         """Rebuild the state that all browsers share, if its inputs have changed. Rate-limited."""
         with self._refresh_lock:
             inputs = (
-                self._node.history.version,
+                self._node.history.revision,
                 self._node.own_problems(),
                 self._node.status().policy,
                 len(find_overdue(self._node)),  # a host becomes overdue without an event
@@ -175,7 +177,7 @@ class ClusterFeed:
             problems = list_problems(self._node, find_host_problems(now))
             self._summary = summarize_cluster(now, self._hosts, [*self._lines.values()], problems)
             self._inputs = inputs
-            self._version += 1
+            self._revision += 1
             self._next_refresh_at = time.monotonic() + (time.monotonic() - began) / _REFRESH_TIME_SHARE
 
     def _read_service_inputs(self) -> object:
@@ -184,7 +186,7 @@ class ClusterFeed:
         if not status.policy.services:
             return None
         is_departing = any(each.health == "left" for row in self._services for each in row.report.instances)
-        return status.version, time.monotonic() if is_departing else None
+        return status.revision, time.monotonic() if is_departing else None
 
     def _encode_event(self, fields: Mapping[str, object]) -> bytes:
         """Return `fields` as a server-sent event, adding this node's time and address."""
@@ -221,7 +223,7 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
 
 def _list_hosts(now: ClusterState) -> list[MemberView]:
     """Return the members, the tombstones of hosts that did not leave gracefully, and the overdue hosts."""
-    overdue = (view for each in now.outages if each.kind == "left" for view in each.hosts)
+    overdue = (view for each in now.outages if each.kind == OutageKind.ABSENT for view in each.hosts)
     return [*now.members, *(view for view in now.tombstones if view.tombstone_status != "left"), *overdue]
 
 
@@ -291,15 +293,15 @@ def _summarize_outage(now: ClusterState, hosts: Mapping[str, HostRow]) -> Cluste
     """Summarise the first outage in the wording of alerts, and what all outages leave in service."""
     first = now.outages[0]
     headline, which = outage_text.describe_outage(first)
-    if first.kind == "silent":
+    if first.kind == OutageKind.PARTITIONED:
         own_name = outage_text.format_host_name(now.members[0])
         return ClusterSummary(f"{headline}.", [f"{own_name} itself may be partitioned."], "Partitioned?")
     views = _list_hosts(now)
     works = sum(each.is_in_service for each in hosts.values())
     roles = {view.tags.get("role") for view in views}  # with one role, its sentence already gives the total
-    is_reduced = works < len(hosts) and any(each.kind != "stopped" for each in now.outages)
+    is_reduced = works < len(hosts) and any(each.kind != OutageKind.STOPPED for each in now.outages)
     shows_total = (len(roles) > 1 or None in roles) and is_reduced
-    begins_with_name = first.kind != "stopped" and len(first.hosts) > 1 and not first.failure_domains
+    begins_with_name = first.kind != OutageKind.STOPPED and len(first.hosts) > 1 and not first.failure_domains
     total = f"{works} of {len(hosts)} hosts {'is' if works == 1 else 'are'} still in service."
     detail = [
         member_text.end_sentence(which if begins_with_name else outage_text.capitalize_first(which))

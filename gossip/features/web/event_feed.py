@@ -17,7 +17,7 @@ import msgspec
 from gevent.event import Event as Flag
 from msgspec.structs import replace
 
-from gossip.common.presentation.member_text import describe_condition
+from gossip.common.presentation.member_text import Label, describe_condition, format_label
 from gossip.common.presentation.timeline import build_timeline
 from gossip.common.util.slices import in_slices
 from gossip.core.events import Event
@@ -174,7 +174,7 @@ def _encode_picture(node: RunningNode) -> bytes:
 def _health_of(view: MemberView) -> str:
     """Return a member's health as the ring shows it, in the values of `healthOf` in `state.js`."""
     label = describe_condition(view).label
-    return {"failing": "unhealthy", "starting": "starting", "drained": "drained"}.get(label, "ok")
+    return format_label(label) if label in (Label.UNHEALTHY, Label.STARTING, Label.DRAINED) else "ok"
 
 
 def _encode_line(event: str, node: RunningNode, fields: Mapping[str, object]) -> bytes:

@@ -70,7 +70,7 @@ class WebSite:
         self._read_lock = Semaphore(1)  # one raw table at a time, across all browsers
         self._poll_lock = Semaphore(1)
         self._polled_at = 0.0
-        self._polled_version = -1
+        self._polled_revision = -1
         self._cached_disagreement: dict[str, object] = {}
 
     @property
@@ -117,14 +117,14 @@ class WebSite:
         """
         node = next(iter(self._nodes.values()))
         with self._poll_lock:
-            version = node.history.version
-            if version != self._polled_version or monotonic() - self._polled_at > _CACHE_S:
+            revision = node.history.revision
+            if revision != self._polled_revision or monotonic() - self._polled_at > _CACHE_S:
                 opinions = survey_members(node)
                 subjects = {each.member for each in node.history}
                 confirmations = {str(subject): opinions.count_agreeing(subject) for subject in subjects}
                 self._cached_disagreement = {"lines": describe_survey(opinions), "says": confirmations}
                 self._polled_at = monotonic()
-                self._polled_version = version
+                self._polled_revision = revision
             return self._cached_disagreement
 
     def _serve_member(self, resource: str, query: Mapping[str, str]) -> HttpResponse:

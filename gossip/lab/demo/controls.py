@@ -129,8 +129,8 @@ class DemoControls:
     def _set_check_failing(self, params: ActionParams) -> None:
         """Fail the health check named after a node's role if `on` is "yes", or clear it."""
         node = self._find_running_node(params)
-        service = node.own_view.tags.get("role", "service")
-        node.set_check_result(service, _CRASHED if params.get("on") == "yes" else None)
+        check = node.own_view.tags.get("role", "service")
+        node.set_check_result(check, _CRASHED if params.get("on") == "yes" else None)
 
     def _set_attack(self, params: ActionParams) -> None:
         """Start the attack in the parameter `strategy` on a node, or stop it if that is empty."""

@@ -485,11 +485,11 @@ def run_gossipd(work_dir: str, header: dict[str, Any]) -> int:
 
 
 if __name__ == "__main__":
-    place = choose_staging_dir()
-    send_reply(gather_facts(sys.argv[1], place))
+    parent = choose_staging_dir()
+    send_reply(gather_facts(sys.argv[1], parent))
     program = serve_requests(sys.stdin.buffer)
     try:
-        with tempfile.TemporaryDirectory(prefix="gossipd-", dir=place) as folder:
-            sys.exit(run_gossipd(folder, program) if program else 1)
+        with tempfile.TemporaryDirectory(prefix="gossipd-", dir=parent) as directory:
+            sys.exit(run_gossipd(directory, program) if program else 1)
     except OSError as problem:
         sys.exit(f"gossipd: {'the disk is full' if problem.errno == errno.ENOSPC else problem}")

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from gossip.common.control.host_names import hostname_for_address
-from gossip.common.control.members import Member, members_from_view
+from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.control.sockets import SocketError
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.util.terminal import print_lines
@@ -48,8 +48,8 @@ def inventory(argv: Sequence[str]) -> int:
     return 0
 
 
-def build_inventory(members: Sequence[Member], routes: Mapping[str, Destination]) -> dict[str, Any]:
-    """Return an Ansible dynamic inventory with a group for each tag. `routes` is keyed by `Member.id`.
+def build_inventory(members: Sequence[TemplateMember], routes: Mapping[str, Destination]) -> dict[str, Any]:
+    """Return an Ansible dynamic inventory with a group for each tag. `routes` is keyed by member id.
 
     Members choose their own tags, so tags are untrusted. A tag containing `{` is dropped, because Ansible
     evaluates templates. No tag becomes a top-level variable, because some variables name programs to run.
@@ -73,7 +73,7 @@ def build_inventory(members: Sequence[Member], routes: Mapping[str, Destination]
     return {**groups, "_meta": {"hostvars": variables}}
 
 
-def _choose_inventory_name(member: Member) -> str:
+def _choose_inventory_name(member: TemplateMember) -> str:
     """Return the member's name if it is a unique host name with no special meaning, else one by address."""
     is_host_name = member.name.lower() == member.hostname or _DOTTED_NAME.fullmatch(member.name)
     if is_host_name and member.name in member.aliases and member.name not in _BUILT_IN_GROUPS:

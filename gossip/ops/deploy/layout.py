@@ -38,7 +38,7 @@ class Resource(NamedTuple):
     `content` is a file's text, a link's target, a user's home directory or a program's fingerprint.
     """
 
-    kind: Literal["user", "folder", "file", "link", "program"]
+    kind: Literal["user", "directory", "file", "link", "program"]
     path: str  # for a user, the name
     content: str = ""
     mode: int | None = None  # None keeps an existing mode
@@ -50,8 +50,8 @@ def base_resources(settings: str, secret: str | None) -> list[Resource]:
     """Return what every installation needs: the user (first), directories, settings and any secret."""
     resources = [
         Resource("user", USER, DATA_DIR),
-        Resource("folder", CONFIG_DIR, reader=USER),
-        Resource("folder", DATA_DIR, mode=0o750, owner=USER),
+        Resource("directory", CONFIG_DIR, reader=USER),
+        Resource("directory", DATA_DIR, mode=0o750, owner=USER),
         Resource("file", SETTINGS_FILE, settings, reader=USER),  # may contain tokens
     ]
     return resources if secret is None else [*resources, Resource("file", SECRET_FILE, secret, 0o600, USER)]
@@ -69,7 +69,7 @@ def package_resources() -> list[Resource]:
     return [Resource("link", ENABLE_LINK, _PACKAGED_UNIT)]
 
 
-def service_action(changed: Collection[str], is_running: bool) -> str:
+def choose_unit_action(changed: Collection[str], is_running: bool) -> str:
     """Return the systemctl verb that applies changes to the paths in `changed`, or "" if none is needed.
 
     A new secret alone needs only a reload.

@@ -46,7 +46,7 @@ _LAUNCHER_TEMPLATE: Final = """\
 import sys
 
 if __name__ == "__main__":  # and not in processes that it starts
-    sys.path.insert(0, {folder!r})
+    sys.path.insert(0, {directory!r})
     from gossipd import run
 
     sys.exit(run())
@@ -101,13 +101,13 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
         _print_line(f"warning: anyone who can reach this node can join; secure the cluster with {option}")
     if not has_systemd:
         return _print_manual_start(location, args) if target.is_live_system else ""
-    action = layout.service_action(changed, _is_service_running())
+    action = layout.choose_unit_action(changed, _is_unit_running())
     if args.dry_run:
         _print_line(f"would {action} the service" if action else "nothing to do")
         return ""
     if action:
         run_tool("systemctl", "daemon-reload")
-        systemd_unit.control_service(action)
+        systemd_unit.control_unit(action)
         target.locate(layout.PENDING_CHANGES_FILE).unlink(missing_ok=True)
         _print_line(f"{action}ed the service")
     peer_count = systemd_unit.wait_ready(settings, _print_line)
@@ -127,7 +127,7 @@ def _choose_credential(args: argparse.Namespace, target: InstallTarget) -> str |
     return credential.text
 
 
-def _is_service_running() -> bool:
+def _is_unit_running() -> bool:
     return systemd_unit.active_state() in ("active", "activating", "reloading")
 
 
@@ -178,15 +178,15 @@ def uninstall(args: argparse.Namespace, target: InstallTarget) -> str:
         _print_line("gossipd is not installed")
         return ""
     target.has_begun = not args.dry_run
-    has_service = target.is_live_system and systemd_unit.has_systemd() and not args.dry_run
-    if has_service and _is_service_running():
-        systemd_unit.control_service("stop")
+    has_unit = target.is_live_system and systemd_unit.has_systemd() and not args.dry_run
+    if has_unit and _is_unit_running():
+        systemd_unit.control_unit("stop")
         _print_line("stopped the service")
-    if has_service and args.purge:  # leftover child processes would prevent removing the user
+    if has_unit and args.purge:  # leftover child processes would prevent removing the user
         with suppress(DeployError):  # the unit is unloaded if it has no processes
             run_tool("systemctl", "kill", "--signal=KILL", "gossipd")
     _remove(found, args, target)
-    if has_service:
+    if has_unit:
         run_tool("systemctl", "daemon-reload")
     has_package = target.locate(layout.PACKAGE_DIR).exists()
     if has_package:
@@ -231,7 +231,7 @@ class ProgramLocation(NamedTuple):
 
     def launcher_text(self) -> str:
         """Return the script that is installed as the `gossipd` command."""
-        return _LAUNCHER_TEMPLATE.format(python=self.python, folder=str(self.directory))
+        return _LAUNCHER_TEMPLATE.format(python=self.python, directory=str(self.directory))
 
 
 def choose_location(target: InstallTarget) -> ProgramLocation:

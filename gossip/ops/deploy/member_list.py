@@ -87,19 +87,19 @@ def fetch_cluster_view(at: str, selector: str | None, fleet: Fleet) -> dict[str,
     def fetch(destination: str) -> None:
         with closing(fleet.connect(name, destination)) as remote:
 
-            def look() -> dict[str, Any]:
+            def fetch() -> dict[str, Any]:
                 reply = remote.request(node="", request={"do": "look"})
                 if "picture" not in reply:
                     raise DeployError(f"{name}: {reply['problem']}")
                 return reply
 
-            view.update(wait_for_complete_view(look, fleet.stopped))
+            view.update(wait_for_complete_view(fetch, fleet.stopped))
 
     fleet.run_parallel(fetch, [at])
     return view
 
 
-def wait_for_complete_view(look: Callable[[], Mapping[str, Any]], stopped: Event) -> dict[str, Any]:
+def wait_for_complete_view(fetch: Callable[[], Mapping[str, Any]], stopped: Event) -> dict[str, Any]:
     """Repeat the request `look` until the node knows all members, and return the reply's `picture`.
 
     Raises DeployError if the node is still joining after a few seconds, or if `stopped` is set. A node that
@@ -110,7 +110,7 @@ def wait_for_complete_view(look: Callable[[], Mapping[str, Any]], stopped: Event
     steady_at = 0.0
     known = 0  # the number of rows, once the node has been seen alone
     while True:
-        reply = look()
+        reply = fetch()
         view = dict(reply["picture"])
         now = time.monotonic()
         if why := reply.get("incomplete"):

@@ -24,7 +24,7 @@ from itertools import takewhile
 from typing import Final
 
 from gossip.common.control.client import LIVE_STATUSES
-from gossip.common.control.members import Member
+from gossip.common.control.members import TemplateMember
 from gossip.common.control.sockets import SocketError
 from gossip.common.presentation.member_text import join_with_and
 from gossip.common.usage.arguments import CommandLineParser
@@ -91,8 +91,8 @@ def roll(argv: Sequence[str]) -> int:
 
 
 def _select_hosts(
-    parser: CommandLineParser, args: argparse.Namespace, members: Mapping[str, Member], local_ip: str
-) -> tuple[list[Member], list[Member]]:
+    parser: CommandLineParser, args: argparse.Namespace, members: Mapping[str, TemplateMember], local_ip: str
+) -> tuple[list[TemplateMember], list[TemplateMember]]:
     """Return the group in the order to which `--from` refers, and its hosts to update. May exit with 2."""
     known = [member for member in members.values() if member.health != "left"]
     group = order_by_rack(select_members(known, args.group))
@@ -140,7 +140,9 @@ def _run_for_each(
 class _RollingDeploy:
     """One run of `roll` over `updates`, which are those hosts of `group` that are to be updated."""
 
-    def __init__(self, control: RollControl, group: Sequence[Member], updates: Sequence[HostUpdate]) -> None:
+    def __init__(
+        self, control: RollControl, group: Sequence[TemplateMember], updates: Sequence[HostUpdate]
+    ) -> None:
         self.has_succeeded = False
         self._control = control
         self._args = control.args
@@ -213,12 +215,12 @@ class _RollingDeploy:
         print_or_discard(roll_report.format_plan(batches, as_json=self._args.json))
         self.has_succeeded = True
 
-    def _plan_batches(self, members: Mapping[str, Member]) -> list[list[HostUpdate]]:
+    def _plan_batches(self, members: Mapping[str, TemplateMember]) -> list[list[HostUpdate]]:
         todo = [members[member_id] for member_id in self._updates]
         batches = plan_batches(todo, self._args.at_once, has_canary=self._args.canary_s > 0)
         return [[self._updates[member.id] for member in batch] for batch in batches]
 
-    def _require_safe(self, batch: Sequence[HostUpdate], members: Mapping[str, Member]) -> None:
+    def _require_safe(self, batch: Sequence[HostUpdate], members: Mapping[str, TemplateMember]) -> None:
         """Raise DeployError if draining `batch` would endanger the service, unless `--force` was given."""
         group = {each.id: replace(members.get(each.id, each), name=each.name) for each in self._group}
         hosts = [group[update.member.id] for update in batch]
@@ -279,7 +281,7 @@ class _RollingDeploy:
         for line in left_out:
             print_note(line)
 
-    def _check_group(self) -> dict[str, Member]:
+    def _check_group(self) -> dict[str, TemplateMember]:
         """Read the member list, and run the checks of the updated hosts. Return {} if there is no list."""
 
         def check(update: HostUpdate) -> None:

@@ -23,7 +23,7 @@ from threading import Event
 from typing import Any, Final, TypeVar
 
 from gossip.common.control.client import LIVE_STATUSES
-from gossip.common.control.members import Member, find_view_policy, is_advisory, members_from_view
+from gossip.common.control.members import TemplateMember, find_view_policy, is_advisory, members_from_view
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.fleet import Fleet
 from gossip.ops.deploy.job import Command, Job, JobLostError, JobResult, JobSession, TerminalMode
@@ -72,7 +72,7 @@ class RollControl:
 class HostUpdate:
     """The update of one host, and its progress. An empty `destination` means this host."""
 
-    def __init__(self, control: RollControl, member: Member, destination: str) -> None:
+    def __init__(self, control: RollControl, member: TemplateMember, destination: str) -> None:
         self.member = member
         self.node = NodeConnection(control.fleet, member.name, member.id, destination)
         self.steps_done: list[str] = []

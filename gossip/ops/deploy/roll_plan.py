@@ -11,7 +11,7 @@ from itertools import product
 from typing import Any, Final
 
 from gossip.common.control.client import LIVE_STATUSES
-from gossip.common.control.members import Member, members_from_view
+from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.presentation.member_text import join_with_and
 from gossip.core.text import normalize_text
 from gossip.core.views.selection import Policy, Query, Tier, find_served, find_tier, list_services, select
@@ -22,7 +22,7 @@ _RACK_TAG: Final = "rack"  # the tag that names a failure domain
 _STARTING_PREFIX: Final = "starting: "  # a node of 0.5.1 lists a starting member as drained for this reason
 
 
-def read_members(view: Mapping[str, Any]) -> dict[str, Member]:
+def read_members(view: Mapping[str, Any]) -> dict[str, TemplateMember]:
     """Return the live members and the tombstones in a node's view, by id. Starting is not a drain here."""
     live, tombstones = members_from_view(view)
     members = {member.id: member for member in (*live, *tombstones)}
@@ -32,7 +32,7 @@ def read_members(view: Mapping[str, Any]) -> dict[str, Member]:
     return members
 
 
-def select_members(members: Iterable[Member], selectors: Sequence[str]) -> list[Member]:
+def select_members(members: Iterable[TemplateMember], selectors: Sequence[str]) -> list[TemplateMember]:
     """Return the members that have every KEY=VALUE selector as a tag and match any of the other selectors.
 
     Those are glob patterns for the name, address or IP. Members that share a name are renamed to their
@@ -42,7 +42,7 @@ def select_members(members: Iterable[Member], selectors: Sequence[str]) -> list[
     # A bracket is literal, as in an IPv6 address.
     patterns = [normalize_text(selector).replace("[", "[[]") for selector in selectors if "=" not in selector]
 
-    def is_wanted(member: Member) -> bool:
+    def is_wanted(member: TemplateMember) -> bool:
         pairs = product((member.name, member.id, member.host), patterns or ["*"])
         return matches_tags(member.tags, tags) and any(fnmatchcase(name, pattern) for name, pattern in pairs)
 
@@ -51,17 +51,17 @@ def select_members(members: Iterable[Member], selectors: Sequence[str]) -> list[
     return [member if name_counts[member.name] == 1 else replace(member, name=member.id) for member in found]
 
 
-def is_named_alone(group: Sequence[Member], selectors: Sequence[str]) -> bool:
+def is_named_alone(group: Sequence[TemplateMember], selectors: Sequence[str]) -> bool:
     """Return whether `group` is a single host that the user gave by its exact name or address."""
     return len(group) == 1 and not {group[0].name, group[0].id, group[0].host}.isdisjoint(selectors)
 
 
-def order_by_rack(members: Iterable[Member]) -> list[Member]:
+def order_by_rack(members: Iterable[TemplateMember]) -> list[TemplateMember]:
     """Return the members in natural name order within each rack, alternating between racks where possible."""
-    racks: dict[str, list[Member]] = {}
+    racks: dict[str, list[TemplateMember]] = {}
     for member in sorted(members, key=lambda member: (_natural_key(member.name), _natural_key(member.id))):
         racks.setdefault(member.tags.get(_RACK_TAG, ""), []).append(member)
-    order: list[Member] = []
+    order: list[TemplateMember] = []
     last = ""
     while racks:  # ordered by least recent use, which breaks ties
         last = max([rack for rack in racks if rack != last] or racks, key=lambda rack: len(racks[rack]))
@@ -77,24 +77,26 @@ def _natural_key(text: str) -> list[str | int]:
     return [int(part) if at % 2 else part for at, part in enumerate(re.split("([0-9]+)", text))]
 
 
-def is_manually_drained(member: Member) -> bool:
+def is_manually_drained(member: TemplateMember) -> bool:
     """Return whether a member was drained by anything other than `roll`, which must then leave it drained."""
     return member.drained not in (None, DRAIN_REASON)
 
 
-def is_broken(member: Member) -> bool:
+def is_broken(member: TemplateMember) -> bool:
     """Return whether a member is out of service, other than by a manual drain."""
     return bool(member.ill) and not is_manually_drained(member)
 
 
-def describe_outage(member: Member) -> str:
+def describe_outage(member: TemplateMember) -> str:
     """Return why a member is down or broken, such as "dead" or "out of service: shop fails", or ""."""
     if member.health not in LIVE_STATUSES:
         return "no longer a member" if member.health == "left" else member.health
     return f"out of service: {member.ill}" if is_broken(member) else ""
 
 
-def plan_batches(members: Sequence[Member], size: int, *, has_canary: bool) -> list[list[Member]]:
+def plan_batches(
+    members: Sequence[TemplateMember], size: int, *, has_canary: bool
+) -> list[list[TemplateMember]]:
     """Split `members` into batches of at most `size`. With `has_canary`, the first host is a batch alone.
 
     Broken hosts come first, in batches of their own, starting with those that a stopped roll left drained.
@@ -107,7 +109,7 @@ def plan_batches(members: Sequence[Member], size: int, *, has_canary: bool) -> l
     return [part[at : at + size] for part in parts for at in range(0, len(part), size)]
 
 
-def find_blocker(group: Sequence[Member], batch: Sequence[Member]) -> str:
+def find_blocker(group: Sequence[TemplateMember], batch: Sequence[TemplateMember]) -> str:
     """Return why it is unsafe to drain `batch` now, or "" if it is safe.
 
     It is unsafe if another member of `group` is down or broken, or if no member of a group of several would
@@ -125,10 +127,10 @@ def find_blocker(group: Sequence[Member], batch: Sequence[Member]) -> str:
     return ""
 
 
-def _find_lost_service(batch: Sequence[Member], others: Sequence[Member]) -> str:
+def _find_lost_service(batch: Sequence[TemplateMember], others: Sequence[TemplateMember]) -> str:
     """Describe a service that is healthy in `batch` and unhealthy on all `others` that offer it, or ""."""
 
-    def is_healthy(member: Member, service: Query) -> bool:
+    def is_healthy(member: TemplateMember, service: Query) -> bool:
         return find_tier(member, service, Policy()) < Tier.UNHEALTHY
 
     for member in batch:
@@ -139,7 +141,7 @@ def _find_lost_service(batch: Sequence[Member], others: Sequence[Member]) -> str
     return ""
 
 
-def find_exposure(members: Iterable[Member], batch: Sequence[Member], policy: Policy) -> str:
+def find_exposure(members: Iterable[TemplateMember], batch: Sequence[TemplateMember], policy: Policy) -> str:
     """Return why service discovery would return a host of `batch` in spite of its drain, or "".
 
     `members` is the whole cluster. Members that have just left do not count, because they soon drop out.

@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 
 from gossip.common.control.client import LIVE_STATUSES
-from gossip.common.control.members import Member
+from gossip.common.control.members import TemplateMember
 from gossip.common.presentation.member_text import join_with_and
 from gossip.common.util.tables import align_columns
 from gossip.ops.deploy.roll_host import HostUpdate
@@ -47,11 +47,12 @@ def format_json(update: HostUpdate) -> str:
 
 
 def format_states(
-    group: Sequence[Member], updates: Mapping[str, HostUpdate], now: Mapping[str, Member]
+    group: Sequence[TemplateMember], updates: Mapping[str, HostUpdate], now: Mapping[str, TemplateMember]
 ) -> list[str]:
     """Return a line for each host of the group: what this roll did there, and the host's condition.
 
-    `updates` and `now`, the final member list, are keyed by `Member.id`. `now` is empty if it is unknown.
+    `updates` and `now`, the final member list, are keyed by `TemplateMember.id`. `now` is empty if it is
+    unknown.
     """
     rows = []
     for member in group:
@@ -66,7 +67,7 @@ def format_states(
     return ["State of the hosts:", *align_columns(rows)]
 
 
-def _describe_condition(member: Member | None, update: HostUpdate | None) -> str:
+def _describe_condition(member: TemplateMember | None, update: HostUpdate | None) -> str:
     """Describe a host from the member list, or else from what its update has last seen."""
     if member is not None and member.health not in LIVE_STATUSES:
         return describe_outage(member)
@@ -79,7 +80,7 @@ def _describe_condition(member: Member | None, update: HostUpdate | None) -> str
     return "not checked again" if member is None else "healthy"
 
 
-def format_stop(updates: Sequence[HostUpdate], now: Mapping[str, Member]) -> str:
+def format_stop(updates: Sequence[HostUpdate], now: Mapping[str, TemplateMember]) -> str:
     """Summarise a stopped roll: the hosts that failed later, are drained or are untouched, and how to resume.
 
     `updates` must be in the order to which `--from` refers.
@@ -114,7 +115,7 @@ def format_stop(updates: Sequence[HostUpdate], now: Mapping[str, Member]) -> str
 
 
 def format_left_out(
-    args: argparse.Namespace, group: Sequence[Member], now: Mapping[str, Member]
+    args: argparse.Namespace, group: Sequence[TemplateMember], now: Mapping[str, TemplateMember]
 ) -> list[str]:
     """Name the matching hosts that joined or returned after `group` was selected, and how to update them."""
     present = {member.id for member in group if member.health in LIVE_STATUSES}
@@ -123,7 +124,7 @@ def format_left_out(
     if not late:
         return []
 
-    def choose_selector(member: Member) -> str:
+    def choose_selector(member: TemplateMember) -> str:
         is_plain = re.fullmatch(r"\w[\w.-]*", member.name)
         return (
             member.name if is_plain and len(select_members(now.values(), [member.name])) == 1 else member.id

@@ -11,7 +11,7 @@ from threading import Event, Lock
 from typing import Final
 
 from gossip.common.control.client import LIVE_STATUSES
-from gossip.common.control.members import Member
+from gossip.common.control.members import TemplateMember
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.roll_host import HostUpdate, RollControl
 from gossip.ops.deploy.roll_plan import describe_outage, read_members
@@ -56,7 +56,7 @@ class GroupWatch:
                 done.set()
             watcher.result()
 
-    def read(self, limit_s: float) -> dict[str, Member]:
+    def read(self, limit_s: float) -> dict[str, TemplateMember]:
         """Return a complete member list by id, after checking the updated hosts against it.
 
         Raises DeployError if no node supplies one within `limit_s`.
@@ -83,7 +83,7 @@ class GroupWatch:
         self._control.is_stopping.set()
         self._on_failure(update)
 
-    def _read_once(self) -> dict[str, Member]:
+    def _read_once(self) -> dict[str, TemplateMember]:
         source = self._sources[0]
         watched = [update for update in self._updates if update.is_updated]
         try:
@@ -96,7 +96,7 @@ class GroupWatch:
                 self.record_failure(update, why)
         return members
 
-    def _fetch_members(self, source: HostUpdate) -> dict[str, Member]:
+    def _fetch_members(self, source: HostUpdate) -> dict[str, TemplateMember]:
         """Return a node's member list. Raises DeployError if it is incomplete, as after a restart."""
         reply = source.node.request(do="look")
         members = read_members(reply["picture"])
@@ -106,7 +106,7 @@ class GroupWatch:
         return members
 
 
-def _find_failure(update: HostUpdate, members: Mapping[str, Member]) -> str:
+def _find_failure(update: HostUpdate, members: Mapping[str, TemplateMember]) -> str:
     """Return why an updated host is down or broken, or "".
 
     A live host is asked to confirm the report, because the list may be older than the end of its update.

@@ -17,7 +17,7 @@ from contextlib import closing, suppress
 from ipaddress import ip_address
 from typing import Any, Final, NamedTuple
 
-from gossip.common.control.members import Member
+from gossip.common.control.members import TemplateMember
 from gossip.common.presentation.member_text import join_with_and
 from gossip.common.util.terminal import print_note
 from gossip.core.wire.address import Address
@@ -42,9 +42,9 @@ class _SshConfig(NamedTuple):
 
 
 def choose_routes(
-    members: Sequence[Member], at: str, view: Mapping[str, Any], fleet: Fleet
+    members: Sequence[TemplateMember], at: str, view: Mapping[str, Any], fleet: Fleet
 ) -> dict[str, Destination]:
-    """Return the ssh destination of each member, by `Member.id`. Raises DeployError.
+    """Return the ssh destination of each member, by member id. Raises DeployError.
 
     `at` is the destination at which a node supplied the member list `view`, or "". That host keeps this
     proven route, unless `at` names a pool of hosts. The others get its user and its port, unless their alias
@@ -99,7 +99,7 @@ def _shares_network(alias: _SshConfig, at: str, at_config: _SshConfig) -> bool:
 
 
 def _reaches_members(routes: Mapping[str, Destination], view: Mapping[str, Any], fleet: Fleet) -> bool:
-    """Return whether a login by one of the first few `routes`, keyed by `Member.id`, finds its member."""
+    """Return whether a login by one of the first few `routes`, keyed by member id, finds its member."""
     reached = []
 
     def try_logins(member_ids: Sequence[str]) -> None:

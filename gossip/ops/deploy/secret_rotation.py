@@ -150,12 +150,12 @@ class _RotationHost:
     def read_members(self, fleet: Fleet) -> dict[str, Any]:
         """Return the rows of the node's member list, by address. Raises DeployError if it is incomplete."""
 
-        def look() -> dict[str, Any]:
+        def fetch() -> dict[str, Any]:
             if (reply := self.request(do="look")) is None:
                 raise DeployError("the node stopped before it supplied the member list")
             return reply
 
-        return {row["address"]: row for row in wait_for_complete_view(look, fleet.stopped)["rows"]}
+        return {row["address"]: row for row in wait_for_complete_view(fetch, fleet.stopped)["rows"]}
 
     def _sync_file(self, text: str, secrets: Sequence[Secret]) -> HostPass | None:
         """Write `text`, unless empty, to the host's secret file, and record what the file contains.

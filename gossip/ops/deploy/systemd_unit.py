@@ -50,7 +50,7 @@ def _unit_property(name: str) -> str:
     return run_tool("systemctl", "show", f"--property={name}", "--value", _UNIT_NAME).strip()
 
 
-def control_service(verb: str) -> None:
+def control_unit(verb: str) -> None:
     """Run `systemctl VERB gossipd`. Raises DeployError, with the reason from the journal if there is one."""
     try:
         run_tool("systemctl", verb, _UNIT_NAME)

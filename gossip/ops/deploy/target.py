@@ -23,7 +23,7 @@ from gossip.ops.deploy.layout import MANUAL_INSTALL_DIR, USER, Resource
 from gossip.ops.deploy.program_files import VERSION_FILE, dependency_files, source_files
 
 _NO_LOGIN: Final = "/usr/sbin/nologin"
-_DEFAULT_MODES: Final = {"folder": 0o755, "file": 0o644}  # for new resources that specify no mode
+_DEFAULT_MODES: Final = {"directory": 0o755, "file": 0o644}  # for new resources that specify no mode
 
 
 class InstallTarget:
@@ -49,7 +49,9 @@ class InstallTarget:
         """
         path = self.locate(resource.path)
         return (
-            path.resolve() if self.is_live_system and (resource.kind == "folder" or resource.reader) else path
+            path.resolve()
+            if self.is_live_system and (resource.kind == "directory" or resource.reader)
+            else path
         )
 
     def read_file(self, path: str) -> str | None:
@@ -59,7 +61,7 @@ class InstallTarget:
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise DeployError(_describe_error(path, error)) from None
+            raise DeployError(_describe_file_error(path, error)) from None
 
     def exists(self, path: str) -> bool:
         """Return whether `path` exists or, if it is the service user's name, whether that user does."""
@@ -79,12 +81,12 @@ class InstallTarget:
             return resource.kind == "link" and path.is_symlink() and os.readlink(path) == resource.content
         if resource.kind == "program":
             return self.read_file(f"{resource.path}/{VERSION_FILE}") == resource.content
-        if (resource.kind == "folder") is not stat.S_ISDIR(found.st_mode) or resource.mode not in (
+        if (resource.kind == "directory") is not stat.S_ISDIR(found.st_mode) or resource.mode not in (
             None,
             mode,
         ):
             return False
-        is_same = resource.kind == "folder" or self.read_file(resource.path) == resource.content
+        is_same = resource.kind == "directory" or self.read_file(resource.path) == resource.content
         return is_same and self._is_owned(resource, found) and self._is_readable(resource, found)
 
     def _walk_owned(self, resource: Resource) -> Iterator[tuple[Path, os.stat_result]]:
@@ -92,7 +94,7 @@ class InstallTarget:
 
         Files that a running node removes during the walk are skipped.
         """
-        if resource.kind == "folder" and resource.owner:
+        if resource.kind == "directory" and resource.owner:
             for directory, subdirectories, files in os.walk(self._real_path(resource)):
                 for name in (*subdirectories, *files):
                     with suppress(FileNotFoundError):
@@ -112,7 +114,7 @@ class InstallTarget:
             return True
         uid, gid = self._user_ids(resource.reader) or (-1, -1)
         shift = 6 if found.st_uid == uid else 3 if found.st_gid == gid else 0
-        is_directory = resource.kind == "folder"
+        is_directory = resource.kind == "directory"
         is_private = is_directory or not found.st_mode & 0o007
         return is_private and bool(found.st_mode >> shift & (0o1 if is_directory else 0o4))
 
@@ -138,7 +140,7 @@ class InstallTarget:
             else:
                 self._write(resource)
         except OSError as error:
-            raise DeployError(_describe_error(resource.path, error)) from None
+            raise DeployError(_describe_file_error(resource.path, error)) from None
 
     def _write(self, resource: Resource) -> None:
         """Create a directory and fix its ownership, or atomically replace a file or symlink.
@@ -148,7 +150,7 @@ class InstallTarget:
         """
         path = self._real_path(resource)
         path.parent.mkdir(parents=True, exist_ok=True)
-        if resource.kind == "folder":
+        if resource.kind == "directory":
             path.mkdir(exist_ok=True)
             self._set_permissions(path, resource, path)
             for each, _ in self._walk_owned(resource) if self.is_superuser else ():
@@ -181,7 +183,7 @@ class InstallTarget:
         path.chmod(mode)
         if reader and not self._is_readable(resource, path.stat()):
             os.chown(path, -1, reader[1])
-            path.chmod(mode & 0o770 | (0o050 if resource.kind == "folder" else 0o040))
+            path.chmod(mode & 0o770 | (0o050 if resource.kind == "directory" else 0o040))
 
     def _add_user(self, resource: Resource) -> None:
         """Create a system user and its group.
@@ -209,7 +211,7 @@ class InstallTarget:
                 directory.rename(Path(private) / "old")
             new.rename(directory)
         # An older release may have made it accessible only to root.
-        directory.parent.chmod(_DEFAULT_MODES["folder"])
+        directory.parent.chmod(_DEFAULT_MODES["directory"])
 
     def remove(self, path: str) -> None:
         """Remove a file, a directory tree or the service user. Raises DeployError."""
@@ -228,7 +230,7 @@ class InstallTarget:
                     self.locate(MANUAL_INSTALL_DIR).rmdir()
         except OSError as error:
             if error.errno != errno.EBUSY:  # EBUSY is a mount point, which is now empty
-                raise DeployError(_describe_error(path, error)) from None
+                raise DeployError(_describe_file_error(path, error)) from None
 
 
 def run_tool(*command: str) -> str:
@@ -247,7 +249,7 @@ def run_tool(*command: str) -> str:
     return result.stdout
 
 
-def _describe_error(path: str, error: OSError) -> str:
+def _describe_file_error(path: str, error: OSError) -> str:
     """Format an OS error for the user, with advice where there is any."""
     if error.errno == errno.ENOSPC:
         return f"{path}: the disk is full"

@@ -23,7 +23,7 @@ class _Connected(Exception):
     """Cancels a request once its connection is established."""
 
 
-def check_service(checks: Sequence[str], problems: Sequence[Problem]) -> Iterator[Finding]:
+def confirm_checks_pass(checks: Sequence[str], problems: Sequence[Problem]) -> Iterator[Finding]:
     """Confirm that a running node's health checks pass, unless one of its `problems` says otherwise."""
     if checks and not any(each.kind in ("check_failing", "starting") for each in problems):
         yield Finding("ok", "health", format_count(len(checks), "check passes", "checks pass"))
@@ -65,7 +65,7 @@ def check_receivers(urls: Sequence[str], failing: Mapping[str, str]) -> Iterator
             )
             found = f"cannot connect to {receiver.name} ({error.stage}): {error.reason}"
             do = f"check notify.urls, the network and https_proxy, then confirm with {test}"
-            yield Finding("mend" if is_certain else "note", "notify", found, do)
+            yield Finding("fail" if is_certain else "note", "notify", found, do)
 
 
 def _find_unreachable(receivers: Sequence[ReceiverSpec]) -> list[tuple[ReceiverSpec, RequestError]]:

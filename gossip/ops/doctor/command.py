@@ -43,9 +43,14 @@ from gossip.core.wire.messages import ASK, parse_ack, parse_cluster_name
 from gossip.core.wire.record import RECORD_PREFIX
 from gossip.core.wire.reply import RequestFailure
 from gossip.ops.deploy import layout
-from gossip.ops.doctor.checks_and_alerts import check_alerts, check_receivers, check_redirects, check_service
+from gossip.ops.doctor.checks_and_alerts import (
+    check_alerts,
+    check_receivers,
+    check_redirects,
+    confirm_checks_pass,
+)
 from gossip.ops.doctor.findings import Finding, Severity, read_problem, report_problem
-from gossip.ops.doctor.stopped import StoppedNode, find_stopped_nodes, find_stopped_service
+from gossip.ops.doctor.stopped import StoppedNode, find_stopped_nodes, find_stopped_unit
 from gossip.server.api import Problem
 from gossip.server.check_config import (
     SECURE_CLUSTER_HINT,
@@ -90,8 +95,8 @@ _REDACTED_URL_SETTINGS = {"log.sinks", "notify.urls"}
 _ISOLATING_KINDS = ("clock_skew", "certificate", *LOSS_KINDS)
 # The problems that a finding with this topic and severity replaces, because the doctor's test says more.
 _RETESTED_KINDS = {
-    ("address", "mend"): "no_inbound",
-    ("allow", "mend"): "open_to_all",
+    ("address", "fail"): "no_inbound",
+    ("allow", "fail"): "open_to_all",
     ("allow", "note"): "open_to_all",
 }
 _DESCRIPTORS_MIN = 1024
@@ -171,7 +176,7 @@ def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings])
         print_lines([json.dumps({"node": own, "runs": running is not None, "findings": listed})])
     else:
         print_lines(_format_report(own, running, findings))
-    return int(any(finding.severity == "mend" for finding in findings))
+    return int(any(finding.severity == "fail" for finding in findings))
 
 
 def _find_node(
@@ -201,7 +206,7 @@ def _find_node(
         if where and not stopped:
             parser.exit(2, f"gossipd: {error}\n")
     if layout.SETTINGS_FILE in options and os.path.exists(layout.DATA_DIR):  # the service has run before
-        stopped += find_stopped_service()
+        stopped += find_stopped_unit()
     return settings, None, stopped
 
 
@@ -272,7 +277,7 @@ def examine(settings: Settings, running: RunningNodeStatus | None) -> Iterator[F
     retested = {_RETESTED_KINDS.get((each.topic, each.severity)) for each in tested}
     known = [report_problem(each) for each in problems if each.kind not in retested]
     yield from known
-    failed_topics = {each.topic for each in known if each.severity == "mend"}
+    failed_topics = {each.topic for each in known if each.severity == "fail"}
     yield from (each for each in tested if each.severity != "ok" or each.topic not in failed_topics)
 
 
@@ -304,7 +309,7 @@ def _run_tests(
         if running is not None and running.is_other_user:
             yield Finding("note", "settings", str(error), "run doctor as root so that it can read all files")
         elif not any(str(error) in each.detail for each in problems):
-            yield Finding("mend", "settings", str(error), "correct the setting and run doctor again")
+            yield Finding("fail", "settings", str(error), "correct the setting and run doctor again")
         if running is None:
             return
     else:
@@ -335,7 +340,7 @@ def _run_tests(
     yield from _check_secrets(certificates, running)
     yield from _check_security(settings, own, certificates, running, kinds)
     if running is not None:
-        yield from check_service(running.checks, problems)
+        yield from confirm_checks_pass(running.checks, problems)
         yield from check_redirects(running.redirected_checks)
         yield from check_alerts(
             settings,
@@ -352,7 +357,7 @@ def _run_tests(
     yield from _check_descriptor_limit(settings, running)
     if settings.adversary.on and "adversary" not in kinds:
         lie = f"adversarial gossip is on, with the attack {settings.adversary.strategy}"
-        yield Finding("mend", "adversary", lie, "set adversary.on = false unless this is a test")
+        yield Finding("fail", "adversary", lie, "set adversary.on = false unless this is a test")
 
 
 def _is_isolation_explained(
@@ -363,12 +368,12 @@ def _is_isolation_explained(
         each.severity == "critical" and (each.reason or each.kind in _ISOLATING_KINDS) for each in problems
     ):
         return True
-    strangers = [each for each in reports if not (each.problem or each.lists_us)]
-    return bool(strangers) and all(
+    unaware = [each for each in reports if not (each.problem or each.lists_us)]
+    return bool(unaware) and all(
         each.cluster != settings.node.cluster
         or abs(each.ahead_s) > settings.gossip.max_clock_skew_s
         or (own.is_loopback and not each.is_loopback and each.name in settings.node.join)
-        for each in strangers
+        for each in unaware
     )
 
 
@@ -433,7 +438,7 @@ def _check_listen_address(settings: Settings, own: Address) -> Iterator[Finding]
     except OSError as error:
         why = listen_error("node.listen", listen, error)
         here = "if the node is already running, run doctor as its user or with --socket"
-        yield Finding("mend", "address", why.problem, f"{why.remedy}; {here}" if why.remedy else here)
+        yield Finding("fail", "address", why.problem, f"{why.remedy}; {here}" if why.remedy else here)
         return
     with closing(sock):
         if own.is_loopback:
@@ -494,11 +499,11 @@ def _check_reachability(
     if missing:
         message = f"{own} is unknown to {len(missing)} of {len(answered)} peers checked: {', '.join(missing)}"
         remedy = _diagnose_no_inbound(own, answered, running)
-        yield Finding("mend" if 2 * len(missing) > len(answered) else "note", "address", message, remedy)
+        yield Finding("fail" if 2 * len(missing) > len(answered) else "note", "address", message, remedy)
     elif answered and not running.is_contacted:
         message = f"this node can connect to its peers, and they list {own}, but none connects to it"
         remedy = f"open TCP port {own.port} in the firewall; otherwise another node may have that address"
-        yield Finding("mend", "address", message, remedy)
+        yield Finding("fail", "address", message, remedy)
     elif answered:
         yield Finding("ok", "address", f"{own} is known to {len(answered)} of {len(answered)} peers checked")
     elif (running.members or running.certificate_rejection) and not reports:
@@ -510,7 +515,7 @@ def _check_reachability(
         message = f"no other member responds{(running.lost and f'; {running.lost} did before') or ''}"
         known = [PeerReport(str(peer), reason=reason) for peer, reason in running.dead.items()]
         remedy = _diagnose_silence(own, reports or known[:_MEMBERS_NAMED])
-        yield Finding("mend", "address", message, remedy)
+        yield Finding("fail", "address", message, remedy)
     else:
         remedy = f"start another node with --join {own}, then run doctor again"
         yield Finding("note", "address", f"no peer is available to confirm that {own} is reachable", remedy)
@@ -533,12 +538,12 @@ def _check_seeds(
     far = [each.name for each in seeds if not (each.problem or each.is_loopback)]
     if far and own.is_loopback:
         message = f"{', '.join(far)} cannot connect back to this node at {own}"
-        yield Finding("mend", "seeds", message, LISTEN_REMEDY)
+        yield Finding("fail", "seeds", message, LISTEN_REMEDY)
     elif silent:
         listed = ", ".join(f"{name} ({printable(each.problem)})" for name, each in silent.items())
         remedy = "; ".join(dict.fromkeys(find_join_remedy(each.reason) for each in silent.values()))
         is_alone = all(each.problem for each in reports)
-        yield Finding("mend" if is_alone else "note", "seeds", f"no answer: {listed}", remedy)
+        yield Finding("fail" if is_alone else "note", "seeds", f"no answer: {listed}", remedy)
     elif answered:
         yield Finding("ok", "seeds", f"{', '.join(sorted(answered))} answered")
     elif not reported and (running is None or not running.members):
@@ -555,7 +560,7 @@ def _check_cluster_name(settings: Settings, own: Address, reports: Sequence[Peer
                 f"{each.name} is in cluster {each.cluster or '(none)'}, "
                 f"but this node is in {cluster or '(none)'}"
             )
-            yield Finding("mend", "cluster", found, "set the same node.cluster on both nodes")
+            yield Finding("fail", "cluster", found, "set the same node.cluster on both nodes")
             return
     if cluster:
         yield Finding("ok", "cluster", cluster)
@@ -578,10 +583,10 @@ def _check_clock(reports: Sequence[PeerReport]) -> Iterator[Finding]:
         is_majority = 2 * len(wrong) > len(answered)
         is_sure = len(answered) > 1 or early_s > _MTIME_TOLERANCE_S
         whose = "the peer's clock" if not is_majority else "this clock" if is_sure else "both clocks"
-        yield Finding("mend" if is_majority else "note", "clock", found, f"set {whose} {SET_CLOCK}")
+        yield Finding("fail" if is_majority else "note", "clock", found, f"set {whose} {SET_CLOCK}")
     elif early_s > _MTIME_TOLERANCE_S:
         found = f"this host's clock is {format_duration(early_s)} behind the time when gossipd was installed"
-        yield Finding("mend", "clock", found, f"set the clock {SET_CLOCK}")
+        yield Finding("fail", "clock", found, f"set the clock {SET_CLOCK}")
     elif answered:
         found = f"in sync with {format_count(len(answered), 'peer', 'peers')}"
         yield Finding("ok", "clock", found)
@@ -606,11 +611,11 @@ def _check_secrets(certificates: Sequence[Event], running: RunningNodeStatus | N
     if len({*map(_secret_number, used)}) > 1:  # secrets of the same generation may coexist
         found = f"key rotation is unfinished: this node accepts {' and '.join(used)}"
         do = "rerun `gossipd.py secret --rotate` with the same options: docs/SECURITY.md"
-        yield Finding("mend", "secret", found, adapt_references(do))
+        yield Finding("fail", "secret", found, adapt_references(do))
     elif in_files and (max(in_files, key=_secret_number) not in used or not set(used) <= set(in_files)):
         found = f"this node uses {' and '.join(used) or 'none'}, but its file has {' and '.join(in_files)}"
         yield Finding(
-            "mend", "secret", found, f"run {quote_command('reload')}; if that has no effect, restart the node"
+            "fail", "secret", found, f"run {quote_command('reload')}; if that has no effect, restart the node"
         )
 
 
@@ -632,10 +637,10 @@ def _check_security(
                 kinds
             ):
                 do = f"replace the certificate and run {reload}: {manual_page_reference('SECURITY.md')}"
-                yield Finding("mend", "tls", f"the certificate expires in {days:g} days", do)
+                yield Finding("fail", "tls", f"the certificate expires in {days:g} days", do)
             case TlsCrlExpired(issuer=issuer, next_update=due) if "crl_expired" not in kinds:
                 do = f"issue a new CRL and run {reload}: {manual_page_reference('SECURITY.md')}"
-                yield Finding("mend", "tls", f"the CRL of {issuer} expired on {due}", do)
+                yield Finding("fail", "tls", f"the CRL of {issuer} expired on {due}", do)
             case TlsCrlLoaded(issuer=issuer, revoked=revoked):
                 count = format_count(revoked, "certificate", "certificates")
                 yield Finding("ok", "tls", f"the CRL of {issuer} revokes {count}")
@@ -647,13 +652,13 @@ def _check_security(
                 yield Finding("ok", "tls", found)
     for key in () if "key_exposed" in kinds else find_exposed_keys(settings):
         found = f"{key.setting}: every user on this host can read {key.path}"
-        yield Finding("mend", "keys", found, key.remedy)
+        yield Finding("fail", "keys", found, key.remedy)
     if own.is_loopback:
         return
     if settings.gossip.allow:
         yield Finding("ok", "allow", f"members are restricted to {', '.join(settings.gossip.allow)}")
     if is_open_to_all(settings):
-        severity: Severity = "mend" if enabled_discovery_settings(settings) else "note"
+        severity: Severity = "fail" if enabled_discovery_settings(settings) else "note"
         do = adapt_references(SECURE_CLUSTER_HINT)
         if settings.tls.secret:
             without_secret = ", ".join(running.in_plain_text[:_MEMBERS_NAMED]) if running else ""
@@ -686,14 +691,14 @@ def _check_disk(settings: Settings) -> Iterator[Finding]:
         directory = directory.expanduser().absolute()
         for path in directory.glob("*.damaged-*"):
             found = f"{path} was unreadable and has been quarantined"
-            yield Finding("mend", "disk", found, "inspect the contents, then remove it")
+            yield Finding("fail", "disk", found, "inspect the contents, then remove it")
         existing = next(path for path in (directory, *directory.parents) if path.exists())
         used_bytes = sum(path.stat().st_size for path in directory.glob("*") if path.is_file())
         free = shutil.disk_usage(existing).free
         found = f"{what} has {free / 2**20:,.0f} MiB free in {directory}"
         if used_bytes + free < needed_bytes:
             do = f"free up space for {needed_bytes / 2**20:,.0f} MiB, or choose another disk"
-            yield Finding("mend", "disk", found, do)
+            yield Finding("fail", "disk", found, do)
         else:
             yield Finding("ok", "disk", found)
 
@@ -710,7 +715,7 @@ def _check_descriptor_limit(settings: Settings, running: RunningNodeStatus | Non
     else:
         found = f"{limit} file descriptors are too few for listener.max_callers = {max_clients}"
         do = "raise the service's LimitNOFILE, or `ulimit -Hn`"
-        yield Finding("mend" if limit < _DESCRIPTORS_MIN else "note", "limits", found, do)
+        yield Finding("fail" if limit < _DESCRIPTORS_MIN else "note", "limits", found, do)
 
 
 def _format_report(own: str, running: RunningNodeStatus | None, findings: Sequence[Finding]) -> Iterator[str]:
@@ -720,11 +725,10 @@ def _format_report(own: str, running: RunningNodeStatus | None, findings: Sequen
     else:
         yield f"{own} is running" if running else f"{own} is not running, or is running as another user"
     for severity, topic, message, remedy in findings:
-        label = "fail" if severity == "mend" else severity
-        yield f"  {label:4}  {topic:9}  {message}"
+        yield f"  {severity:4}  {topic:9}  {message}"
         if remedy:
             yield f"{'':19}fix: {remedy}"
-    bad = sum(finding.severity == "mend" for finding in findings)
+    bad = sum(finding.severity == "fail" for finding in findings)
     notes = dict.fromkeys(finding.topic for finding in findings if finding.severity == "note")
     listed = 0 if running is None else running.lost if running.problems is None else len(running.problems)
     if bad:

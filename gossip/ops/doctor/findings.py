@@ -7,7 +7,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 from gossip.server.api import Problem
 
-Severity = Literal["ok", "note", "mend"]
+Severity = Literal["ok", "note", "fail"]
 _ELSEWHERE: Final = "members"  # the topic of problems on other hosts
 _TOPICS: Final = {
     "stopping": "process",
@@ -44,7 +44,7 @@ _TOPICS_BY_REASON: Final = {"cluster_mismatch": "cluster", "not_allowed": "allow
 
 
 class Finding(NamedTuple):
-    """One result of a check: "ok", a "note", or something to fix ("mend"), with an optional remedy."""
+    """One result of a check: "ok", a "note", or something to fix ("fail"), with an optional remedy."""
 
     severity: Severity
     topic: str
@@ -53,7 +53,8 @@ class Finding(NamedTuple):
 
     def to_json(self) -> dict[str, str]:
         """Return the finding with the keys that `doctor --json` prints."""
-        return {"verdict": self.severity, "about": self.topic, "found": self.message, "do": self.remedy}
+        verdict = "mend" if self.severity == "fail" else self.severity
+        return {"verdict": verdict, "about": self.topic, "found": self.message, "do": self.remedy}
 
 
 def read_problem(fields: Mapping[str, Any]) -> Problem:
@@ -72,4 +73,4 @@ def report_problem(problem: Problem) -> Finding:
     is_error_here = problem.severity == "critical" or (problem.severity == "error" and topic != _ELSEWHERE)
     is_foreign_seed = problem.kind == "seed_failing" and topic == "cluster"
     needs_fixing = is_error_here or is_foreign_seed or problem.kind in _FIX_EVEN_AS_WARNING
-    return Finding("mend" if needs_fixing else "note", topic, problem.message, problem.remedy)
+    return Finding("fail" if needs_fixing else "note", topic, problem.message, problem.remedy)

@@ -18,7 +18,7 @@ from gossip.core.wire.address import Address
 from gossip.ops.deploy import layout
 from gossip.ops.doctor.findings import Finding
 
-_SERVICE_NAME = "the gossipd service"
+_UNIT_NAME = "the gossipd service"
 
 
 class StoppedNode(NamedTuple):
@@ -42,10 +42,10 @@ def find_stopped_nodes(target: str | None, *, has_answered: bool) -> Iterator[St
         if (finding := _examine_socket(path, may_wait=not has_answered)) is not None:
             yield StoppedNode(_name_socket(path), finding)
     if target is None and not has_answered:
-        yield from find_stopped_service()
+        yield from find_stopped_unit()
 
 
-def find_stopped_service() -> Iterator[StoppedNode]:
+def find_stopped_unit() -> Iterator[StoppedNode]:
     """Yield the system service if it is installed or enabled, but does not answer on its control socket."""
     if os.environ.get(sockets.SOCKET_DIR_VARIABLE):  # which hides the service from every command
         return
@@ -53,11 +53,11 @@ def find_stopped_service() -> Iterator[StoppedNode]:
         return  # it runs, as systemd has created the directory
     if os.path.exists(sockets.SERVICE_SOCKET):
         if (finding := _examine_socket(sockets.SERVICE_SOCKET, may_wait=True)) is not None:
-            yield StoppedNode(_SERVICE_NAME, finding)
+            yield StoppedNode(_UNIT_NAME, finding)
     elif unit := next(filter(os.path.lexists, (layout.UNIT_FILE, layout.ENABLE_LINK)), None):
-        found = f"{_SERVICE_NAME} is installed ({unit}), but is not running"
+        found = f"{_UNIT_NAME} is installed ({unit}), but is not running"
         remedy = "see `journalctl -u gossipd` for the cause, then run `systemctl start gossipd`"
-        yield StoppedNode(_SERVICE_NAME, Finding("mend", "process", found, remedy))
+        yield StoppedNode(_UNIT_NAME, Finding("fail", "process", found, remedy))
 
 
 def _examine_socket(path: Path, *, may_wait: bool) -> Finding | None:
@@ -70,15 +70,15 @@ def _examine_socket(path: Path, *, may_wait: bool) -> Finding | None:
             return None
         found = f"{name} was killed or has crashed: nothing listens on its control socket"
         remedy = f"look in its log for the cause and start it again; if it is not needed, remove {path}"
-        return Finding("mend", "process", found, remedy)
+        return Finding("fail", "process", found, remedy)
     with closing(sock):
         try:
             if may_wait:
                 ControlClient(sock)
         except ClientRefusedError as error:
-            return Finding("mend", "process", f"{name}: {error}", "close some of its clients")
+            return Finding("fail", "process", f"{name}: {error}", "close some of its clients")
         except sockets.SocketError as error:
-            return Finding("mend", "process", f"{name}: {error}", "look in its log, then restart it")
+            return Finding("fail", "process", f"{name}: {error}", "look in its log, then restart it")
     return None
 
 
@@ -86,4 +86,4 @@ def _name_socket(path: Path) -> str:
     """Return the address after which a default socket is named, or else a phrase with the path."""
     if (address := Address.from_file_name(path.stem)) is not None:
         return str(address)
-    return _SERVICE_NAME if path == sockets.SERVICE_SOCKET else f"the node at {path}"
+    return _UNIT_NAME if path == sockets.SERVICE_SOCKET else f"the node at {path}"

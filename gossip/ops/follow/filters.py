@@ -9,20 +9,20 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from gossip.common.control.members import Member
+from gossip.common.control.members import TemplateMember
 from gossip.core.text import normalize_text
 from gossip.core.views.selection import Policy, Query, Tier, select
 from gossip.core.wire.address import Address, parse_port
 
 
-class UsableMembers(list[Member]):
+class UsableMembers(list[TemplateMember]):
     """The members that the selection rule returns for `query`, out of `pool`.
 
     The pool is kept, so that a further filter selects afresh. `everyone` holds its members that match the
     query, whatever their health, except for those that have left.
     """
 
-    def __init__(self, pool: Sequence[Member], query: Query) -> None:
+    def __init__(self, pool: Sequence[TemplateMember], query: Query) -> None:
         self.query = query
         self.pool = [member for member in pool if query.matches(member.tags)]
         self.everyone = _dedupe(
@@ -32,12 +32,12 @@ class UsableMembers(list[Member]):
         super().__init__(replace(member, selected_by=query) for member in _dedupe(chosen))
 
 
-def _dedupe(members: Iterable[Member]) -> list[Member]:
+def _dedupe(members: Iterable[TemplateMember]) -> list[TemplateMember]:
     """Keep one of the instances that a member has at the same port, as after `at_port`."""
     return [*{(member.id, member.port): member for member in members}.values()]
 
 
-def tagged(members: Iterable[Member], *tags: str, **values: object) -> UsableMembers:
+def tagged(members: Iterable[TemplateMember], *tags: str, **values: object) -> UsableMembers:
     """Template filter: select the members that have all these tags, as `UsableMembers`.
 
     `"canary"` matches any value, `"role=web"` or `role="web"` one value, and `"zone="` the tag's absence.
@@ -50,7 +50,7 @@ def tagged(members: Iterable[Member], *tags: str, **values: object) -> UsableMem
     return UsableMembers(pool, query._replace(tags=(*query.tags, *wanted)))
 
 
-def list_service(members: Iterable[Member], name: str, policy: Policy) -> UsableMembers:
+def list_service(members: Iterable[TemplateMember], name: str, policy: Policy) -> UsableMembers:
     """Template filter `service`: select the instances of a named service, each as a member at its port.
 
     `policy` is the node's. Raises ValueError if the node defines no such service.
@@ -73,11 +73,11 @@ def list_service(members: Iterable[Member], name: str, policy: Policy) -> Usable
     return UsableMembers(instances, query or Query())
 
 
-def _move_to_port(member: Member, port: int) -> Member:
+def _move_to_port(member: TemplateMember, port: int) -> TemplateMember:
     return replace(member, port=port, address=str(Address(member.host, port)))
 
 
-def at_port(members: Iterable[Member], tag: str | None) -> list[Member]:
+def at_port(members: Iterable[TemplateMember], tag: str | None) -> list[TemplateMember]:
     """Template filter: return the members with `port` and `address` changed to the port in their tag `tag`.
 
     Members without a valid port in that tag are omitted. A selection is made again, now for that port. A list
@@ -93,7 +93,7 @@ def at_port(members: Iterable[Member], tag: str | None) -> list[Member]:
     return UsableMembers(moved, query._replace(port_tags=(*query.port_tags, tag)))
 
 
-def _resume_selection(members: Iterable[Member]) -> tuple[Sequence[Member], Query | None]:
+def _resume_selection(members: Iterable[TemplateMember]) -> tuple[Sequence[TemplateMember], Query | None]:
     """Return the members among which a filter chooses, and the query that has selected them, if just one."""
     if isinstance(members, UsableMembers):
         return members.pool, members.query
@@ -102,7 +102,7 @@ def _resume_selection(members: Iterable[Member]) -> tuple[Sequence[Member], Quer
     return pool, queries.pop() if len(queries) == 1 else None
 
 
-def labels(member: Member, with_health: bool = False) -> dict[str, str]:
+def labels(member: TemplateMember, with_health: bool = False) -> dict[str, str]:
     """Template filter: return a member's Prometheus meta labels. `with_health` gives the same as in /sd.
 
     The health label is optional, so that existing templates render as before.

@@ -17,7 +17,7 @@ from typing import Any
 import jinja2
 from jinja2.loaders import split_template_path
 
-from gossip.common.control.members import Member, find_view_policy, list_departed, members_from_view
+from gossip.common.control.members import TemplateMember, find_view_policy, list_departed, members_from_view
 from gossip.common.util.paths import expand_path
 from gossip.common.util.program import list_shipped_directory
 from gossip.common.util.text_file import TEMPLATE_MAX, UnreadableError, read_text
@@ -149,7 +149,7 @@ class Template:
             raise self._locate_error(error) from None
         return text
 
-    def _list_service(self, members: Iterable[Member], name: object) -> list[Member]:
+    def _list_service(self, members: Iterable[TemplateMember], name: object) -> list[TemplateMember]:
         """Template filter `service`; see `list_service`."""
         return list_service(members, str(name), self._policy)
 

@@ -144,7 +144,7 @@ def _local_notice(event: events.Event) -> str | None:
     """Return the text for an event about the local node, or None if the event has no notice."""
     match event:
         case events.ClusterMismatch():
-            return f"{event.peer} {escape_text(describe_cluster_mismatch(event.theirs, event.ours))}"
+            return f"{event.peer} {escape_text(describe_cluster_mismatch(event.theirs, event.own_cluster))}"
         case events.AddressReused():
             return f"{event.peer} now belongs to another cluster and is ignored; `join` would admit it"
         case events.RecordRejected():
@@ -184,7 +184,7 @@ def _local_notice(event: events.Event) -> str | None:
         case events.AlertSent():
             return f"alert sent: {escape_text(event.text)}"
         case events.AlertFailed():
-            return f"can't send an alert to {escape_text(event.phone)}: {escape_text(event.reason)}"
+            return f"can't send an alert to {escape_text(event.receiver)}: {escape_text(event.reason)}"
         case _:
             return None
 

@@ -9,7 +9,8 @@ import msgspec
 
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.presentation import member_text
-from gossip.common.presentation.outage import Outage
+from gossip.common.presentation.member_text import Label
+from gossip.common.presentation.outage import Outage, OutageKind
 from gossip.common.presentation.outage_text import format_outage
 from gossip.common.presentation.phrases import escape_text, format_duration
 from gossip.common.util.slices import in_slices
@@ -62,7 +63,7 @@ def _count_by_health(views: Sequence[MemberView]) -> dict[str, int]:
     words = Counter(
         member_text.format_label(member_text.describe_condition(view).label) for view in in_slices(views)
     )
-    order = map(member_text.format_label, ("well", *member_text.LABELS_BY_SEVERITY))
+    order = map(member_text.format_label, (Label.HEALTHY, *Label))
     return {word: words[word] for word in order if word in words}
 
 
@@ -93,7 +94,7 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
     checks = resolve_checks(settings.checks, settings.health)
     problems = list_problems(node, [] if state is None else find_host_problems(state))
     outages: Sequence[Outage] = (
-        [] if state is None else [each for each in state.outages if each.kind != "left"]
+        [] if state is None else [each for each in state.outages if each.kind != OutageKind.ABSENT]
     )
     if state is not None and any(view.starting for view in state.members):
         outages = read_cluster_state(node, state.wall).outages  # as released: with checks that are starting
@@ -122,7 +123,7 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
         "outages": [
             {
                 "is": each.kind,
-                "service": each.service or None,
+                "service": each.check or None,
                 "place": each.failure_domain or None,
                 "since": int(each.since),
                 "why": each.reason,

@@ -13,6 +13,7 @@ from typing import Final, get_args
 from msgspec.structs import replace
 
 from gossip.common.presentation import member_text, outage_text
+from gossip.common.presentation.member_text import Label
 from gossip.common.presentation.outage import Outage, OutageKind
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.program import operator_command
@@ -30,23 +31,26 @@ _NAME_CONFLICTS_MAX: Final = 10
 # These remedies are templates for `_format_remedy`, because the program's name is not known at import time.
 _CHECK_REMEDY: Final = "repair the service or its check; `{program} checks` on the host reruns it"
 _OUTAGES: Final[Mapping[OutageKind, tuple[ProblemKind, str]]] = {
-    "dead": ("member_dead", "check the host, its network and its gossipd"),
-    "stopped": ("member_dead", "look in the host's log for the cause, and start gossipd"),
-    "cut off": ("member_dead", "check the power and the network that these hosts share"),
-    "silent": ("partitioned", "this node may itself be partitioned: check its network, and ask another host"),
-    "unsteady": ("member_flapping", "look for a crash loop, a faulty link or overload"),
-    "shut out": ("member_banned", "find out which program runs at that address"),
-    "failing": ("member_unhealthy", _CHECK_REMEDY),
-    "left": ("member_absent", "start the host or its gossipd"),
+    OutageKind.DEAD: ("member_dead", "check the host, its network and its gossipd"),
+    OutageKind.STOPPED: ("member_dead", "look in the host's log for the cause, and start gossipd"),
+    OutageKind.UNRESPONSIVE: ("member_dead", "check the power and the network that these hosts share"),
+    OutageKind.PARTITIONED: (
+        "partitioned",
+        "this node may itself be partitioned: check its network, and ask another host",
+    ),
+    OutageKind.FLAPPING: ("member_flapping", "look for a crash loop, a faulty link or overload"),
+    OutageKind.BANNED: ("member_banned", "find out which program runs at that address"),
+    OutageKind.UNHEALTHY: ("member_unhealthy", _CHECK_REMEDY),
+    OutageKind.ABSENT: ("member_absent", "start the host or its gossipd"),
 }
-# The conditions of other hosts that are not outages, by `Condition.label`.
-_CONDITIONS: Final[Mapping[str, tuple[ProblemKind, str]]] = {
-    "out of reach": ("member_unreachable", "look for a firewall or a broken link between the hosts"),
-    "distrusted": ("member_distrusted", "check the host's clock, and which program runs at its address"),
-    "starting": ("member_starting", "wait until the health checks pass"),
-    "drained": ("member_drained", "when the work is done, run `{program} undrain` on the host"),
-    "blocked": ("member_blocked", "to admit it again, run `{program} unblock ADDRESS`"),
-    "missing": ("member_dead", "if a host will not return, run `{program} retire NAME`"),
+# The conditions of other hosts that are not outages.
+_CONDITIONS: Final[Mapping[Label, tuple[ProblemKind, str]]] = {
+    Label.UNREACHABLE: ("member_unreachable", "look for a firewall or a broken link between the hosts"),
+    Label.DISTRUSTED: ("member_distrusted", "check the host's clock, and which program runs at its address"),
+    Label.STARTING: ("member_starting", "wait until the health checks pass"),
+    Label.DRAINED: ("member_drained", "when the work is done, run `{program} undrain` on the host"),
+    Label.BLOCKED: ("member_blocked", "to admit it again, run `{program} unblock ADDRESS`"),
+    Label.MISSING: ("member_dead", "if a host will not return, run `{program} retire NAME`"),
 }
 
 
@@ -80,7 +84,7 @@ def find_host_problems(state: ClusterState) -> list[Problem]:
     check_remedy = _format_remedy(_CHECK_REMEDY)
     if unnamed := outage_text.count_unnamed_checks(state.outages):
         kind: ProblemKind = "check_failing" if own.more_failing else "member_unhealthy"
-        summary = outage_text.format_more_services(unnamed)
+        summary = outage_text.format_more_checks(unnamed)
         found.append(Problem(kind, "error", "", summary, "", check_remedy, since=int(state.wall)))
     covered = {each.subject for each in found if each.kind == "check_failing"}
     found += [each for each in _find_own_checks(own, state.wall) if each.subject not in covered]
@@ -129,7 +133,7 @@ def _describe_outage(outage: Outage, own: MemberView) -> Problem:
     kind, template = _OUTAGES[outage.kind]
     remedy = _format_remedy(template)
     summary = outage_text.format_outage(outage)
-    if outage.service and any(view.is_own for view in outage.hosts):
+    if outage.check and any(view.is_own for view in outage.hosts):
         kind = "check_failing"
         if own.host_id not in outage.scopes:  # otherwise the sentence gives the scope
             summary += " This host is out of service."
@@ -142,7 +146,7 @@ def _describe_outage(outage: Outage, own: MemberView) -> Problem:
         remedy += f"; if it will not return, run {quote_command(f'retire {outage.hosts[0].address}')}"
     if any(view.blacklisted == CONTRADICTS_CERTIFICATE for view in outage.hosts):
         remedy = "treat the host as compromised, unless it runs 0.8.0 or older with settings that need fixing"
-    subject = outage.service or outage_text.format_affected(outage)
+    subject = outage.check or outage_text.format_affected(outage)
     return Problem(kind, "error", subject, summary, "", remedy, since=int(outage.since), reason=reason)
 
 
@@ -194,7 +198,7 @@ def _describe_own_drain(own: MemberView, state: ClusterState) -> Problem:
 
 def _find_conditions(state: ClusterState) -> Iterator[Problem]:
     """Yield one warning for each of `_CONDITIONS` that other hosts are in."""
-    by_label: dict[str, list[MemberView]] = {label: [] for label in _CONDITIONS}
+    by_label: dict[Label, list[MemberView]] = {label: [] for label in _CONDITIONS}
     for view in in_slices([*state.members, *state.tombstones]):
         label = member_text.describe_condition(view).label
         if label in by_label and not view.is_own:
@@ -204,7 +208,7 @@ def _find_conditions(state: ClusterState) -> Iterator[Problem]:
             yield _describe_condition(label, hosts, state.wall)
 
 
-def _describe_condition(label: str, hosts: Sequence[MemberView], wall: float) -> Problem:
+def _describe_condition(label: Label, hosts: Sequence[MemberView], wall: float) -> Problem:
     """Describe the hosts that have the same condition: the cause if there is one host, else their names."""
     kind, template = _CONDITIONS[label]
     remedy = _format_remedy(template)

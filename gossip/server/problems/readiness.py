@@ -36,7 +36,7 @@ _TLS_REASONS = frozenset(TlsReason)
 _REDISCOVERY_S = 30.0  # peers retry a node that they have lost within this time
 
 
-class NodeHealth:
+class Readiness:
     """Tracks one node's liveness and readiness. Call `tick` about every `TICK_S`, and pass it every event.
 
     Time is counted in ticks rather than by a clock, so that a host does not look stalled after a suspend.

@@ -32,7 +32,7 @@ from gossip.server.net.tls.events import (
 from gossip.server.problems import own_problems
 from gossip.server.problems.cluster_state import find_overdue, read_alerting_state
 from gossip.server.problems.listing import find_host_problems, list_problems
-from gossip.server.problems.readiness import NodeHealth
+from gossip.server.problems.readiness import Readiness
 
 _REPORTS_MAX = 5  # of one kind; any client can cause a refusal
 _RECURRENCE_S = 150.0  # a failure that goes on is reported at least once a minute
@@ -55,10 +55,10 @@ class ProblemTracker:
     """
 
     def __init__(
-        self, node: RunningNode, health: NodeHealth, find_more: Callable[[], Iterable[Problem]] = tuple
+        self, node: RunningNode, readiness: Readiness, find_more: Callable[[], Iterable[Problem]] = tuple
     ) -> None:
         self._node = node
-        self._health = health
+        self._readiness = readiness
         self._find_more = find_more
         self._refusals: dict[str, _Report] = {}  # by the peer's IP
         self._hooks: dict[str, _Report] = {}
@@ -127,9 +127,9 @@ class ProblemTracker:
     def _detect(self) -> Iterator[Problem]:
         """Yield the current problems, without their start times."""
         node = self._node
-        readiness = [*self._health.find_readiness_problems()]
+        readiness = [*self._readiness.find_readiness_problems()]
         yield from readiness
-        if why := self._health.why_unhealthy():
+        if why := self._readiness.why_unhealthy():
             yield own_problems.describe_internal_error(node.address, why)
         if why := node.config.reload_error or self._renewal_error:
             yield own_problems.describe_refused_reload(why)
@@ -175,7 +175,7 @@ class CachedProblems:
 
     def __init__(self, node: RunningNode) -> None:
         self._node = node
-        self._version: tuple[object, ...] = ()
+        self._revision: tuple[object, ...] = ()
         self._host_problems: list[Problem] = []
         self._service_counts: list[ServiceCount] = []
 
@@ -193,8 +193,8 @@ class CachedProblems:
         node = self._node
         status = node.status()
         period = int(time.monotonic() / _CACHE_S)
-        version = (node.history.version, status.version, status.policy, len(find_overdue(node)), period)
-        if version == self._version:
+        revision = (node.history.revision, status.revision, status.policy, len(find_overdue(node)), period)
+        if revision == self._revision:
             return
         state = read_alerting_state(node, time.time())
         counts = []
@@ -205,4 +205,4 @@ class CachedProblems:
             counts = [ServiceCount(each.name, len(each.instances), each.healthy) for each in reports]
         self._host_problems = find_host_problems(state)
         self._service_counts = counts
-        self._version = version
+        self._revision = revision

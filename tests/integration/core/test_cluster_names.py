@@ -7,7 +7,7 @@ import pytest
 from gossip.core import events as ev
 from gossip.core.events import RequestPurpose
 from gossip.core.wire.address import Address
-from gossip.server.problems.readiness import NodeHealth
+from gossip.server.problems.readiness import Readiness
 from tests.support.core.harness import (
     OUTSIDER,
     A,
@@ -108,7 +108,7 @@ def test_a_newcomer_that_joins_another_cluster_is_not_ready_and_both_sides_say_w
     start(one, cluster="prod")
     asked = start(other, one, cluster="prod")
     newcomer = start(lost, other, cluster=theirs)
-    health = NodeHealth(newcomer.daemon, settings_with_seeds(str(other)))
+    health = Readiness(newcomer.daemon, settings_with_seeds(str(other)))
     newcomer.daemon.watch(health.handle_event)
     wait_until(lambda: newcomer.log.of_type(ev.JoinFailed), "the newcomer's warning")
     assert set(newcomer.log.of_type(ev.ClusterMismatch)) == {ev.ClusterMismatch(other, "prod", theirs)}

@@ -242,7 +242,7 @@ def test_clusters_of_different_names_never_merge_and_say_why_once(start: StartDa
         added = {event.member for event in node.log.of_type(ev.MemberAdded)}
         assert added == own[i] - {node.address}
         mismatches = node.log.of_type(ev.ClusterMismatch)
-        assert {event.ours for event in mismatches} == {names[i]}
+        assert {event.own_cluster for event in mismatches} == {names[i]}
         assert len(mismatches) == len({event.peer for event in mismatches}) >= 1
         for event in mismatches:
             assert event.theirs == names[addresses.index(event.peer)] != names[i]
@@ -267,7 +267,7 @@ def test_a_client_may_claim_only_its_own_ip(start: StartDaemon) -> None:
         with pytest.raises(OSError, match="forged_address"):
             calls_as(forged)
         refused = node.log.of_type(ev.ClientRefused)
-        assert [(event.caller, event.reason) for event in refused] == [(honest.host, "forged_address")]
+        assert [(event.client_ip, event.reason) for event in refused] == [(honest.host, "forged_address")]
         calls_as(honest)
         wait_until(lambda: honest in node.states(), "the caller that told the truth")
         wait_until(lambda: node.pull_count(honest) > 5, "some rounds")

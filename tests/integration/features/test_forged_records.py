@@ -16,7 +16,7 @@ from gossip.features.dns import DnsZone, address_label
 from gossip.features.http.pages import HttpEndpoints
 from gossip.ops.follow.templates import Template
 from gossip.server.commands import overview
-from gossip.server.problems.readiness import NodeHealth
+from gossip.server.problems.readiness import Readiness
 from tests.support.core.harness import OUTSIDER, TIMED_OUT, A, B, NodeHarness, requested_peers
 from tests.support.fake_node import FakeNodeApi
 from tests.support.metrics import settings_with_seeds
@@ -32,7 +32,7 @@ class DiscoveryOutputs(FakeNodeApi):
         self._world = world
         self._zone = DnsZone("gossip", self, lambda: None)
         self._pages = HttpEndpoints(
-            self, NodeHealth(self, settings_with_seeds()), CollectorRegistry(), lambda code: None
+            self, Readiness(self, settings_with_seeds()), CollectorRegistry(), lambda code: None
         )
 
     def status(self) -> NodeStatus:

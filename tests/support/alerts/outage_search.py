@@ -163,9 +163,7 @@ class CheckedCluster(AlertingCluster):
         super().post(sender, alert, text)
         self.note(f"  {alert.kind}: {text}")
         own = int(sender.address.host.rpartition(".")[2])
-        about = frozenset(
-            (int(each.member.host.rpartition(".")[2]), each.service) for each in alert.incidents
-        )
+        about = frozenset((int(each.member.host.rpartition(".")[2]), each.check) for each in alert.incidents)
         if not alert.is_minority:
             self.alerts.append(SentAlert(self.world.now, alert.kind, about))
         for number, service in about:
@@ -177,7 +175,7 @@ class CheckedCluster(AlertingCluster):
             if is_drained and alert.kind != "back" and not self.was_cut:
                 self.note(f"alert about a drained host: {text}", self.problems)
         for each in read_cluster_state(sender, self.instant().wall).outages if alert.kind == "lost" else ():
-            named = {(int(view.entry.address.host.rpartition(".")[2]), each.service) for view in each.hosts}
+            named = {(int(view.entry.address.host.rpartition(".")[2]), each.check) for view in each.hosts}
             forms = [
                 outage_text.format_outage(each, escape_for_chat, identify_host=on) for on in (False, True)
             ]

@@ -153,7 +153,7 @@ class SchedulerCluster:
         self._schedule_detection("record_recovery", everybody, everybody)
 
     def fail(self, *members: int, **how: Any) -> None:
-        self._schedule_detection("record_failure", members, [*range(len(self.nodes))], service="web", **how)
+        self._schedule_detection("record_failure", members, [*range(len(self.nodes))], check="web", **how)
 
     def _schedule_detection(
         self, what: str, members: Sequence[int], observers: Sequence[int], **how: Any

@@ -50,11 +50,11 @@ class NodeWithMembers(FakeNodeApi):
 
     def __init__(self, *members: MemberView) -> None:
         super().__init__()
-        self.known, self.version, self.looks = list(members), 1, 0
+        self.known, self.revision, self.looks = list(members), 1, 0
         self.blocked = []
 
     def status(self) -> NodeStatus:
-        return NodeStatus(self.known[0].entry, 1, len(self.known), {}, None, "verify", self.version)
+        return NodeStatus(self.known[0].entry, 1, len(self.known), {}, None, "verify", self.revision)
 
     def members(self) -> list[MemberView]:
         self.looks += 1
@@ -205,12 +205,12 @@ def test_index_is_rebuilt_only_after_membership_changes(
     assert [len(ask(zone, "web.role.gossip").answer) for _ in range(9)] == [2] * 9
     assert node.looks == 1
     del node.known[1]
-    node.version += 1
+    node.revision += 1
     assert len(ask(zone, "web.role.gossip").answer) == 1
     assert node.looks == 2
 
     zone._next_rebuild_at = now[0] + 0.05  # as if that had taken 5 ms
-    node.version += 1
+    node.revision += 1
     ask(zone, "web.role.gossip")
     assert node.looks == 2
     now[0] += 0.05

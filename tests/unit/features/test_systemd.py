@@ -20,7 +20,7 @@ from gossip.core.wire.address import Address
 from gossip.features.systemd import ServiceManager, SystemdNotifier, pop_service_manager
 from gossip.server.feature_set import Feature
 from gossip.server.log.daemon_events import ServiceManagerUnreachable
-from gossip.server.problems.readiness import NodeHealth
+from gossip.server.problems.readiness import Readiness
 from tests.support.daemons import StartDaemon
 from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, HOST, HeadlessNode, free_ports, settings, starting
@@ -101,7 +101,7 @@ def listening(path: str) -> Iterator[Notifications]:
 
 @contextmanager
 def informing(one: Any, manager: ServiceManager, *join: str) -> Iterator[SystemdNotifier]:
-    health = NodeHealth(one.daemon, LiveSettings(Settings(node=NodeSettings(join=join))))
+    health = Readiness(one.daemon, LiveSettings(Settings(node=NodeSettings(join=join))))
     one.daemon.watch(health.handle_event)
     service = SystemdNotifier(one.daemon, health, manager, one.log)
     service.start()

@@ -30,7 +30,7 @@ from gossip.server.net.outbound.http_messages import (
     RequestError,
     Response,
     Stage,
-    describe_error,
+    describe_request_error,
     url_authorization,
 )
 from gossip.server.net.outbound.https import TlsOptions, disconnect, start_tls
@@ -225,7 +225,7 @@ class HttpClient:
                 self._sock = dial.open_socket(address.host, address.port)
                 response, _ = self._exchange(self._sock, "CONNECT", origin.authority, headers, b"", 0)
         except OSError as error:
-            self._proxy_failure = f"proxy {address.authority}: {describe_error(error)}"
+            self._proxy_failure = f"proxy {address.authority}: {describe_request_error(error)}"
         else:
             if 200 <= response.status < 300:
                 return
@@ -240,7 +240,7 @@ class HttpClient:
         try:
             yield
         except OSError as error:
-            raise self._failure(describe_error(error)) from error
+            raise self._failure(describe_request_error(error)) from error
 
     def _failure(self, reason: str, *, is_timeout: bool = False) -> RequestError:
         """Return the error for the current stage. If the proxy failed first, the error says so."""

@@ -25,7 +25,7 @@ from gossip.server.net.outbound.http_messages import (
     RequestError,
     Response,
     Stage,
-    describe_error,
+    describe_request_error,
     is_certificate_refusal,
 )
 
@@ -79,7 +79,7 @@ def exchange(
         except OSError as error:
             # In TLS 1.3, the server refuses a certificate only after the client has sent its request.
             stage = Stage.TLS if is_certificate_refusal(error) else Stage.RECEIVER
-            raise RequestError(stage, describe_error(error)) from error
+            raise RequestError(stage, describe_request_error(error)) from error
         except (HTTPException, HTTPError, ValueError) as error:
             raise RequestError(Stage.RECEIVER, "sent a response that is not HTTP") from error
         with closing(raw):

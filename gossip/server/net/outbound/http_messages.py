@@ -78,7 +78,7 @@ class RedirectError(RequestError):
         super().__init__(Stage.RECEIVER, reason)
 
 
-def describe_error(error: OSError) -> str:
+def describe_request_error(error: OSError) -> str:
     """Return a short reason why a host could not be reached or did not respond."""
     if isinstance(error, RequestError):
         return error.reason

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import field
+
 from gossip.core.events import Event
 
 
@@ -73,6 +75,6 @@ class TlsReloadFailed(Event, name="tls_reload_failed", module="tls", level="erro
 class TlsRefused(Event, name="tls_refused", module="tls", level="warning", repeats=("caller", "reason")):
     """A client's TLS connection was refused. Logged once a minute for each client IP and reason."""
 
-    caller: str
+    client_ip: str = field(name="caller")
     reason: str
     detail: str

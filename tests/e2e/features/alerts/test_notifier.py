@@ -252,7 +252,7 @@ def test_additional_unnamed_failures_are_recorded() -> None:
     for more, expected in (
         (2, []),
         (2, []),
-        (5, [("record_failure", WEB, member_text.UNNAMED_SERVICE)]),
+        (5, [("record_failure", WEB, member_text.UNNAMED_CHECK)]),
         (4, []),
     ):
         notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": ""}, more_failing=more))
@@ -261,7 +261,7 @@ def test_additional_unnamed_failures_are_recorded() -> None:
     notifier.close()
     assert failing_after(
         ev.MemberUnhealthy(WEB, "", 1, more_failing=2), ev.MemberUnhealthy(WEB, "", 1, failing={"web": ""})
-    ) == [[member_text.UNNAMED_SERVICE], ["web"]]
+    ) == [[member_text.UNNAMED_CHECK], ["web"]]
 
 
 def test_a_banned_member_is_an_incident() -> None:

@@ -15,7 +15,7 @@ from unittest.mock import ANY
 import pytest
 
 from gossip.cli.main import main
-from gossip.common.control.members import Member
+from gossip.common.control.members import TemplateMember
 from gossip.ops.deploy.roll_options import build_parser, format_command_for, parse_arguments
 from gossip.ops.deploy.roll_plan import (
     find_blocker,
@@ -29,12 +29,14 @@ from tests.support.processes import GOSSIPD, HeadlessNode, Spawn, environment, f
 from tests.support.terminal.emulator import Terminal
 
 
-def member(name: str, ill: str = "", health: str = "ok", **tags: str) -> Member:
+def member(name: str, ill: str = "", health: str = "ok", **tags: str) -> TemplateMember:
     address, drained = f"10.0.0.{sum(name.encode())}", ill.partition("drained: ")[2] or None
-    return Member(f"{address}:5001", "", address, 5001, name, name, tags, 0, health, True, ill, drained)
+    return TemplateMember(
+        f"{address}:5001", "", address, 5001, name, name, tags, 0, health, True, ill, drained
+    )
 
 
-def names(members: list[Member]) -> str:
+def names(members: list[TemplateMember]) -> str:
     return " ".join(each.name for each in members)
 
 
@@ -90,7 +92,7 @@ def test_a_group_has_all_tags_and_one_of_the_names(words: str, found: str) -> No
         ([], ""),
     ],
 )
-def test_no_host_is_drained_while_others_are_unavailable(others: list[Member], why: str) -> None:
+def test_no_host_is_drained_while_others_are_unavailable(others: list[TemplateMember], why: str) -> None:
     first = member("web-1")
     found = find_blocker([first, *others], [first])
     assert found.startswith(why) and bool(found) == bool(why)

@@ -39,7 +39,7 @@ def test_a_receiver_is_tried_without_sending_it_anything() -> None:
     (port,) = free_ports(1)
     own = load_settings(sets=[f"notify.urls=http://{HOST}:{port}/hook"])
     (finding,) = check_alerts(own, {}, has_checks=False, has_peers=False, others_notify=False)
-    assert finding.severity == "mend" and finding.message.endswith("(connect): refuses connections")
+    assert finding.severity == "fail" and finding.message.endswith("(connect): refuses connections")
     with socket.create_server((HOST, port)) as receiver:
         assert not list(check_alerts(own, {}, has_checks=False, has_peers=False, others_notify=False))
         with receiver.accept()[0] as connection:

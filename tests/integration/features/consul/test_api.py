@@ -24,7 +24,7 @@ def site(start):
     node = start(first, name="lb", tags={"http": "81"})
     peer = start(second, first, name="web", tags={"http": "82", "traefik.enable": "true"})
     configure(node, *SERVICES)
-    wait_until(lambda: len(node.states()) == 2 and not node.daemon.health.why_not_discoverable())
+    wait_until(lambda: len(node.states()) == 2 and not node.daemon.readiness.why_not_discoverable())
     with serving_http(node) as port:
         yield SimpleNamespace(node=node, peer=peer, port=port)
 
@@ -141,6 +141,6 @@ def test_the_catalog_follows_the_settings_and_waits_for_the_members(start):
         configure(node, *SERVICES)
         assert get(port, SHOP).status == 503
         start(absent)
-        wait_until(lambda: not node.daemon.health.why_not_discoverable())
+        wait_until(lambda: not node.daemon.readiness.why_not_discoverable())
         configure(node, "services.shop=", "services.db=")
         assert get(port, "/v1/catalog/services").json == {}

@@ -67,7 +67,7 @@ def test_the_summary_is_all_clear_only_without_notes_or_problems() -> None:
     healthy, note, bad = (
         Finding("ok", "a", "x"),
         Finding("note", "b", "y", "z"),
-        Finding("mend", "c", "y", "z"),
+        Finding("fail", "c", "y", "z"),
     )
     last = {
         number: [*doctor._format_report("n", None, found)][-1]
@@ -87,7 +87,7 @@ def test_a_settings_error_is_the_only_finding() -> None:
 def test_a_port_in_use_is_reported() -> None:
     with fake_peer("0") as peer:
         finding = found(f"node.listen={peer.address}")["address"]
-    assert (finding.severity, finding.message) == ("mend", f"{peer.address}: the port is in use")
+    assert (finding.severity, finding.message) == ("fail", f"{peer.address}: the port is in use")
 
 
 def test_an_advertised_address_has_to_lead_to_the_node() -> None:
@@ -98,7 +98,7 @@ def test_an_advertised_address_has_to_lead_to_the_node() -> None:
 def test_seeds_have_to_answer() -> None:
     gone = free_addresses(1, "127.0.0.2")[0]  # another IP, as the node itself takes any free port
     finding = found(f"node.join={gone}")["seeds"]
-    assert (finding.severity, finding.message) == ("mend", f"no answer: {gone} (refused)")
+    assert (finding.severity, finding.message) == ("fail", f"no answer: {gone} (refused)")
     with fake_peer("0") as peer:
         assert found(f"node.join={gone},{peer.address}")["seeds"].severity == "note"
         assert found(f"node.join={peer.address}")["seeds"].severity == "ok"
@@ -107,7 +107,7 @@ def test_seeds_have_to_answer() -> None:
 def test_clocks_and_clusters_are_compared_with_the_seeds() -> None:
     with fake_peer("90") as ahead, fake_peer("0 #cluster shop\n") as shop:
         finding = found(f"node.join={ahead.address}")["clock"]
-        assert finding.severity == "mend" and finding.message.startswith(f"the clock of {ahead.address} is ")
+        assert finding.severity == "fail" and finding.message.startswith(f"the clock of {ahead.address} is ")
         both = found(f"node.join={ahead.address},{shop.address}", "node.cluster=shop")
         assert both["clock"].severity == "note"
         assert both["cluster"].message == f"{ahead.address} is in cluster (none), but this node is in shop"
@@ -122,7 +122,7 @@ def test_native_peers_report_their_time(ahead_s: int, how: str) -> None:
 
     with FakePeer(behave) as peer:
         finding = found(f"node.join={peer.address}")["clock"]
-    assert finding[:3] == ("mend", "clock", f"the clock of {peer.address} is 400d00h {how} this host's")
+    assert finding[:3] == ("fail", "clock", f"the clock of {peer.address} is 400d00h {how} this host's")
     assert finding.remedy.startswith("set both clocks with NTP")
 
 
@@ -133,7 +133,7 @@ def test_without_peers_the_clock_is_compared_with_the_installation_time(
     assert finding.severity == "note" and "no peer is available for comparison" in finding.message
     monkeypatch.setattr(doctor, "time", lambda: 0.0)
     (finding,) = _check_clock([])
-    assert finding.severity == "mend" and "behind the time when gossipd was installed" in finding.message
+    assert finding.severity == "fail" and "behind the time when gossipd was installed" in finding.message
     (finding,) = _check_clock([PeerReport("n1", ahead_s=1.8e9)])
     assert finding.remedy.startswith("set this clock with NTP")
 
@@ -142,7 +142,7 @@ def test_an_open_cluster_with_service_discovery_must_be_restricted() -> None:
     assert "allow" not in found("http.listen=:5101")
     assert found(FAR)["allow"].severity == "note"
     followed = found(FAR, "http.listen=:5101", "dns.listen=:5353")["allow"]
-    assert followed.severity == "mend" and followed.message.endswith("through http.listen and dns.listen")
+    assert followed.severity == "fail" and followed.message.endswith("through http.listen and dns.listen")
     assert found(FAR, "http.listen=:5101", "gossip.allow=192.0.2.0/24")["allow"].severity == "ok"
 
 
@@ -157,7 +157,7 @@ def test_the_spool_needs_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     assert found(*sets)["disk"].severity == "ok"
     monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=200 * 2**20))
     finding = found(*sets)["disk"]
-    assert finding.severity == "mend" and finding.message.startswith("the spool has 200 MiB free")
+    assert finding.severity == "fail" and finding.message.startswith("the spool has 200 MiB free")
 
 
 def test_quarantined_files_are_reported(tmp_path: Path) -> None:
@@ -165,7 +165,7 @@ def test_quarantined_files_are_reported(tmp_path: Path) -> None:
     (tmp_path / "events-0.damaged-2").mkdir()
     listen = f"node.listen={free_addresses(1)[0]}"
     node = load_settings(sets=[listen, "log.sinks=tcp://127.0.0.1:9", f"log.spool_dir={tmp_path}"])
-    named = [finding.message for finding in examine(node, None) if finding.severity == "mend"]
+    named = [finding.message for finding in examine(node, None) if finding.severity == "fail"]
     for path in tmp_path.iterdir():
         assert f"{path} was unreadable and has been quarantined" in named
 
@@ -189,7 +189,7 @@ def test_a_running_node_without_replies_is_reported(reason: str, do: str) -> Non
         _check_reachability(Address(HOST, 5001), silent, running),
         _check_seeds(node, Address(HOST, 5001), silent, running),
     )
-    assert (address.severity, seeds.severity) == ("mend", "mend") and address.remedy.startswith(do)
+    assert (address.severity, seeds.severity) == ("fail", "fail") and address.remedy.startswith(do)
     one_answers = [*silent, PeerReport(f"{HOST}:5004", lists_us=True)]
     (seeds,) = _check_seeds(node, Address(HOST, 5001), one_answers, running)
     assert seeds.severity == "note"
@@ -198,7 +198,7 @@ def test_a_running_node_without_replies_is_reported(reason: str, do: str) -> Non
 def test_a_user_who_cannot_read_the_secret_learns_that_no_peer_was_contacted(tmp_path: Path) -> None:
     """Such as a member of the service's group."""
     node = load_settings(sets=[FAR, f"tls.secret={tmp_path}/missing"])
-    for members, lost, verdict in (([Address(HOST, 5002)], 0, "note"), ([], 2, "mend")):
+    for members, lost, verdict in (([Address(HOST, 5002)], 0, "note"), ([], 2, "fail")):
         findings = examine(node, RunningNodeStatus(1, members, lost, is_other_user=True))
         reported = {each.topic: each for each in findings}
         assert (
@@ -212,10 +212,10 @@ def test_a_user_who_cannot_read_the_secret_learns_that_no_peer_was_contacted(tmp
     ("listing", "lost", "verdict", "found"),
     [
         ([], 0, "note", "no peer is available to confirm that 127.0.0.1:5001 is reachable"),
-        ([], 3, "mend", "no other member responds; 3 did before"),
+        ([], 3, "fail", "no other member responds; 3 did before"),
         ([True, True], 1, "ok", "127.0.0.1:5001 is known to 2 of 2 peers checked"),
         ([True, False, True], 0, "note", "127.0.0.1:5001 is unknown to 1 of 3 peers checked: n1"),
-        ([True, False, False], 0, "mend", "127.0.0.1:5001 is unknown to 2 of 3 peers checked: n1, n2"),
+        ([True, False, False], 0, "fail", "127.0.0.1:5001 is unknown to 2 of 3 peers checked: n1, n2"),
     ],
 )
 def test_members_show_whether_a_node_is_reachable(
@@ -232,22 +232,22 @@ def test_a_known_but_never_contacted_node_may_share_its_address() -> None:
     (finding,) = _check_reachability(
         Address(HOST, 5001), [PeerReport("n1", lists_us=True)], RunningNodeStatus(1, [], is_contacted=False)
     )
-    assert (finding.severity, finding.topic) == ("mend", "address")
+    assert (finding.severity, finding.topic) == ("fail", "address")
     assert "firewall" in finding.remedy and "another node may have that address" in finding.remedy
 
 
 def test_a_node_rejected_for_clock_skew_is_reported() -> None:
     findings = examine(load_settings(), RunningNodeStatus(1, [], clock_ahead_s=3600.0))
     (finding,) = (each for each in findings if each.topic == "clock")
-    assert finding.severity == "mend" and "is 1h00m ahead" in finding.message
+    assert finding.severity == "fail" and "is 1h00m ahead" in finding.message
 
 
 @pytest.mark.parametrize(
     ("fields", "severity", "text"),
     [
         ({}, "ok", "1 check passes"),
-        ({"failing": (FailingCheck("web", 9, "HTTP 503"),)}, "mend", "web fails: HTTP 503"),
-        ({"more_failing": 2}, "mend", "2 health checks fail"),
+        ({"failing": (FailingCheck("web", 9, "HTTP 503"),)}, "fail", "web fails: HTTP 503"),
+        ({"more_failing": 2}, "fail", "2 health checks fail"),
         ({"starting": (FailingCheck("web", 9),)}, "note", "Health check web has not passed yet"),
     ],
 )
@@ -328,7 +328,7 @@ def test_a_running_node_is_judged_by_its_members(
 def test_a_different_source_ip_needs_trust_advertised() -> None:
     asked = [PeerReport("four", has_no_source_ip=True)]
     (finding,) = _check_reachability(Address("::1", 5001), asked, RunningNodeStatus(1, [], 0))
-    assert (finding.severity, "gossip.trust_advertised" in finding.remedy) == ("mend", True)
+    assert (finding.severity, "gossip.trust_advertised" in finding.remedy) == ("fail", True)
 
 
 def test_an_unfinished_rotation_and_an_unloaded_secret_are_reported(tmp_path: Path) -> None:
@@ -362,7 +362,7 @@ def test_a_rejected_certificate_is_reported_even_if_its_files_are_now_valid(tmp_
         for each in examine(node, RunningNodeStatus(1, [], certificate_rejection="it expired"))
         if each.topic == "tls"
     ]
-    assert reported[0].severity == "mend" and reported[0].message.endswith("certificate: it expired")
+    assert reported[0].severity == "fail" and reported[0].message.endswith("certificate: it expired")
     assert reported[0].remedy.startswith(f"run {quote_command('reload')} if")
 
 

@@ -39,7 +39,7 @@ def list_failures(node, monkeypatch, report):
     monkeypatch.setattr(doctor, "_contact_peers", lambda *_: [report])
     dead = {view.entry.address: view.blacklisted for view in node.dead()}
     running = doctor.RunningNodeStatus(1, [FAR], dead=dead, problems=CachedProblems(node).list_all())
-    return [each for each in doctor.examine(node.config.current, running) if each.severity == "mend"]
+    return [each for each in doctor.examine(node.config.current, running) if each.severity == "fail"]
 
 
 def test_a_forgotten_listen_address_is_named_on_both_sides(monkeypatch):
@@ -49,11 +49,11 @@ def test_a_forgotten_listen_address_is_named_on_both_sides(monkeypatch):
     report = doctor.PeerReport(str(FAR))
     (early,) = list_failures(node, monkeypatch, report)
     node.is_called = False
-    node.health.record_refusal(FAR, "forged_address")
+    node.readiness.record_refusal(FAR, "forged_address")
     (late,) = list_failures(node, monkeypatch, report)
     (problem,) = node.own_problems()
     assert early.remedy == late.remedy == problem.remedy and problem.remedy.startswith("set --listen")
-    assert "loopback" in node.health.why_not_ready()
+    assert "loopback" in node.readiness.why_not_ready()
     assert notice_for_event(node, ev.NoInboundConnections(OWN)).endswith(problem.remedy)
 
     seed = Node()
@@ -86,7 +86,7 @@ def test_doctor_reports_a_closed_port_once(monkeypatch):
 
 def test_doctor_names_the_refusal_of_a_single_peer(monkeypatch):
     node = Node()
-    node.health.record_refusal(FAR, "not_allowed")
+    node.readiness.record_refusal(FAR, "not_allowed")
     running = doctor.RunningNodeStatus(1, [FAR], refused_by=read_status(node)["refused_by"])
     (finding,) = doctor._check_reachability(OWN, [doctor.PeerReport("seed", address=str(FAR))], running)
     assert "gossip.allow" in finding.remedy and "firewall" not in finding.remedy
@@ -104,7 +104,7 @@ def test_the_death_of_the_only_seed_is_listed_once(monkeypatch):
     status = read_status(node)
     (problem,) = status["problems"]
     assert (problem["kind"], problem["severity"], status["is_ready"]) == ("member_dead", "critical", False)
-    assert problem["readyz"] == node.health.why_not_ready()
+    assert problem["readyz"] == node.readiness.why_not_ready()
     assert "The node is not ready." in summarize_page(node, time.time()).detail
     (finding,) = list_failures(node, monkeypatch, doctor.PeerReport(SEED, "refused", reason="refused"))
     assert finding.remedy == problem["remedy"]
@@ -142,9 +142,9 @@ def test_a_member_that_restarts_with_wrong_settings_is_listed_once(reason, refus
 def test_an_unknown_or_outdated_refusal_explains_nothing():
     node = Node()
     node.is_called = False
-    node.health.record_refusal(FAR, "\x1b[31m")
+    node.readiness.record_refusal(FAR, "\x1b[31m")
     assert "firewall" in node.own_problems()[0].remedy
-    node.health.record_refusal(FAR, "blacklisted")
+    node.readiness.record_refusal(FAR, "blacklisted")
     assert "unblock" in node.own_problems()[0].remedy
     node.receive(ev.StreamOpened(FAR, dialled=True))
     assert "firewall" in node.own_problems()[0].remedy

@@ -64,7 +64,7 @@ class Node(FakeNodeApi):
 
     def receive(self, *events):
         for event in events:
-            self.health.handle_event(event)
+            self.readiness.handle_event(event)
             self.problem_tracker.handle_event(event)
 
     def start_joining(self, *events):
@@ -111,21 +111,21 @@ def reports(problem):
 
 # Each row: the kind, its cause, the severity, doctor's verdict, a part of the message, one of the remedy.
 CASES = [
-    ("stopping", lambda node: node.stopping.set(), "critical", "mend", "is stopping", "start it again"),
-    ("clock_skew", set_to(status_fields={"clock_ahead_s": 7200.0}), "critical", "mend", "2h00m ahead", "NTP"),
-    ("certificate", set_to(refused="it expired"), "critical", "mend", "it expired", "reload`"),
-    ("seed_failing", dead_seed, "critical", "mend", f"{SEED}: connection refused", "start gossipd"),
-    ("seed_failing", wrong_secret, "critical", "mend", "different secret", "copy the cluster's secret"),
-    ("no_peers", Node.start_joining, "critical", "mend", "has not joined yet", "doctor"),
-    ("no_inbound", set_to(is_called=False), "critical", "mend", "port 5001", "firewall"),
-    ("internal_error", set_to(exit_status=1), "error", "mend", "crashed", "restart"),
-    ("unsaved", set_to(save_error="No space left"), "error", "mend", "No space left", "free disk space"),
-    ("log_sink", set_to(failing_sinks={"tcp://log": "refused"}), "error", "mend", "tcp://log", "spool"),
-    ("receiver", set_to(failing_receivers={"chat": "HTTP 500"}), "error", "mend", "HTTP 500", "notify"),
+    ("stopping", lambda node: node.stopping.set(), "critical", "fail", "is stopping", "start it again"),
+    ("clock_skew", set_to(status_fields={"clock_ahead_s": 7200.0}), "critical", "fail", "2h00m ahead", "NTP"),
+    ("certificate", set_to(refused="it expired"), "critical", "fail", "it expired", "reload`"),
+    ("seed_failing", dead_seed, "critical", "fail", f"{SEED}: connection refused", "start gossipd"),
+    ("seed_failing", wrong_secret, "critical", "fail", "different secret", "copy the cluster's secret"),
+    ("no_peers", Node.start_joining, "critical", "fail", "has not joined yet", "doctor"),
+    ("no_inbound", set_to(is_called=False), "critical", "fail", "port 5001", "firewall"),
+    ("internal_error", set_to(exit_status=1), "error", "fail", "crashed", "restart"),
+    ("unsaved", set_to(save_error="No space left"), "error", "fail", "No space left", "free disk space"),
+    ("log_sink", set_to(failing_sinks={"tcp://log": "refused"}), "error", "fail", "tcp://log", "spool"),
+    ("receiver", set_to(failing_receivers={"chat": "HTTP 500"}), "error", "fail", "HTTP 500", "notify"),
     (
         "exhaustion",
         lambda node: node.receive(ResourceExhaustionBegan("descriptors")),
-        *("error", "mend", "file descriptors", "LimitNOFILE"),
+        *("error", "fail", "file descriptors", "LimitNOFILE"),
     ),
     (
         "peer_refused",
@@ -137,11 +137,11 @@ CASES = [
         lambda node: node.receive(ev.ClientRefused("127.0.0.6", "forged_address", STRANGER)),
         *("warning", "note", "another IP, 127.0.0.6", "gossip.trust_advertised"),
     ),
-    ("check_failing", set_to(own_fields={"failing": HTTP_503}), "error", "mend", "HTTP 503", "repair"),
+    ("check_failing", set_to(own_fields={"failing": HTTP_503}), "error", "fail", "HTTP 503", "repair"),
     (
         "check_failing",
         set_to(own_fields={"failing": HTTP_503, "starting": HTTP_503, "excused": ("web",)}),
-        *("warning", "mend", "has not passed since the start: HTTP 503", "repair"),
+        *("warning", "fail", "has not passed since the start: HTTP 503", "repair"),
     ),
     (
         "starting",
@@ -153,13 +153,13 @@ CASES = [
         set_to(own_fields={"drained": "new disk", "ill_since": 1000}),
         *("warning", "note", "drained (new disk)", "undrain"),
     ),
-    ("name_conflict", lambda node: node.change_peer(name="a"), "error", "mend", "named a", "node.name"),
+    ("name_conflict", lambda node: node.change_peer(name="a"), "error", "fail", "named a", "node.name"),
     (
         "record_rejected",
         receives(ev.RecordRejected(Address.parse(SEED), "the signature is invalid")),
         *("warning", "note", "the signature is invalid", "which program"),
     ),
-    ("reload_refused", receives(TlsReloadFailed("tls.cert: empty")), "error", "mend", "tls.cert", "reload`"),
+    ("reload_refused", receives(TlsReloadFailed("tls.cert: empty")), "error", "fail", "tls.cert", "reload`"),
     (
         "setting",
         lambda node: node.config.change("notify.left_after_s=604800"),
@@ -178,11 +178,11 @@ CASES = [
     (
         "certificate_expiring",
         receives(TlsCertificateExpiring("CN=a", "2031-01-01", 2.0)),
-        *("warning", "mend", "expires on 2031-01-01", "replace"),
+        *("warning", "fail", "expires on 2031-01-01", "replace"),
     ),
-    ("crl_expired", receives(TlsCrlExpired("CN=ca", "2020-01-01")), "error", "mend", "CN=ca", "new CRL"),
-    ("adversary", set_to(strategy="garbage"), "warning", "mend", "garbage", "adversary.on"),
-    ("log_loss", reports(describe_log_loss("tcp://log", "full", "raise")), "error", "mend", "lost", "raise"),
+    ("crl_expired", receives(TlsCrlExpired("CN=ca", "2020-01-01")), "error", "fail", "CN=ca", "new CRL"),
+    ("adversary", set_to(strategy="garbage"), "warning", "fail", "garbage", "adversary.on"),
+    ("log_loss", reports(describe_log_loss("tcp://log", "full", "raise")), "error", "fail", "lost", "raise"),
     (
         "control_socket",
         reports(describe_missing_control_socket("read-only")),
@@ -193,7 +193,7 @@ CASES = [
         reports(describe_unreachable_manager("/run/n", "refused")),
         *("warning", "note", "watchdog", "NOTIFY_SOCKET"),
     ),
-    ("key_exposed", reports(describe_exposed_key("tls.key", "/k", "chmod")), "error", "mend", "/k", "chmod"),
+    ("key_exposed", reports(describe_exposed_key("tls.key", "/k", "chmod")), "error", "fail", "/k", "chmod"),
     ("open_to_all", reports(describe_open_node(OWN, "use --secret")), "warning", "note", "Anyone", "secret"),
     ("member_absent", overdue_host, "error", "note", "b left the cluster", "retire 127.0.0.1:5002"),
     ("partitioned", partition, "error", "note", "unable to reach 2 other hosts", "its network"),
@@ -224,7 +224,9 @@ CASES = [
 
 def fetch(node, path):
     metrics = StateMetrics(node, Settings, bool, int, problems=CachedProblems(node).list_all)
-    endpoints = HttpEndpoints(node, node.health, build_registry(EventMetrics(), metrics), lambda code: None)
+    endpoints = HttpEndpoints(
+        node, node.readiness, build_registry(EventMetrics(), metrics), lambda code: None
+    )
     return endpoints.respond("GET", path, "", "")
 
 
@@ -385,6 +387,6 @@ def test_a_daemon_reports_a_dead_seed_until_the_seed_starts():
         node = start(own, seed).daemon
         wait_until(lambda: [each.kind for each in node.own_problems()] == ["seed_failing"])
         released = f"the node knows no other member yet; node.join has 1 name: {seed}: refused"
-        assert node.health.why_not_ready() == released
+        assert node.readiness.why_not_ready() == released
         start(seed)
         wait_until(lambda: not node.own_problems())

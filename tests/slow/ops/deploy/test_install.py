@@ -71,7 +71,7 @@ def test_only_what_differs_is_changed_and_owners_and_modes_count(tmp_path: Path)
     ],
 )
 def test_service_gets_the_least_disruptive_action(changed: list[str], is_running: bool, act: str) -> None:
-    assert layout.service_action(changed, is_running) == act
+    assert layout.choose_unit_action(changed, is_running) == act
 
 
 # The settings file.

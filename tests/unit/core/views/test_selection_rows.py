@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from gossip.core.views.models import MemberView
-from gossip.core.views.selection import Availability, Problem, Tier, read_availability
+from gossip.core.views.selection import Availability, Impairment, Tier, read_availability
 from gossip.core.wire.health_tags import FailingCheck
 from tests.support.core.harness import A, B, NodeHarness
 
@@ -34,5 +34,5 @@ def test_a_dead_member_is_excluded_although_its_replacement_makes_it_show_as_lef
 def test_a_failing_check_whose_name_did_not_fit_the_record_affects_the_whole_host(more_failing):
     cache = FailingCheck("cache", 1000, affects=("redis",))
     view = MemberView(str(A), 0, 1, usable=False, ill="cache", failing=(cache,), more_failing=more_failing)
-    problems = (Problem(Tier.UNHEALTHY, ("redis",)), *[Problem(Tier.UNHEALTHY)] * more_failing)
-    assert read_availability(msgspec.to_builtins(view)) == Availability(Tier.HEALTHY, problems)
+    impairments = (Impairment(Tier.UNHEALTHY, ("redis",)), *[Impairment(Tier.UNHEALTHY)] * more_failing)
+    assert read_availability(msgspec.to_builtins(view)) == Availability(Tier.HEALTHY, impairments)

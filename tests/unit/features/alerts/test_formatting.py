@@ -142,7 +142,7 @@ def test_a_host_that_flapped_and_then_stayed_down_is_reported_as_dead(
 
 def test_additional_unnamed_failures_are_described() -> None:
     ill = replace(view(2, ill={"web": "HTTP 503"}), more_failing=7)
-    incident = Incident(ill.entry.address, member_text.UNNAMED_SERVICE, False, 280.0, NOW.wall - 720, 280.0)
+    incident = Incident(ill.entry.address, member_text.UNNAMED_CHECK, False, 280.0, NOW.wall - 720, 280.0)
     for kind, text in (
         ("lost", "7 more health checks have been failing on web-2 ("),
         ("back", "All other health checks are passing"),

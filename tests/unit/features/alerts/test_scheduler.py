@@ -199,7 +199,7 @@ def test_a_death_is_reported_after_the_service_budget_is_exhausted() -> None:
     for number in range(9):
         budget.charge(BudgetCharge(LIAR, True, OWN, number, 0.0, "web"))
     incidents.record_failure(LIAR, sent)
-    (death,) = (each for each in incidents if not each.service)
+    (death,) = (each for each in incidents if not each.check)
     assert budget.allowed_at(web) > 0.0 > budget.allowed_at(death)
 
 

@@ -18,7 +18,7 @@ from gossip.features.http.metrics import EventMetrics, build_registry
 from gossip.features.http.pages import HttpEndpoints, HttpResponse
 from gossip.ops.follow.filters import labels
 from gossip.server.commands.registry import run_command
-from gossip.server.problems.readiness import NodeHealth
+from gossip.server.problems.readiness import Readiness
 from tests.support.cost import count_calls
 from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi, tombstone_view
 from tests.support.metrics import make_state_metrics, parse_samples, settings_with_seeds
@@ -32,10 +32,10 @@ class Site:
 
     def __init__(self, settings: LiveSettings | None = None) -> None:
         self.node, self.counters = FakeNodeApi(), EventMetrics()
-        self.health = NodeHealth(self.node, settings or settings_with_seeds())
+        self.readiness = Readiness(self.node, settings or settings_with_seeds())
         registry = build_registry(self.counters, make_state_metrics(self.node))
         self.codes: list[str] = []
-        self._pages = HttpEndpoints(self.node, self.health, registry, self.codes.append)
+        self._pages = HttpEndpoints(self.node, self.readiness, registry, self.codes.append)
 
     def get(self, path: str, query: str = "", *, method: str = "GET", accept: str = "") -> HttpResponse:
         return self._pages.respond(method, path, query, accept)
@@ -187,7 +187,7 @@ def test_no_targets_are_listed_before_all_members_are_known() -> None:
     site.node.round = 1
     page = site.get("/sd")
     assert page.status == "503 Service Unavailable"
-    assert page.body == str(site.health.why_not_ready()).encode() + b"\n"
+    assert page.body == str(site.readiness.why_not_ready()).encode() + b"\n"
 
 
 def test_listing_a_thousand_targets_takes_few_calls_per_target() -> None:
@@ -206,7 +206,7 @@ def test_health_and_readiness_say_why_not() -> None:
     assert b"crashed" in site.get("/healthz").body
 
     assert site.get("/readyz").status == "503 Service Unavailable"
-    assert site.get("/readyz").body == str(site.health.why_not_ready()).encode() + b"\n"
+    assert site.get("/readyz").body == str(site.readiness.why_not_ready()).encode() + b"\n"
     assert Site().get("/readyz").body == b"ready\n"
     assert site.codes == ["200", "503", "503", "503", "503"]
 
@@ -242,7 +242,7 @@ def test_sd_can_keep_the_members_that_are_out_of_service(monkeypatch: pytest.Mon
     ]
     site = Site()
     monkeypatch.setattr(site.node, "members", lambda: members)
-    monkeypatch.setattr(site.health, "why_not_discoverable", lambda: None)
+    monkeypatch.setattr(site.readiness, "why_not_discoverable", lambda: None)
 
     def health(query: str) -> list[str]:
         return [group["labels"]["__meta_gossipd_health"] for group in json.loads(site.get("/sd", query).body)]

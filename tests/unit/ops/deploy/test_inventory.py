@@ -14,7 +14,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from gossip.common.control.members import Member, members_from_view
+from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.ops.deploy import DeployError, bootstrap, member_list, routes
 from gossip.ops.deploy.fleet import Fleet
 from gossip.ops.deploy.inventory import build_inventory
@@ -30,7 +30,7 @@ def view_of(*names: str, **tags: str) -> dict[str, Any]:
     return {"address": "10.0.0.1:5001", "members": len(rows), "rows": rows}
 
 
-def members(*names: str, **tags: str) -> list[Member]:
+def members(*names: str, **tags: str) -> list[TemplateMember]:
     return members_from_view(view_of(*names, **tags))[0]
 
 

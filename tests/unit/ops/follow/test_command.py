@@ -302,10 +302,10 @@ def test_a_file_keeps_its_mode_and_nothing_is_left_beside_it(tmp_path: Path) -> 
     after = path.stat()
     assert path.read_bytes() == b"2" and after.st_ino != before.st_ino
     assert (after.st_mode, after.st_uid, after.st_gid) == (before.st_mode, before.st_uid, before.st_gid)
-    (tmp_path / "folder").mkdir()
+    (tmp_path / "directory").mkdir()
     with pytest.raises(OSError):
-        write_file(tmp_path / "folder", b"3")
-    assert sorted(each.name for each in tmp_path.iterdir()) == ["a", "folder"]
+        write_file(tmp_path / "directory", b"3")
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["a", "directory"]
 
 
 def test_a_mounted_file_is_written_in_place(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""NodeHealth: the conditions for liveness, readiness and a complete member list."""
+"""Readiness: the conditions for liveness, readiness and a complete member list."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from gossip.core.events import (
     RequestPurpose,
 )
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
-from gossip.server.problems.readiness import TICK_S, NodeHealth
+from gossip.server.problems.readiness import TICK_S, Readiness
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
 from tests.support.metrics import settings_with_seeds
 
 ANSWER = PullFinished(PEER, RequestPurpose.JOIN, 1.0, 60, 2, 1, {}, "closed")
 
 
-def run_ticks(health: NodeHealth, seconds: float) -> None:
+def run_ticks(health: Readiness, seconds: float) -> None:
     for _ in range(int(seconds / TICK_S)):
         health.tick()
 
@@ -36,7 +36,7 @@ def alone() -> FakeNodeApi:
 
 def test_healthy_while_rounds_begin() -> None:
     node = FakeNodeApi()
-    health = NodeHealth(node, settings_with_seeds())
+    health = Readiness(node, settings_with_seeds())
     for _ in range(50):
         run_ticks(health, 3)
         node.round += 1
@@ -46,7 +46,7 @@ def test_healthy_while_rounds_begin() -> None:
 @pytest.mark.parametrize(("interval_s", "patience_s"), [(0.1, 10), (3, 10), (60, 180)])
 def test_unhealthy_after_three_intervals_without_a_round(interval_s: float, patience_s: float) -> None:
     node = FakeNodeApi()
-    health = NodeHealth(node, settings_with_seeds(interval_s=interval_s))
+    health = Readiness(node, settings_with_seeds(interval_s=interval_s))
     run_ticks(health, 1 + patience_s)
     assert health.why_unhealthy() is None
     health.tick()
@@ -60,7 +60,7 @@ def test_unhealthy_after_three_intervals_without_a_round(interval_s: float, pati
 
 def test_a_node_that_lacks_the_new_secret_says_so() -> None:
     node = FakeNodeApi()
-    health = NodeHealth(
+    health = Readiness(
         node, LiveSettings(Settings(node=NodeSettings(listen="10.0.0.2:5001", join=(str(PEER),))))
     )
     health.handle_event(
@@ -79,7 +79,7 @@ def test_a_node_that_lacks_the_new_secret_says_so() -> None:
 
 def test_stopping_node_stays_healthy_without_rounds() -> None:
     node = FakeNodeApi()
-    health = NodeHealth(node, settings_with_seeds())
+    health = Readiness(node, settings_with_seeds())
     node.stopping.set()
     run_ticks(health, 60)
     assert health.why_unhealthy() is None
@@ -87,22 +87,22 @@ def test_stopping_node_stays_healthy_without_rounds() -> None:
 
 def test_crash_is_permanently_unhealthy() -> None:
     node = FakeNodeApi()
-    health = NodeHealth(node, settings_with_seeds())
+    health = Readiness(node, settings_with_seeds())
     node.exit_status = 1
     assert "crashed" in str(health.why_unhealthy())
 
 
 def test_node_without_seeds_is_ready_at_once() -> None:
-    assert NodeHealth(alone(), settings_with_seeds()).why_not_ready() is None
-    assert NodeHealth(alone(), settings_with_seeds(str(OWN))).why_not_ready() is None
+    assert Readiness(alone(), settings_with_seeds()).why_not_ready() is None
+    assert Readiness(alone(), settings_with_seeds(str(OWN))).why_not_ready() is None
     node = alone()
     node.is_first = True  # all names lead to itself
-    assert NodeHealth(node, settings_with_seeds("me.example.org:5001")).why_not_ready() is None
+    assert Readiness(node, settings_with_seeds("me.example.org:5001")).why_not_ready() is None
 
 
 def test_node_with_seeds_is_ready_once_a_member_replies() -> None:
     node = alone()
-    health = NodeHealth(node, settings_with_seeds(str(PEER), "seed.example.org:5001", str(OWN)))
+    health = Readiness(node, settings_with_seeds(str(PEER), "seed.example.org:5001", str(OWN)))
     assert health.why_not_ready() == "the node knows no other member yet; node.join has 2 names"
     known, node.others = FakeNodeApi().others, FakeNodeApi().others
     assert health.why_not_ready() == "no member from the snapshot has responded yet"
@@ -124,14 +124,14 @@ def test_node_with_seeds_is_ready_once_a_member_replies() -> None:
 def test_node_without_inbound_connections_is_complete_but_not_ready() -> None:
     node = FakeNodeApi()
     node.is_called = False
-    health = NodeHealth(node, settings_with_seeds())
+    health = Readiness(node, settings_with_seeds())
     assert health.why_not_ready() == "no member connects to this node; run `doctor` to diagnose"
     assert health.why_incomplete() is None
 
 
 def test_list_is_incomplete_until_all_candidates_are_probed() -> None:
     node = FakeNodeApi()
-    health = NodeHealth(node, settings_with_seeds(str(PEER)))
+    health = Readiness(node, settings_with_seeds(str(PEER)))
     assert health.why_incomplete() == health.why_not_ready() is not None
     health.handle_event(ANSWER)
     checks = "the node is still probing newly discovered members"
@@ -147,7 +147,7 @@ def test_list_is_incomplete_until_all_candidates_are_probed() -> None:
 
 def test_invented_candidates_cannot_keep_the_list_incomplete() -> None:
     node = FakeNodeApi()
-    health = NodeHealth(node, settings_with_seeds(str(PEER)))
+    health = Readiness(node, settings_with_seeds(str(PEER)))
     health.handle_event(ANSWER)
     node.round += 2
     health.handle_event(ANSWER)
@@ -158,7 +158,7 @@ def test_invented_candidates_cannot_keep_the_list_incomplete() -> None:
 
 def test_list_stays_complete_after_losing_all_peers() -> None:
     node = FakeNodeApi()
-    health = NodeHealth(node, settings_with_seeds(str(PEER)))
+    health = Readiness(node, settings_with_seeds(str(PEER)))
     health.handle_event(ANSWER)
     node.round += 3
     node.others = []
@@ -170,7 +170,7 @@ def test_list_stays_complete_after_losing_all_peers() -> None:
 
 def test_restarted_seed_is_not_discoverable_while_alone() -> None:
     node, others = alone(), FakeNodeApi().others
-    health = NodeHealth(node, settings_with_seeds(interval_s=3.0))
+    health = Readiness(node, settings_with_seeds(interval_s=3.0))
     node.round = 9
     assert (
         health.why_not_discoverable()
@@ -187,13 +187,13 @@ def test_restarted_seed_is_not_discoverable_while_alone() -> None:
 
     first = alone()
     first.round = 10
-    assert NodeHealth(first, settings_with_seeds(interval_s=3.0)).why_not_discoverable() is None, (
+    assert Readiness(first, settings_with_seeds(interval_s=3.0)).why_not_discoverable() is None, (
         "it is the only one"
     )
 
 
 def test_a_node_that_is_not_ready_says_why_it_could_not_join() -> None:
-    health = NodeHealth(alone(), settings_with_seeds(str(PEER)))
+    health = Readiness(alone(), settings_with_seeds(str(PEER)))
     none = "the node knows no other member yet; node.join has 1 name"
     health.handle_event(JoinFailed(str(PEER), "refused"))
     assert health.why_not_ready() == f"{none}: {PEER}: refused"
@@ -206,7 +206,7 @@ def test_a_node_that_is_not_ready_says_why_it_could_not_join() -> None:
 def test_changed_interval_and_seeds_take_effect() -> None:
     node = alone()
     settings = settings_with_seeds()
-    health = NodeHealth(node, settings)
+    health = Readiness(node, settings)
     settings.current = settings_with_seeds(str(PEER), interval_s=20.0).current
     assert health.why_not_ready() is not None
     for _ in range(60):
@@ -220,7 +220,7 @@ def test_changed_interval_and_seeds_take_effect() -> None:
 def test_a_node_whose_seeds_lead_only_to_itself_has_a_complete_list() -> None:
     node = alone()
     node.is_first = True
-    health = NodeHealth(node, settings_with_seeds("me.example.org:5001", interval_s=3.0))
+    health = Readiness(node, settings_with_seeds("me.example.org:5001", interval_s=3.0))
     assert (health.why_incomplete(), health.why_not_discoverable()) == (None, None)
     node.round = 1
     assert health.why_not_discoverable() is not None
@@ -228,7 +228,7 @@ def test_a_node_whose_seeds_lead_only_to_itself_has_a_complete_list() -> None:
 
 def test_discovery_waits_until_every_saved_member_is_settled(monkeypatch: pytest.MonkeyPatch) -> None:
     node = FakeNodeApi()
-    health = NodeHealth(node, settings_with_seeds())
+    health = Readiness(node, settings_with_seeds())
     status = replace(node.status(), restored=2, round=1000)
     monkeypatch.setattr(node, "status", lambda: status)
     why = "the node is still probing 2 members from its snapshot"
@@ -243,7 +243,7 @@ def test_the_wait_for_a_first_peer_ends(remembers_a_member: bool) -> None:
     node.blocked = [replace(node.others[0], status="dead")] if remembers_a_member else []
     node.others = []
     node.round = 9
-    health = NodeHealth(node, settings_with_seeds(str(PEER)))
+    health = Readiness(node, settings_with_seeds(str(PEER)))
     assert health.why_not_discoverable() and health.why_incomplete()
     node.round = 10
     assert health.why_not_discoverable() is None
@@ -252,7 +252,7 @@ def test_the_wait_for_a_first_peer_ends(remembers_a_member: bool) -> None:
 
 
 def test_a_seed_whose_clock_is_ahead_gets_the_remedy_for_clocks() -> None:
-    health = NodeHealth(alone(), settings_with_seeds(str(PEER)))
+    health = Readiness(alone(), settings_with_seeds(str(PEER)))
     health.handle_event(JoinFailed(str(PEER), "no_own_entry", CLOCK_AHEAD))
     (problem,) = health.find_readiness_problems()
     assert "NTP" in problem.remedy

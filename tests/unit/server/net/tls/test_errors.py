@@ -103,7 +103,7 @@ def test_peer_that_rejects_our_certificate_is_reported_as_rejecting(
         result.detail or "",
     )
     (refused,) = theirs.refusals()
-    assert (refused.caller, refused.reason) == (HOST, "tls_wrong_ca")
+    assert (refused.client_ip, refused.reason) == (HOST, "tls_wrong_ca")
 
 
 @pytest.mark.parametrize(

@@ -74,7 +74,7 @@ def test_client_with_an_invalid_certificate_is_refused(
         output = calls(address, theirs, ours)
         wait_until(listening.refusals, "the refusal")
     (refused,) = listening.refusals()
-    assert (refused.caller, refused.reason) == (HOST, reason)
+    assert (refused.client_ip, refused.reason) == (HOST, reason)
     assert re.fullmatch(detail, refused.detail)
     assert "alert" in output  # an alert, not just a close
 
@@ -161,7 +161,7 @@ def test_client_without_tls_or_with_an_endless_handshake_is_refused_in_time(
         wait_until(listening.refusals, "the refusal")
         assert not isinstance(honest.pull(address), RequestFailure)
     (refused,) = listening.refusals()
-    assert (refused.caller, refused.reason) == (HOST, reason)
+    assert (refused.client_ip, refused.reason) == (HOST, reason)
     assert refused.detail.startswith(detail)
     assert (received == TLS_REQUIRED_LINE) == (not first.startswith(b"\x16"))
 

@@ -127,7 +127,7 @@ def test_a_pass_is_as_good_as_the_secret_at_its_own_address_only(tmp_path: Path)
     assert isinstance(result, RequestFailure) and result.reason == "tls_rejected"
     assert result.detail.startswith("this node's pass does not cover its source IP 127.0.0.1: ")
     (refused,) = holder.refusals()
-    assert (refused.reason, refused.caller) == ("tls_wrong_name", HOST)
+    assert (refused.reason, refused.client_ip) == ("tls_wrong_name", HOST)
     posing = pulled(holder, stolen)
     assert isinstance(posing, RequestFailure) and posing.reason == "tls_wrong_name"
 
