@@ -20,7 +20,7 @@ from gevent.socket import wait_read
 
 from gossip.common.config.files import ConfigPaths
 from gossip.common.config.loader import ConfigSource, advertised_address, with_values
-from gossip.common.util.program import adapt_references, program_command
+from gossip.common.util.program import program_command
 from gossip.common.util.system import raise_open_files_limit
 from gossip.common.util.terminal import print_error, print_lines_to
 from gossip.core.events import Event
@@ -33,16 +33,9 @@ from gossip.process.address_watch import AddressWatch
 from gossip.process.banner import startup_banner
 from gossip.process.hangup import HangupHandler
 from gossip.process.log_problems import LogLossWatch
-from gossip.process.security_problems import find_security_problems
 from gossip.process.sink_status import SinkStatus, logs_to_stdio
 from gossip.process.standard_error import queue_standard_error
-from gossip.server.check_config import (
-    SECURE_CLUSTER_HINT,
-    describe_exposed_key,
-    find_exposed_keys,
-    is_open_to_all,
-    prepare_start,
-)
+from gossip.server.check_config import prepare_start
 from gossip.server.commands import overview
 from gossip.server.daemon import Daemon
 from gossip.server.feature_set import Feature
@@ -51,6 +44,8 @@ from gossip.server.log.logger import EventLog, NodeLog, create_event_log
 from gossip.server.log.queued_stream import QueuedStream
 from gossip.server.log.router import CLOSE_S, CONFIRM_LAST_S, LogRouter, find_terminal_levels, open_log_router
 from gossip.server.log.writer import LogOpenError
+from gossip.server.problems.own_problems import describe_exposed_key, describe_open_node
+from gossip.server.problems.security import find_exposed_keys, find_security_problems, is_open_to_all
 from gossip.server.restore import claim_data_directory
 from gossip.server.snapshot_store import SnapshotStoreError
 from gossip.server.start_error import StartError, listen_error
@@ -249,11 +244,10 @@ def _warn_about_security(first: Daemon, settings: Settings, log: EventLog, file:
     The check for readable keys is repeated at each reload.
     """
     exposed = [*find_exposed_keys(settings, file)]
-    warnings: dict[str, Event | None] = {describe_exposed_key(key): key for key in exposed}
+    warnings: dict[str, Event | None] = {str(describe_exposed_key(key)): key for key in exposed}
     if is_open_to_all(settings):
-        remedy = adapt_references(SECURE_CLUSTER_HINT)
-        text = f"anyone who can reach {first.address} can join this cluster; {remedy}"
-        warnings[text] = OpenToAll(first.address, remedy)
+        open_node = describe_open_node(settings)
+        warnings[str(open_node)] = OpenToAll(first.address, open_node.remedy)
     if problem := first.certificate_problem():
         warnings[problem] = None  # the TLS policy has already logged it
     _warn(log, settings, warnings)
@@ -263,7 +257,9 @@ def _warn_about_security(first: Daemon, settings: Settings, log: EventLog, file:
         for key in exposed:
             log.bind(str(first.address)).emit(key)
 
-    first.register(Feature(on_reload=check_keys, problems=partial(find_security_problems, first, exposed)))
+    first.register(
+        Feature(on_reload=check_keys, problems=lambda: find_security_problems(first.config.current, exposed))
+    )
 
 
 def _start_daemons(daemons: Sequence[Daemon], started: list[Daemon]) -> None:

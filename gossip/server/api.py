@@ -226,54 +226,13 @@ class RunningNode(NodeApi, Protocol):
 
 # The most severe first. A node is ready unless it has a critical problem. A warning may need no action.
 ProblemSeverity = Literal["critical", "error", "warning"]
-_NodeProblemKind = Literal[
-    "stopping",
-    "clock_skew",
-    "certificate",
-    "seed_failing",
-    "no_peers",
-    "no_inbound",
-    "internal_error",
-    "unsaved",
-    "log_sink",
-    "receiver",
-    "exhaustion",
-    "peer_refused",
-    "source_ip_hidden",
-    "record_rejected",
-    "reload_refused",
-    "setting",
-    "hook",
-    "log_loss",
-    "control_socket",
-    "service_manager",
-    "certificate_expiring",
-    "crl_expired",
-    "key_exposed",
-    "open_to_all",
-    "adversary",
-]
-_HostProblemKind = Literal["check_failing", "starting", "drained", "name_conflict"]
-_MemberProblemKind = Literal[
-    "partitioned",
-    "member_dead",
-    "member_absent",
-    "member_flapping",
-    "member_banned",
-    "member_unhealthy",
-    "member_unreachable",
-    "member_distrusted",
-    "member_starting",
-    "member_drained",
-    "member_blocked",
-]
-ProblemKind = Literal[_NodeProblemKind, _HostProblemKind, _MemberProblemKind, "service_unhealthy"]
 
 
 class Problem(Struct, frozen=True):
     """One current problem of a node. The field names are the keys of `problems` in `status --json`.
 
     Attributes:
+        kind: A key of `problems.listing.TOPICS`, unless the problem comes from a newer node.
         subject: What has the problem, such as a seed, a sink, a health check or some hosts.
         summary, detail: What is wrong, and the cause or "". Both are safe to print.
         since: When the problem began, in Unix seconds, if that is known.
@@ -281,7 +240,7 @@ class Problem(Struct, frozen=True):
         reason: For a failed or refused connection, the cause as a code of `pull_failed` or `caller_refused`.
     """
 
-    kind: ProblemKind
+    kind: str
     severity: ProblemSeverity
     subject: str
     summary: str
@@ -295,6 +254,9 @@ class Problem(Struct, frozen=True):
     def message(self) -> str:
         """The summary and the detail as one line."""
         return f"{self.summary}: {self.detail}" if self.detail else self.summary
+
+    def __str__(self) -> str:
+        return f"{self.message}; {self.remedy}"
 
 
 class JoinReport(Struct, frozen=True):

@@ -11,8 +11,9 @@ import json
 import os
 import resource
 import shutil
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
+from itertools import starmap
 from math import inf
 from pathlib import Path
 from time import gmtime, strftime, time
@@ -30,7 +31,7 @@ from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
 from gossip.common.presentation.phrases import format_duration
 from gossip.common.usage.arguments import CommandLineParser
-from gossip.common.util.program import adapt_references, manual_page_reference
+from gossip.common.util.program import adapt_references
 from gossip.common.util.terminal import print_lines
 from gossip.core.events import Event
 from gossip.core.settings import Settings, diff_settings
@@ -49,17 +50,10 @@ from gossip.ops.doctor.checks_and_alerts import (
     check_redirects,
     confirm_checks_pass,
 )
-from gossip.ops.doctor.findings import Finding, Severity, read_problem, report_problem
+from gossip.ops.doctor.findings import Finding, report_problem
 from gossip.ops.doctor.stopped import StoppedNode, find_stopped_nodes, find_stopped_unit
 from gossip.server.api import Problem
-from gossip.server.check_config import (
-    SECURE_CLUSTER_HINT,
-    check_settings,
-    describe_open_cluster,
-    enabled_discovery_settings,
-    find_exposed_keys,
-    is_open_to_all,
-)
+from gossip.server.check_config import check_settings
 from gossip.server.log.router import spool_directory
 from gossip.server.net.client import send_request
 from gossip.server.net.resolver import narrow_own_name, resolve_all
@@ -67,18 +61,21 @@ from gossip.server.net.server import open_listening_socket, parse_listen_address
 from gossip.server.net.source_ip import choose_source_ip, source_ip_for
 from gossip.server.net.tls.certificates import parse_secret_name
 from gossip.server.net.tls.errors import TlsReason
-from gossip.server.net.tls.events import TlsCertificate, TlsCertificateExpiring, TlsCrlExpired, TlsCrlLoaded
+from gossip.server.net.tls.events import TlsCertificate, TlsCrlLoaded
 from gossip.server.problems import own_problems
 from gossip.server.problems.cluster_state import ClusterState
 from gossip.server.problems.listing import LOSS_KINDS, find_host_problems
 from gossip.server.problems.remedies import (
     HIDDEN_SOURCE_REMEDY,
     LISTEN_REMEDY,
+    SECURE_CLUSTER_REMEDY,
     SET_CLOCK,
     find_join_remedy,
     find_refusal_remedy,
+    find_remedy,
     quote_command,
 )
+from gossip.server.problems.security import find_exposed_keys, find_security_problems, is_open_to_all
 from gossip.server.start_error import listen_error
 from gossip.server.tls_setup import load_tls
 
@@ -249,7 +246,7 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         failing_receivers=status.get("failing_receivers", {}),
         setting_warnings=status.get("setting_warnings", ()),
         dead={Address.parse(row["address"]): row["blacklisted"] for row in rows if row["status"] == "dead"},
-        problems=[*map(read_problem, status["problems"])] if "problems" in status else None,
+        problems=msgspec.convert(status.get("problems"), list[Problem] | None),
         refused_by=status.get("refused_by", {}),
     )
     # The environment of this process may name a secret, and that of the node another one, or none.
@@ -317,10 +314,6 @@ def _run_tests(
         yield Finding(
             "ok", "settings", f"valid; {format_count(changed, 'differs', 'differ')} from the defaults"
         )
-    # A running node does not reveal its health checks, so it reports the warnings itself.
-    if "setting" not in kinds:
-        for warning in find_setting_warnings(settings) if running is None else running.setting_warnings:
-            yield Finding("note", "settings", warning, "correct the setting, unless this is intended")
     reports = list[PeerReport]()
     could_contact = False
     with suppress(ConfigError):  # already reported above
@@ -338,7 +331,9 @@ def _run_tests(
     if "clock_skew" not in kinds:
         yield from _check_clock(reports)
     yield from _check_secrets(certificates, running)
-    yield from _check_security(settings, own, certificates, running, kinds)
+    yield from _check_security(settings, own, certificates, running)
+    predicted = _predict_problems(settings, certificates, running)
+    yield from (report_problem(each) for each in predicted if each.kind not in {*kinds, "open_to_all"})
     if running is not None:
         yield from confirm_checks_pass(running.checks, problems)
         yield from check_redirects(running.redirected_checks)
@@ -355,9 +350,18 @@ def _run_tests(
         yield from check_receivers(settings.notify.urls, {})
     yield from _check_disk(settings)
     yield from _check_descriptor_limit(settings, running)
-    if settings.adversary.on and "adversary" not in kinds:
-        lie = f"adversarial gossip is on, with the attack {settings.adversary.strategy}"
-        yield Finding("fail", "adversary", lie, "set adversary.on = false unless this is a test")
+
+
+def _predict_problems(
+    settings: Settings, certificates: Sequence[Event], running: RunningNodeStatus | None
+) -> Iterator[Problem]:
+    """Yield the problems that a node would list if it started with these settings and today's files."""
+    # A running node does not reveal its health checks, so it reports the warnings itself.
+    warnings = find_setting_warnings(settings) if running is None else running.setting_warnings
+    yield from starmap(own_problems.describe_setting_warning, enumerate(warnings, 1))
+    yield from find_security_problems(settings, find_exposed_keys(settings), certificates)
+    if settings.adversary.on:
+        yield own_problems.describe_adversary(settings.adversary.strategy)
 
 
 def _is_isolation_explained(
@@ -560,7 +564,7 @@ def _check_cluster_name(settings: Settings, own: Address, reports: Sequence[Peer
                 f"{each.name} is in cluster {each.cluster or '(none)'}, "
                 f"but this node is in {cluster or '(none)'}"
             )
-            yield Finding("fail", "cluster", found, "set the same node.cluster on both nodes")
+            yield Finding("fail", "cluster", found, find_remedy("cluster_mismatch"))
             return
     if cluster:
         yield Finding("ok", "cluster", cluster)
@@ -620,27 +624,11 @@ def _check_secrets(certificates: Sequence[Event], running: RunningNodeStatus | N
 
 
 def _check_security(
-    settings: Settings,
-    own: Address,
-    certificates: Sequence[Event],
-    running: RunningNodeStatus | None,
-    kinds: Collection[str],
+    settings: Settings, own: Address, certificates: Sequence[Event], running: RunningNodeStatus | None
 ) -> Iterator[Finding]:
-    """Report on certificates, exposed key files, and who can join the cluster or read its table.
-
-    `kinds` are those of the node's problems, which are not repeated.
-    """
-    reload = quote_command("reload")
+    """Report the certificates in use, and who can join the cluster or read its table."""
     for event in certificates:
         match event:
-            case TlsCertificateExpiring(days_left=days) if {"certificate", "certificate_expiring"}.isdisjoint(
-                kinds
-            ):
-                do = f"replace the certificate and run {reload}: {manual_page_reference('SECURITY.md')}"
-                yield Finding("fail", "tls", f"the certificate expires in {days:g} days", do)
-            case TlsCrlExpired(issuer=issuer, next_update=due) if "crl_expired" not in kinds:
-                do = f"issue a new CRL and run {reload}: {manual_page_reference('SECURITY.md')}"
-                yield Finding("fail", "tls", f"the CRL of {issuer} expired on {due}", do)
             case TlsCrlLoaded(issuer=issuer, revoked=revoked):
                 count = format_count(revoked, "certificate", "certificates")
                 yield Finding("ok", "tls", f"the CRL of {issuer} revokes {count}")
@@ -650,31 +638,16 @@ def _check_security(
             case TlsCertificate(subject=subject, issuer=issuer, not_after=until):
                 found = f"the certificate of {subject}, issued by {issuer}, is valid until {until}"
                 yield Finding("ok", "tls", found)
-    for key in () if "key_exposed" in kinds else find_exposed_keys(settings):
-        found = f"{key.setting}: every user on this host can read {key.path}"
-        yield Finding("fail", "keys", found, key.remedy)
     if own.is_loopback:
         return
     if settings.gossip.allow:
         yield Finding("ok", "allow", f"members are restricted to {', '.join(settings.gossip.allow)}")
     if is_open_to_all(settings):
-        severity: Severity = "fail" if enabled_discovery_settings(settings) else "note"
-        do = adapt_references(SECURE_CLUSTER_HINT)
-        if settings.tls.secret:
-            without_secret = ", ".join(running.in_plain_text[:_MEMBERS_NAMED]) if running else ""
-            do = (
-                f"install the secret on {without_secret}"
-                if without_secret
-                else 'change tls.mode from "prefer" to "require" on every node'
-            )
-        yield Finding(severity, "allow", describe_open_cluster(settings), do)
+        without_secret = running.in_plain_text[:_MEMBERS_NAMED] if running else ()
+        yield report_problem(own_problems.describe_open_node(settings, without_secret))
     elif settings.tls.mode != "require":
-        yield Finding(
-            "note",
-            "tls",
-            "anyone who can reach this node can read its member list",
-            adapt_references(SECURE_CLUSTER_HINT),
-        )
+        found = "anyone who can reach this node can read its member list"
+        yield Finding("note", "tls", found, adapt_references(SECURE_CLUSTER_REMEDY))
 
 
 def _check_disk(settings: Settings) -> Iterator[Finding]:

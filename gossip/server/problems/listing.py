@@ -22,15 +22,16 @@ from gossip.core.membership.bindings import CONTRADICTS_CERTIFICATE
 from gossip.core.text import format_count
 from gossip.core.views.models import MemberView
 from gossip.core.wire.health_tags import FailingCheck
-from gossip.server.api import NodeApi, Problem, ProblemKind, ProblemSeverity
+from gossip.server.api import NodeApi, Problem, ProblemSeverity
 from gossip.server.problems.cluster_state import ClusterState
+from gossip.server.problems.own_problems import OTHER_HOSTS, OWN_TOPICS
 from gossip.server.problems.remedies import NETWORK_REASONS, find_peer_remedy, quote_command
 
 LOSS_KINDS: Final = ("member_dead", "partitioned")  # critical if the node has lost its seeds in this way
 _NAME_CONFLICTS_MAX: Final = 10
 # These remedies are templates for `_format_remedy`, because the program's name is not known at import time.
 _CHECK_REMEDY: Final = "repair the service or its check; `{program} checks` on the host reruns it"
-_OUTAGES: Final[Mapping[OutageKind, tuple[ProblemKind, str]]] = {
+_OUTAGES: Final[Mapping[OutageKind, tuple[str, str]]] = {
     OutageKind.DEAD: ("member_dead", "check the host, its network and its gossipd"),
     OutageKind.STOPPED: ("member_dead", "look in the host's log for the cause, and start gossipd"),
     OutageKind.UNRESPONSIVE: ("member_dead", "check the power and the network that these hosts share"),
@@ -44,13 +45,23 @@ _OUTAGES: Final[Mapping[OutageKind, tuple[ProblemKind, str]]] = {
     OutageKind.ABSENT: ("member_absent", "start the host or its gossipd"),
 }
 # The conditions of other hosts that are not outages.
-_CONDITIONS: Final[Mapping[Label, tuple[ProblemKind, str]]] = {
+_CONDITIONS: Final[Mapping[Label, tuple[str, str]]] = {
     Label.UNREACHABLE: ("member_unreachable", "look for a firewall or a broken link between the hosts"),
     Label.DISTRUSTED: ("member_distrusted", "check the host's clock, and which program runs at its address"),
     Label.STARTING: ("member_starting", "wait until the health checks pass"),
     Label.DRAINED: ("member_drained", "when the work is done, run `{program} undrain` on the host"),
     Label.BLOCKED: ("member_blocked", "to admit it again, run `{program} unblock ADDRESS`"),
     Label.MISSING: ("member_dead", "if a host will not return, run `{program} retire NAME`"),
+}
+# Every kind of problem, with the topic under which `doctor` lists it.
+TOPICS: Final = {
+    **OWN_TOPICS,
+    "check_failing": "health",
+    "starting": "health",
+    "drained": "drain",
+    "name_conflict": "names",
+    "service_unhealthy": OTHER_HOSTS,
+    **{kind: OTHER_HOSTS for kind, _ in (*_OUTAGES.values(), *_CONDITIONS.values())},
 }
 
 
@@ -83,7 +94,7 @@ def find_host_problems(state: ClusterState) -> list[Problem]:
     found = [_describe_outage(each, own) for each in state.outages]
     check_remedy = _format_remedy(_CHECK_REMEDY)
     if unnamed := outage_text.count_unnamed_checks(state.outages):
-        kind: ProblemKind = "check_failing" if own.more_failing else "member_unhealthy"
+        kind = "check_failing" if own.more_failing else "member_unhealthy"
         summary = outage_text.format_more_checks(unnamed)
         found.append(Problem(kind, "error", "", summary, "", check_remedy, since=int(state.wall)))
     covered = {each.subject for each in found if each.kind == "check_failing"}

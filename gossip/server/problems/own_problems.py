@@ -1,26 +1,61 @@
-"""The wording and the remedy of each problem that a node can have itself.
+"""The kind, the wording and the remedy of each problem that a node can have itself.
 
-`gossip.server.problems.tracker` detects these problems. `doctor` also calls `describe_faults` with the
-status of a node of an older version, which has no list of problems.
+`status`, `doctor`, `--check-config` and the warnings at a start all take them from here. A new problem needs
+a row in `OWN_TOPICS`, a function, and a caller that detects it: `tracker.py`, `security.py` or a feature.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
 
+from gossip.common.config.loader import advertised_address, get_setting_value
 from gossip.common.config.sinks import is_local_sink
 from gossip.common.presentation.member_text import format_failure_cause
 from gossip.common.presentation.phrases import REJECTION_REASONS, escape_text, format_clock_skew
-from gossip.common.util.program import manual_page_reference
-from gossip.core.events import CLOCK_AHEAD
+from gossip.common.util.program import adapt_references, manual_page_reference
+from gossip.core.events import CLOCK_AHEAD, Event
+from gossip.core.settings import Settings
 from gossip.core.text import printable
 from gossip.core.user_messages import describe_rejection
 from gossip.core.wire.address import Address, is_loopback
 from gossip.server.api import Problem
+from gossip.server.log.daemon_events import KeyExposed
+from gossip.server.net.tls.events import TlsCertificateExpiring, TlsCrlExpired
 from gossip.server.problems import remedies
 from gossip.server.problems.remedies import HIDDEN_SOURCE_REMEDY, LISTEN_REMEDY, SET_CLOCK, quote_command
 
+OTHER_HOSTS: Final = "members"
+# Each kind, with the topic under which `doctor` lists it. Both are released strings.
+OWN_TOPICS: Final = {
+    "stopping": "process",
+    "internal_error": "process",
+    "clock_skew": "clock",
+    "certificate": "tls",
+    "peer_refused": "tls",
+    "seed_failing": "seeds",
+    "no_peers": "seeds",
+    "no_inbound": "address",
+    "source_ip_hidden": "address",
+    "unsaved": "disk",
+    "log_sink": "log",
+    "receiver": "notify",
+    "exhaustion": "limits",
+    "reload_refused": "settings",
+    "setting": "settings",
+    "hook": "hooks",
+    "log_loss": "log",
+    "control_socket": "control",
+    "service_manager": "systemd",
+    "certificate_expiring": "tls",
+    "crl_expired": "tls",
+    "key_exposed": "keys",
+    "open_to_all": "allow",
+    "adversary": "adversary",
+    "record_rejected": OTHER_HOSTS,
+}
 _NO_INBOUND = "No member connects to this node"
+_DISCOVERY_SETTINGS = ("http.listen", "dns.listen", "hooks.run")
 _SETTINGS_TEXT_MAX = 1000  # a message about a setting has its file, its value and what was expected
 
 
@@ -148,7 +183,7 @@ def describe_refused_reload(why: str) -> Problem:
 def describe_setting_warning(number: int, warning: str) -> Problem:
     """Describe the warning with this position in `ConfigApi.warnings`."""
     detail = printable(warning, _SETTINGS_TEXT_MAX)
-    remedy = f"unless this is intended, correct the setting and run {quote_command('reload')}"
+    remedy = f"unless this is intended, correct the setting; {quote_command('reload')} applies the change"
     return Problem("setting", "warning", f"warning {number}", "A setting looks wrong", detail, remedy)
 
 
@@ -191,30 +226,39 @@ def describe_unreachable_manager(path: str, why: str) -> Problem:
     return Problem("service_manager", "warning", path, summary, escape_text(why), remedy)
 
 
-def describe_expiring_certificate(subject: str, not_after: str) -> Problem:
-    """Describe a certificate in the node's chain that is due for renewal."""
-    summary = f"The certificate of {escape_text(subject)} expires on {not_after}"
-    remedy = f"replace the certificate: {manual_page_reference('SECURITY.md')}"
-    return Problem("certificate_expiring", "warning", subject, summary, "", remedy)
+def describe_tls_warning(event: Event) -> Problem | None:
+    """Describe the problem with the node's TLS files that `event` warns about, if it does."""
+    match event:
+        case TlsCertificateExpiring(subject, not_after):
+            summary = f"The certificate of {escape_text(subject)} expires on {not_after}"
+            remedy = f"replace the certificate: {manual_page_reference('SECURITY.md')}"
+            return Problem("certificate_expiring", "warning", subject, summary, "", remedy)
+        case TlsCrlExpired(issuer, next_update):
+            summary = f"The CRL of {escape_text(issuer)} expired on {next_update}"
+            remedy = f"issue a new CRL for tls.crl: {manual_page_reference('SECURITY.md')}"
+            return Problem("crl_expired", "error", issuer, summary, "", remedy)
+    return None
 
 
-def describe_expired_crl(issuer: str, next_update: str) -> Problem:
-    """Describe a certificate revocation list that may lack recent revocations."""
-    summary = f"The CRL of {escape_text(issuer)} expired on {next_update}"
-    remedy = f"issue a new CRL: {manual_page_reference('SECURITY.md')}"
-    return Problem("crl_expired", "error", issuer, summary, "", remedy)
+def describe_exposed_key(key: KeyExposed) -> Problem:
+    """Describe a key file that is not private."""
+    summary = f"Every user on this host can read {printable(key.path)}"
+    detail = f"it has the credential for {key.setting}"
+    return Problem("key_exposed", "error", key.path, summary, detail, key.remedy)
 
 
-def describe_exposed_key(setting: str, path: str, remedy: str) -> Problem:
-    """Describe a key file that is not private. The arguments are those of `KeyExposed`."""
-    summary = f"Every user on this host can read {escape_text(path)}"
-    return Problem("key_exposed", "error", path, summary, f"it has the credential for {setting}", remedy)
-
-
-def describe_open_node(own: Address, remedy: str) -> Problem:
-    """Describe a node that admits any host as a member."""
+def describe_open_node(settings: Settings, without_secret: Sequence[str] = ()) -> Problem:
+    """Describe a node that admits any host. `without_secret` are members known to lack the node's secret."""
     summary = "Anyone who can reach this node can become a member"
-    return Problem("open_to_all", "warning", str(own), summary, "", remedy)
+    outputs = " and ".join(key for key in _DISCOVERY_SETTINGS if get_setting_value(settings, key))
+    detail = outputs and f"members are published to other programs through {outputs}"
+    if not settings.tls.secret:
+        remedy = adapt_references(remedies.SECURE_CLUSTER_REMEDY)
+    elif without_secret:
+        remedy = f"install the secret on {', '.join(without_secret)}"
+    else:
+        remedy = 'once all nodes have the secret, change tls.mode from "prefer" to "require" on every node'
+    return Problem("open_to_all", "warning", str(advertised_address(settings)), summary, detail, remedy)
 
 
 def describe_adversary(strategy: str) -> Problem:

@@ -13,6 +13,9 @@ SET_CLOCK: Final = "with NTP; check `chronyc tracking` or `timedatectl`"
 HIDDEN_SOURCE_REMEDY: Final = "if NAT, a proxy or a sidecar hides source IPs, set gossip.trust_advertised"
 SAME_SECRET_REMEDY: Final = "start both nodes with the same secret file (--secret FILE)"
 LISTEN_REMEDY: Final = "set --listen or node.listen to an IP that the other hosts can reach"
+SECURE_CLUSTER_REMEDY: Final = (
+    "run `gossipd.py secret > cluster.secret` and start every node with --secret cluster.secret"
+)
 NETWORK_REASONS: Final = ("refused", "timeout", "unreachable", "reset")  # no gossipd has replied
 
 

@@ -24,8 +24,6 @@ from gossip.server.log.daemon_events import ResourceExhaustionBegan, ResourceExh
 from gossip.server.net.tls.errors import TlsReason
 from gossip.server.net.tls.events import (
     TlsCertificate,
-    TlsCertificateExpiring,
-    TlsCrlExpired,
     TlsRefused,
     TlsReloadFailed,
 )
@@ -63,7 +61,7 @@ class ProblemTracker:
         self._refusals: dict[str, _Report] = {}  # by the peer's IP
         self._hooks: dict[str, _Report] = {}
         self._rejected_records: dict[Address, Problem] = {}
-        self._expiries: dict[str, Problem] = {}  # of the TLS files in use
+        self._expiries: dict[tuple[str, str], Problem] = {}  # of the TLS files in use
         self._renewal_error = ""
         self._exhausted: set[str] = set()
         self._began: dict[tuple[str, str], int] = {}  # by kind and subject
@@ -94,12 +92,6 @@ class ProblemTracker:
                 self._hooks[hook] = _Report(own_problems.describe_overloaded_hook(hook), until)
             case ev.HookFinished(hook) if hook in self._hooks and self._hooks[hook].until == inf:
                 del self._hooks[hook]
-            case TlsCertificateExpiring(subject, not_after):
-                self._expiries[f"certificate {subject}"] = own_problems.describe_expiring_certificate(
-                    subject, not_after
-                )
-            case TlsCrlExpired(issuer, next_update):
-                self._expiries[f"CRL {issuer}"] = own_problems.describe_expired_crl(issuer, next_update)
             case TlsReloadFailed(reason):
                 self._renewal_error = reason
             case TlsCertificate():  # the warnings that apply to the new files follow
@@ -109,6 +101,8 @@ class ProblemTracker:
                 self._exhausted.add(resource)
             case ResourceExhaustionEnded(resource):
                 self._exhausted.discard(resource)
+            case _ if warning := own_problems.describe_tls_warning(event):
+                self._expiries[warning.kind, warning.subject] = warning
 
     def clear_hook_failures(self) -> None:
         """Forget the failures of hooks, because a repaired hook may not run again for days."""

@@ -59,10 +59,10 @@ def test_prints_ok_and_the_non_default_settings(capsys: Capture, tmp_path: Path)
 def test_warns_if_anybody_can_join_and_explains_how_to_secure_the_node(tmp_path: Path) -> None:
     alone = ("node.listen=10.0.0.7:5001",)
     followed = (*alone, "dns.listen=:5301")
-    warning = "warning: anyone who can reach this node can become a member"
+    warning = "warning: Anyone who can reach this node can become a member"
     assert checked(*alone)[-1].startswith(f"{warning}; run `")
     assert checked(*followed)[-1].startswith(
-        f"{warning}, and be published to other programs through dns.listen; "
+        f"{warning}: members are published to other programs through dns.listen; "
     )
     (tmp_path / "secret").write_text(format_secrets([generate_secret()]))
     assert checked(*alone, f"tls.secret={tmp_path}/secret")[-1] == "tls.mode = require"

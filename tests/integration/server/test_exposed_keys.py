@@ -10,7 +10,8 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from gossip.common.config.loader import load_settings
-from gossip.server.check_config import check_settings, find_exposed_keys
+from gossip.server.check_config import check_settings
+from gossip.server.problems.security import find_exposed_keys
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-# The kinds of problem (`ProblemKind`) that are listed for as long as the event's cause lasts.
+# The kinds of problem (keys of `listing.TOPICS`) that are listed for as long as the event's cause lasts.
 PROBLEM_EVENTS: Final[Mapping[str, tuple[str, ...]]] = {
     "adversary_set": ("adversary",),
     "alias_skipped": ("adversary",),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 
 import gevent
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -13,8 +14,8 @@ from gossip.core import events as ev
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.ops.doctor import command as doctor
-from gossip.ops.doctor.findings import read_problem, report_problem
-from gossip.server.api import QueryResponse
+from gossip.ops.doctor.findings import report_problem
+from gossip.server.api import Problem, QueryResponse
 from gossip.server.commands.overview import notice_for_event
 from gossip.server.net.tls.events import TlsCertificateExpiring, TlsRefused
 from gossip.server.problems.remedies import quote_command
@@ -94,7 +95,10 @@ def test_doctor_names_the_refusal_of_a_single_peer(monkeypatch):
 
 def test_doctor_shows_a_problem_that_only_a_newer_node_knows():
     fields = {"kind": "new", "severity": "error", "subject": "", "summary": "It broke", "detail": ""}
-    assert report_problem(read_problem(fields | {"remedy": "fix it", "new_key": 1})).message == "It broke"
+    assert (
+        report_problem(msgspec.convert(fields | {"remedy": "fix it", "new_key": 1}, Problem)).message
+        == "It broke"
+    )
 
 
 def test_the_death_of_the_only_seed_is_listed_once(monkeypatch):

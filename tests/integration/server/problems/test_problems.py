@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from types import SimpleNamespace
-from typing import get_args
 
 import pytest
 from msgspec.structs import replace
@@ -19,11 +19,11 @@ from gossip.features.http.metrics import EventMetrics, StateMetrics, build_regis
 from gossip.features.http.pages import HttpEndpoints
 from gossip.features.web.cluster_feed import ClusterFeed
 from gossip.ops.doctor import command as doctor
-from gossip.server.api import ProblemKind
 from gossip.server.commands.registry import run_command
-from gossip.server.log.daemon_events import ResourceExhaustionBegan, ResourceExhaustionEnded
+from gossip.server.log.daemon_events import KeyExposed, ResourceExhaustionBegan, ResourceExhaustionEnded
 from gossip.server.net.tls.events import TlsCertificateExpiring, TlsCrlExpired, TlsRefused, TlsReloadFailed
 from gossip.server.problems import tracker as problem_tracker
+from gossip.server.problems.listing import TOPICS
 from gossip.server.problems.own_problems import (
     describe_exposed_key,
     describe_log_loss,
@@ -37,6 +37,7 @@ from tests.support.fake_node import OWN, FakeNodeApi
 from tests.support.metrics import parse_samples
 from tests.support.peers import free_addresses
 from tests.support.polling import wait_until
+from tests.support.processes import ROOT
 
 SEED = "127.0.0.1:5002"
 STRANGER = Address("127.0.0.9", 5001)
@@ -193,8 +194,15 @@ CASES = [
         reports(describe_unreachable_manager("/run/n", "refused")),
         *("warning", "note", "watchdog", "NOTIFY_SOCKET"),
     ),
-    ("key_exposed", reports(describe_exposed_key("tls.key", "/k", "chmod")), "error", "fail", "/k", "chmod"),
-    ("open_to_all", reports(describe_open_node(OWN, "use --secret")), "warning", "note", "Anyone", "secret"),
+    (
+        "key_exposed",
+        reports(describe_exposed_key(KeyExposed("tls.key", "/k", "chmod"))),
+        "error",
+        "fail",
+        "/k",
+        "chmod",
+    ),
+    ("open_to_all", reports(describe_open_node(Settings())), "warning", "note", "Anyone", "secret"),
     ("member_absent", overdue_host, "error", "note", "b left the cluster", "retire 127.0.0.1:5002"),
     ("partitioned", partition, "error", "note", "unable to reach 2 other hosts", "its network"),
     ("member_dead", Node.lose_peer, "error", "note", "gossipd on b has been dead", "start gossipd"),
@@ -251,8 +259,14 @@ def run_doctor(node, monkeypatch):
     return [*doctor.examine(*doctor._read_running_node(SimpleNamespace(request=request, pid=os.getpid())))]
 
 
+def test_every_kind_in_the_source_has_a_topic():
+    source = "".join(path.read_text() for path in (ROOT / "gossip").rglob("*.py"))
+    kinds = {*re.findall(r'\bProblem\(\s*"(\w+)"', source)}
+    assert "crl_expired" in kinds and kinds <= TOPICS.keys()
+
+
 def test_the_table_has_every_kind():
-    assert {kind for kind, *_ in CASES} == {*get_args(ProblemKind)}
+    assert {kind for kind, *_ in CASES} == TOPICS.keys()
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ import pytest
 from gossip.cli.main import main
 from gossip.common.config.loader import ConfigError, ConfigSource, load_config, load_settings
 from gossip.core.redaction import format_setting
-from gossip.server.check_config import find_exposed_keys
+from gossip.server.problems.security import find_exposed_keys
 from tests.support.config_helpers import error_of
 
 Capture = pytest.CaptureFixture[str]
@@ -167,7 +167,7 @@ def test_a_token_from_the_environment_is_never_shown(
     monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
     monkeypatch.setenv("LOG_TOKEN", "tiny-t0k")
-    monkeypatch.setattr("gossip.server.check_config._is_world_searchable", lambda path: True)
+    monkeypatch.setattr("gossip.server.problems.security._is_world_searchable", lambda path: True)
     file = write("a.toml", 'log = {spool_dir = "s", sinks = ["https://logs/in/${LOG_TOKEN}"]}')
     os.chmod(file, 0o644)
     settings = load_settings(file)

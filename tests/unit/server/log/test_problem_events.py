@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from typing import get_args
-
-from gossip.server.api import ProblemKind
 from gossip.server.log.catalogue import CATALOGUE
+from gossip.server.problems.listing import TOPICS
 from tests.support.log.problem_events import MOMENTARY_EVENTS, PROBLEM_EVENTS
 
 WARNINGS = {name for name, spec in CATALOGUE.items() if spec.level in ("warning", "error")}
@@ -15,7 +13,7 @@ HOW_TO_DECLARE = """\
 - If its cause can last, to PROBLEM_EVENTS:  "{name}": ("KIND",),
   and make `status` list KIND until the cause ends. Detect it in gossip/server/problems/tracker.py, which
   gets the events of `Daemon.emit`, or in `Feature.problems`, and word it in
-  gossip/server/problems/own_problems.py. A new KIND also goes into `ProblemKind` (gossip/server/api.py),
+  gossip/server/problems/own_problems.py. A new KIND also goes into `OWN_TOPICS` there,
   CASES (tests/integration/server/problems/test_problems.py) and docs/TROUBLESHOOTING.md."""
 
 
@@ -25,7 +23,7 @@ def test_every_warning_opens_a_problem_or_is_momentary() -> None:
 
 
 def test_every_declared_kind_exists() -> None:
-    assert {kind for kinds in PROBLEM_EVENTS.values() for kind in kinds} <= {*get_args(ProblemKind)}
+    assert {kind for kinds in PROBLEM_EVENTS.values() for kind in kinds} <= TOPICS.keys()
 
 
 def test_only_warnings_are_declared_and_each_once() -> None:

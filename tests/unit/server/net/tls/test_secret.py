@@ -25,7 +25,6 @@ from gossip.common.config.secret_file import (
 )
 from gossip.core.settings import StreamSettings, TlsSettings
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
-from gossip.server.check_config import find_exposed_keys
 from gossip.server.net.client import connect
 from gossip.server.net.connection import Connection
 from gossip.server.net.stream import PeerStream
@@ -33,6 +32,7 @@ from gossip.server.net.tls.certificates import parse_secret_name
 from gossip.server.net.tls.files import TlsFileError
 from gossip.server.net.tls.parsing import parse_certificate
 from gossip.server.net.tls.secret import derive_ca, issue_pass
+from gossip.server.problems.security import find_exposed_keys
 from tests.support.peers import ON_LOOPBACK
 from tests.support.polling import wait_until
 from tests.support.tls import HOST, TlsParty, running_tls_listener, write_tls_files
@@ -266,7 +266,7 @@ def test_secret_given_instead_of_its_path_is_refused_and_not_printed() -> None:
 def test_world_readable_secret_is_reported_with_a_remedy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gossip.server.check_config._is_world_searchable", lambda path: True)
+    monkeypatch.setattr("gossip.server.problems.security._is_world_searchable", lambda path: True)
     file = tmp_path / "cluster.secret"
     file.write_text(format_secrets([OLD]))
     file.chmod(0o644)
@@ -278,7 +278,7 @@ def test_symlink_in_a_private_directory_does_not_hide_a_readable_secret(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     private, file = tmp_path / "private", tmp_path / "cluster.secret"
-    monkeypatch.setattr("gossip.server.check_config._is_world_searchable", lambda path: path != private)
+    monkeypatch.setattr("gossip.server.problems.security._is_world_searchable", lambda path: path != private)
     private.mkdir()
     (private / "link").symlink_to(file)
     file.write_text(format_secrets([OLD]))
