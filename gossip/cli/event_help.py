@@ -5,10 +5,10 @@ from __future__ import annotations
 import inspect
 import textwrap
 from collections.abc import Iterator
-from difflib import get_close_matches
 
 from gossip.common.util.formatting import abbreviate
 from gossip.common.util.program import program_command
+from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.server.log.catalogue import CATALOGUE, EventSpec, find_synonym
 from gossip.server.log.event_docs import (
     MODULE_DOCS,
@@ -45,8 +45,8 @@ def explain_events(name: str) -> list[str]:
     if not specs and (synonym := find_synonym(name)):
         return [f"{name} is logged as {synonym.describe()}.", "", *explain_events(synonym.event)]
     if not specs:
-        close = get_close_matches(name[:100], [*CATALOGUE, *MODULE_DOCS], 1)
-        hint = f"did you mean {close[0]}?" if close else f"`{program_command()} events` lists them"
+        close = find_similar(name, [*CATALOGUE, *MODULE_DOCS])
+        hint = did_you_mean(close, f"`{program_command()} events` lists them")
         raise ValueError(f"no such event or module: {abbreviate(name)}; {hint}")
     lines: list[str] = []
     for spec in specs:

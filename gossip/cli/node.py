@@ -18,6 +18,7 @@ from gossip.common.usage.command_names import PROMPT_COMMANDS, is_shell_command
 from gossip.common.usage.subcommands import SUBCOMMANDS, group_subcommands
 from gossip.common.util import program
 from gossip.common.util.terminal import print_error, print_lines
+from gossip.common.util.typos import did_you_mean
 from gossip.core.text import normalize_text, printable, split_key_value
 from gossip.version import full_version
 
@@ -242,7 +243,7 @@ def _reject_unknown_command(parser: CommandLineParser, argv: Sequence[str]) -> N
         return
     suggestion = suggest_command(word, [name for name, each in SUBCOMMANDS.items() if each.entry_point])
     if suggestion or len(argv) != 3 or argv[1].startswith("-"):
-        parser.error(f"no such command: {word}{suggestion and f'; did you mean {suggestion}?'}")
+        parser.error(f"no such command: {word}{suggestion and f'; {did_you_mean(suggestion)}'}")
 
 
 def add_common_options(parser: argparse.ArgumentParser) -> None:

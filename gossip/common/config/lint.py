@@ -11,7 +11,7 @@ from gossip.common.config.loader import SETTINGS, ConfigError, get_setting_value
 from gossip.common.config.shell_operators import find_shell_operator_warning
 from gossip.common.config.sinks import find_misplaced_options
 from gossip.common.util.formatting import abbreviate, format_value
-from gossip.common.util.typos import find_quote_typo, find_tag_typo
+from gossip.common.util.typos import did_you_mean, find_quote_typo, find_tag_typo
 from gossip.core.redaction import redact_to_hosts
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import printable
@@ -22,7 +22,7 @@ def find_setting_warnings(settings: Settings) -> Iterator[str]:
     for name, value in settings.tags.items():
         if intended := _setting_mistaken_for_tag(name, value, settings):
             tag = f"{abbreviate(name)} = {format_value(value)}"
-            yield f"{tag} is in the [tags] section; did you mean {intended}?"
+            yield f"{tag} is in the [tags] section; {did_you_mean(intended)}"
         if typo := find_tag_typo(f"{name}={value}"):
             yield f"tags.{abbreviate(name)} = {format_value(value)}: {typo}"
     yield from find_scope_warnings(settings)

@@ -10,7 +10,6 @@ error, so that one run reports them all.
 
 from __future__ import annotations
 
-import difflib
 import os
 import tomllib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -56,6 +55,7 @@ from gossip.common.util.paths import expand_path
 from gossip.common.util.program import FROM_PYTHON_OPTION, SHIPPED_DIR, format_python_argument
 from gossip.common.util.text_file import SETTINGS_MAX, UnreadableError
 from gossip.common.util.toml_file import read_toml
+from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core.adversary.controller import find_unmet_requirement
 from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings, as_check_table
 from gossip.core.text import normalize_text, printable
@@ -755,12 +755,11 @@ def _suggestion(key: str) -> str:
     if section in OPEN_TABLES:
         return f"expected the name of a {section[:-1]}, such as {_OPEN_TABLE_EXAMPLES[section]}"
     close = find_keys_named(name)
-    own = difflib.get_close_matches(name[:100], _SECTIONS, 1, cutoff=0.85 if section else 0.6)
+    own = find_similar(name, _SECTIONS, cutoff=0.85 if section else 0.6)
     if own and not close:
-        such = f", with names such as {_OPEN_TABLE_EXAMPLES[own[0]]}" if own[0] in OPEN_TABLES else ""
-        return f"expected a section of its own, [{own[0]}]{such}" if section else f"did you mean [{own[0]}]?"
-    close = close or difflib.get_close_matches(key[:100], SETTINGS, n=1, cutoff=0.75)
-    if close:
-        return f"did you mean {' or '.join(close)}?"
+        such = f", with names such as {_OPEN_TABLE_EXAMPLES[own]}" if own in OPEN_TABLES else ""
+        return f"expected a section of its own, [{own}]{such}" if section else did_you_mean(f"[{own}]")
+    if hint := did_you_mean(" or ".join(close) or find_similar(key, SETTINGS, cutoff=0.75)):
+        return hint
     names = [known.partition(".")[2] for known in SETTINGS if known.startswith(f"{section}.")]
     return f"expected one of {', '.join(names or _SECTIONS)}"

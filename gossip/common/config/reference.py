@@ -5,13 +5,13 @@
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from gossip.common.util.formatting import abbreviate
+from gossip.common.util.typos import did_you_mean, find_similar
 
 REFERENCE_FILE: Final = Path(__file__).with_name("reference.toml")
 
@@ -55,7 +55,6 @@ def find_excerpt(wanted: str) -> str:
             parts[name] = f"{parts[name]}\n{one}" if name in parts else one  # as `listen`
     if wanted in parts:
         return parts[wanted]
-    close = difflib.get_close_matches(wanted[:100], parts, 1)
     names = ", ".join(section.name for section in parse_sections())
-    hint = f"did you mean {close[0]}?" if close else f"expected one of {names}"
+    hint = did_you_mean(find_similar(wanted, parts), f"expected one of {names}")
     raise ValueError(f"no such section or setting: {abbreviate(wanted)}; {hint}")

@@ -32,6 +32,7 @@ from gossip.common.config.sinks import parse_sink, sink_identity
 from gossip.common.util.formatting import format_choices, format_value
 from gossip.common.util.paths import replace_home_variable
 from gossip.common.util.program import install_extra_command
+from gossip.common.util.typos import did_you_mean
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.redaction import SecretUrls
 from gossip.core.settings import CheckSettings, Range, Restart, parse_module_level
@@ -462,7 +463,7 @@ def _check_network(text: str) -> None:
         return
     hint = ""
     with suppress(ValueError):
-        hint = f"; did you mean {ipaddress.ip_network(text, strict=False)}?"
+        hint = f"; {did_you_mean(str(ipaddress.ip_network(text, strict=False)))}"
     raise ValueError(f"expected a network, such as 10.0.0.0/8 or fd00::/8, or an IP{hint}")
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import difflib
 import re
 import shlex
 import sys
@@ -13,6 +12,7 @@ from typing import Any, NoReturn
 
 from gossip.common.util import terminal
 from gossip.common.util.program import adapt_commands, adapt_references
+from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core.redaction import redact_secrets
 from gossip.core.text import printable
 
@@ -90,13 +90,12 @@ def _hint_for_unknown_option(words: Sequence[str], unknown: str, options: Collec
     if (equivalent := _OPTION_SYNONYMS.get(name, "")) in options:
         if name == "port":
             return f"use {equivalent} :{value if value.isdigit() else 'PORT'}"
-        return f"did you mean {equivalent}?"
+        return did_you_mean(equivalent)
     if "--set" in options:
         exact = [key for key in SETTINGS if name in (key, key.replace(".", "_"))]
         if keys := exact or find_keys_named(name):
             return f"use {' or '.join(_format_set_option(key, value) for key in keys)}"
-    close = difflib.get_close_matches(option[:40], options, 1, cutoff=0.75)
-    return f"did you mean {close[0]}?" if close else ""
+    return did_you_mean(find_similar(option, options, cutoff=0.75))
 
 
 def _format_set_option(key: str, value: str) -> str:
@@ -193,7 +192,7 @@ class CommandLineParser(argparse.ArgumentParser):
         names = {option.removeprefix("--") for option in self.option_strings}
         for word in takewhile(lambda word: word != "--", words):
             if suggestion := suggest_option(word, names):
-                self.error(f"{word}: did you mean {suggestion}?")
+                self.error(f"{word}: {did_you_mean(suggestion)}")
         return super().parse_known_args(words, namespace)
 
     def parse_args(self, args: Any = None, namespace: Any = None) -> argparse.Namespace:  # type: ignore[override]

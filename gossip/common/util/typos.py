@@ -1,7 +1,8 @@
-"""Detect common typos in tags and other input: two tags in one, `:` for `=`, and typographic quotes."""
+"""Detect common typos: misspelt names, two tags in one, `:` for `=`, and typographic quotes."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from gossip.core.text import printable, split_at_second_tag
@@ -9,6 +10,19 @@ from gossip.core.text import printable, split_at_second_tag
 TYPOGRAPHIC_QUOTES: Final = frozenset(
     "“”„‟‘’‚‛«»‹›`´′″＂＇"
 )  # no shell or file format treats these as quotes
+_COMPARED_CHARS_MAX: Final = 100  # the comparison takes quadratic time
+
+
+def find_similar(word: str, known: Iterable[str], cutoff: float = 0.6) -> str:
+    """Return the `known` name that is most like `word`, or "" if no similarity, 0 to 1, reaches `cutoff`."""
+    from difflib import get_close_matches  # only an error needs it
+
+    return "".join(get_close_matches(word[:_COMPARED_CHARS_MAX], [*known], 1, cutoff))
+
+
+def did_you_mean(suggestion: str, otherwise: str = "") -> str:
+    """Return the hint for an error message: a question if there is a `suggestion`, else `otherwise`."""
+    return f"did you mean {suggestion}?" if suggestion else otherwise
 
 
 def find_tag_typo(tag: str) -> str:

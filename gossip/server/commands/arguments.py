@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Sequence
 from contextlib import suppress
 
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.slices import in_slices
+from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core.host import DisplacedHost, HostId, address_of, parse_host_id
 from gossip.core.text import normalize_text, split_key_value
 from gossip.core.views.models import filter_former_members
@@ -74,11 +74,11 @@ def resolve_host(node: NodeApi, text: str, *, prefer_tombstone: bool = False) ->
             return parse_user_address(text)
     if ":" in port:
         return parse_address_argument(text)
-    close = difflib.get_close_matches(text[:64], sorted(names), 1)
-    close += [name for name in sorted(names) if text.casefold() in name.casefold()]
+    containing = (name for name in names if text.casefold() in name.casefold())
+    close = find_similar(text, names) or min(containing, default="")
     hint = ": expected ip:port, such as 127.0.0.1:5001"
     if close:
-        hint = f"; did you mean {escape_text(close[0])}?"
+        hint = f"; {did_you_mean(escape_text(close))}"
     has = "has port" if is_port else "is named"
     raise UsageError(f"no known node {has} {as_text.escape_input(port)}{hint}")
 

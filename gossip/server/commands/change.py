@@ -6,14 +6,13 @@ takes effect and the result carries a warning.
 
 from __future__ import annotations
 
-import difflib
 import re
 from functools import partial
 
 from msgspec.structs import replace
 
 from gossip.common.presentation.phrases import escape_text
-from gossip.common.util.typos import find_tag_typo
+from gossip.common.util.typos import did_you_mean, find_similar, find_tag_typo
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import Address, normalize_host_port
 from gossip.server.api import NodeApi
@@ -223,8 +222,8 @@ def _adversary(node: NodeApi, args: list[str], *, json: bool = False) -> Command
     if args:
         strategy = {"on": next(iter(strategies)), "off": None}.get(args[0], args[0])
         if strategy is not None and strategy not in strategies:
-            close = difflib.get_close_matches(strategy[:40], strategies, 1)
-            hint = f"did you mean {close[0]}? ({_STRATEGIES_HINT})" if close else _STRATEGIES_HINT
+            close = find_similar(strategy, strategies)
+            hint = f"{did_you_mean(close)} ({_STRATEGIES_HINT})" if close else _STRATEGIES_HINT
             raise UsageError(f"no such strategy: {escape_input(strategy)}; {hint}")
         refusal = node.set_adversary(strategy)
         if refusal is not None:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Sequence
 
 from msgspec.structs import replace
 
 from gossip.common.config.loader import find_owning_key, find_setting_type, list_settings
 from gossip.common.presentation.phrases import escape_text
+from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core.redaction import format_setting, redact_setting
 from gossip.server.api import ConfigChange, NodeApi
 from gossip.server.commands import as_json, as_text, completion
@@ -145,7 +145,6 @@ def _unknown_setting_error(node: NodeApi, name: str) -> UsageError:
     """Return the error for an unknown setting, suggesting a similar one if there is any."""
     keys = [view.type.key for view in list_settings(node.config.current)]
     by_name = {key.partition(".")[2]: key for key in reversed(keys)}
-    close = difflib.get_close_matches(name[:100], keys, 1)
-    close += [by_name[one] for one in difflib.get_close_matches(name[:100].rpartition(".")[2], by_name, 1)]
-    hint = f"did you mean {close[0]}?" if close else "set lists all settings"
+    close = find_similar(name, keys) or by_name.get(find_similar(name.rpartition(".")[2], by_name), "")
+    hint = did_you_mean(close, "set lists all settings")
     return UsageError(f"no such setting: {escape_input(name)}; {hint}")

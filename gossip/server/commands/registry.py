@@ -8,7 +8,6 @@ raises `CommandError`, and never prints. Help and completion are derived from th
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Callable, Iterable, Sequence
 from itertools import takewhile
 from typing import Any, Literal, NamedTuple
@@ -20,6 +19,7 @@ from gossip.common.presentation.phrases import escape_text
 from gossip.common.usage.arguments import looks_like_option, suggest_option
 from gossip.common.usage.subcommands import CLI_SUBCOMMANDS
 from gossip.common.util.program import program_command
+from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import try_parse_address
 from gossip.server.api import NodeApi
@@ -398,7 +398,7 @@ def find_command(name: str, node: NodeApi | None = None) -> Command:
         hint = "an option comes after a command, as in members --json"
     else:
         close = suggest_command(name) if len(name) > 1 else ""  # one letter is too little to guess from
-        hint = f"did you mean {close}? (help lists all commands)" if close else "help lists all commands"
+        hint = f"{did_you_mean(close)} (help lists all commands)" if close else "help lists all commands"
     raise UsageError(f"no such command: {as_text.escape_input(name)}; {hint}")
 
 
@@ -411,8 +411,7 @@ def suggest_command(name: str, others: Iterable[str] = ()) -> str:
     names = [*(spec.name for spec in sorted_commands() if len(spec.name) > 1), *others]
     close = [lower] if lower in names else [_SYNONYMS[lower]] if lower in _SYNONYMS else []
     close += [each for each in names if each.startswith(lower)]
-    close += difflib.get_close_matches(lower, names, 1)
-    return close[0] if close else ""
+    return close[0] if close else find_similar(lower, names)
 
 
 def sorted_commands() -> list[Command]:
@@ -437,7 +436,7 @@ def _parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], di
         word = rest.pop()
         if not word.startswith("--") or (spec.arity == NONE and not spec.options):
             if suggestion := suggest_option(word, {*spec.options_by_name}):
-                raise UsageError(f"{as_text.escape_input(word)}: did you mean {suggestion}?")
+                raise UsageError(f"{as_text.escape_input(word)}: {did_you_mean(suggestion)}")
             if _is_meant_as_option(spec, args, word, rest[-1] if rest else ""):
                 raise _unknown_option_error(spec, word)
             args.append(word)
@@ -476,9 +475,9 @@ def _is_meant_as_option(spec: Command, before: Sequence[str], word: str, followi
 def _unknown_option_error(spec: Command, word: str) -> UsageError:
     """Return the error for an option that the command lacks, with a similar option or else all of them."""
     option = word.partition("=")[0]
-    close = difflib.get_close_matches(option.lstrip("-").lower()[:40], spec.options_by_name, 1)
+    close = find_similar(option.lstrip("-").lower(), spec.options_by_name)
     available = ", ".join(f"--{other}" for other in spec.options_by_name)
-    hint = f"did you mean --{close[0]}?" if close else f"available options: {available or 'none'}"
+    hint = did_you_mean(f"--{close}") if close else f"available options: {available or 'none'}"
     if spec.text_after is not None or (spec.arity != NONE and not word.startswith("--")):
         hint += f"{' If' if close else '; if'} it is not an option, put -- before it"
     return UsageError(f"{spec.name} has no option {as_text.escape_input(option)}; {hint}")

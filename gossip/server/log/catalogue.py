@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from operator import attrgetter
@@ -10,6 +9,7 @@ from typing import Final, NamedTuple
 
 from gossip.common.util.formatting import format_value
 from gossip.common.util.program import program_command
+from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core import events as core_events
 from gossip.core.events import Event
 from gossip.core.settings import Level, Module
@@ -74,8 +74,8 @@ def check_event_names(names: Iterable[str]) -> None:
     for name in names:
         if name not in CATALOGUE:
             synonym = find_synonym(name)
-            close = [synonym.event] if synonym else difflib.get_close_matches(name[:100], CATALOGUE, 1)
-            hint = f"did you mean {close[0]}?" if close else f"`{program_command()} events` lists them"
+            close = synonym.event if synonym else find_similar(name, CATALOGUE)
+            hint = did_you_mean(close, f"`{program_command()} events` lists them")
             raise ValueError(f"log.leave_out: there is no event {format_value(name)}; {hint}")
 
 
