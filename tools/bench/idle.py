@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -16,9 +15,9 @@ from pathlib import Path
 from statistics import mean
 from time import monotonic, sleep
 
-from gossip.common.config.secret_file import format_secrets, generate_secret
+from gossip.client.subprocesses import GOSSIPD_SCRIPT
 from gossip.common.util import terminal
-from gossip.lab.load.target import HOST, free_ports, process_group
+from gossip.lab.load.target import HOST, free_ports
 from gossip.lab.load.usage import read_cpu_s, read_usage
 from tools.bench.rows import (
     BenchRow,
@@ -29,9 +28,8 @@ from tools.bench.rows import (
     row_with_limit,
 )
 from tools.bench.servers import BenchError
-from tools.race.systems import BASELINE_VERSION, unpack_baseline
+from tools.launcher import BASELINE_VERSION, launch, node_command, unpack_baseline, write_credentials
 
-_ROOT = Path(__file__).parents[2]
 _NODES = 5  # enough for four outbound streams each
 _SETTLE_S = 10.0
 _START_TIMEOUT_S = 60.0
@@ -44,14 +42,11 @@ _RSS_WITH_SECRET_MAX_MIB = 52
 
 def measure(directory: Path, nodes: int = _NODES, for_s: float = 30.0) -> list[BenchRow]:
     """Measure the CPU time to start, and the CPU and memory of an idle node without a shell."""
-    baseline = unpack_baseline(directory / BASELINE_VERSION).parent
-    secret = directory / "idle.secret"
-    secret.write_text(format_secrets([generate_secret()]), "utf-8")
-    secret.chmod(0o600)
+    baseline = unpack_baseline(directory / BASELINE_VERSION)
     with (
-        _run_cluster(_ROOT, directory, nodes) as ours,
+        _run_cluster(GOSSIPD_SCRIPT, directory, nodes) as ours,
         _run_cluster(baseline, directory, nodes) as theirs,
-        _run_cluster(_ROOT, directory, nodes, "--secret", str(secret)) as secured,
+        _run_cluster(GOSSIPD_SCRIPT, directory, nodes, *write_credentials(directory)["secret"]) as secured,
     ):
         sleep(min(_SETTLE_S, for_s))
         before = {pid: read_cpu_s(pid) for pid in (*ours, *theirs)}
@@ -83,23 +78,16 @@ def measure(directory: Path, nodes: int = _NODES, for_s: float = 30.0) -> list[B
 
 
 @contextmanager
-def _run_cluster(root: Path, directory: Path, nodes: int, *options: str) -> Iterator[dict[int, float]]:
-    """Run a cluster from the sources in `root`. Yield the CPU seconds that each pid needed to start."""
+def _run_cluster(program: Path, directory: Path, nodes: int, *options: str) -> Iterator[dict[int, float]]:
+    """Run a cluster of the script `program`. Yield the CPU seconds that each pid needed to start."""
     addresses = [f"{HOST}:{port}" for port in free_ports(nodes)]
     start_cpu_s = {}
     with ExitStack() as stack:
         for address in addresses:
             log = directory / f"{address}.jsonl"
-            join = [] if address == addresses[0] else ["--join", addresses[0]]
-            command = [sys.executable, str(root / "gossipd.py"), "--no-shell", "--listen", address, *join]
-            node = subprocess.Popen(
-                [*command, "--set", "control.socket=", *options],
-                stdin=subprocess.DEVNULL,
-                stdout=stack.enter_context(log.open("wb")),
-                cwd=directory,
-                process_group=process_group().pid,
-            )
-            stack.enter_context(node)
+            seed = "" if address == addresses[0] else addresses[0]
+            command = node_command(address, seed, options=options, program=program)
+            node = stack.enter_context(launch(command, stdout=log, cwd=directory))
             stack.callback(node.kill)
             _wait_until_listening(node, log)
             start_cpu_s[node.pid] = read_cpu_s(node.pid)

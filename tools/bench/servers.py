@@ -15,9 +15,10 @@ from time import perf_counter
 from typing import NamedTuple, TypeVar
 
 from gossip.core.wire.address import Address
-from gossip.lab.load.target import HOST, free_ports, process_group, spawn_node
+from gossip.lab.load.target import HOST, free_ports, spawn_node
 from gossip.lab.load.usage import read_cpu_s
 from gossip.lab.sim.workers import init_worker
+from tools.launcher import launch
 
 _CORES = sorted(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else []
 _CHUNK = 1 << 20
@@ -91,7 +92,7 @@ def run_helper_process(*command: str) -> Iterator[int]:
 
     Raise BenchError if it exits without printing.
     """
-    process = subprocess.Popen(command, stdout=subprocess.PIPE, process_group=process_group().pid)
+    process = launch(command, stdout=subprocess.PIPE)
     try:
         assert process.stdout is not None
         if not process.stdout.readline():

@@ -31,13 +31,18 @@ from time import monotonic, sleep, time
 
 from gossip.client.subprocesses import last_line
 from gossip.common.util import terminal
-from gossip.lab.load.target import HOST, free_ports, process_group
+from gossip.lab.load.target import HOST, free_ports
 from gossip.lab.load.usage import ProcessUsage, read_usage
 from tools import doc_tables
-from tools.race.systems import (
+from tools.launcher import (
     BASELINE_COMMITS,
-    DEAD_EVENTS,
     DETECTION_BASELINE_VERSION,
+    launch,
+    unpack_baseline,
+    write_credentials,
+)
+from tools.race.systems import (
+    DEAD_EVENTS,
     KINSHIP_PYTHON,
     LISTENING_EVENT,
     MODES,
@@ -51,8 +56,6 @@ from tools.race.systems import (
     kinship_system,
     observed_by_all_at,
     serf_system,
-    unpack_baseline,
-    write_credentials,
 )
 from tools.race.table import (
     Measurements,
@@ -289,13 +292,12 @@ def measure_shell_memory(command: Callable[[str, Path], Sequence[str]]) -> int:
         open(controller, "rb", buffering=0) as screen_output,
         open(tty_fd, "r+b", buffering=0) as tty,
         tempfile.TemporaryDirectory(prefix="gossipd-race-") as directory,
-        subprocess.Popen(
+        launch(
             command(address, Path(directory, "control.sock")),
             stdin=tty,
             stdout=tty,
             stderr=tty,
             env={**os.environ, "TERM": "xterm", "HOME": directory},
-            process_group=process_group().pid,
         ) as node,
     ):
         try:
@@ -487,10 +489,9 @@ class RaceCluster:
     ) -> None:
         """Start a node that joins `seed`. `wrapper` is a command prefix, such as `nice`."""
         command = (*wrapper, *self._system.command(address, seed, self._file(address, "sock")), *options)
-        with self._file(address, "log").open("wb") as log, self._file(address, "err").open("wb") as err:
-            self.nodes[address] = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=err, process_group=process_group().pid
-            )
+        self.nodes[address] = launch(
+            command, stdout=self._file(address, "log"), stderr=self._file(address, "err")
+        )
 
     def wait(self, find: Callable[[], float], within_s: float = _WAIT_S, every_s: float = _POLL_S) -> float:
         """Read the logs until `find` returns a finite time, and return it; infinity after `within_s`."""

@@ -7,10 +7,10 @@ import os
 import re
 import subprocess
 import sys
-import tarfile
 from base64 import b64encode
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
+from functools import partial
 from math import inf
 from pathlib import Path
 from shutil import which
@@ -18,8 +18,8 @@ from socket import AF_UNIX, socket
 from threading import Thread
 from typing import Final, NamedTuple
 
-from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
-from gossip.lab.load.target import HOST
+from gossip.client.subprocesses import GOSSIPD_SCRIPT
+from tools.launcher import BASELINE_COMMITS, node_command, serf_command
 
 DEAD_EVENTS = ("member_blacklisted",)
 SUSPECT_EVENTS = ("member_suspected", *DEAD_EVENTS)
@@ -99,10 +99,6 @@ def alive_to_all_since(observations: Iterable[Observation], observers: Iterable[
 
 KINSHIP_PYTHON: Final = Path(".venv-race/bin/python")
 KINSHIP_PROGRAMS: Final = Path(__file__).with_name("kinship_programs.py")
-BASELINE_VERSION: Final = "0.5.1"  # the reference for idle cost and speed
-DETECTION_BASELINE_VERSION: Final = "0.8.0"  # the reference for failure detection and memory
-BASELINE_COMMITS: Final = {BASELINE_VERSION: "22c545da", DETECTION_BASELINE_VERSION: "5e872c5a"}
-_ARCHIVES: Final = GOSSIPD_SCRIPT.parent / "tests/compat/released"
 # How gossipd's nodes authenticate, and what that adds to the name of the column.
 MODES: Final = {"plaintext": "", "secret": " with a secret", "passes": " with node certificates"}
 _REPLY_TIMEOUT_S: Final = 120.0
@@ -156,35 +152,11 @@ class SystemUnderTest(NamedTuple):
     is_published: bool = True
 
 
-def write_credentials(directory: Path) -> dict[str, Sequence[str]]:
-    """Create a cluster secret and a pass for this host. Return a node's options for each of `MODES`."""
-
-    def write(name: str, *arguments: str) -> str:
-        path = directory / name
-        path.touch(mode=0o600)
-        path.write_bytes(subprocess.run(gossipd_command(*arguments), check=True, capture_output=True).stdout)
-        return str(path)
-
-    secret = write("cluster.secret", "secret")
-    host_pass = write("host.pass", "pass", HOST, "--secret", secret)
-    return {"plaintext": (), "secret": ("--secret", secret), "passes": ("--secret", host_pass)}
-
-
-def _node_command(program: Path, options: Sequence[str]) -> Callable[[str, str, Path], Sequence[str]]:
-    """Return the `SystemUnderTest.command` of the gossipd whose script is `program`."""
-
-    def command(address: str, seed: str, control: Path) -> Sequence[str]:
-        arguments = ("--no-shell", "--listen", address, "--join", seed, "--set", f"control.socket={control}")
-        return gossipd_command(*arguments, *options, program=program)
-
-    return command
-
-
 def gossipd_system(mode: str = "plaintext", options: Sequence[str] = ()) -> SystemUnderTest:
     """Return the gossipd of this checkout in one of `MODES`, given that mode's options."""
 
     def shell_command(address: str, control: Path) -> Sequence[str]:
-        return gossipd_command("--listen", address, "--set", f"control.socket={control}", *options)
+        return node_command(address, control=control, options=options, shell=True)
 
     source = (path for path in (GOSSIPD_SCRIPT.parent / "gossip").rglob("*") if path.suffix != ".pyc")
     pins = (GOSSIPD_SCRIPT.parent / "requirements.txt").read_text("utf-8")
@@ -193,7 +165,7 @@ def gossipd_system(mode: str = "plaintext", options: Sequence[str] = ()) -> Syst
     size += _package_bytes(sys.executable, packages)
     return SystemUnderTest(
         f"gossipd{MODES[mode]}",
-        _node_command(GOSSIPD_SCRIPT, options),
+        partial(node_command, options=options),
         size,
         limit_index=int(mode != "plaintext"),
         shell_command=shell_command,
@@ -202,25 +174,10 @@ def gossipd_system(mode: str = "plaintext", options: Sequence[str] = ()) -> Syst
     )
 
 
-def unpack_baseline(directory: Path, version: str = BASELINE_VERSION) -> Path:
-    """Unpack a release with which this checkout is compared, and return the path of its script.
-
-    Both versions are compiled to bytecode, which would otherwise count as CPU time of the first start.
-    """
-    with tarfile.open(_ARCHIVES / f"gossipd-{BASELINE_COMMITS[version]}.tar.xz") as archive:
-        for member in archive:
-            if member.isfile() and (content := archive.extractfile(member)) is not None:
-                path = directory / member.name
-                path.parent.mkdir(parents=True, exist_ok=True)
-                path.write_bytes(content.read())
-    packages = (directory / "gossip", GOSSIPD_SCRIPT.parent / "gossip")
-    subprocess.run((sys.executable, "-m", "compileall", "-q", *packages), check=True, capture_output=True)
-    return directory / "gossipd.py"
-
-
 def baseline_system(program: Path, version: str, mode: str, options: Sequence[str]) -> SystemUnderTest:
     """Return the release that `unpack_baseline` put at `program`, in one of `MODES`."""
-    return SystemUnderTest(_baseline_name(version, mode), _node_command(program, options), is_published=False)
+    command = partial(node_command, options=options, program=program)
+    return SystemUnderTest(_baseline_name(version, mode), command, is_published=False)
 
 
 def _baseline_name(version: str, mode: str) -> str:
@@ -251,15 +208,14 @@ def serf_system() -> SystemUnderTest | None:
         return None
 
     def rpc(address: str) -> str:
-        return f"-rpc-addr=127.0.0.2:{address.partition(':')[2]}"
+        return f"127.0.0.2:{address.partition(':')[2]}"
 
     def command(address: str, seed: str, control: Path) -> Sequence[str]:
-        join = (f"-retry-join={seed}", "-retry-interval=1s")
-        return (program, "agent", f"-node={address}", f"-bind={address}", rpc(address), *join)
+        return serf_command(address, seed, rpc(address))
 
     def set_state(address: str, control: Path, state: int) -> None:
         # Do not wait: the command returns long after the other nodes have seen the change.
-        tags = (program, "tags", rpc(address), "-set", f"state={state}")
+        tags = (program, "tags", f"-rpc-addr={rpc(address)}", "-set", f"state={state}")
         Thread(target=subprocess.run, args=(tags,), kwargs={"capture_output": True}).start()
 
     output = subprocess.run((program, "version"), check=True, capture_output=True, text=True).stdout

@@ -14,7 +14,8 @@ from typing import Final, NamedTuple
 
 from gossip.common.util.program import ROOT
 from tools import doc_tables
-from tools.race.systems import BASELINE_VERSION, DETECTION_BASELINE_VERSION, SystemUnderTest
+from tools.launcher import BASELINE_VERSION, DETECTION_BASELINE_VERSION
+from tools.race.systems import SystemUnderTest
 
 PERFORMANCE_PAGE: Final = ROOT / "docs" / "PERFORMANCE.md"
 README: Final = ROOT / "README.md"

@@ -16,6 +16,7 @@ import json
 import os
 import shutil
 import signal
+import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -28,7 +29,6 @@ from time import monotonic
 from typing import NamedTuple
 
 import gevent
-from gevent import subprocess
 from gevent.event import Event
 
 from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
@@ -40,9 +40,10 @@ from gossip.core.wire.legacy_table import decode_reply
 from gossip.core.wire.reply import RequestFailure
 from gossip.lab.load.options import positive_seconds
 from gossip.lab.load.replies import DECODE_RULES
-from gossip.lab.load.target import HOST, TargetError, free_ports, process_group
+from gossip.lab.load.target import HOST, TargetError, free_ports
 from gossip.lab.load.usage import read_usage
 from gossip.server.net.client import send_request
+from tools.launcher import launch, node_command
 from tools.soak.verdict import ResourceLevel, SoakNodeReport, SoakVerdict
 
 # The load on each node. Misbehaving clients come on top of the rate.
@@ -103,18 +104,14 @@ class SoakNode:
         self._port = port
         self._log = directory / f"{port}.jsonl"
         self._stderr = directory / f"{port}.stderr"
-        arguments = ["--listen", self.address, "--state", str(state), "--log-file", str(self._log)]
-        for setting in (f"gossip.interval_s={_INTERVAL_S}", f"node.data_dir={directory}", "control.socket="):
-            arguments += ["--set", setting]
-        with self._stderr.open("wb") as stderr:
-            self.process = subprocess.Popen(
-                gossipd_command(*arguments, *(("--join", join) if join else ())),
-                bufsize=0,
-                stdin=subprocess.PIPE,
-                stdout=subprocess.DEVNULL,
-                stderr=stderr,
-                process_group=process_group().pid,  # Ctrl-C reaches only the test, which stops the nodes
-            )
+        options = ["--state", str(state), "--log-file", str(self._log)]
+        options += ["--set", f"gossip.interval_s={_INTERVAL_S}", "--set", f"node.data_dir={directory}"]
+        command = node_command(self.address, join, options=options, shell=True)
+        self.process = launch(
+            command, bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=self._stderr
+        )
+        assert self.process.stdin is not None
+        self._shell = self.process.stdin
 
     def is_up(self) -> bool:
         """Return whether the node is running. If it is not, record its exit status in the report."""
@@ -125,7 +122,7 @@ class SoakNode:
         """Type a new state into the node's shell, without waiting for it to take effect."""
         self.state = digit
         with suppress(OSError):  # the node has exited, which is_up() reports
-            self.process.stdin.write(b"%d\n" % digit)
+            self._shell.write(b"%d\n" % digit)
 
     def sample_resources(self) -> ResourceLevel | None:
         """Return the node's RSS and number of open file descriptors, or None if it has exited."""
@@ -169,7 +166,7 @@ class SoakNode:
             self.process.kill()
             self.process.wait()
         with suppress(OSError):
-            self.process.stdin.close()
+            self._shell.close()
 
 
 def describe_difference(table: Mapping[str, int], wanted: Mapping[str, int]) -> str | None:
@@ -285,7 +282,7 @@ class Soak:
     def _run_loads(self) -> None:
         """Run a load phase: one `gossipd.py load` per node, in parallel. Add the results to the reports."""
         burst_s = self._options.phase_s(*_LOAD_PHASE_S)
-        loads: dict[SoakNode, subprocess.Popen] = {}
+        loads: dict[SoakNode, subprocess.Popen[bytes]] = {}
         try:
             for node in self._nodes:
                 loads[node] = _start_load(node, burst_s)
@@ -307,7 +304,7 @@ class Soak:
                     load.wait()
 
 
-def _start_load(node: SoakNode, burst_s: float) -> subprocess.Popen:
+def _start_load(node: SoakNode, burst_s: float) -> subprocess.Popen[bytes]:
     """Start `gossipd.py load` with the mixed clients against a node. Ctrl-C does not reach it.
 
     The load is a number of pulls, because a duration would end the last pulls before their timeout.
@@ -315,16 +312,11 @@ def _start_load(node: SoakNode, burst_s: float) -> subprocess.Popen:
     arguments = ["--mix", _MIX, "--clients", str(_CLIENTS), "--rate", str(_RATE)]
     arguments += ["--processes", "1"]  # enough for this rate, and each node has a load of its own
     arguments += ["--pulls", str(round(_RATE * burst_s)), "--timeout-s", str(_PULL_TIMEOUT_S)]
-    return subprocess.Popen(
-        gossipd_command("load", node.address, *arguments, "--json"),
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        process_group=process_group().pid,
-    )
+    command = gossipd_command("load", node.address, *arguments, "--json")
+    return launch(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
 
 
-def _collect_load_report(report: SoakNodeReport, load: subprocess.Popen) -> str | None:
+def _collect_load_report(report: SoakNodeReport, load: subprocess.Popen[bytes]) -> str | None:
     """Wait for a load process and add its JSON output to `report`. Return None, or why that failed."""
     try:
         out, err = load.communicate(timeout=_LOAD_EXTRA_S)

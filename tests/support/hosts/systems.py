@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from gossip.common.config.secret_file import format_secrets, generate_secret
-from tests.support.processes import GOSSIPD
+from tools.launcher import node_command, serf_command
 
 PORT = 5001
 _GOSSIPD_STATUSES = {
@@ -60,8 +60,7 @@ class Gossipd:
     name = "gossipd"
 
     def command(self, address: str, join: str, control: Path, hooks: Sequence[str]) -> list[str]:
-        command = [*GOSSIPD, "--no-shell", "--listen", address, "--join", join]
-        command += ["--set", f"control.socket={control}"]
+        command = node_command(address, join, control)
         return [*command, "--set", f"hooks.run={json.dumps(hooks)}"] if hooks else command
 
     def prepare_encryption(self, directory: Path) -> list[str]:
@@ -83,8 +82,7 @@ class Serf:
     name = "Serf"
 
     def command(self, address: str, join: str, control: Path, hooks: Sequence[str]) -> list[str]:
-        command = ["serf", "agent", f"-node={address}", f"-bind={address}", f"-retry-join={join}"]
-        command += ["-retry-interval=1s", f"-rpc-addr={address.partition(':')[0]}:7373"]
+        command = serf_command(address, join, f"{address.partition(':')[0]}:7373")
         return command + [f"-event-handler={hook}" for hook in hooks]
 
     def prepare_encryption(self, directory: Path) -> list[str]:

@@ -17,6 +17,7 @@ import pytest
 
 from tests.support.processes import ROOT
 from tools import doc_tables
+from tools.launcher import write_credentials
 from tools.race import runner
 from tools.race import table as race_table
 from tools.race.runner import (
@@ -38,7 +39,6 @@ from tools.race.systems import (
     parse_gossipd_log,
     parse_serf_log,
     serf_system,
-    write_credentials,
 )
 from tools.race.table import RaceResult, format_manual_tables, format_report, format_summary, publish
 
