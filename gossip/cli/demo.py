@@ -9,7 +9,7 @@ from gossip.common.config.loader import load_reloadable_settings
 from gossip.common.config.setting_types import WILDCARD
 from gossip.common.usage.arguments import CommandLineParser, print_warnings
 from gossip.lab.demo.command import MAX_DEMO_NODES, run_demo
-from gossip.process.standard_error import queue_standard_error
+from gossip.server.log.queued_stream import queue_standard_error
 
 
 def main(argv: Sequence[str]) -> int:

@@ -13,22 +13,20 @@ import signal
 import sys
 from collections.abc import Sequence
 
+from gossip.common.config.loader import load_settings
 from gossip.common.control.client import ControlClient, open_client
 from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import SocketError
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.util.program import program_command
+from gossip.core.settings import ShellSettings
 from gossip.ops.call import EXIT_OK, NODE_ARGUMENT_HELP, report_socket_error
 
 _ATTACH_EPILOG = "quit and Ctrl-D leave the node running; stop shuts it down."
 
 
-def run_attach(argv: Sequence[str], history_file: str, keys: str = "emacs") -> int:
-    """Open a shell on a running node in this terminal, and return the exit status.
-
-    `history_file` is "" for no persistent history, and `keys` is the setting `shell.keys`. The node's own
-    [shell] settings override both.
-    """
+def run_attach(argv: Sequence[str]) -> int:
+    """Open a shell on a running node in this terminal, and return the exit status."""
     parser = CommandLineParser(
         prog="gossipd.py attach", description="Open a shell on a running node.", epilog=_ATTACH_EPILOG
     )
@@ -39,10 +37,10 @@ def run_attach(argv: Sequence[str], history_file: str, keys: str = "emacs") -> i
     args = parser.parse_args(argv)
     if not (sys.stdin and sys.stdin.isatty() and sys.stdout and sys.stdout.isatty()):
         parser.error(f"attach needs a terminal; without one, use `{program_command()} call COMMAND`")
-    return _open_shell(args.socket, history_file, keys)
+    return _open_shell(args.socket)
 
 
-def run_watch(argv: Sequence[str], keys: str = "emacs") -> int:
+def run_watch(argv: Sequence[str]) -> int:
     """Show a running node's full-screen live view in this terminal, and return the exit status."""
     parser = CommandLineParser(
         prog="gossipd.py watch", description="Show a live, full-screen view of the cluster."
@@ -52,35 +50,37 @@ def run_watch(argv: Sequence[str], keys: str = "emacs") -> int:
     )
     parser.add_argument("--socket", metavar="NODE", help=NODE_ARGUMENT_HELP)
     args = parser.parse_args(argv)
-    return _open_shell(args.socket, "", keys, shlex.join(["watch", "--", *args.wanted]))
+    return _open_shell(args.socket, shlex.join(["watch", "--", *args.wanted]))
 
 
-def _adopt_shell_settings(client: ControlClient, history_file: str, keys: str) -> tuple[str, str]:
-    """Return the history file and the key bindings: the node's if it sets them, or else those given.
+def _adopt_shell_settings(client: ControlClient, defaults: ShellSettings) -> tuple[str, str]:
+    """Return the history file, "" for none, and the key bindings: the node's, or else the `defaults`.
 
     The shell rewrites the history file, so another user's node must not choose it. Raises SocketError.
     """
     outcome = client.request(do="run", line="set shell --changed --json")
     rows = json.loads(outcome["lines"][0]) if outcome["ok"] else []
     chosen = {row["setting"]: row["value"] for row in rows}
+    history_file = defaults.history
     if not client.hello.get("keeps_history", True):
         history_file = ""
     elif "shell.history" in chosen and client.is_same_user():
         history_file = os.path.join(client.directory, os.path.expanduser(chosen["shell.history"]))
-    return history_file, chosen.get("shell.keys", keys)
+    return history_file, chosen.get("shell.keys", defaults.keys)
 
 
-def _open_shell(target: str | None, history_file: str, keys: str, only: str = "") -> int:
+def _open_shell(target: str | None, only: str = "") -> int:
     """Connect to the node `target` and run a prompt on it, or just the command `only`; return the status."""
     import gevent
 
     from gossip.features.shell.prompt import Prompt
     from gossip.features.shell.remote import RemoteShell
 
+    defaults = load_settings().shell
     try:
         with progress_note(lambda: f"waiting for {target or 'the node'} to respond"):
             client = open_client(target)
-            history_file, keys = _adopt_shell_settings(client, history_file, keys)
+            history_file, keys = _adopt_shell_settings(client, defaults)
     except SocketError as error:
         return report_socket_error(error)
     shell = RemoteShell(client)

@@ -23,9 +23,9 @@ from gossip.common.addressing.listen import ListenRule
 from gossip.common.config.loader import ConfigError, ConfigSource
 from gossip.common.util.terminal import flush_output, print_error
 from gossip.core.wire.address import Address, is_loopback
-from gossip.process.standard_error import queue_standard_error
 from gossip.server.daemon import Daemon
 from gossip.server.log.daemon_events import AddressOutdated, ConfigWarning
+from gossip.server.log.queued_stream import queue_standard_error
 from gossip.server.tls_setup import load_tls
 
 _POLL_S = 2.0

@@ -32,16 +32,14 @@ from gossip.process import wiring
 from gossip.process.address_watch import AddressWatch
 from gossip.process.banner import startup_banner
 from gossip.process.hangup import HangupHandler
-from gossip.process.log_problems import LogLossWatch
-from gossip.process.sink_status import SinkStatus, logs_to_stdio
-from gossip.process.standard_error import queue_standard_error
+from gossip.process.log_status import LogLossWatch, SinkStatus, logs_to_stdio
 from gossip.server.check_config import prepare_start
 from gossip.server.commands import overview
 from gossip.server.daemon import Daemon
 from gossip.server.feature_set import Feature
 from gossip.server.log.daemon_events import ConfigWarning, OpenToAll, ParentProgramExited
 from gossip.server.log.logger import EventLog, NodeLog, create_event_log
-from gossip.server.log.queued_stream import QueuedStream
+from gossip.server.log.queued_stream import QueuedStream, queue_standard_error
 from gossip.server.log.router import CLOSE_S, CONFIRM_LAST_S, LogRouter, find_terminal_levels, open_log_router
 from gossip.server.log.writer import LogOpenError
 from gossip.server.problems.own_problems import describe_exposed_key, describe_open_node

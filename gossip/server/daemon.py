@@ -46,14 +46,13 @@ from gossip.server.driver.transport import Transport
 from gossip.server.feature_set import AlertingFeature, ChecksFeature, Feature, FeatureSet
 from gossip.server.log import daemon_events
 from gossip.server.log.logger import NodeLog
-from gossip.server.machine import read_origin
 from gossip.server.net.resolver import narrow_own_name, resolve_all
 from gossip.server.net.signatures import Ed25519
 from gossip.server.net.source_ip import choose_source_ip
 from gossip.server.problems.readiness import Readiness
 from gossip.server.problems.tracker import ProblemTracker
 from gossip.server.reload import ConfigReloader
-from gossip.server.restore import Claim, claim_data_directory
+from gossip.server.restore import Claim, claim_data_directory, read_origin
 from gossip.server.retire_query import handle_retire
 from gossip.server.snapshot_store import SnapshotStore, SnapshotWriter
 from gossip.server.tls_setup import find_binding_conflict, load_tls, reload_tls, watch_expiry

@@ -7,6 +7,10 @@ key of its own. A node is a copy if `find_copy_evidence` says so, or if the orig
 
 from __future__ import annotations
 
+import hashlib
+import os
+import re
+import socket
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
@@ -24,15 +28,14 @@ from gossip.common.config.data_dir import (
 )
 from gossip.common.config.loader import advertised_address
 from gossip.core.events import Event
-from gossip.core.origin import find_copy_evidence
-from gossip.core.settings import Settings
+from gossip.core.origin import Origin, find_copy_evidence
+from gossip.core.settings import NodeSettings, Settings
 from gossip.core.snapshot import Snapshot, origin_of, snapshot_for_copy
 from gossip.core.text import describe_error
 from gossip.core.wire.address import Address, split_host_port
 from gossip.core.wire.messages import ASK
 from gossip.core.wire.record import parse_record
 from gossip.server.log import daemon_events
-from gossip.server.machine import read_origin
 from gossip.server.net.client import connect
 from gossip.server.net.signatures import Ed25519
 from gossip.server.net.source_ip import choose_source_ip, source_ip_for
@@ -45,6 +48,8 @@ if TYPE_CHECKING:
 
 _PROBE_TIMEOUT_S = 3.0  # allows for a retransmission if the first packet is lost
 _REPLY_BYTES_MAX = 65_536
+_MACHINE_ID = Path("/etc/machine-id")
+_CONTAINER_FILES = ("/.dockerenv", "/run/.containerenv")  # of Docker and Podman
 
 
 class _SetAsideError(SnapshotStoreError):
@@ -223,3 +228,33 @@ def _probe_public_key(address: Address, source: str | None, tls: TlsPolicy | Non
             reply += chunk
     records = map(parse_record, reply.split(b"\n"))
     return next((record.key for record in records if record is not None and record.address == address), b"")
+
+
+def read_origin(node: NodeSettings) -> Origin:
+    """Return the traits of a node on this host.
+
+    A container gets a new hostname whenever it is recreated, so the hostname counts only on a host with an
+    operating system of its own.
+    """
+    machine_id = _read_machine_id()
+    is_container = "KUBERNETES_SERVICE_HOST" in os.environ or any(map(os.path.exists, _CONTAINER_FILES))
+    hostname = socket.gethostname().partition(".")[0].lower()
+    has_hostname = machine_id is not None and not is_container and hostname != "localhost"
+    return Origin(
+        name=node.name,
+        hostname=ascii(hostname) if has_hostname else None,
+        machine_id=machine_id,
+        directory=ascii(os.path.realpath(os.path.expanduser(node.data_dir))),  # a path need not be UTF-8
+    )
+
+
+def _read_machine_id() -> str | None:
+    """Return a digest of the machine ID, which machine-id(5) calls confidential, or None if there is none."""
+    try:
+        text = _MACHINE_ID.read_bytes().strip()
+    except OSError:
+        return None
+    # An image that is prepared for cloning has an empty file, or the word "uninitialized".
+    return (
+        hashlib.sha256(b"gossipd " + text).hexdigest()[:32] if re.fullmatch(rb"[0-9a-f]{32}", text) else None
+    )

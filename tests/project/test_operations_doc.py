@@ -23,7 +23,7 @@ from gossip.core.wire import messages
 from gossip.features import dns
 from gossip.features.http import server as http_server
 from gossip.server.commands.registry import REGISTRY
-from gossip.server.net import reply_memory
+from gossip.server.net import listener
 from gossip.server.net.outbound import bounded_response
 from gossip.server.net.tls import connection
 from tests.support.processes import ROOT
@@ -134,7 +134,7 @@ def test_every_command_of_the_shell_exists() -> None:
         ("`control.socket`", LINE_MAX_BYTES),
         ("hook programs", user_messages.MAX_ANSWER_BYTES),
         ("HTTP servers", bounded_response.RESPONSE_BYTES_MAX),
-        ("slow clients of `node.listen`", reply_memory.REPLY_BYTES_MAX),
+        ("slow clients of `node.listen`", listener.REPLY_BYTES_MAX),
         ("files", text_file.SETTINGS_MAX),
         ("files", text_file.SECRET_MAX),
     ],

@@ -25,7 +25,6 @@ from gossip.common.config.errors import ItemErrors
 from gossip.common.config.hooks import parse_hook
 from gossip.common.config.hostnames import to_ascii_hostname
 from gossip.common.config.lists import split_receivers, split_sinks, split_words
-from gossip.common.config.log_fields import check_field_name
 from gossip.common.config.receivers import parse_receiver, redact_receiver
 from gossip.common.config.secret_file import SECRET_PREFIX
 from gossip.common.config.sinks import parse_sink, sink_identity
@@ -61,6 +60,11 @@ _SWITCH: Final = dict.fromkeys(_ON, True) | dict.fromkeys(_OFF, False)
 _ALIASES: Final = {"warn": "warning", "err": "error"}
 _TEXT_MAX: Final = 16_384  # characters: the longest one is a script in a hook
 _ADDRESS_LIST_MAX: Final = 20_000  # some clouds have 10,000 networks
+# The fields that any log line may have; see docs/EVENTS.md.
+COMMON_FIELDS: Final = ("ts", "level", "event", "node", "id", "node_name", "member_name", "repeated")
+# structlog gives the other names a meaning of their own.
+_RESERVED_FIELDS: Final = (*COMMON_FIELDS, "exc_info", "exception", "stack", "logger", "logger_name", "self")
+_FIELD_NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,63}")
 
 
 class VerbatimFloat(float):
@@ -265,6 +269,14 @@ class SettingType(Struct, frozen=True):
                 errors.add(format_value(seen(item)), error)
         errors.raise_any()
         return items
+
+
+def check_field_name(name: str) -> None:
+    """Raise ValueError, stating the expected form, unless `name` can name a field in `[log.fields]`."""
+    if not _FIELD_NAME.fullmatch(name):
+        raise ValueError("expected a letter, followed by at most 63 letters, digits, '.', '_' and '-'")
+    if name in _RESERVED_FIELDS:
+        raise ValueError("this name is reserved; choose another")
 
 
 def _parse_service(name: str, value: object) -> object:

@@ -9,7 +9,8 @@ Probes that may reach a legacy peer have a budget per round, and carry no payloa
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from math import inf
 
 from msgspec import Struct, field
@@ -17,7 +18,6 @@ from msgspec import Struct, field
 from gossip.core import legacy
 from gossip.core.detection.congestion import CLOSED_REASONS
 from gossip.core.detection.indirect_probe import IndirectProbes
-from gossip.core.detection.probe_targets import select_probe_targets
 from gossip.core.effects import CancelRequest, Instant, Output, SendRequest
 from gossip.core.events import RequestPurpose
 from gossip.core.membership.hearsay import HearsayVerifier
@@ -281,3 +281,28 @@ class RequestScheduler:
         """Return an `#ask` line for a peer known to be native, or b"" if it may be a legacy peer."""
         may_send = legacy.may_send_first(self._settings.current, self._membership.lookup(peer))
         return self._indirect_probes.build_direct_probe(peer) if may_send else b""
+
+
+def select_probe_targets(
+    due: Sequence[Address], probing: Sequence[Address], open_requests: int, slots: int
+) -> Iterator[Address]:
+    """Yield the members in `due` to probe now. `probing` lists those with a probe in flight.
+
+    One IP gets at most half of the `slots`, and all probes together at most three quarters. When slots
+    are scarce, networks take turns. So one host with many silent members can neither hide another member's
+    death nor keep a new node out.
+    """
+    per_ip = Counter(peer.host for peer in probing)
+    if len(due) + open_requests > slots // 2:  # one member of each network first, then the second ones
+        seen = Counter[str]()
+        rank = {}
+        for peer in due:
+            seen[peer.network] += 1
+            rank[peer] = seen[peer.network]
+        due = sorted(due, key=rank.__getitem__)
+    for peer in due:
+        if per_ip.total() >= slots - slots // 4:
+            break
+        if per_ip[peer.host] < max(1, slots // 2):
+            per_ip[peer.host] += 1
+            yield peer

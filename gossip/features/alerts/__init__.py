@@ -2,6 +2,5 @@
 
 `notifier` feeds a node's events into `incidents`. `scheduler` decides which node sends an alert and when,
 using the delivery `claims` of other nodes and a rate limit (`budget`). `formatting` writes the alert, and
-`delivery` sends it to a receiver, whose answer `responses` interprets. `departures` adds the hosts that left
-gracefully and did not return.
+`delivery` sends it to a receiver, whose answer `responses` interprets.
 """

@@ -77,7 +77,7 @@ class Incident(Struct, eq=False):
         previous_was_resolved: A recovery alert was sent for the previous incident.
         left_at: When the incident was suspended, if it is suspended now.
         deliveries: The alerts sent about this incident, by kind.
-        is_departure: The member did not die, but left gracefully and is overdue; see `departures`.
+        is_departure: The member did not die, but left gracefully and is overdue; see `recorder`.
         name: The host's name, or "" if it has none. None if an older version saved the incident.
         is_displaced: Another host has taken the address `member`.
     """

@@ -1,7 +1,7 @@
 """Connect a running node to alerting: pass its events to the `recorder`, and send the alerts that are due.
 
 Each receiver in `notify.urls` has an outbox with its own `AlertScheduler` and greenlet, so that a slow
-receiver does not delay the others, and a second outbox for `departures`. The decisions are made in
+receiver does not delay the others, and a second outbox for departures. The decisions are made in
 `scheduler`; this module adds the clock and the I/O. The incidents are saved in the node's snapshot, so that
 a restart does not repeat alerts.
 """
@@ -33,10 +33,14 @@ from gossip.features.alerts import claims
 from gossip.features.alerts.budget import BudgetCharge
 from gossip.features.alerts.claims import AlertKind, DeliveryClaim
 from gossip.features.alerts.delivery import MaybeDelivered, NotDelivered, send_alert
-from gossip.features.alerts.departures import derive_departure_fingerprint, update_departures
 from gossip.features.alerts.formatting import AlertContext, AlertMessage, compose_alert
 from gossip.features.alerts.incidents import Delivery, Incident, IncidentTracker
-from gossip.features.alerts.recorder import HostSource, IncidentRecorder
+from gossip.features.alerts.recorder import (
+    HostSource,
+    IncidentRecorder,
+    derive_departure_fingerprint,
+    update_departures,
+)
 from gossip.features.alerts.scheduler import (
     CLAIM_REPLAY_S,
     HEAL_S,

@@ -1,13 +1,13 @@
 """A node's Prometheus metrics. `EventMetrics` counts events, and `StateMetrics` reads state at each scrape.
 
-The labels of event metrics have fixed sets of values, so peers cannot increase their cardinality. Only the
-`*_since_timestamp_seconds` gauges and those in `check_metrics` name members, and they are capped.
+The labels of event metrics have fixed sets of values, so peers cannot increase their cardinality. Members
+choose their own names and checks, so the gauges that name them are capped.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice, product
 from typing import TYPE_CHECKING, Any, Final, TypeVar, get_args
@@ -21,10 +21,10 @@ from gossip.core import events as ev
 from gossip.core.events import RequestPurpose
 from gossip.core.membership.tombstones import TOMBSTONE_STATUSES
 from gossip.core.settings import Settings
-from gossip.core.views.models import MemberView
-from gossip.core.views.node_views import MAX_DEAD_IN_METRICS
+from gossip.core.views.models import MemberView, OutOfService, OutOfServiceReason
+from gossip.core.views.node_views import MAX_DEAD_IN_METRICS, MAX_OUT_OF_SERVICE_IN_METRICS
+from gossip.core.wire.health_tags import OTHER_CHECKS, HealthFailure
 from gossip.core.wire.legacy_table import RejectReason
-from gossip.features.http.check_metrics import collect_local_checks, collect_out_of_service
 from gossip.server.api import Problem, RunningNode
 from gossip.server.problems.tracker import ServiceCount
 
@@ -140,6 +140,7 @@ _BY_REASON: tuple[tuple[type[ev.Event], str, str, tuple[str, ...]], ...] = (
         get_args(ev.ClientRejection),
     ),
 )
+MAX_CHECKS_PER_MEMBER = 5
 
 
 class EventMetrics:
@@ -463,3 +464,58 @@ def _gauge(name: str, help_text: str, value: float) -> GaugeMetricFamily:
 
 def _counter(name: str, help_text: str, value: float) -> CounterMetricFamily:
     return CounterMetricFamily(f"gossipd_{name}", help_text, value)
+
+
+def collect_local_checks(names: Collection[str], failure: HealthFailure | None) -> Iterator[Metric]:
+    """Yield a gauge with a series for each of this host's checks."""
+    not_passing = set() if failure is None else {each.name for each in (*failure.failing, *failure.starting)}
+    passing = GaugeMetricFamily(
+        "gossipd_check_passing",
+        "1 if a health check of this host passes; 0 if it fails or has not passed yet.",
+        labels=["check"],
+    )
+    for name in names:
+        passing.add_metric([name], name not in not_passing)
+    yield passing
+
+
+def collect_out_of_service(found: OutOfService) -> Iterator[Metric]:
+    """Yield the numbers of unhealthy, starting and drained members, and gauges that name them."""
+    cap = f"At most {MAX_OUT_OF_SERVICE_IN_METRICS} members."
+    counts = GaugeMetricFamily(
+        "gossipd_members_out_of_service",
+        "Live members that are unhealthy, starting or drained, including this node.",
+        labels=["reason"],
+    )
+    members = GaugeMetricFamily(
+        "gossipd_member_out_of_service",
+        f"1 for a member that is unhealthy, starting or drained, the unhealthy ones first. {cap}",
+        labels=["address", "member", "reason"],
+    )
+    checks = GaugeMetricFamily(
+        "gossipd_member_check_failing",
+        f"1 for a failing health check of a member that is not drained; {MAX_CHECKS_PER_MEMBER} per member, "
+        f"and `{OTHER_CHECKS}` for the rest. `affects` has the check's tags or `nothing`, and is absent if "
+        f"the check affects the whole host. {cap}",
+        labels=["address", "member", "check"],
+    )
+    for reason in get_args(OutOfServiceReason):
+        counts.add_metric([reason], found.counts.get(reason, 0))
+    for reason, view in found.members:
+        members.add_metric([view.address, view.name or view.address, reason], 1)
+    for view in (*(view for reason, view in found.members if reason != "drained"), *found.advisory):
+        scopes = view.scopes
+        for check in _check_labels(view):
+            labels = {"address": view.address, "member": view.name or view.address, "check": check}
+            if check in scopes:
+                labels["affects"] = ",".join(scopes[check]) or "nothing"
+            checks.add_sample(checks.name, labels, 1)
+    yield from (counts, members, checks)
+
+
+def _check_labels(view: MemberView) -> Collection[str]:
+    """Return distinct, boundedly many `check` labels for a member's failing checks that are not excused."""
+    names = sorted({check.name for check in view.failing} - {*view.excused})
+    labels = names[:MAX_CHECKS_PER_MEMBER]
+    has_others = view.more_failing > 0 or len(names) > len(labels)
+    return sorted({*labels, OTHER_CHECKS}) if has_others else labels

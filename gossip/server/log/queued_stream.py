@@ -8,12 +8,16 @@ from __future__ import annotations
 
 import io
 import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, redirect_stderr
 from typing import Any, TextIO
 
 from gossip.server.log.destinations import VerbatimDestination
 from gossip.server.log.writer import LogWriter
 
 _QUEUED_WRITES_MAX = 1_000
+_DRAIN_S = 1.0
 
 
 class _QueuedBytes(io.RawIOBase):
@@ -57,3 +61,17 @@ class QueuedStream(io.TextIOWrapper):
         """Write the queued output and end the thread. Later writes are discarded."""
         self.flush()
         self._writer.close(self._drain_s)
+
+
+@contextmanager
+def queue_standard_error() -> Iterator[QueuedStream]:
+    """Queue all writes to `sys.stderr` within the block, and wait briefly for the queue at its end.
+
+    This also covers what Python and our dependencies print, such as a DeprecationWarning.
+    """
+    queued = QueuedStream(sys.stderr, _DRAIN_S)
+    try:
+        with redirect_stderr(queued):
+            yield queued
+    finally:
+        queued.stop()

@@ -7,19 +7,24 @@ grace period.
 
 A short reply takes one write. A client that needs longer occupies one of `listener.max_callers` slots, has a
 deadline, and delays nobody else. When all slots are taken, the oldest client is evicted.
+
+Most clients share the same buffers, because the member table is encoded once per change. But a slow client
+keeps its buffers alive after the table has changed, so many slow clients can each hold a different copy.
+`ReplyMemory` limits their total.
 """
 
 from __future__ import annotations
 
 import errno
 import sys
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from time import monotonic
 from typing import Any
 
 import gevent
-from gevent import Greenlet, socket
+from gevent import Greenlet, getcurrent, socket
 
 from gossip.common.util.system import HAS_DEFER_ACCEPT, open_files_limit, try_setsockopt
 from gossip.core.effects import BufferedReply, ReplyStep
@@ -27,7 +32,6 @@ from gossip.core.settings import ListenerSettings
 from gossip.core.wire.messages import MAX_REQUEST_BYTES
 from gossip.server.net.connection import Connection
 from gossip.server.net.lingering import LingeringConnections
-from gossip.server.net.reply_memory import ReplyMemory
 from gossip.server.net.server import BackoffServer
 
 ListenerReply = bytes | Iterator[ReplyStep]
@@ -39,6 +43,7 @@ _OTHER_DESCRIPTORS = 128  # reserved for requests, streams, files, the event loo
 _REQUEST_WAIT_S = 0.01  # the grace period for a late request line
 _SILENT_MAX = 256  # clients in their grace period at once
 _IPS_MAX = 4096
+REPLY_BYTES_MAX = 64 * 1024 * 1024
 
 
 class Listener(BackoffServer):
@@ -264,3 +269,43 @@ def peek(sock: socket.socket, timeout_s: float) -> bytes | None:
 def take_over(sock: socket.socket) -> socket.socket:
     """Move a connection into a new socket object, so that it stays open when its handler returns."""
     return socket.socket(sock.family, socket.SOCK_STREAM, 0, sock.detach())
+
+
+class ReplyMemory:
+    """Count the bytes of unsent replies, a shared buffer once. Over the limit, kill the oldest senders."""
+
+    def __init__(self) -> None:
+        self._buffers: dict[Greenlet, Sequence[bytes]] = {}  # by the greenlet that sends them, oldest first
+        self._references: Counter[int] = Counter()  # by the id() of a buffer
+        self._total_bytes = 0
+
+    @contextmanager
+    def holding(self, buffers: Sequence[bytes]) -> Iterator[None]:
+        """Account for the buffers that the current greenlet sends. Entering never kills that greenlet."""
+        # The greenlet stays out of this frame: if it is killed, its traceback would form a reference cycle
+        # that keeps the buffers alive until the next garbage collection.
+        self._add(getcurrent(), buffers)
+        try:
+            yield
+        finally:
+            self._release(getcurrent())
+
+    def _add(self, sender: Greenlet, buffers: Sequence[bytes]) -> None:
+        """Count the buffers of `sender`, and kill older senders while the total exceeds the limit."""
+        self._buffers[sender] = buffers
+        for buffer in buffers:
+            if not self._references[id(buffer)]:
+                self._total_bytes += len(buffer)
+            self._references[id(buffer)] += 1
+        while self._total_bytes > REPLY_BYTES_MAX and len(self._buffers) > 1:
+            oldest = next(iter(self._buffers))
+            self._release(oldest)
+            oldest.kill(block=False)
+
+    def _release(self, sender: Greenlet) -> None:
+        """Stop counting the buffers of `sender`. Does nothing if they were already released."""
+        for buffer in self._buffers.pop(sender, ()):
+            self._references[id(buffer)] -= 1
+            if not self._references[id(buffer)]:
+                del self._references[id(buffer)]
+                self._total_bytes -= len(buffer)

@@ -232,7 +232,7 @@ def test_only_data_and_results_go_to_standard_output(
 
 def test_attach_without_a_terminal_suggests_call(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
-        attach.run_attach([], "")
+        attach.run_attach([])
     assert ended.value.code == 2
     assert (
         "attach needs a terminal; without one, use `python gossipd.py call COMMAND`"

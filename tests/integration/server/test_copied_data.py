@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.core.wire.address import Address
-from gossip.server import machine
+from gossip.server import restore
 from gossip.server.snapshot_store import SnapshotStore, SnapshotStoreError
 from tests.support.daemons import RunningDaemon, StartDaemon
 from tests.support.peers import ON_LOOPBACK, free_addresses
@@ -63,7 +63,7 @@ def key(node: RunningDaemon) -> bytes:
 def machine_id(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     path = tmp_path / "machine-id"
     path.write_text("a" * 32)
-    monkeypatch.setattr(machine, "_MACHINE_ID", path)
+    monkeypatch.setattr(restore, "_MACHINE_ID", path)
     return path
 
 

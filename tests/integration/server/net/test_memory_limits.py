@@ -18,7 +18,7 @@ from gossip.core.effects import BufferedReply
 from gossip.core.settings import ListenerSettings, StreamSettings
 from gossip.core.wire.reply import RawReply, ReplyEnd
 from gossip.server.feature_set import Feature
-from gossip.server.net import reply_memory
+from gossip.server.net import listener as listener_module
 from gossip.server.net.client import connect
 from gossip.server.net.stream import PeerStream, open_stream
 from gossip.server.net.tls import admission, certificate_hosts
@@ -165,7 +165,7 @@ def test_a_stream_ends_when_heartbeats_no_longer_fit_into_its_queue():
 @pytest.mark.parametrize("wrap", [bytes, lambda body: BufferedReply([body])], ids=["bytes", "pieces"])
 @pytest.mark.parametrize(("buffers", "complete"), [("shared", [True] * 3), ("distinct", [False, True, True])])
 def test_slow_clients_are_dropped_only_if_they_hold_too_much(monkeypatch, wrap, buffers, complete):
-    monkeypatch.setattr(reply_memory, "REPLY_BYTES_MAX", 40 * MIB)
+    monkeypatch.setattr(listener_module, "REPLY_BYTES_MAX", 40 * MIB)
     shared = bytes(16 * MIB)  # more than the kernel buffers
     requests = []
 

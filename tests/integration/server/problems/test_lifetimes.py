@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import get_args
 
 import pytest
+from gossip.process.security_problems import find_security_problems
 from msgspec.structs import replace
 
 from gossip.common.control import sockets
@@ -18,9 +19,8 @@ from gossip.core.settings import NodeSettings, Settings
 from gossip.core.wire.address import Address
 from gossip.features.web.cluster_feed import ClusterFeed
 from gossip.ops.doctor import command as doctor
-from gossip.process import log_problems
-from gossip.process.log_problems import LogLossWatch
-from gossip.process.security_problems import find_security_problems
+from gossip.process import log_status
+from gossip.process.log_status import LogLossWatch
 from gossip.process.wiring import open_control_socket
 from gossip.server.log.ship.shipper import ShipperView
 from gossip.server.net.tls.events import (
@@ -126,7 +126,7 @@ def test_doctor_does_not_give_the_all_clear_beside_a_dead_member(monkeypatch):
 
 def test_a_loss_of_events_is_listed_until_it_has_stopped(monkeypatch):
     clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now)
-    monkeypatch.setattr(log_problems, "time", clock)
+    monkeypatch.setattr(log_status, "time", clock)
     views = [ShipperView("tcp://log", 0, 0, 0.0, 0, 0, dropped=7, refused=0)]  # 7 from before a restart
     router = SimpleNamespace(dropped=0, shipper_views=lambda: views)
     failing = {}

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from gossip.core import events as ev
 from gossip.core.detection.failure_detector import FailureDetector
-from gossip.core.detection.probe_targets import select_probe_targets
+from gossip.core.dissemination.requests import select_probe_targets
 from gossip.core.events import RequestPurpose
 from gossip.core.settings import LiveSettings, Settings
 from gossip.core.states import Evidence

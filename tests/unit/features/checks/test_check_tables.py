@@ -19,7 +19,7 @@ from gossip.core.wire.health_tags import OTHER_CHECKS
 from gossip.core.wire.record import MAX_TAGS_BYTES, parse_record
 from gossip.features.checks.boot import BootMarker
 from gossip.features.checks.checker import HealthChecker
-from gossip.features.http.check_metrics import collect_out_of_service
+from gossip.features.http.metrics import collect_out_of_service
 from gossip.server.commands.as_text import format_health
 from gossip.server.problems.cluster_state import ClusterState
 from gossip.server.problems.listing import find_host_problems

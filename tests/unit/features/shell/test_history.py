@@ -8,8 +8,13 @@ from pathlib import Path
 import pytest
 from prompt_toolkit.history import FileHistory
 
-from gossip.features.shell.history import open_history
-from gossip.features.shell.history_file import FILE_MAX_BYTES, HistoryFile, encode_entry, is_safe_to_persist
+from gossip.features.shell.history import (
+    FILE_MAX_BYTES,
+    HistoryFile,
+    encode_entry,
+    is_safe_to_persist,
+    open_history,
+)
 
 SECRET_LINES = [
     "set notify.urls https://hooks.slack.com/services/T0/B0/hunter",

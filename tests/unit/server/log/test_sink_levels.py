@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from gossip.core.events import SettingChanged, StreamOpened
 from gossip.core.wire.address import Address
-from gossip.process.sink_status import logs_to_stdio
+from gossip.process.log_status import logs_to_stdio
 from gossip.server.log.daemon_events import ConfigWarning
 from gossip.server.log.logger import create_event_log
 from gossip.server.log.router import open_log_router

@@ -9,7 +9,7 @@ import pytest
 
 from gossip.cli.main import main
 from gossip.common.config.loader import ConfigError, load_settings, validate_setting
-from gossip.common.config.log_fields import COMMON_FIELDS
+from gossip.common.config.setting_types import COMMON_FIELDS
 from gossip.core.redaction import format_setting, redact_setting
 from gossip.core.settings import LogSettings
 from gossip.server.log.daemon_events import ControlOpened

@@ -4,7 +4,7 @@ import pytest
 from gevent.event import Event
 
 from gossip.core.wire.reply import RequestFailure
-from gossip.lab.load import preflight
+from gossip.lab.load import measure
 from gossip.lab.load.clients import LoadContext
 from gossip.lab.load.options import parse_options
 from gossip.lab.load.summary import Baseline
@@ -16,8 +16,8 @@ from gossip.lab.load.target import TargetError
 def run(monkeypatch):
     """Return a function that runs the preflight against a node with these responses to each request."""
     now = 0.0
-    monkeypatch.setattr(preflight, "monotonic", lambda: now)
-    monkeypatch.setattr(preflight, "_WAIT_S", 0.2)
+    monkeypatch.setattr(measure, "monotonic", lambda: now)
+    monkeypatch.setattr(measure, "_WAIT_S", 0.2)
 
     def start(silent, ask):
         def exchange(_, request):
@@ -31,7 +31,7 @@ def run(monkeypatch):
 
         monkeypatch.setattr(LoadContext, "exchange", exchange)
         options = parse_options(["127.0.0.1:5001", "--duration-s", "0.1"])
-        return preflight.run_preflight(options, options.target, Event())
+        return measure.run_preflight(options, options.target, Event())
 
     return start
 

@@ -8,7 +8,7 @@ import pytest
 from prometheus_client.core import Metric
 
 from gossip.core.views import node_views
-from gossip.features.http.check_metrics import collect_local_checks, collect_out_of_service
+from gossip.features.http.metrics import collect_local_checks, collect_out_of_service
 from tests.support.core.harness import A, NodeHarness
 
 

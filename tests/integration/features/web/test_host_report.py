@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.common.presentation.health_strip import build_health_strip
 from gossip.core.views.history import HistoryEntry
 from gossip.core.views.models import MemberReport, MemberView
+from gossip.features.web.host_report import build_health_strip
 from tests.support.fake_node import PEER
 
 HOUR_S = 3600

@@ -9,7 +9,7 @@ import pytest
 from gevent.event import Event as Flag
 
 from gossip.core.wire.address import Address
-from gossip.server.driver.peer_requests import PeerRequests
+from gossip.server.driver.requests import PeerRequests
 from tests.support.crashes import CRASHES
 
 PEER, OTHER = Address("10.0.0.2", 7000), Address("10.0.0.3", 7000)
