@@ -44,7 +44,7 @@ def _extract(commit: str, directory: Path) -> None:
             if member.isfile():
                 path = directory / member.name
                 path.parent.mkdir(parents=True, exist_ok=True)
-                path.write_bytes(sources.extractfile(member).read())  # type: ignore[union-attr]
+                path.write_bytes(sources.extractfile(member).read())
 
 
 def run_there(commit: str, *command: str | Path, text: str = "") -> str:
@@ -67,7 +67,7 @@ class Released(Node):
 
     def __init__(self, *args: object, **popen: object) -> None:
         unpack(self.commit)
-        super().__init__(*args, **popen)  # type: ignore[arg-type]
+        super().__init__(*args, **popen)
 
     def kill(self) -> None:
         Process.kill(self)  # today's schema may want more of each event

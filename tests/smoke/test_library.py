@@ -193,7 +193,7 @@ def test_a_name_with_an_equals_sign_sets_nothing_else(cluster: Cluster) -> None:
     before = cluster.me.tags
     for use in (cluster.set_tags, lambda **tags: cluster.send_event("x", **tags), cluster.ask):
         with pytest.raises(Refused, match="a tag name can't contain ="):
-            use(*(["load"] if use == cluster.ask else []), **wrong)  # type: ignore[operator, arg-type]
+            use(*(["load"] if use == cluster.ask else []), **wrong)
     with pytest.raises(Refused, match="a tag name can't contain ="):
         Cluster(tags=wrong)
     with pytest.raises(NodeFailed, match=r"unknown setting; did you mean node\.name"):

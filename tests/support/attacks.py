@@ -58,7 +58,7 @@ def make_attack_context(seed: int = 1, **changes: object) -> AttackContext:
         "forge": forge,
         "rng": Random(seed),
     }
-    return AttackContext(**{**fields, **changes})  # type: ignore[arg-type]
+    return AttackContext(**{**fields, **changes})
 
 
 def read_attack_reply(

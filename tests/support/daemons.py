@@ -95,7 +95,7 @@ class RunningDaemon:
             pull=PullSettings(pull_timeout_s=pull_timeout_s, quiet_s=quiet_s),
         )
         self.log = RecordingLog()
-        self.daemon = Daemon(settings, self.log, Random(address.port))  # type: ignore[arg-type]
+        self.daemon = Daemon(settings, self.log, Random(address.port))
         self.address = self.daemon.address
         self.daemon.start()
 

@@ -40,6 +40,11 @@ class ClientRefusedError(SocketError):
     """The node is running, but has reached a limit on its clients. The message names the limit."""
 
 
+def run_json_command(node: ControlClient, line: str) -> Any:
+    """Run a gossipd shell command on the node and parse its first line of output as JSON."""
+    return json.loads(node.request(do="run", line=line)["lines"][0])
+
+
 def open_client(target: str | None, response_timeout_s: float | None = None) -> ControlClient:
     """Connect to the node that `target` selects, as in `connect_to_node`. Raise SocketError."""
     sock, location = locate_node(target)

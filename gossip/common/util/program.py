@@ -58,12 +58,7 @@ def program_command() -> str:
         return f"{_python_command()} {shlex.quote(started)}"
     if name == "gossipd":
         return name if shutil.which(name) == started else shlex.quote(started)
-    return default_program_command()  # started by a test, or as one of our modules
-
-
-def default_program_command() -> str:
-    """Return the documented command for this kind of installation: a package or a clone."""
-    return "gossipd" if _IS_INSTALLED else f"python {_SCRIPT}"
+    return "gossipd" if _IS_INSTALLED else f"python {_SCRIPT}"  # started by a test, or as one of our modules
 
 
 @cache

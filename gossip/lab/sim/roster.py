@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.membership.local_node import Identity
-from gossip.core.settings import Settings
 from gossip.core.snapshot import PersistedMember, Snapshot
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import UNBOUND
@@ -24,11 +23,6 @@ _DATA_DIR = "kept"  # never opened; a non-empty value makes the core request sna
 def make_node_address(number: int) -> Address:
     """Return the address of node `number`, counting from 1. Each node has its own IP."""
     return Address(f"10.{number >> 16}.{number >> 8 & 255}.{number & 255}", 5001)
-
-
-def start_cluster(world: SimulatedWorld, settings: Settings, nodes: int) -> list[SimNode]:
-    """Start `nodes` honest nodes that already know each other, and return them."""
-    return Roster(world, Scenario(nodes=nodes, settings=settings), Random(nodes)).start()
 
 
 class Roster:

@@ -5,14 +5,15 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from gossip.common.control.client import LIVE_STATUSES, ControlClient
+from gossip.common.control.client import LIVE_STATUSES, ControlClient, run_json_command
 from gossip.common.control.sockets import SERVICE_SOCKET, SocketError, connect
+from gossip.common.presentation.outage_text import list_names
 from gossip.core.settings import Settings
 from gossip.core.text import printable
 from gossip.core.wire.address import split_host_port
@@ -32,7 +33,6 @@ _POLL_INTERVAL_S = 0.1
 _HTTP_TIMEOUT_S = 5.0
 _TLS_TIMEOUT_S = 5.0
 _TLS_POLL_INTERVAL_S = 0.5
-_NAMES_MAX: Final = 3
 
 
 def has_systemd() -> bool:
@@ -143,21 +143,21 @@ def require_no_live_peers(*, was_unsecured: bool) -> None:
     """
     try:
         with closing(ControlClient(connect(SERVICE_SOCKET))) as node:
-            others = [row for row in _run_json_command(node, "members --json") if not row["is_own"]]
+            others = [row for row in run_json_command(node, "members --json") if not row["is_own"]]
     except SocketError:  # the node is not running
         return
     lost = [row["name"] or row["address"] for row in others if row["status"] in LIVE_STATUSES]
     if lost and was_unsecured:
         raise DeployError(
             "this cluster has no secret, so setting one on this node alone would disconnect it from "
-            f"{_abbreviate_names(lost)}. "
+            f"{list_names(lost)}. "
             "Secure all hosts together with `gossipd install --secret FILE HOST...`. To do it by hand, "
             "install with --set tls.mode=prefer on every host, and then with --set tls.mode=require"
         )
     if lost:
         raise DeployError(
             "this cluster uses a different secret, so this node would be disconnected from "
-            f"{_abbreviate_names(lost)}. "
+            f"{list_names(lost)}. "
             "Rotate the secret on all hosts with `gossipd secret --rotate FILE HOST...`, "
             "or move this node to another cluster with --join ADDR"
         )
@@ -171,26 +171,15 @@ def wait_for_tls_peers(on_progress: Callable[[str], None]) -> None:
     deadline = time.monotonic() + _TLS_TIMEOUT_S
     try:
         with closing(ControlClient(connect(SERVICE_SOCKET))) as node:
-            while plain := _run_json_command(node, "status --json").get("in_plain_text"):
+            while plain := run_json_command(node, "status --json").get("in_plain_text"):
                 if time.monotonic() > deadline:
                     raise DeployError(
-                        f"has the secret but still accepts plain text, because {_abbreviate_names(plain)} "
+                        f"has the secret but still accepts plain text, because {list_names(plain)} "
                         "cannot connect over TLS; install the secret there too"
                     )
-                on_progress(f"waiting for {_abbreviate_names(plain)} to use TLS")
+                on_progress(f"waiting for {list_names(plain)} to use TLS")
                 for address in plain:
                     node.request(do="run", line=f"pull {address}")
                 time.sleep(_TLS_POLL_INTERVAL_S)
     except SocketError:  # the node is not running
         return
-
-
-def _run_json_command(node: ControlClient, line: str) -> Any:
-    """Run a gossipd shell command on the node and parse its first line of output as JSON."""
-    return json.loads(node.request(do="run", line=line)["lines"][0])
-
-
-def _abbreviate_names(names: Sequence[str]) -> str:
-    """Join the first few names with commas, adding "and N more" for the rest."""
-    more = len(names) - _NAMES_MAX
-    return ", ".join(names[:_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -17,7 +17,7 @@ from itertools import starmap
 from math import inf
 from pathlib import Path
 from time import gmtime, strftime, time
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 import msgspec
@@ -26,7 +26,7 @@ from gevent import socket
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.loader import ConfigError, advertised_address, load_settings, with_values
 from gossip.common.config.sinks import needs_spool
-from gossip.common.control.client import LIVE_STATUSES, ControlClient
+from gossip.common.control.client import LIVE_STATUSES, ControlClient, run_json_command
 from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
 from gossip.common.presentation.phrases import format_duration
@@ -209,19 +209,15 @@ def _find_node(
 
 def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus]:
     """Read a node's current settings and status over its control socket."""
-
-    def ask(line: str) -> Any:
-        return json.loads(node.request(do="run", line=line)["lines"][0])
-
     values = {
         row["setting"]: row["value"]
-        for row in ask("set --changed --json")
+        for row in run_json_command(node, "set --changed --json")
         if not row["setting"].startswith(("checks.", "services."))  # only displayed forms, which do not parse
     }
     for key in _REDACTED_URL_SETTINGS & values.keys():  # redacted URLs would be invalid or duplicates
         values[key] = [url.replace("…", f"x{nth}") for nth, url in enumerate(values[key])]
-    status = ask("status --json")
-    rows = ask("members --json")
+    status = run_json_command(node, "status --json")
+    rows = run_json_command(node, "members --json")
     strategy = status["strategy"]  # the shell switches lies on and off without a setting
     values |= {"adversary.on": strategy is not None} | ({"adversary.strategy": strategy} if strategy else {})
     options = {key: ("the running node", value) for key, value in values.items()}

@@ -247,9 +247,9 @@ def test_waiting_for_an_overwritten_change_times_out(cluster: Cluster) -> None:
 
 
 def test_states_and_tags_may_be_of_other_types(cluster: Cluster) -> None:
-    cluster.set_state("3")  # type: ignore[arg-type]
-    cluster.set_tags(zone=5)  # type: ignore[arg-type]
-    assert cluster.members(zone=5) == [cluster.me]  # type: ignore[arg-type]
+    cluster.set_state("3")
+    cluster.set_tags(zone=5)
+    assert cluster.members(zone=5) == [cluster.me]
     assert cluster.me.state == 3
 
 
@@ -260,9 +260,9 @@ def test_each_usage_error_has_a_clear_message(cluster: Cluster) -> None:
     with pytest.raises(NodeFailed, match=f"{cluster.address} didn't start: .* port is in use"):
         Cluster(listen=cluster.address)
     with pytest.raises(NodeFailed, match="expected ip:port, such as"):
-        Cluster(listen=5001)  # type: ignore[arg-type]
+        Cluster(listen=5001)
     with pytest.raises(NodeFailed, match=r"unknown section; did you mean gossip\.interval_s"):
-        Cluster(settings={"interval_s": 1.0})  # type: ignore[dict-item]
+        Cluster(settings={"interval_s": 1.0})
     with pytest.raises(NodeFailed, match="a Cluster needs that socket"):
         Cluster(settings={"control": {"socket": ""}})
     with pytest.raises(TypeError, match=f"Cluster.attach\\('{cluster.address}'\\) in that one"):
@@ -314,7 +314,7 @@ def test_an_unusable_control_socket_fails_the_start() -> None:
 def test_a_start_that_is_interrupted_leaves_no_node(cluster: Cluster) -> None:
     where = f"127.0.0.1:{free_ports(1)[0]}"
     with pytest.raises(TypeError):  # while it waits for the others, as Ctrl-C would
-        Cluster("127.0.0.1:1", listen=where, join_s="2")  # type: ignore[arg-type]
+        Cluster("127.0.0.1:1", listen=where, join_s="2")
     with pytest.raises(NodeGone, match="no node is listening there"):
         Cluster.attach(where)
 

@@ -151,7 +151,7 @@ def test_the_oldest_runs_the_job_and_its_successor_restarts_it() -> None:
     take_turn, world, ran = example("nightly").take_turn, World(), list[str]()
     one, two = (world.join(name, tags={"role": "worker"}) for name in ("one", "two"))
     for worker in (one, two):
-        take_turn(worker, None, lambda worker=worker: ran.append(worker.me.name))  # type: ignore[misc]
+        take_turn(worker, None, lambda worker=worker: ran.append(worker.me.name))
     assert ran == ["one"]
     events = two.events(role="worker")
     with pytest.raises(NodeGone):

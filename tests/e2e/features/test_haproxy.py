@@ -82,7 +82,7 @@ def test_a_killed_member_gets_no_more_requests(tmp_path: Path, start: StartDaemo
     start(third, first)  # a node that has lost all peers may be partitioned, and lists none for a while
     settings = replace(Settings(), dns=DnsSettings(listen=f":{dns_port}"))
     with ExitStack() as opened:
-        server = open_dns(node.daemon, settings, node.log)  # type: ignore[arg-type]
+        server = open_dns(node.daemon, settings, node.log)
         assert server is not None
         opened.callback(server.close)
         for web in (one, other):

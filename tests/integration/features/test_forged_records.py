@@ -48,7 +48,7 @@ class DiscoveryOutputs(FakeNodeApi):
         return self._world.node.views.convergence(self._world.now)
 
     def file(self, template: str) -> str:
-        picture = msgspec.to_builtins(overview.build_overview(self))  # type: ignore[arg-type]
+        picture = msgspec.to_builtins(overview.build_overview(self))
         return Template(template, {"port_tag": "http"}).render(picture, (), "")
 
     def all(self) -> tuple[bytes, list[list[str]], list[str]]:

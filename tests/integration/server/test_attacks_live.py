@@ -89,7 +89,7 @@ def test_a_stopping_node_opens_no_alias(start: StartDaemon) -> None:
 
 def test_a_node_beyond_loopback_refuses_all_attacks_but_garbage() -> None:
     node = NodeSettings(listen="0.0.0.0:5001", advertise="10.0.0.7:5001")
-    daemon = Daemon(Settings(node=node), RecordingLog())  # type: ignore[arg-type]
+    daemon = Daemon(Settings(node=node), RecordingLog())
     refused = "a node.listen on loopback for forge, not 0.0.0.0:5001, or adversary.allow_remote = true"
     assert daemon.set_adversary("forge") == refused
     assert daemon.status().strategy is None
@@ -100,4 +100,4 @@ def test_a_node_beyond_loopback_refuses_all_attacks_but_garbage() -> None:
     assert daemon.set_adversary(None) is None
     assert daemon.status().strategy is None
     permitted = Settings(node=node, adversary=replace(Settings().adversary, allow_remote=True))
-    assert Daemon(permitted, RecordingLog()).set_adversary("forge") is None  # type: ignore[arg-type]
+    assert Daemon(permitted, RecordingLog()).set_adversary("forge") is None

@@ -139,7 +139,7 @@ def test_a_copy_of_a_snapshot_without_an_origin_is_recognised(start: StartDaemon
     image = Image(start, tmp_path)
     for directory in (image.data, image.copy):
         with closing(SnapshotStore(str(directory), image.address)) as store:
-            store.save(replace(store.load(), origin=None))  # type: ignore[type-var,arg-type]
+            store.save(replace(store.load(), origin=None))
     for name, directory in (("web-2", image.copy), ("web-1", image.data)):
         node = start(image.elsewhere, name=name, data_dir=str(directory))
         assert image.is_inherited_by(node) == (name == "web-1")

@@ -127,7 +127,7 @@ def test_programs_answer_permitted_senders_and_hooks_answer_other_queries(
     programs = [Programs(*replies) for _ in nodes]
     for node, program in zip(nodes, programs, strict=True):
         node.daemon.register(Feature(answer_query=lambda sender, name, text: b"a hook"))
-        forward = partial(forward_query_to_programs, node.daemon, program)  # type: ignore[arg-type]
+        forward = partial(forward_query_to_programs, node.daemon, program)
         node.daemon.register(Feature(answer_query=forward))
     answers: list[QueryResponse] = []
     nodes[0].daemon.ask("load", "now", {}, 20.0, answers.append)

@@ -205,9 +205,9 @@ def test_table_is_rendered_at_the_current_rate() -> None:
     world.node.reply_to("10.0.0.9", b"", world.now)
     late = world.entry(B)
     table.add(late, None, "")
-    assert late.line not in bytes(world.node.reply_to("10.0.0.9", b"", world.now))  # type: ignore[arg-type]
+    assert late.line not in bytes(world.node.reply_to("10.0.0.9", b"", world.now))
     changed(world, listener__render_min_s=0.0)
-    assert late.line in bytes(world.node.reply_to("10.0.0.9", b"", world.now))  # type: ignore[arg-type]
+    assert late.line in bytes(world.node.reply_to("10.0.0.9", b"", world.now))
 
 
 def test_new_name_and_tags_are_broadcast_on_all_streams_at_once() -> None:

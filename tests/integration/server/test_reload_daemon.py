@@ -181,7 +181,7 @@ def test_new_log_level_applies_to_every_node_of_the_log(writer: LogWriter, tmp_p
     )
     of_level = (kinds[0](PEER, 1, 2, "pull"), kinds[1]("s"), kinds[2]("r"), kinds[3]("r"))
     for level in ("warning", "debug", "error", "info"):
-        logs.apply_settings(LogSettings(level=level, repeat_window_s=0))  # type: ignore[arg-type]
+        logs.apply_settings(LogSettings(level=level, repeat_window_s=0))
         for node in (*nodes, logs.bind("c")):
             for event in of_level:
                 node.emit(event)

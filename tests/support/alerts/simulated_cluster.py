@@ -179,7 +179,7 @@ class SimulatedNode(FakeNodeApi):
         last_record_of = node.membership.last_record_of
         self.history = History(actor.address, last_record_of, self.now.wall, [*entries], known)
         site._patch.setattr(notifier_module, "_Outbox", Outbox)
-        self.notifier = Notifier(self, saved)  # type: ignore[arg-type]
+        self.notifier = Notifier(self, saved)
         self.notifier.configure([_CHAT], site.left_after_s.get(self.address, 0.0))
 
     @property

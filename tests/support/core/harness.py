@@ -99,9 +99,9 @@ class CachedEd25519(Ed25519):
     def new_secret(self) -> bytes:
         return self._rng.randbytes(32)
 
-    public_key = staticmethod(lru_cache(maxsize=None)(Ed25519().public_key))  # type: ignore[assignment]
-    sign = staticmethod(lru_cache(maxsize=1 << 16)(Ed25519().sign))  # type: ignore[assignment]
-    verify = staticmethod(lru_cache(maxsize=1 << 16)(Ed25519().verify))  # type: ignore[assignment]
+    public_key = staticmethod(lru_cache(maxsize=None)(Ed25519().public_key))
+    sign = staticmethod(lru_cache(maxsize=1 << 16)(Ed25519().sign))
+    verify = staticmethod(lru_cache(maxsize=1 << 16)(Ed25519().verify))
 
 
 ED = CachedEd25519()

@@ -410,7 +410,7 @@ class NodeMachine(RuleBasedStateMachine):
         fresh = MemberTable(self.node.local_record)
         for payloads in self.world.accepted_records().values():
             record = payloads if isinstance(payloads, Record) else None
-            fresh.add(record.entry if record else payloads, record, "")  # type: ignore[arg-type]
+            fresh.add(record.entry if record else payloads, record, "")
         assert parse_pull(self.node.anti_entropy.build_pull(self.world.now)) == (list(fresh.digests), [])
         assert self.node.table.lines == fresh.lines
 

@@ -159,7 +159,7 @@ class ContainerHost:
         self._power.kill()
         self._power.communicate()
         for tree in Path("/sys/fs/cgroup").glob(f"**/{self._long_name}"):
-            wait_until(lambda tree=tree: _try_remove_cgroup(tree), f"{self.name}: something still runs")  # type: ignore[misc]
+            wait_until(lambda tree=tree: _try_remove_cgroup(tree), f"{self.name}: something still runs")
 
 
 class ContainerSite:

@@ -57,7 +57,7 @@ def _wait_deaf(fake_node, args):
 
 @command("break-watch", "have a bug in what watch shows")
 def _break(fake_node: NodeApi, args: list[str]) -> CommandResult:
-    fake_node.convergence = lambda: 1 / 0  # type: ignore[method-assign, assignment, return-value]
+    fake_node.convergence = lambda: 1 / 0
     return CommandResult(("broken",))
 
 

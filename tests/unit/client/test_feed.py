@@ -211,7 +211,7 @@ def test_an_unreadable_request_is_refused_and_the_feed_continues(serve: ControlF
     with following(served) as feed:
         for text, why in (("x" * LINE_MAX_BYTES, "the request is too long"), ("\udce9", "isn't valid UTF-8")):
             with pytest.raises(Refused, match=why):
-                call_in_thread(lambda text=text: feed.run_command("event", "--", "x", text))  # type: ignore[misc]
+                call_in_thread(lambda text=text: feed.run_command("event", "--", "x", text))
         link = feed._link
         assert link is not None
         with pytest.raises(InvalidRequestError, match="older version of gossipd"):

@@ -28,7 +28,7 @@ def test_members_are_equal_by_address() -> None:
     assert pools.pop(replace(member, health="dead", state=4, tags=Tags())) == "connections"
     assert member != Member("10.0.0.2:5001", tags=Tags(role="db"))
     with pytest.raises(TypeError, match="set_tags"):
-        member.tags["role"] = "web"  # type: ignore[index]
+        member.tags["role"] = "web"
 
 
 # Recorded from a released version. These must never change: programs of all versions share keys.

@@ -125,7 +125,7 @@ def test_no_lie_changes_the_table(steps: list[tuple[str, object, list]]) -> None
     for how, subject, said in steps:
         told = [lie(*each) for each in said]
         if how == "time":
-            carry_out(world.tick(subject))  # type: ignore[arg-type]
+            carry_out(world.tick(subject))
             carry_out(world.wake_after(0.01))
             continue
         assert isinstance(subject, Address)
@@ -217,7 +217,7 @@ def test_a_flood_of_candidates_liars_and_failures_leaves_nothing_behind() -> Non
             streams._open,
             world.node._provenance,
         ]
-        return sum(map(len, kept))  # type: ignore[arg-type]
+        return sum(map(len, kept))
 
     for number in range(60):
         carry_out(world.tick())

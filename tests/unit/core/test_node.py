@@ -305,11 +305,11 @@ def test_members_on_loopback_are_shown_to_nobody_outside(next_door: str) -> None
     outside = b"%s\n%s\n%s\n" % (own.entry.line, own.line, a.entry.line)
     assert world.node.reply_to("10.0.1.2", b"", world.now) == outside
     for caller in ("127.0.0.1", "127.0.0.9", "::1"):
-        assert close.entry.line in world.node.reply_to(caller, b"", world.now)  # type: ignore[operator]
+        assert close.entry.line in world.node.reply_to(caller, b"", world.now)
 
 
 TestNode: type = NodeMachine.TestCase
-TestNode.settings = settings(stateful_step_count=50)  # type: ignore[attr-defined]
+TestNode.settings = settings(stateful_step_count=50)
 
 
 def learn(*, is_true: bool) -> tuple[int, int]:

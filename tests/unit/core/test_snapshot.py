@@ -183,7 +183,7 @@ def test_blocks_and_retry_times_outlive_a_restart() -> None:
     world.admit(A, B)
     world.node.block(B, world.now)
     world.lose(A)
-    world.node.membership.tombstones.get(A).retry_at = world.mono + 9.0  # type: ignore[union-attr]
+    world.node.membership.tombstones.get(A).retry_at = world.mono + 9.0
     due = next(v.retry_in_s for v in world.node.views.tombstones(world.now) if v.entry.address == A)
     assert due is not None
     again = restarted(world, 2.0)

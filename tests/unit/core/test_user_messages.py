@@ -147,7 +147,7 @@ def test_a_replayed_event_is_not_delivered_after_a_restart(kept: bool) -> None:
     here.node = here.new_node(saved=snapshot)
     here.connect_and_reply(A, there.node.local_record)
     out = here.receive(here.open_outbound(A), *lines)
-    assert [event.name for event in received(out)] == ([] if kept else ["deploy"])  # type: ignore[attr-defined]
+    assert [event.name for event in received(out)] == ([] if kept else ["deploy"])
 
 
 @pytest.mark.parametrize(("ahead_s", "is_heard"), [(-61, False), (-59, True), (59, True), (61, False)])
@@ -214,7 +214,7 @@ def test_one_forged_event_is_enough_to_reject_the_rest() -> None:
     here, there, stream = make_pair()
     line = event_of(there)
     forged = [line.replace(b" deploy ", b" delete%d " % number) for number in range(3)]
-    here.node._local._signatures.verify = verify = Mock(return_value=False)  # type: ignore[method-assign]
+    here.node._local._signatures.verify = verify = Mock(return_value=False)
     here.receive(stream, *forged)
     assert verify.call_count == 1
 
@@ -226,7 +226,7 @@ def test_replies_share_the_encoded_events() -> None:
     request = world.node.anti_entropy.build_pull(world.now).rpartition(b" ")[0]
     first, second = (list(world.node.reply_to(A.host, request, world.now) or ()) for _ in range(2))
     of_its_own = [piece for piece in second if not any(piece is other for other in first)]
-    assert sum(map(len, of_its_own)) < MAX_MESSAGE_BYTES  # type: ignore[arg-type]
+    assert sum(map(len, of_its_own)) < MAX_MESSAGE_BYTES
 
 
 def test_a_flooding_member_uses_bounded_memory_and_starves_nobody() -> None:

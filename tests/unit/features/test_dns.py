@@ -465,7 +465,7 @@ def test_port_in_use_is_reported_in_one_line(start: StartDaemon) -> None:
     with serving() as (port, _):
         settings = load_settings(sets=[f"dns.listen=:{port}"])
         with pytest.raises(StartError) as refused:
-            open_dns(node.daemon, settings, node.log)  # type: ignore[arg-type]
+            open_dns(node.daemon, settings, node.log)
     assert str(refused.value) == (
         f"dns.listen = :{port}: the port is in use; stop the process using it, "
         "or choose another with --set dns.listen"

@@ -47,7 +47,7 @@ class HookedNode:
         self.members[address] = MemberView(str(address), state, 1, 0, 0, is_own=is_own, name=name, tags=tags)
 
     def run(self, *lines: str, **more: object) -> Hooks:
-        hooks = HookSettings(run=lines, **more)  # type: ignore[arg-type]
+        hooks = HookSettings(run=lines, **more)
         self.settings = LiveSettings(Settings(hooks=hooks))
         known = list(self.members.values())
         told, lacks = self.told.append, self.lacking.append

@@ -62,7 +62,7 @@ class WriterFixture:
         self.log = RecordingLog()
         self.taken = 0
         calls: Any = (self._take, self.log)
-        self.writer = SnapshotWriter(self.store, *calls)  # type: ignore[arg-type]
+        self.writer = SnapshotWriter(self.store, *calls)
 
     def _take(self) -> Any:
         self.taken += 1

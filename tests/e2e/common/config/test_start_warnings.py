@@ -69,7 +69,7 @@ def test_a_warning_does_not_wait_for_the_terminal(
     log.touch()
     argv = [*GOSSIPD, *command, "--listen", f"{HOST}:{free_ports(1)[0]}", *REPEATED, str(log)]
     streams = {"stdin": subprocess.DEVNULL, "stdout": stopped_terminal, "stderr": stopped_terminal}
-    with subprocess.Popen(argv, env=environment(tmp_path), **streams) as node:  # type: ignore[call-overload]
+    with subprocess.Popen(argv, env=environment(tmp_path), **streams) as node:
         try:
             wait_until(lambda: "listener_started" in log.read_text(), "the start")
         finally:

@@ -204,7 +204,7 @@ class RecordingOutbox:
         self.scheduler = Mock()
         self.wakeup = Mock()
         self.greenlet = gevent.spawn(lambda: None)
-        notifier._outboxes["1f2e3d"] = self  # type: ignore[assignment]
+        notifier._outboxes["1f2e3d"] = self
 
     def take(self) -> list[tuple[object, ...]]:
         """Return the calls since the previous `take`, without their time arguments."""
@@ -219,13 +219,13 @@ class RecordingOutbox:
 
 def make_notifier() -> tuple[NotifyingNode, Notifier, RecordingOutbox]:
     node = NotifyingNode()
-    notifier = Notifier(node)  # type: ignore[arg-type]
+    notifier = Notifier(node)
     return node, notifier, RecordingOutbox(notifier)
 
 
 def failing_after(*events: ev.Event) -> list[list[str]]:
     """Return the checks with an active incident after each of `events`."""
-    notifier = Notifier(NotifyingNode())  # type: ignore[arg-type]
+    notifier = Notifier(NotifyingNode())
     notifier.configure(["exec:true"])
     found = []
     for event in events:
@@ -287,7 +287,7 @@ def test_a_host_missing_at_startup_is_reported_unless_a_sender_stayed_up(
 ) -> None:
     node = NotifyingNode()
     node.other_receiver = set() if has_same_receiver else {OTHER}
-    notifier = Notifier(node)  # type: ignore[arg-type]
+    notifier = Notifier(node)
     notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
     node.dead_members = {WEB}
@@ -308,14 +308,14 @@ def test_a_host_missing_at_startup_is_reported_unless_a_sender_stayed_up(
 @pytest.mark.parametrize(("away_s", "services"), [(5, ["web"]), (500, [])])
 def test_incidents_survive_a_short_restart_but_not_a_long_absence(away_s: float, services: list[str]) -> None:
     node = NotifyingNode()
-    before = Notifier(node)  # type: ignore[arg-type]
+    before = Notifier(node)
     before.configure(["exec:true"])
     before.handle_event(ev.MemberUnhealthy(WEB, "web fails", 1, failing={"web": ""}))
     saved = json.loads(json.dumps(before.snapshot()))
     before.close()
     node.started[OTHER] = time.time() - 1000
     node.failing = (FailingCheck("web", 1),)
-    after = Notifier(node, saved | {"at": saved["at"] - away_s})  # type: ignore[arg-type]
+    after = Notifier(node, saved | {"at": saved["at"] - away_s})
     after.configure(["exec:true"])
     after.handle_event(ev.MemberHealthy(WEB, 1.0))
     after._finish_startup()
@@ -329,7 +329,7 @@ def test_the_saved_state_of_version_0_3_0_is_restored() -> None:
     death = {"member": ["10.0.0.2", 5001], "service": "", "is_silent": True, "times": 1, "back": None}
     death |= dict.fromkeys(("began", "since", "noticed"), time.time()) | {"sent": {"lost": claims}}
     (fingerprint,) = fingerprint_receivers(("exec:true",)).split(",")
-    notifier = Notifier(NotifyingNode(), {"at": time.time(), "incidents": {fingerprint: [death]}})  # type: ignore[arg-type]
+    notifier = Notifier(NotifyingNode(), {"at": time.time(), "incidents": {fingerprint: [death]}})
     notifier.configure(["exec:true"])
     ((saved,),) = notifier.snapshot()["incidents"].values()
     assert ([*saved["member"]], saved["sent"]["lost"][2]) == (["10.0.0.2", 5001], 1798073179668)
@@ -342,7 +342,7 @@ def test_a_recovery_is_reported_for_a_tombstone_without_saved_incidents(
     node = NotifyingNode()
     dead = tombstone_view(WEB, "timeout", 100.0, 1.0, 3, node.view(WEB))
     monkeypatch.setattr(node, "blacklist", lambda: [dead])
-    notifier = Notifier(node)  # type: ignore[arg-type]
+    notifier = Notifier(node)
     notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
     now, alerts = Instant(time.time(), time.monotonic()), []
@@ -366,7 +366,7 @@ def test_a_stopping_node_broadcasts_the_claim_for_its_alert_in_flight(
 
     monkeypatch.setattr(notifier_module, "send_alert", slowly)
     node = NotifyingNode()
-    notifier = Notifier(node)  # type: ignore[arg-type]
+    notifier = Notifier(node)
     notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
     notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": ""}))

@@ -28,7 +28,7 @@ class Pair:
         """Change the peer's state twice, and wait each time until the node has logged the change."""
         for count, state in enumerate("78", 1):
             self.peer.ask(state)
-            self.screen.wait(lambda count=count: self.log.read_text().count('"state_changed"') >= count)  # type: ignore[misc]
+            self.screen.wait(lambda count=count: self.log.read_text().count('"state_changed"') >= count)
 
     def check_graceful_stop(self) -> None:
         self.screen.child.send_signal(signal.SIGTERM)

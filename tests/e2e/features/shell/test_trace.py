@@ -44,7 +44,7 @@ def node(tmp_path: Path) -> Iterator[HeadlessNode]:
 def _call(home: Path, node: Any, *words: str) -> subprocess.Popen[str]:
     command = [*GOSSIPD, "call", *words, "--socket", node.address]
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    return subprocess.Popen(command, text=True, env=environment(home), **pipes)  # type: ignore[call-overload]
+    return subprocess.Popen(command, text=True, env=environment(home), **pipes)
 
 
 def test_trace_streams_until_it_is_ended(node: Any, tmp_path: Path) -> None:

@@ -32,9 +32,9 @@ def page(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator
     file = tmp_path_factory.mktemp("lesson") / "lesson.html"
     assert main.main(["lesson", "--real", "--html", str(file)]) == 0
     opened = browser.new_page()
-    opened.problems = []  # type: ignore[attr-defined]
-    opened.on("console", lambda message: opened.problems.append(message.text))  # type: ignore[attr-defined]
-    opened.on("pageerror", lambda error: opened.problems.append(str(error)))  # type: ignore[attr-defined]
+    opened.problems = []
+    opened.on("console", lambda message: opened.problems.append(message.text))
+    opened.on("pageerror", lambda error: opened.problems.append(str(error)))
     limit_frame_rate(opened)
     opened.add_init_script(_NOTE_NAMES)
     opened.goto(file.as_uri())
@@ -58,7 +58,7 @@ def test_the_keys_lead_through_all_steps(page: Page) -> None:
         page.keyboard.press("ArrowRight")
     assert len(set(titles)) == 5
     assert page.inner_text("#title") == titles[0]
-    assert page.problems == []  # type: ignore[attr-defined]
+    assert page.problems == []
 
 
 @pytest.mark.parametrize("size", [(1366, 657), (1024, 640)])

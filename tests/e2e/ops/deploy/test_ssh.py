@@ -421,7 +421,7 @@ def test_a_package_waits_for_another_apt(lock: str, tmp_path: Path) -> None:
 
 def test_host_behind_a_tunnel_reports_its_own_address(monkeypatch: pytest.MonkeyPatch) -> None:
     class Way(nullcontext[None]):
-        def __enter__(self) -> Way:  # type: ignore[override]
+        def __enter__(self) -> Way:
             return self
 
         def connect(self, address: object) -> None:

@@ -216,7 +216,7 @@ def test_alerts_web_ui_and_shell_agree(
     monkeypatch.setattr(show, "time", lambda: WALL)
     node = Node(found)
     now = read_cluster_state(node, WALL)
-    hosts = build_host_rows(node, now, WALL)  # type: ignore[arg-type]
+    hosts = build_host_rows(node, now, WALL)
     page = summarize_page(node, WALL)
     text, status = strip_identity(format_alert(node)), read_outages_in_status(node)
     assert page.headline == f"{headline}." and page.is_unhealthy

@@ -19,9 +19,9 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK, PULL, SAME, encode_suspect
 from gossip.core.wire.record import parse_record, sign_record
 from gossip.core.wire.reply import ReplyEnd
-from gossip.lab.sim.roster import start_cluster
 from gossip.lab.sim.world import SimulatedWorld
 from tests.support.core.harness import OUTSIDER, A, NodeHarness, events_of_type, make_settings, nth_address
+from tests.support.simulated_nodes import start_cluster
 
 HOUR_S = 3600
 ROUND_S = 3.0

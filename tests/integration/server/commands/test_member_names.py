@@ -181,4 +181,4 @@ def test_death_and_rejoin_events_carry_the_name() -> None:
     (back,) = events_of_type(
         world.connect_and_reply(A, world.record(A, name="web-1", age_s=0, life=1)), events.MemberRejoined
     )
-    assert left.name == back.name == "web-1"  # type: ignore[attr-defined]
+    assert left.name == back.name == "web-1"

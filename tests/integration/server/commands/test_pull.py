@@ -227,7 +227,7 @@ def test_every_verdict_and_end_reason_has_a_description(
 ) -> None:
     verdicts = tuple(LineVerdict(b"", word, LineSubject.NOBODY) for word in _WORDS)
     found = replace(fake_node.read_table(PEER), end=end, inspection=TableInspection(verdicts, None, against))
-    fake_node.read_table = lambda address: found  # type: ignore[method-assign]
+    fake_node.read_table = lambda address: found
     assert len(run_command(fake_node, f"pull {PEER}").lines) == 1 + len(_WORDS) + bool(against)
 
 

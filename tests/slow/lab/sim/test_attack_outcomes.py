@@ -17,10 +17,11 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.record import sign_record
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.results import RunResult, summarize_values
-from gossip.lab.sim.roster import Roster, start_cluster
+from gossip.lab.sim.roster import Roster
 from gossip.lab.sim.scenario import ClockJump, Scenario, Stop
 from gossip.lab.sim.simulation import run_scenario
 from gossip.lab.sim.world import SimulatedWorld
+from tests.support.simulated_nodes import start_cluster
 
 POISONS_HEARSAY = {"forge", "freeze", "future"}
 # The liar signs nothing, so peers cannot tell whether it or an honest relay lied (PROTOCOL.md).
@@ -49,7 +50,7 @@ def broadcast(world: SimulatedWorld, liar: SimNode, line: bytes) -> None:
 
 def attacked(name: str, **plan: object) -> RunResult:
     small = Scenario(nodes=8, liars=0.3, attack=name, rounds=6, news=4, news_every_rounds=1.2)
-    return run_scenario(replace(small, **plan))  # type: ignore[arg-type]
+    return run_scenario(replace(small, **plan))
 
 
 @pytest.mark.parametrize("name", STRATEGIES)

@@ -166,7 +166,7 @@ def test_a_mistake_in_the_arguments_is_one_line(
     try:
         status = cli.main(["sim", *words.split()])
     except SystemExit as stopped:
-        status = stopped.code  # type: ignore[assignment]
+        status = stopped.code
     assert status == 2
     error = capsys.readouterr().err
     assert expected in error

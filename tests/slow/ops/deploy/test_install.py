@@ -184,7 +184,7 @@ def test_node_name_defaults_to_the_hostname(
 ) -> None:
     monkeypatch.setattr("socket.gethostname", lambda: host)
     args = SimpleNamespace(at_first=["node.listen=10.0.0.7:5001"])
-    found = settings_file._initial_values(args, InstallTarget(root))  # type: ignore[arg-type]
+    found = settings_file._initial_values(args, InstallTarget(root))
     assert (found.get("node.name"), found["node.listen"]) == (name, "10.0.0.7:5001")
 
 
@@ -216,7 +216,7 @@ def test_secured_host_is_not_downgraded_for_an_unsecured_one(
     def run(crew: RemoteInstaller) -> int:
         for machine in crew._hosts:
             how = {"is_running": machine.destination != "new", "is_unsecured": machine.destination == "open"}
-            crew._facts[machine.destination] = SimpleNamespace(ip="10.0.0.7", **how)  # type: ignore[assignment]
+            crew._facts[machine.destination] = SimpleNamespace(ip="10.0.0.7", **how)
         for machine in crew._hosts:
             words = crew._build_args(machine, crew._facts[machine.destination], [])
             told.extend(f"{machine.destination} {word}" for word in words if "--close" in word)

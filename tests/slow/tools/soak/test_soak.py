@@ -212,7 +212,7 @@ def test_a_healthy_node_passes() -> None:
     ],
 )
 def test_each_fault_gives_one_failure_line(change: dict[str, object], message: str) -> None:
-    report = replace(HEALTHY, **change)  # type: ignore[arg-type]
+    report = replace(HEALTHY, **change)
     assert [*report.failures()] == [message]
     assert not verdict(report).has_passed
     assert verdict(report).as_lines()[-1] == f"FAIL: 127.0.0.1:5001: {message}"

@@ -85,7 +85,7 @@ def test_an_attacker_stays_a_member_where_the_attack_allows(name: str) -> None:
     table = decoded(name)
     assert table.newest_entry(LIAR, None) is not None
     assert not table.mostly_rejected
-    assert len(pulled.data) <= PullSettings().max_bytes  # type: ignore[union-attr]
+    assert len(pulled.data) <= PullSettings().max_bytes
 
 
 @pytest.mark.parametrize("name", sorted(STRATEGIES.keys() - NO_OWN_ENTRY))
@@ -148,7 +148,7 @@ def test_drip_sends_its_own_line_and_then_a_byte_a_second() -> None:
     first, *steps = STRATEGIES["drip"].build_reply(make_attack_context())
     assert first == make_attack_context().own.line + b"\n"
     assert set(steps[::2]) == {1.0}
-    assert first + b"".join(steps[1::2]) == make_attack_context().table  # type: ignore[arg-type]
+    assert first + b"".join(steps[1::2]) == make_attack_context().table
     assert read_attack_reply("drip", make_attack_context()) == RawReply(first, ReplyEnd.QUIET)
     patient = replace(PullSettings(), quiet_s=4.0)
     assert read_attack_reply("drip", make_attack_context(), patient) == RawReply(
@@ -172,7 +172,7 @@ def test_flood_is_65536_lines_of_as_many_members() -> None:
     assert (
         len({entry.address for entry in table.entries}) == FLOOD_LINES - 1 == 65_535
     )  # one line is the attacker's record
-    assert read_attack_reply("flood", make_attack_context()).end is ReplyEnd.MAX_LINES  # type: ignore[union-attr]
+    assert read_attack_reply("flood", make_attack_context()).end is ReplyEnd.MAX_LINES
 
 
 @pytest.mark.parametrize("name", ["forge", "freeze", "future"])
@@ -218,7 +218,7 @@ def test_max_hides_the_largest_timestamp_among_as_many_honest_lines() -> None:
     assert table.entries == [make_attack_context().own, *OTHERS]
     largest = decode_all(
         read_attack_reply("max", make_attack_context()).data, rules=RULES._replace(max_timestamp=1e13)
-    )  # type: ignore[union-attr]
+    )
     assert {entry.timestamp for entry in largest.entries[5:]} == {999_999_999_999}
 
 
@@ -241,7 +241,7 @@ def test_fake_members_use_reserved_addresses(name: str, lines: int, own: str, ne
 
 def test_sybil_invents_others_each_time() -> None:
     shown = make_attack_context()
-    one, other = (decode_all(read_attack_reply("sybil", shown).data).entries for _ in range(2))  # type: ignore[union-attr]
+    one, other = (decode_all(read_attack_reply("sybil", shown).data).entries for _ in range(2))
     assert one[:5] == other[:5] == [shown.own, *OTHERS]
     assert len({e.address for e in one[5:]} & {e.address for e in other[5:]}) < 1024
     assert len({record.address for record in signed_records("sybil")} - {LIAR, *HONEST}) == 64
@@ -253,7 +253,7 @@ def test_sybil_listening_lists_only_its_aliases() -> None:
 
 
 def test_slander_suspects_all_the_living_behind_an_honest_table() -> None:
-    assert read_attack_reply("slander", make_attack_context()).data == make_attack_context().table  # type: ignore[union-attr]
+    assert read_attack_reply("slander", make_attack_context()).data == make_attack_context().table
     assert broadcast_lines("slander") == [encode_suspect(peer) for peer in HONEST]
 
 
@@ -273,7 +273,7 @@ def test_inject_covers_what_breaks_lines_and_terminals() -> None:
     assert table.entries[:5] == [make_attack_context().own, *OTHERS]
     assert table.rejected.keys() == set(RejectReason) - BLAMELESS_REASONS
     assert table.sample is not None and table.sample.isprintable()
-    sent = read_attack_reply("inject", make_attack_context()).data  # type: ignore[union-attr]
+    sent = read_attack_reply("inject", make_attack_context()).data
     for poison in (
         b"\x1b]0;",
         b"\x00",

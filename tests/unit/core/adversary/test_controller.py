@@ -50,7 +50,7 @@ def test_aliases_use_the_next_free_ports_and_end_with_the_attack() -> None:
     world.admit(high._replace(port=65_534), high._replace(port=1024))
     (order,) = world.node.adversary.set_strategy("frame").effects
     assert order == ListenOnAliases(tuple(high._replace(port=port) for port in (65_535, 1025, 1026, 1027)))
-    assert len(world.node.adversary.set_strategy("sybil_listening").effects[0].addresses) == 32  # type: ignore[union-attr]
+    assert len(world.node.adversary.set_strategy("sybil_listening").effects[0].addresses) == 32
     assert world.node.adversary.set_strategy("forge").effects == [ListenOnAliases(())]
     assert world.node.adversary.set_strategy("stale").effects == []
 

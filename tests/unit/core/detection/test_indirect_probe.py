@@ -181,7 +181,7 @@ def test_a_direct_probe_fetches_an_ack_for_waiting_probers() -> None:
     ):
         answer = world.node.reply_to(B.host, request, world.now)  # all at once
         assert isinstance(answer, bytes)
-        assert parse_ack(answer.splitlines()[1]).nonces == nonces  # type: ignore[union-attr]
+        assert parse_ack(answer.splitlines()[1]).nonces == nonces
 
 
 def test_relay_state_expires() -> None:

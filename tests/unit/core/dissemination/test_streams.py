@@ -258,7 +258,7 @@ def refusal(world: NodeHarness, first: bytes, host: str, vouched: frozenset[str]
     out = world.node.handle_inbound_stream(number, host, first, world.now, vouched)
     refused = events_of_type(out, ev.ClientRefused)
     assert (number in closed_streams(out)) == bool(refused)
-    return refused[0].reason if refused else None  # type: ignore[attr-defined]
+    return refused[0].reason if refused else None
 
 
 def test_a_hello_authenticates_the_client_and_names_the_server() -> None:

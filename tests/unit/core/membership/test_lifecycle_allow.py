@@ -106,7 +106,7 @@ def test_a_change_excludes_members_and_later_lets_them_in_again() -> None:
     world.node.block(nth_address(1), world.now)
 
     out = world.node.apply_settings(change(world, gossip={"allow": (A.host, OWN.host)}), world.now)
-    assert {event.member for event in events_of_type(out, ev.MemberExcluded)} == {OUTSIDER, B, C}  # type: ignore[attr-defined]
+    assert {event.member for event in events_of_type(out, ev.MemberExcluded)} == {OUTSIDER, B, C}
     assert closed_streams(out) == [stream]
     assert {*world.accepted_records()} == {A}
     assert world.blacklisted() == {nth_address(1): "blocked"}
@@ -127,7 +127,7 @@ def test_a_node_excluded_during_a_request_is_not_admitted() -> None:
     world.node.apply_settings(change(world, gossip={"allow": (A.host,)}), world.now)
     out = world.reply(B, world.record(B), world.record(C))
     assert out.finished is not None
-    assert out.finished.against == "not_allowed"  # type: ignore[union-attr]
+    assert out.finished.against == "not_allowed"
     number = world.next_stream()
     assert closed_streams(world.node.handle_outbound_stream(number, B, world.now)) == [number]
     assert {*world.accepted_records()} == {A}

@@ -143,7 +143,7 @@ def test_taking_at_the_times_of_next_due_never_misses_a_probe(steps: list[tuple[
             case ("add", source, Address() as subject, float() as delay):
                 said = pending_probe(
                     subject, source, ProbeReason.HINT if source else ProbeReason.RETRY, now + delay
-                )  # type: ignore[arg-type]
+                )
                 key = (said.source, subject)
                 waiting[key] = min(said.due, waiting.get(key, inf))
                 queue.add(said)

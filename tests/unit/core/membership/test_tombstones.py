@@ -258,7 +258,7 @@ def test_a_hint_about_a_lost_member_that_comes_too_early_is_deferred() -> None:
     world.mono += 0.1
     world.receive(honest, world.record(A, age_s=0))  # while the request is open
     world.fail(A)
-    world.node.membership.tombstones.get(A).retry_at = 1e9  # type: ignore[union-attr]
+    world.node.membership.tombstones.get(A).retry_at = 1e9
     assert A not in requested_peers(world.wake_after(BASE_S - 1.0).effects)
     assert A in requested_peers(world.wake_after(1.0).effects)
 

@@ -20,7 +20,7 @@ BEGAN = 1_000_000.0
 
 def make_history(**arguments: Any) -> tuple[History, dict[Address, Any]]:
     records: dict[Address, Any] = {A: SimpleNamespace(name="web-1", started_at=900_000, health_failure=None)}
-    return History(OWN, records.get, BEGAN, **arguments), records  # type: ignore[arg-type]
+    return History(OWN, records.get, BEGAN, **arguments), records
 
 
 def format_entries(history: History) -> list[str]:

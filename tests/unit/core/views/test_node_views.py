@@ -83,7 +83,7 @@ def test_a_suspect_is_a_member_and_shown_as_one() -> None:
     world = NodeHarness()
     world.admit(A)
     world.node.connect(A, world.now)
-    world.node._requests.get(A).purpose = ev.RequestPurpose.PROBE  # type: ignore[union-attr]
+    world.node._requests.get(A).purpose = ev.RequestPurpose.PROBE
     world.fail(A)
     _, shown = world.node.views.members(world.now)
     assert (shown.status, shown.failures) == ("suspect", 1)

@@ -45,14 +45,14 @@ def round_trip(failure: HealthFailure, tags: Mapping[str, str]) -> HealthFailure
 
 def test_check_output_cannot_inject_another_check() -> None:
     disk = FailingCheck("disk", 7, "2 volumes are full; backup fails: a,b;3 100%")
-    assert round_trip(build_health_failure([disk]), {}).failing == (disk,)  # type: ignore[arg-type, union-attr]
+    assert round_trip(build_health_failure([disk]), {}).failing == (disk,)
 
 
 @given(st.dictionaries(NAME, NAME, min_size=1, max_size=3), st.none() | NAME)
 def test_everything_arrives_if_there_is_room(failing: dict[str, str], drained: str | None) -> None:
     services = [FailingCheck(name, 100 + at, why) for at, (name, why) in enumerate(failing.items())]
     failure = build_health_failure(services, None if drained is None else FailingCheck("", 90, drained))
-    found = round_trip(failure, {})  # type: ignore[arg-type]
+    found = round_trip(failure, {})
     assert failure is not None and found is not None
     assert (found.since, found.drained) == (failure.since, drained and normalize_text(drained))
     assert [each.name for each in found.failing] == [normalize_text(name) for name in failing][
@@ -73,7 +73,7 @@ def test_a_record_stays_valid_and_keeps_the_essentials_whatever_room_there_is(ro
             "health_failure": failure,
         }
         own = {"a": "x" * (MAX_TAGS_BYTES - 2 - room)}
-        record = sign_record(OWN, 1_800_000_000_000, 1, "web-1", own, "", ED.new_secret(), ED, **more)  # type: ignore[arg-type]
+        record = sign_record(OWN, 1_800_000_000_000, 1, "web-1", own, "", ED.new_secret(), ED, **more)
         found = parse_record(record.line)
         assert found is not None and found.tags == own and found.health_failure == record.health_failure
         assert (found.health_failure is not None) == (room >= (23 if drained is None else 33))
@@ -84,7 +84,7 @@ def test_a_record_stays_valid_and_keeps_the_essentials_whatever_room_there_is(ro
 @pytest.mark.parametrize("room", range(60, MAX_TAGS_BYTES - 60, 25))
 def test_checks_without_room_are_counted(room: int) -> None:
     services = [FailingCheck(name, 1_800_000_000, "no answer within 10 s") for name in NAMES]
-    found = round_trip(build_health_failure(services), {"a": "x" * (MAX_TAGS_BYTES - room)})  # type: ignore[arg-type]
+    found = round_trip(build_health_failure(services), {"a": "x" * (MAX_TAGS_BYTES - room)})
     assert found is not None and len(found.failing) + found.more_failing == len(NAMES)
     assert {each.why for each in found.failing} <= {"", "no answer within 10 s"}
     if room > 150:

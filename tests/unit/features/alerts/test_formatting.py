@@ -55,7 +55,7 @@ def alert_for(lost: Sequence[MemberView], kind: str = "lost", **more: object) ->
         incident.deliveries["lost"] = Delivery(300.0, others[0].entry.address)
     dead = [each for each in lost if each.tombstone_status == "dead"]
     context = AlertContext([*lost, *others], NOW.wall, dead)
-    return compose_alert(PendingAlert(kind, incidents, **more), context).text  # type: ignore[arg-type]
+    return compose_alert(PendingAlert(kind, incidents, **more), context).text
 
 
 WEB_3 = "web-3 (role web, 10.0.0.3:5001)"
@@ -111,7 +111,7 @@ RACK_B = [view(number, "timeout") for number in range(5, 9)]
     ],
 )
 def test_an_alert_names_the_cause(lost: list[MemberView], more: dict[str, object], text: str) -> None:
-    assert alert_for(lost, **more) == text  # type: ignore[arg-type]
+    assert alert_for(lost, **more) == text
 
 
 @pytest.mark.parametrize(
@@ -148,7 +148,7 @@ def test_additional_unnamed_failures_are_described() -> None:
         ("back", "All other health checks are passing"),
     ):
         context = AlertContext([ill, view(1)], NOW.wall)
-        assert compose_alert(PendingAlert(kind, [incident]), context).text.startswith(text)  # type: ignore[arg-type]
+        assert compose_alert(PendingAlert(kind, [incident]), context).text.startswith(text)
 
 
 def test_long_names_that_differ_at_their_ends_can_be_told_apart() -> None:

@@ -263,7 +263,7 @@ def test_a_health_failure_fits_into_a_record_with_any_tags() -> None:
     world.node.set_health_check_result("web", "a long story " * 10, world.now)
     ill = world.node.local_record.health_failure
     assert ill is not None and "web fails: a long".startswith(ill.why)
-    assert parse_record(world.node.local_record.line).health_failure == ill  # type: ignore[union-attr]
+    assert parse_record(world.node.local_record.line).health_failure == ill
 
 
 def test_a_check_that_fails_on_another_host_is_expedited(tmp_path: Path) -> None:

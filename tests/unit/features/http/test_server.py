@@ -248,7 +248,7 @@ def test_a_node_is_watched_over_http(start: StartDaemon) -> None:
     settings = node.daemon._settings.current
     port = free_ports(1)[0]
     settings = replace(settings, http=HttpSettings(listen=f"127.0.0.1:{port}"))
-    server = open_http(node.daemon, settings, node.log)  # type: ignore[arg-type]
+    server = open_http(node.daemon, settings, node.log)
     assert server is not None
     try:
         assert get(port, "/healthz") == (200, b"ok\n")

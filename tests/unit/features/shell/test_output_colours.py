@@ -40,7 +40,7 @@ def test_the_kind_of_each_line(line: str, kinds: list[str]) -> None:
             MemberView(
                 str(fake_node.own.address), fake_node.own.state, fake_node.own.timestamp, 1.0, 1.0, **fields
             )
-        )  # type: ignore[arg-type]
+        )
     fake_node.tables[PEER] = f"{PEER},1630281124,1\nrubbish\n".encode()
     assert [line_kind(shown) for shown in run_command(fake_node, line).lines] == kinds
 

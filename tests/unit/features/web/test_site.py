@@ -82,7 +82,7 @@ def lines_of(batches: Iterator[bytes]) -> list[dict[str, Any]]:
     """Return the next lines that a browser gets."""
     message = next(batches)
     assert message.startswith(b"data: [") and message.endswith(b"]\n\n")
-    return json.loads(message[6:])  # type: ignore[no-any-return]
+    return json.loads(message[6:])
 
 
 def test_a_browser_gets_a_snapshot_and_then_log_lines(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -102,7 +102,7 @@ def test_a_browser_gets_a_snapshot_and_then_log_lines(monkeypatch: pytest.Monkey
         str(PEER),
         2,
     )
-    batches.close()  # type: ignore[attr-defined]
+    batches.close()
     assert not node.watchers  # without a browser, the page costs nothing
 
 

@@ -70,7 +70,7 @@ def summary(
     *args: str, failed: int = 0, is_node_busy: bool = False, processes: int = 1, **tally: float
 ) -> LoadSummary:
     """Return the summary of a 2 s load test with 100 pulls that took 1 ms, 2 ms, ... 100 ms."""
-    parts = [Tally(**{"elapsed_s": 2.0, "cpu_s": 1.0, **tally}) for _ in range(processes)]  # type: ignore[arg-type]
+    parts = [Tally(**{"elapsed_s": 2.0, "cpu_s": 1.0, **tally}) for _ in range(processes)]
     for value in range(1000, 101_000, 1000):
         parts[value // 1000 % processes].latency_us["honest"].record(value)
     parts[0].connections["honest"] = 100
@@ -127,7 +127,7 @@ def test_a_missed_limit_gives_exit_status_3(limit: str, status: int, found: str)
     result = summary("--expect", limit, failed=4 if "failed" in limit else 0)
     assert result.exit_status == status
     assert format_summary(result)[0] == f"expected {limit}: {found}"
-    assert summary_to_json(result)["expected"][0]["is_met"] == (status == 0)  # type: ignore[index]
+    assert summary_to_json(result)["expected"][0]["is_met"] == (status == 0)
 
 
 def test_a_load_without_replies_misses_its_limit() -> None:

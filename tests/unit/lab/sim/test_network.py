@@ -32,7 +32,7 @@ def pulled(
     client, target = start_cluster(world, Settings(streams=StreamSettings(dialled=0)), 2)
     for sim_node in (client, target):
         sim_node.timers.clear()
-    target.node.reply_to = lambda host, request, now: answer  # type: ignore[method-assign]
+    target.node.reply_to = lambda host, request, now: answer
     if speed is not None:
         world.network.bytes_per_s[target.address] = speed
     results: list[tuple[RawReply | RequestFailure, float]] = []
@@ -163,7 +163,7 @@ def test_lines_that_a_stream_brings_at_the_same_time_are_read_at_once_and_in_ord
     one, two = start_cluster(world, Settings(streams=StreamSettings(dialled=1)), 2)
     world.run_until(2.0)
     read: list[list[bytes]] = []
-    two.node.handle_stream_lines = lambda number, lines, now: read.append([*lines]) or Output()  # type: ignore[method-assign,func-returns-value]
+    two.node.handle_stream_lines = lambda number, lines, now: read.append([*lines]) or Output()
     stream = next(iter(one.node._streams))
     for line in (b"#1\n", b"#2\n#3\n"):
         world.apply_output(one, Output([SendLines(stream, line)]))

@@ -56,7 +56,7 @@ CALM = RunResult(
 
 def lied_to(**found: object) -> RunResult:
     found = {"news_99": found.get("news", CALM.news), **found}
-    return replace(CALM, **({"liars": 3, "member_hours": 7 * 100 / 3600} | found))  # type: ignore[arg-type]
+    return replace(CALM, **({"liars": 3, "member_hours": 7 * 100 / 3600} | found))
 
 
 def cell(*runs: RunResult, attack: str = "forge", share: float = 0.3, trust: str = "verify") -> Cell:
@@ -172,7 +172,7 @@ def test_an_invalid_argument_is_a_one_line_error(
     try:
         status = main.main(["sim", "--scorecard", *words.split()])
     except SystemExit as stopped:
-        status = stopped.code  # type: ignore[assignment]
+        status = stopped.code
     assert status == 2
     error = capsys.readouterr().err
     assert expected in error

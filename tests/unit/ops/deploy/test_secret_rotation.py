@@ -119,7 +119,7 @@ def test_rotation_resumes_after_any_failure_and_never_partitions(
             raise DeployError("it is off")
 
     for name, there in cluster.items():
-        there.fails = lambda name=name: fail(name)  # type: ignore[misc]
+        there.fails = lambda name=name: fail(name)
     while main(["secret", "--rotate", "secret", *NAMES]):
         off.clear()
     (new,) = parse_secrets(Path("secret").read_text())
@@ -277,7 +277,7 @@ def test_pass_swapped_during_the_rotation_does_not_change_the_addresses(cluster:
             reply["pass"] = issue_pass(["10.0.0.5"], parse_secrets(Path("secret").read_text()))
         return reply
 
-    guest.request = request  # type: ignore[method-assign]
+    guest.request = request
     assert main(["secret", "--rotate", "secret", *NAMES]) == 0
     assert guest.file.read_text().startswith("# A pass for 10.0.0.2\n")
 

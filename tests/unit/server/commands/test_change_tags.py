@@ -68,7 +68,7 @@ def test_words_in_quotes_may_have_spaces() -> None:
 def test_a_tag_means_the_same_everywhere(tag: str, says: str | None) -> None:
     fake_node = FakeNodeApi()
     fake_node.own_tags = {"role": "db"}
-    fake_node.members = lambda: [FakeNodeApi.members(fake_node)[0]]  # type: ignore[method-assign]
+    fake_node.members = lambda: [FakeNodeApi.members(fake_node)[0]]
     result = run_command(fake_node, f"event deploy --tag {tag}")
     assert result.ok is (says is None)
     assert says is None or result.lines == (says,)

@@ -118,7 +118,7 @@ def shell(request: pytest.FixtureRequest, fake_node: FakeNodeApi, serve: Control
 
 def test_each_response_is_shown_as_it_arrives(fake_node: FakeNodeApi, shell: Shell) -> None:
     may_go_on, shown = Flag(), list[str]()
-    fake_node.on_answer = lambda: may_go_on.wait() and None  # type: ignore[func-returns-value]
+    fake_node.on_answer = lambda: may_go_on.wait() and None
     asking = gevent.spawn(shell.run, "ask uptime", shown.append)
     wait_until(lambda: len(shown) == 1)
     assert not asking.ready()
@@ -132,7 +132,7 @@ def test_abandoned_query_does_not_delay_the_next_command(fake_node: FakeNodeApi,
     fake_node.on_answer = lambda: gevent.sleep(600)
     for count in (1, 2):
         asking = gevent.spawn(shell.run, "ask uptime", shown.append)
-        wait_until(lambda count=count: len(shown) == count)  # type: ignore[misc]
+        wait_until(lambda count=count: len(shown) == count)
         asking.kill()
         assert shell.run("state").lines == (f"{OWN} --> 3",)
 

@@ -132,7 +132,7 @@ def test_json_trace_line_matches_the_log(event: events.Event) -> None:
         write = logged.append
         render_dropped = None
 
-    EventLog(Sink(), "debug").bind(str(OWN)).emit(event)  # type: ignore[arg-type]
+    EventLog(Sink(), "debug").bind(str(OWN)).emit(event)
     expected, found = json.loads(logged[0]), json.loads(trace.format_event_json(event, WALL, OWN))
     assert re.fullmatch(r"2026-11-2\dT\d\d:\d\d:\d\d\.250000Z", found.pop("ts"))
     assert expected.pop("ts")

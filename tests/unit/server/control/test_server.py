@@ -274,7 +274,7 @@ def test_unread_responses_do_not_accumulate(serve: ControlFactory) -> None:
         nonlocal pictures
         pictures += 1
 
-    fake_node.convergence = convergence  # type: ignore[method-assign]
+    fake_node.convergence = convergence
     served = serve(fake_node, timeout_s=0.5)
     greedy = served.connect_raw()
     greedy.sock.sendall(b'{"do":"look","id":1}\n' * 100)
@@ -305,7 +305,7 @@ def test_idle_client_is_disconnected(serve: ControlFactory, monkeypatch: pytest.
 def test_blocking_command_delays_only_its_own_client(serve: ControlFactory) -> None:
     fake_node = FakeNodeApi()
     may_end = gevent.event.Event()
-    fake_node.on_join = lambda address: may_end.wait()  # type: ignore[assignment, return-value]
+    fake_node.on_join = lambda address: may_end.wait()
     served = serve(fake_node)
     waiting, other = served.connect_shell(), served.connect_shell()
     joining = gevent.spawn(waiting.run, "join 10.0.0.2:7000")
@@ -319,7 +319,7 @@ def test_blocking_command_delays_only_its_own_client(serve: ControlFactory) -> N
 
 def test_abandoned_join_does_not_delay_the_next_command(serve: ControlFactory) -> None:
     fake_node, called = FakeNodeApi(), list[Address]()
-    fake_node.on_join = lambda address: called.append(address) or gevent.sleep(600)  # type: ignore[func-returns-value]
+    fake_node.on_join = lambda address: called.append(address) or gevent.sleep(600)
     shell = serve(fake_node).connect_shell()
     joining = gevent.spawn(shell.run, "join 10.0.0.2:7000", print)
     wait_until(lambda: bool(called))

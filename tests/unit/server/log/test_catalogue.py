@@ -144,7 +144,7 @@ def test_the_reference_of_settings_names_every_module() -> None:
 
 def line(**changed: object) -> bytes:
     event = {"ts": "2026-11-23T02:21:59.711244Z", "level": "info", "event": "node_stopped", "node": "n"}
-    event |= {"id": "n/19abc/7", "round": 3, "exit_status": 0, **changed}  # type: ignore[dict-item]
+    event |= {"id": "n/19abc/7", "round": 3, "exit_status": 0, **changed}
     return json.dumps({key: value for key, value in event.items() if value is not None}).encode()
 
 

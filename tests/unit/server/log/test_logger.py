@@ -194,7 +194,7 @@ def test_events_are_left_out_by_name() -> None:
 def test_lines_have_the_names_of_the_node_and_of_the_member() -> None:
     sink, own = RecordingSink(), Address("127.0.0.1", 5001)
     log = EventLog(sink, "info").bind(str(own))
-    log.set_name_lookup(own, {own: "web-1", PEER: "db-1"}.get)  # type: ignore[arg-type]
+    log.set_name_lookup(own, {own: "web-1", PEER: "db-1"}.get)
     log.emit(PullFailed(PEER, RequestPurpose.ROUND, 1.0, 0, "refused", 1))
     log.emit(NodeStopped(1, 0))
     assert [(line["node_name"], line.get("member_name")) for line in sink.read()] == [

@@ -186,7 +186,7 @@ def test_a_hello_that_comes_late_gets_the_table() -> None:
 def test_peer_that_sends_no_line_opens_no_stream(
     answer: object, within_s: float, error: type[OSError]
 ) -> None:
-    with FakePeer(answer) as peer, pytest.raises(error):  # type: ignore[arg-type]
+    with FakePeer(answer) as peer, pytest.raises(error):
         open_stream(peer.address, HELLO, USUAL, within_s, None)
 
 

@@ -116,7 +116,7 @@ def test_a_key_of_another_certificate_is_named(ours: TlsSettings, tmp_path: Path
 def test_a_certificate_that_others_would_refuse_is_refused_at_the_start(
     tmp_path: Path, issued: dict[str, object], expected: str
 ) -> None:
-    settings = write_tls_files(tmp_path / "n1", **issued)  # type: ignore[arg-type]
+    settings = write_tls_files(tmp_path / "n1", **issued)
     text = refusal(settings)
     assert text.startswith(f'tls.cert = "{settings.cert}": the certificate of CN=n1,')
     assert expected in text
@@ -201,7 +201,7 @@ def test_a_reload_takes_new_files_for_new_connections(ours: TlsSettings) -> None
         assert calling.tls.reload(calling.tls.settings) is None
         assert isinstance(calling.pull(address), RawReply)
     until = datetime.fromtimestamp(calling.tls.certificate_expiry(), UTC)
-    assert f"{until:%FT%TZ}" == calling.events[1].not_after  # type: ignore[attr-defined]
+    assert f"{until:%FT%TZ}" == calling.events[1].not_after
     assert [type(event) for event in calling.events] == [TlsCertificate, TlsCertificate]
 
 
@@ -283,7 +283,7 @@ def test_a_clock_that_was_years_ahead_silences_no_warning(tmp_path: Path) -> Non
     party = TlsParty(files, wall=lambda: clock[0])
     clock[0] = NOW.timestamp()
     party.check_expiry()
-    assert [event.days_left for event in party.events[-1:]] == [2.0]  # type: ignore[attr-defined]
+    assert [event.days_left for event in party.events[-1:]] == [2.0]
 
 
 def test_new_files_are_found_without_a_reload_before_the_old_ones_expire(tmp_path: Path) -> None:

@@ -236,7 +236,7 @@ class Fast:
     def settimeout(self, timeout_s: float) -> None: ...
     def setsockopt(self, *option: int) -> None: ...
     def stream(self, settings: TlsSettings) -> TlsConnection:
-        return TlsConnection(self, load_identity(settings, HOST), is_server=True)  # type: ignore[arg-type]
+        return TlsConnection(self, load_identity(settings, HOST), is_server=True)
 
 
 def test_client_that_is_always_readable_lets_other_greenlets_run(ours: TlsSettings) -> None:
