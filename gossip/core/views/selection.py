@@ -87,6 +87,11 @@ class Impairment(NamedTuple):
     affects: tuple[str, ...] | None = None
 
 
+# The library's members contain impairments, and their pickles have this released name for the class.
+Problem = Impairment
+Impairment.__qualname__ = "Problem"
+
+
 class Availability(NamedTuple):
     """The facts that decide a member's tier: its connectivity (`base`), and its reported impairments."""
 

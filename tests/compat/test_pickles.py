@@ -1,0 +1,35 @@
+"""Programs with 0.9.0 and with today's library read each other's pickles, as workers on one queue do."""
+
+import pickle
+
+from tests.compat.released_version import Version090, run_there
+
+BUILD = """
+from gossip import FailingCheck, Member, MemberJoined
+from gossip.client.members import Tags
+from gossip.core.views.selection import AVAILABLE, Policy, Service
+
+member = Member(
+    "10.0.0.7:5001",
+    tags=Tags(role="web"),
+    failing=(FailingCheck("web", "HTTP 503"),),
+    availability=AVAILABLE.with_drain(),
+    policy=Policy(services=(Service("shop", (("role", "web"),)),)),
+)
+event = MemberJoined(member)
+"""
+EXCHANGE = """
+import pickle
+received = pickle.loads(bytes.fromhex(input())).member
+assert (received.availability, received.policy) == (member.availability, member.policy)
+print(pickle.dumps(event).hex())
+"""
+
+
+def test_an_event_about_a_drained_member_is_read_in_both_directions():
+    built = {}
+    exec(BUILD, built)
+    printed = run_there(Version090.commit, "-c", BUILD + EXCHANGE, text=pickle.dumps(built["event"]).hex())
+    received = pickle.loads(bytes.fromhex(printed)).member
+    for field in ("address", "tags", "failing", "availability", "policy"):
+        assert getattr(received, field) == getattr(built["member"], field)
