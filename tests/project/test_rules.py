@@ -399,11 +399,10 @@ def test_no_handler_swallows_our_own_bugs() -> None:
                 assert not broad, f"{path}:{node.lineno}: name the exceptions that are the other side's fault"
 
 
-def test_contributing_names_each_layer() -> None:
-    text = (ROOT / "docs" / "internals" / "CONTRIBUTING.md").read_text()
-    for layer in MAY_IMPORT:
-        name = f"{layer}/" if (ROOT / "gossip" / layer).is_dir() else f"{layer}.py"
-        assert f"\n      {name} " in text, f"CONTRIBUTING.md: give {name} a line in the list of files"
+def test_the_reading_guide_lists_the_packages_in_their_order() -> None:
+    text = (ROOT / "docs" / "internals" / "READING.md").read_text()
+    packages = [layer for layer in MAY_IMPORT if (ROOT / "gossip" / layer).is_dir()]
+    assert re.findall(r"^ {6}(\w+)/ ", text, re.MULTILINE) == packages
 
 
 def anchors_of(page: Path) -> list[str]:

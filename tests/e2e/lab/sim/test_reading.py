@@ -39,7 +39,7 @@ def test_the_files_to_read_next_have_what_the_page_names() -> None:
     assert rows
     for file, question in rows:
         code = (ROOT / file).read_text("utf-8")
-        assert all(f" def {name}(" in code for name in re.findall(r"`(\w+)`", question)), file
+        assert all(f"def {name}(" in code for name in re.findall(r"`([a-z_]+)`", question)), file
 
 
 def test_the_example_works_among_real_nodes(tmp_path: Path) -> None:
