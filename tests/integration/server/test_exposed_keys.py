@@ -33,7 +33,9 @@ def test_world_readable_key_is_reported_with_a_remedy(directory: Path) -> None:
         found = [key.remedy for key in find_exposed_keys(settings)]
         assert found == [f"chmod o-rwx '{secret}'"] * is_exposed
         warning = [
-            line for line in check_settings(settings) if line.startswith("warning: log.sinks, option auth")
+            line
+            for line in check_settings(settings)
+            if line.startswith("warning: ") and "log.sinks, option auth" in line
         ]
         assert len(warning) == is_exposed
 

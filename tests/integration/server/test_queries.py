@@ -17,6 +17,7 @@ from gossip.server.control.protocol import QueryReply
 from gossip.server.feature_set import Feature
 from gossip.server.net.queries import QueryError, send_query, serve_query
 from gossip.server.retire_query import handle_retire
+from tests.support.crashes import CRASHES
 from tests.support.daemons import StartDaemon
 from tests.support.peers import ON_LOOPBACK, FakePeer, free_addresses, sends
 from tests.support.polling import wait_until
@@ -199,3 +200,12 @@ def test_retire_tells_the_hosts_at_one_address_apart(start: StartDaemon) -> None
     assert run_command(daemon, f"retire {shared}").lines == ("2 of 2 nodes forgot 2 hosts",)
     assert former_names() == [[], []]
     assert all(shared in each.states() for each in nodes)
+
+
+def test_a_client_that_disconnects_before_the_answer_is_no_crash(start: StartDaemon) -> None:
+    def send_to_client(response):
+        raise BrokenPipeError
+
+    with pytest.raises(BrokenPipeError):
+        start(*free_addresses(1)).daemon.ask("load", "", {}, 20.0, send_to_client)
+    assert not CRASHES

@@ -163,13 +163,13 @@ class SchedulerCluster:
         A death is preceded by a suspicion.
         """
         is_death, spread_s = (
-            what == "record_failure" and not how.get("service"),
+            what == "record_failure" and not how.get("check"),
             3.0 if how.get("is_silent") else 0.8,
         )
         for member in members:
-            takes_s = 0.0 if how.get("service") else self.rng.uniform(0, 2) + (2.5 + self.late_s) * is_death
+            takes_s = 0.0 if how.get("check") else self.rng.uniform(0, 2) + (2.5 + self.late_s) * is_death
             for observer in observers:
-                if member != observer or how.get("service"):
+                if member != observer or how.get("check"):
                     at = self.now + takes_s + self.rng.uniform(0, spread_s)
                     pair = observer, member
                     if is_death:
@@ -190,10 +190,10 @@ class SchedulerCluster:
             what == "record_failure"
             and member not in self.dead
             and self.sides(member) == self.sides(observer)
-            and not how.get("service")
+            and not how.get("check")
         ):
             what, how = "record_recovery", {}  # it recovered before the death was detected
-        if not how.get("service"):
+        if not how.get("check"):
             (lost.add if what == "record_failure" else lost.discard)(member)
         getattr(self.schedulers[observer].incidents, what)(self.nodes[member], self._instant(), **how)
         self.schedulers[observer].due_at = self.now

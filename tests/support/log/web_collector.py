@@ -8,9 +8,8 @@ from contextlib import contextmanager
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
-from gevent.pywsgi import WSGIServer
-
 from tests.support.processes import HOST
+from tests.support.tolerant_servers import TolerantWsgiServer
 
 
 class Request(NamedTuple):
@@ -34,7 +33,7 @@ class WebCollector:
     def __init__(self, reply: Reply | Callable[[Request], Reply], **tls: Any) -> None:
         self.reply = reply
         self.requests: list[Request] = []
-        self.server = WSGIServer((HOST, 0), self._answer, log=None, **tls)
+        self.server = TolerantWsgiServer((HOST, 0), self._answer, log=None, **tls)
         self.server.start()
         self.port = self.server.server_port
         self.address = f"{HOST}:{self.port}"

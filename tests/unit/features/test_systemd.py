@@ -135,8 +135,8 @@ def test_only_changes_are_sent_without_a_watchdog(start: StartDaemon, tmp_path: 
     one, path = start(at(free_ports(1)[0])), str(tmp_path / "n")
     with listening(path) as notifications, informing(one, ServiceManager(path)) as service:
         notifications.wait_for("READY", "1")
-        service._health.tick()
-        service._health.tick(1000)  # as if no round had begun for so long
+        service._readiness.tick()
+        service._readiness.tick(1000)  # as if no round had begun for so long
         service._send(*service._new_status())
         notifications.wait_for("STATUS", "not ready: no gossip round for 1000 s")
         assert len(notifications.messages) == 2

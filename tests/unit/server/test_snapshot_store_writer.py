@@ -177,7 +177,7 @@ def test_a_bug_in_a_save_is_reported_and_the_next_change_is_saved(rig: WriterFix
     times(0.001, NEVER)
     rig.store.error = TypeError("a bug")
     rig.ask()
-    wait_until(lambda: CRASHES, "the report")
+    wait_until(lambda: len(CRASHES) == 2, "the reports of the thread and of the greenlet")
     CRASHES.clear()
     rig.store.error = None
     rig.ask()

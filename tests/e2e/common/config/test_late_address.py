@@ -56,7 +56,7 @@ MOVING_NODE = """
 import os, pkgutil, signal, sys
 import gossipd
 gossipd.patch()
-from gossip.server import address_watch
+from gossip.process import address_watch
 
 step, marker = sys.argv.pop(1), sys.argv.pop(1)
 if os.path.exists(marker):

@@ -172,7 +172,7 @@ def test_quarantined_files_are_reported(tmp_path: Path) -> None:
 
 def test_an_adversary_is_reported() -> None:
     assert (
-        found("adversary.on=true")["adversary"].message == "adversarial gossip is on, with the attack garbage"
+        found("adversary.on=true")["adversary"].message == "Adversarial gossip is on, with the attack garbage"
     )
 
 

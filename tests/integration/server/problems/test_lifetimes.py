@@ -9,7 +9,6 @@ from types import SimpleNamespace
 from typing import get_args
 
 import pytest
-from gossip.process.security_problems import find_security_problems
 from msgspec.structs import replace
 
 from gossip.common.control import sockets
@@ -30,6 +29,7 @@ from gossip.server.net.tls.events import (
     TlsReloadFailed,
 )
 from gossip.server.problems import listing
+from gossip.server.problems.security import find_security_problems
 from gossip.server.problems.tracker import CachedProblems
 from tests.integration.server.problems.test_problems import SEED, Node, read_status, run_doctor
 from tests.support.daemons import StartDaemon
@@ -180,9 +180,9 @@ def test_the_security_warnings_last_until_they_are_remedied(spawn: Spawn, tmp_pa
 def test_an_open_node_is_listed_until_its_members_are_restricted():
     node = Node()
     node.config.live.current = Settings(node=NodeSettings(listen="192.0.2.1:5001"))
-    assert [each.kind for each in find_security_problems(node, [])] == ["open_to_all"]
+    assert [each.kind for each in find_security_problems(node.config.current, [])] == ["open_to_all"]
     node.config.change("gossip.allow=192.0.2.0/24")
-    assert not [*find_security_problems(node, [])]
+    assert not [*find_security_problems(node.config.current, [])]
 
 
 def test_a_node_without_its_control_socket_says_so(start: StartDaemon, monkeypatch):

@@ -12,8 +12,8 @@ from gossip.core.events import Event, MemberBlacklisted, StateChanged, UserEvent
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address
 from gossip.lab.sim.node import SimNode
-from gossip.lab.sim.roster import start_cluster
 from gossip.lab.sim.world import SimulatedWorld
+from tests.support.simulated_nodes import start_cluster
 from tools import figures
 
 

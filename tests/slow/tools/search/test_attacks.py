@@ -20,8 +20,8 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
 from gossip.core.wire.record import sign_record
 from gossip.lab.sim.invariants import InvariantViolation
-from gossip.lab.sim.roster import start_cluster
 from gossip.lab.sim.world import SimulatedWorld
+from tests.support.simulated_nodes import start_cluster
 from tools.search import command as search
 from tools.search import invariants as search_invariants
 from tools.search.cluster import STEP_HANDLERS, Liar, LineCorpus, SearchStep

@@ -16,9 +16,10 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
 from gossip.lab.sim.clock import EPOCH, NodeClock
 from gossip.lab.sim.network import SimNetwork, isolate
-from gossip.lab.sim.roster import make_node_address, start_cluster
+from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.scenario import Links
 from gossip.lab.sim.world import SimulatedWorld
+from tests.support.simulated_nodes import start_cluster
 
 ONE, TWO, THREE = (make_node_address(number) for number in (1, 2, 3))
 FIXED = Links(delay_low_s=0.1, delay_high_s=0.1)

@@ -8,9 +8,10 @@ from random import Random
 from gossip.core.events import StreamEnded, StreamOpened, UserEventReceived
 from gossip.core.settings import Settings
 from gossip.lab.sim.network import SimNetwork
-from gossip.lab.sim.roster import make_node_address, start_cluster
+from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.scenario import Links
 from gossip.lab.sim.world import SimulatedWorld
+from tests.support.simulated_nodes import start_cluster
 
 
 def start_pair(kind):

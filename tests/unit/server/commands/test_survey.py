@@ -5,12 +5,15 @@ from __future__ import annotations
 import json
 
 import pytest
+from msgspec.structs import replace
 
 from gossip.common.presentation.disagreement_text import describe_survey
 from gossip.core.views.disagreement import LivenessSurvey
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.server.commands.registry import run_command
+from gossip.server.commands.survey import survey_members
+from gossip.server.control.read_only import read_only_node
 from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi, tombstone_view
 
 A, B, C, D, E, F, G, H = (Address("10.0.0.1", port) for port in range(1, 9))
@@ -79,3 +82,10 @@ def test_the_command_asks_each_member_for_its_table() -> None:
         "No other member responded.",
         f"{PEER} did not respond.",
     )
+
+
+def test_a_member_that_departs_during_a_read_only_survey_is_no_crash(monkeypatch) -> None:
+    node = FakeNodeApi()
+    departed = replace(node.explain(PEER), row=None)
+    monkeypatch.setattr(node, "explain", lambda host: departed)
+    assert survey_members(read_only_node(node)).unresponsive == [PEER]

@@ -13,13 +13,13 @@ import pytest
 from gevent import socket, ssl
 from gevent.event import Event as Flag
 from gevent.pool import Pool
-from gevent.server import StreamServer
 
 from gossip.server.log.ship.shipper import ShipperView
 from tests.support.log.collectors import ShippingLog, ShippingLogFactory, event_numbers, shipping_logs
 from tests.support.polling import wait_until
 from tests.support.processes import HOST
 from tests.support.tls import named_ca
+from tests.support.tolerant_servers import TolerantStreamServer
 
 CONFIRM_S = 0.1
 
@@ -37,7 +37,7 @@ class Collector:
         self.lines: list[bytes] = []
         self.handle: Callable[[Any], object] = self.store
         self.handlers = Pool(connections_max)
-        self.server = StreamServer((HOST, 0), self._handle, spawn=self.handlers, **tls)
+        self.server = TolerantStreamServer((HOST, 0), self._handle, spawn=self.handlers, **tls)
         self.server.start()
 
     def url(self, scheme: str = "tcp", confirm_s: float = CONFIRM_S) -> str:

@@ -27,6 +27,7 @@ from tests.support.log.collectors import ShippingLogFactory, event_numbers, ship
 from tests.support.peers import WAIT_TIMEOUT_S
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, free_ports
+from tests.support.tolerant_servers import TolerantStreamServer
 
 pytestmark = [pytest.mark.filterwarnings("error::ResourceWarning"), pytest.mark.portable]
 QUICK = "confirm_s=0.05"
@@ -56,7 +57,7 @@ class Reader:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, self.receive_bytes)
         listener.bind((HOST, self.port))
         listener.listen()
-        server = StreamServer(listener, self._take, **self._tls)
+        server = TolerantStreamServer(listener, self._take, **self._tls)
         server.start()
         yield
         server.stop(1)

@@ -284,7 +284,7 @@ def test_check_config_and_doctor_report_an_expired_crl(ours: TlsSettings) -> Non
     tls = with_crl(ours, crl_of(1, 2, until=YESTERDAY))
     options = [f"tls.{name}={getattr(tls, name)}" for name in ("mode", "cert", "key", "ca", "crl")]
     settings = load_settings(os.devnull, [*options, f"node.listen={HOST}:{free_ports(1)[0]}"])
-    assert any(line.startswith("warning: tls.crl: the CRL of ") for line in check_settings(settings))
-    found = [finding for finding in examine(settings, None) if "the CRL of" in finding.message]
+    found = [finding for finding in examine(settings, None) if "CRL of" in finding.message]
     assert found[0].message.endswith("revokes 2 certificates")
     assert "expired on" in found[1].message and "issue a new CRL" in found[1].remedy
+    assert f"warning: {found[1].message}; {found[1].remedy}" in check_settings(settings)
