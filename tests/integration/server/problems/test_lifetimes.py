@@ -6,7 +6,6 @@ import errno
 import json
 from pathlib import Path
 from types import SimpleNamespace
-from typing import get_args
 
 import pytest
 from msgspec.structs import replace
@@ -51,7 +50,7 @@ def ask_kinds(process):
 
 
 def test_every_kind_of_alert_is_a_problem():
-    assert listing._OUTAGES.keys() == {*get_args(OutageKind)}
+    assert listing._OUTAGES.keys() == {*OutageKind}
 
 
 @pytest.mark.parametrize(
