@@ -15,6 +15,7 @@ Exit statuses:
 
 from __future__ import annotations
 
+import gc
 import signal
 import sys
 from collections.abc import Callable, Sequence
@@ -45,6 +46,7 @@ def main(argv: Sequence[str], patch: Callable[[], None] = lambda: None) -> int:
 
 def _dispatch(argv: Sequence[str], patch: Callable[[], None]) -> int:
     """Import and run the subcommand that `argv` names, or else a node. Return the exit status."""
+    gc.set_threshold(10_000, 10, 10)  # collect less often, already during the imports
     command = SUBCOMMANDS.get(argv[0]) if argv else None
     if command is None or not command.entry_point:
         accept_sigterm()

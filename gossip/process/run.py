@@ -155,7 +155,7 @@ def run_daemons(
             return _abort_start(error, started, opened)
         # The nodes shut down first, so that the servers can answer "it is stopping" until the end.
         opened.callback(_shut_down, started)
-        _tune_garbage_collector()
+        gc.freeze()  # later collections skip the objects created at start-up
         _warn_about_security(first, settings, log, file)
         sink_status = _start_log_shipping(first, settings, first_log, router)
         _install_signal_handlers(daemons, router, on_stop_signal, has_terminal=has_terminal)
@@ -216,12 +216,6 @@ def _print_attach_hint(opened: ExitStack, first: Daemon, headline: str) -> None:
     queued = QueuedStream(sys.stdout, CLOSE_S)
     opened.callback(queued.stop)
     print_lines_to(queued, [headline, f"open its shell with:  {program_command()} attach {first.address}"])
-
-
-def _tune_garbage_collector() -> None:
-    """Exclude the objects created at start-up from all later collections, and collect less often."""
-    gc.freeze()
-    gc.set_threshold(10_000, 10, 10)
 
 
 def _start_log_shipping(
