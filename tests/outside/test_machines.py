@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -242,7 +243,7 @@ def test_failed_start_reports_its_own_reason(serving: ContainerHost) -> None:
 
 # The released versions. Their sources are in the history, which not every copy has.
 
-FIRST, SECOND = "7677a42", "478c47e"
+FIRST, SECOND, LATEST = "7677a42", "478c47e", "1f04671e"
 
 
 def source_of(commit: str, home: Path) -> Path:
@@ -267,10 +268,11 @@ def copy_by_hand(machine: ContainerHost, source: Path) -> None:
 
 
 @pytest.mark.long
-def test_last_release_upgrades_and_rolls_back_with_packages(
-    machine: ContainerHost, package: Path, tmp_path: Path
+@pytest.mark.parametrize("commit", [SECOND, LATEST])
+def test_a_release_upgrades_and_rolls_back_with_packages(
+    machine: ContainerHost, package: Path, tmp_path: Path, commit: str
 ) -> None:
-    older = machine.upload(built(source_of(SECOND, tmp_path)), "gossipd_older.deb")
+    older = machine.upload(built(source_of(commit, tmp_path)), "gossipd_older.deb")
     machine.run(f"{INSTALL} {older}; gossipd install --listen {machine.ip}")
     machine.run("gossipd call state 7; gossipd call block 10.9.0.77:5001; systemctl restart gossipd")
     key = machine.run(KEY)
@@ -279,6 +281,21 @@ def test_last_release_upgrades_and_rolls_back_with_packages(
         assert_kept(machine, key)
     machine.run("apt-get purge --yes gossipd")
     assert machine.run(FIND) == "" and is_fully_purged(machine)
+
+
+@pytest.mark.long
+def test_latest_release_upgrades_and_rolls_back_over_ssh(site, machine, tmp_path):
+    older = f"{sys.executable} {source_of(LATEST, tmp_path)}/gossipd.py"
+    site.run_as_operator(f"{older} install root@{machine.ip}")
+    machine.run("gossipd call state 7; gossipd call block 10.9.0.77:5001; systemctl restart gossipd")
+    key = machine.run(KEY)
+    read_pid = partial(machine.run, "systemctl show --property MainPID gossipd")
+    for program, obsolete in (("gossipd", "agent"), (older, "server")):
+        pid = read_pid()
+        site.run_as_operator(f"{program} install root@{machine.ip}")
+        assert_kept(machine, key)
+        assert read_pid() != pid
+        assert obsolete not in machine.run("ls /opt/gossipd/lib/gossip").split()
 
 
 @pytest.mark.long
