@@ -337,7 +337,7 @@ class DnsZone:
             ]
             self._index = NameIndex([*members, *departed], self._owner, ttl_s)
             self._expires_at = min(
-                (began + DEPARTED_S - (view.gone_s or 0) for view in departed), default=inf
+                (began + DEPARTED_S - (view.tombstone_age_s or 0) for view in departed), default=inf
             )
             self._revision = (status.revision, status.policy, ttl_s)
             now = monotonic()

@@ -74,7 +74,7 @@ class _Health(NamedTuple):
 def _read_health(member: MemberView) -> _Health:
     """Return a live member's health."""
     checks = [check for check in (*member.failing, *member.starting) if not check.is_advisory]
-    status = classify_health(member.ill, member.drained, is_starting=member.is_only_starting)
+    status = classify_health(member.unhealthy_reason, member.drained, is_starting=member.is_only_starting)
     if status == "healthy":
         return _Health()
     names = tuple(sorted({check.name for check in checks} - {""}))
@@ -357,7 +357,9 @@ class Hooks:
         if health != _Health():
             self._problems[address] = health
         if reported != {health}:
-            self._dispatch(f"member-{health.status}", member, after=after, reason=member.ill or "")
+            self._dispatch(
+                f"member-{health.status}", member, after=after, reason=member.unhealthy_reason or ""
+            )
 
     def _put_member(self, member: MemberView) -> None:
         """Store a member as it is reported to the hooks."""

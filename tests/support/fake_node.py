@@ -41,7 +41,7 @@ BAD = Address("127.0.0.1", 5009)
 def tombstone_view(
     address: Address,
     why: str,
-    gone_s: float,
+    tombstone_age_s: float,
     retry_in_s: float | None,
     retries: int = 0,
     last: MemberView | None = None,
@@ -49,7 +49,14 @@ def tombstone_view(
 ) -> MemberView:
     """Return the view of a tombstone. `last` is its last view as a member, if it was one."""
     row = last or MemberView(str(address))
-    return replace(row, blacklisted=why, gone_s=gone_s, retry_in_s=retry_in_s, retries=retries, status=status)
+    return replace(
+        row,
+        blacklisted=why,
+        tombstone_age_s=tombstone_age_s,
+        retry_in_s=retry_in_s,
+        retries=retries,
+        status=status,
+    )
 
 
 class FakeNodeApi:
@@ -146,7 +153,7 @@ class FakeNodeApi:
             is_own=True,
             name=said[0] or None,
             tags=said[1],
-            ill=said[2],
+            unhealthy_reason=said[2],
             drained=said[2],
         )
         return [own, *self.others]

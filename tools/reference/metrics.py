@@ -36,7 +36,7 @@ def _collect_families() -> Iterator[Metric]:
     """Yield all of gossipd's own metric families."""
     thing = MagicMock(address=_ANY, kind=_ANY, severity=_ANY, subject=_ANY, trust=_ANY)
     thing.configure_mock(
-        name=_ANY, own=thing, failing=[thing], scopes={_ANY: [_ANY]}, more_failing=0, gone_s=0
+        name=_ANY, own=thing, failing=[thing], scopes={_ANY: [_ANY]}, more_failing=0, tombstone_age_s=0
     )
     node = MagicMock(health_failure=None)
     node.status.return_value = thing

@@ -245,7 +245,7 @@ class _Fleet:
         for name, host in self._hosts.items():
             if host.is_running:
                 _require(name in live and name not in dead, f"{name} runs, but is not listed as alive")
-                is_flapping = live[name].unsteady_s is not None
+                is_flapping = live[name].flapping_s is not None
                 _require(not is_flapping or host.crashes > 1, f"{name} has inherited flapping")
                 continue
             _require(name not in live, f"{name} has stopped, but is listed as alive")

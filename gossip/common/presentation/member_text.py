@@ -194,9 +194,9 @@ def describe_condition(view: MemberView) -> Condition:
     if view.tombstone_status is not None:
         return describe_tombstone(view.tombstone_status, view.blacklisted or "")
     is_failing = any(not (check.is_advisory or check.name in view.excused) for check in view.failing)
-    if is_failing or view.more_failing or (view.ill is not None and not view.starting):
+    if is_failing or view.more_failing or (view.unhealthy_reason is not None and not view.starting):
         return Condition(Label.UNHEALTHY, why, _describe_failing_host(view))
-    if view.unsteady_s is not None:
+    if view.flapping_s is not None:
         return Condition(Label.FLAPPING, "keeps dying or pausing", _FLAPPING)
     if view.starting:
         checks = _name_checks(_explain_checks(each for each in view.starting if each.name), 0)
@@ -231,7 +231,7 @@ def list_failing_checks(view: MemberView) -> Sequence[FailingCheck]:
     """Return a member's failing checks, or one placeholder if no name fitted in its record."""
     if view.failing or not view.more_failing:
         return view.failing
-    return [FailingCheck(UNNAMED_CHECK, view.ill_since or 0, view.ill or "")]
+    return [FailingCheck(UNNAMED_CHECK, view.unhealthy_since or 0, view.unhealthy_reason or "")]
 
 
 def get_failure_reasons(view: MemberView) -> dict[str, str]:
@@ -263,7 +263,11 @@ def format_unhealthy_reason(view: MemberView) -> str:
     failing = get_failure_reasons(view)
     waiting = {each.name: each.why for each in view.starting if each.name not in failing}
     starting = describe_starting(waiting) if waiting else ""
-    return "; ".join(filter(None, [drained, _format_member_failures(view), starting])) or view.ill or ""
+    return (
+        "; ".join(filter(None, [drained, _format_member_failures(view), starting]))
+        or view.unhealthy_reason
+        or ""
+    )
 
 
 def format_failing_checks(failing: Mapping[str, str], more: int = 0) -> str:
@@ -338,10 +342,16 @@ def describe_remaining_traffic(members: Sequence[MemberView]) -> str:
 
 def find_condition_start(view: MemberView, healthy_since: float | None, wall: float) -> float | None:
     """Return when a member's current condition began, in Unix seconds, or None if unknown."""
-    is_advisory = view.ill is None and view.failing and all(check.is_advisory for check in view.failing)
-    if view.ill_since is not None and not is_advisory and (view.gone_s is None or view.drained is not None):
-        return view.ill_since
-    for lasts_s in (view.gone_s, view.unsteady_s, view.unreachable_s):
+    is_advisory = (
+        view.unhealthy_reason is None and view.failing and all(check.is_advisory for check in view.failing)
+    )
+    if (
+        view.unhealthy_since is not None
+        and not is_advisory
+        and (view.tombstone_age_s is None or view.drained is not None)
+    ):
+        return view.unhealthy_since
+    for lasts_s in (view.tombstone_age_s, view.flapping_s, view.unreachable_s):
         if lasts_s is not None:
             return wall - lasts_s
     if describe_condition(view) is not HEALTHY:
@@ -366,7 +376,7 @@ def format_member_report(
     if view is None:
         return []
     condition = describe_condition(view)
-    lasts_s = view.gone_s
+    lasts_s = view.tombstone_age_s
     if view.tombstone_status is not None:
         condition = inferred or condition
         if view.state is None and condition.label == Label.DEAD:  # a mistyped address, for example

@@ -236,9 +236,9 @@ def find_problems(
                 is_flapping = began is not None
                 found.append(HostProblem(view, since, check.name, is_flapping, check.affects))
         if is_host_flapping(view):
-            found.append(HostProblem(view, wall - (view.unsteady_s or 0.0), "", is_flapping=True))
+            found.append(HostProblem(view, wall - (view.flapping_s or 0.0), "", is_flapping=True))
         elif view.tombstone_status:
-            found.append(HostProblem(view, wall - (view.gone_s or 0.0)))
+            found.append(HostProblem(view, wall - (view.tombstone_age_s or 0.0)))
     return found
 
 
@@ -267,13 +267,13 @@ def find_check_scope(view: MemberView, history: Iterable[HistoryEntry], check: s
 
 def is_host_flapping(view: MemberView) -> bool:
     """Return whether a host is flapping now. One that is banned or dead for a minute is not."""
-    is_calm = (view.gone_s or 0.0) >= STABLE_S or view.tombstone_status == "misbehaving"
-    return view.unsteady_s is not None and not is_calm
+    is_calm = (view.tombstone_age_s or 0.0) >= STABLE_S or view.tombstone_status == "misbehaving"
+    return view.flapping_s is not None and not is_calm
 
 
 def filter_overdue(absent: Iterable[MemberView], after_s: float) -> list[MemberView]:
     """Return the absent members that left at least `after_s` seconds ago."""
-    return [view for view in absent if (view.gone_s or 0.0) >= after_s]
+    return [view for view in absent if (view.tombstone_age_s or 0.0) >= after_s]
 
 
 def filter_unresponsive(tombstones: Iterable[MemberView]) -> list[MemberView]:
@@ -287,8 +287,10 @@ def filter_unresponsive(tombstones: Iterable[MemberView]) -> list[MemberView]:
 
 def is_probably_isolated(alive_count: int, tombstones: Iterable[MemberView]) -> bool:
     """Return whether at least `alive_count` members stopped responding within the same minute."""
-    times = [view.gone_s or 0.0 for view in filter_unresponsive(tombstones)]
-    return sum(gone_s < min(times) + _PARTITION_WINDOW_S for gone_s in times) >= max(1, alive_count)
+    times = [view.tombstone_age_s or 0.0 for view in filter_unresponsive(tombstones)]
+    return sum(tombstone_age_s < min(times) + _PARTITION_WINDOW_S for tombstone_age_s in times) >= max(
+        1, alive_count
+    )
 
 
 def find_failure_domains(

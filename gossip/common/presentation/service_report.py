@@ -109,7 +109,7 @@ def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[
     match instance.tier:
         case Tier.HEALTHY:
             return "healthy", ""
-        case Tier.DEGRADED if view.unsteady_s is not None:
+        case Tier.DEGRADED if view.flapping_s is not None:
             return "flapping", "keeps dying or pausing"
         case Tier.DEGRADED:
             return "unreachable", "no direct connection from this node"
@@ -118,7 +118,7 @@ def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[
                 check.name: check.why for check in view.failing if query.is_affected(check.affects, view.tags)
             }
             cause = member_text.format_failing_checks(failing, view.more_failing)
-            return "unhealthy", cause or view.ill or ""
+            return "unhealthy", cause or view.unhealthy_reason or ""
         case Tier.DEPARTED:
             return "left", ""
         case Tier.DRAINED:

@@ -27,9 +27,16 @@ from gossip.core.wire.health_tags import FailingCheck
 _NOT_IN_LABELS = re.compile(r"[^a-zA-Z0-9_]")
 
 OutOfServiceReason = Literal["unhealthy", "starting", "drained"]
+_RELEASED_KEYS = {
+    "tombstone_age_s": "gone_s",
+    "flapping_s": "unsteady_s",
+    "unhealthy_since": "ill_since",
+    "update_source": "told_by",
+    "unhealthy_reason": "ill",
+}
 
 
-class MemberView(Struct, frozen=True, dict=True):
+class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     """A member or tombstone, as `members --json`, `watch` and HTTP show it. None usually means unknown."""
 
     address: str
@@ -49,14 +56,14 @@ class MemberView(Struct, frozen=True, dict=True):
     status: str = "ok"  # or "suspect", a `TombstoneStatus`, or "unknown"
     name: str | None = None
     tags: Mapping[str, str] = {}
-    told_by: str | None = None  # how its last record arrived: first-hand, or relayed by whom
-    gone_s: float | None = None
+    update_source: str | None = None  # how its last record arrived: first-hand, or relayed by whom
+    tombstone_age_s: float | None = None
     contradicts: bool = False  # whether it recently sent a false entry about this node
     started: int | None = None  # its process start time, in Unix seconds by its own clock
     unreachable_s: float | None = None  # how long it has been alive but not directly reachable
-    unsteady_s: float | None = None  # how long it has been flapping
-    ill: str | None = None  # why it reports its host as unhealthy; None if only advisory checks fail
-    ill_since: int | None = None  # in Unix seconds
+    flapping_s: float | None = None  # how long it has been flapping
+    unhealthy_reason: str | None = None  # as it reports it; None if only advisory checks fail
+    unhealthy_since: int | None = None  # in Unix seconds
     usable: bool = True  # whether it is among the first choice of service discovery, for every query
     notifies: bool = False  # whether it has `notify.urls` and can send alerts
     failing: tuple[FailingCheck, ...] = ()  # its failing health checks, each with what it affects
@@ -84,7 +91,9 @@ class MemberView(Struct, frozen=True, dict=True):
     @cached_property
     def availability(self) -> Availability:
         """The member as the selection rule sees it."""
-        if self.usable and self.ill is None and self.status == "ok":  # skips the conversion for most members
+        if (
+            self.usable and self.unhealthy_reason is None and self.status == "ok"
+        ):  # skips the conversion for most members
             return AVAILABLE
         return read_availability(to_builtins(self))
 

@@ -189,10 +189,10 @@ class NodeViews:
             strikes=strikes,
             distrusted_s=round_seconds(distrusted_s),
             status="suspect" if is_suspect else "ok",
-            told_by=member.update_source,
+            update_source=member.update_source,
             contradicts=self._reputation.has_contradicted(address, now.mono),
             unreachable_s=_elapsed_s(unreachable_since, now),
-            unsteady_s=_elapsed_s(flapping_since, now),
+            flapping_s=_elapsed_s(flapping_since, now),
             usable=unreachable_since is None and flapping_since is None and is_healthy and not is_restored,
             unconfirmed=is_restored,
             certified=(member.record and member.binding) or UNSET,
@@ -243,7 +243,7 @@ class NodeViews:
             "retry_in_s": round_seconds(retry_in_s),
             "retries": tombstone.retries,
             "status": STATUS_BY_STATE[tombstone.state],
-            "gone_s": _elapsed_s(tombstone.since, now),
+            "tombstone_age_s": _elapsed_s(tombstone.since, now),
             "unconfirmed": tombstone.state is MemberState.MISSING,
             "displaced": is_displaced,
         }
@@ -258,9 +258,9 @@ class NodeViews:
             name=named.name or None if named else None,
             certified=(tombstone.record and tombstone.binding) or UNSET,
             tags=tombstone.record.tags if tombstone.record else {},
-            unsteady_s=_elapsed_s(flapping_since, now),
+            flapping_s=_elapsed_s(flapping_since, now),
             drained=None if health is None else health.drained,  # a drained host's death raises no alert
-            ill_since=None if health is None or health.drained is None else health.since,
+            unhealthy_since=None if health is None or health.drained is None else health.since,
             starting=health.starting if health and health.is_only_starting else (),  # for service discovery
             **fields,
         )
@@ -358,8 +358,8 @@ def _record_fields(record: Record | None) -> dict[str, Any]:
     if record.health_failure is None:
         return fields
     return fields | {
-        "ill": None if record.health_failure.is_advisory else record.health_failure.why,
-        "ill_since": record.health_failure.since,
+        "unhealthy_reason": None if record.health_failure.is_advisory else record.health_failure.why,
+        "unhealthy_since": record.health_failure.since,
         "failing": record.health_failure.failing + record.health_failure.excused,
         "excused": tuple(check.name for check in record.health_failure.excused),
         "more_failing": record.health_failure.more_failing,

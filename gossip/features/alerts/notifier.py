@@ -178,7 +178,7 @@ class Notifier:
             rows = [row for row in former if row.tombstone_status == "dead" and not row.unconfirmed]
         dead = []
         for row in rows:
-            since = now - (row.gone_s or 0.0)
+            since = now - (row.tombstone_age_s or 0.0)
             is_silent = row.blacklisted in NO_RESPONSE_REASONS
             delivery = Delivery(since, min(each.entry.address for each in rows))
             deliveries: dict[AlertKind, Delivery] = {"lost": delivery, "again": delivery}

@@ -137,7 +137,9 @@ class IncidentRecorder:
             self._suspend(host, now)
             return
         self._failing.pop(host, None)
-        died_at = now.wall - (row.gone_s or 0.0)  # earlier than now if it was missing until a peer listed it
+        died_at = now.wall - (
+            row.tombstone_age_s or 0.0
+        )  # earlier than now if it was missing until a peer listed it
         for incidents in self._list_trackers():
             incidents.record_failure(
                 host,
@@ -145,7 +147,7 @@ class IncidentRecorder:
                 name=row.name or "",
                 is_silent=reason in NO_RESPONSE_REASONS,
                 is_at_startup=died_at < self._startup_ends and host in self._known_before,
-                is_stable=row.unsteady_s is None,
+                is_stable=row.flapping_s is None,
             )
 
     def _handle_health_change(self, member: Address, checks: _CheckStates, now: Instant) -> None:
@@ -243,9 +245,9 @@ def update_departures(
             member,
             now,
             name=view.name or "",
-            since_s=view.gone_s or 0.0,
+            since_s=view.tombstone_age_s or 0.0,
             is_at_startup=is_at_startup,
             is_stable=True,
             is_departure=True,
         )
-    return min((after_s - (view.gone_s or 0.0) for view in waiting.values()), default=inf)
+    return min((after_s - (view.tombstone_age_s or 0.0) for view in waiting.values()), default=inf)

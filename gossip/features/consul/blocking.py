@@ -105,7 +105,7 @@ class BlockingQueries:
         now = time.monotonic()
         if self._catalog is None or revision != self._revision or now >= self._expires_at:
             self._catalog = Catalog(node.members(), node.blacklist(), services)
-            departed = (view.gone_s or 0 for view in self._catalog.hosts if view.status == "left")
+            departed = (view.tombstone_age_s or 0 for view in self._catalog.hosts if view.status == "left")
             self._expires_at = now + DEPARTED_S - max(departed, default=-inf)
             self._revision = revision
         return self._catalog

@@ -418,7 +418,7 @@ def _tombstone_gauge(status: str, meaning: str, rows: Iterable[MemberView]) -> G
         labels=["address", "name"],
     )
     for row in islice(rows, MAX_DEAD_IN_METRICS):
-        since.add_metric([row.address, row.name or ""], round(time.time() - (row.gone_s or 0.0)))
+        since.add_metric([row.address, row.name or ""], round(time.time() - (row.tombstone_age_s or 0.0)))
     return since
 
 

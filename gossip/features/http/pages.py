@@ -227,7 +227,7 @@ class HttpEndpoints:
 def _labels(view: MemberView) -> dict[str, str]:
     """Return a member's Prometheus meta labels."""
     entry = view.entry
-    health = classify_health(view.ill, view.drained, is_starting=view.is_only_starting)
+    health = classify_health(view.unhealthy_reason, view.drained, is_starting=view.is_only_starting)
     return build_prometheus_labels(
         str(entry.address), view.name or "", entry.state, view.status, view.tags, health
     )

@@ -342,7 +342,7 @@ def _health_text(row: MemberView, *, is_long: bool) -> str:
     if row.tombstone_status == "blocked":
         return "blocked manually"
     why = "" if row.blacklisted == row.status or not is_long else f": {row.blacklisted}"
-    return f"{as_text.format_status_age(row.status, row.gone_s)}{why}"
+    return f"{as_text.format_status_age(row.status, row.tombstone_age_s)}{why}"
 
 
 def _join_cells(marker: str, cells: Mapping[str, str], last: str, widths: Mapping[str, int]) -> str:

@@ -114,9 +114,9 @@ def _replay_history(history: Sequence[HistoryEntry], observed_since: float) -> I
 def _read_current_health(view: MemberView, wall: float) -> tuple[Health, float]:
     """Return a host's health now, and the earliest time at which that can have begun."""
     if view.drained is not None:
-        return "drained", view.ill_since or 0
+        return "drained", view.unhealthy_since or 0
     if view.tombstone_status is not None:
-        return _DEPARTURES[view.tombstone_status], wall - (view.gone_s or 0.0)
+        return _DEPARTURES[view.tombstone_status], wall - (view.tombstone_age_s or 0.0)
     if describe_condition(view).label == Label.UNHEALTHY:
-        return "unhealthy", view.ill_since or 0
+        return "unhealthy", view.unhealthy_since or 0
     return "healthy", view.started or 0

@@ -66,7 +66,11 @@ class DemoControls:
             "far": sorted(map(str, self._partitions)),
             "interval_s": self._first.config.current.gossip.interval_s,
             "nodes": [
-                {"name": node.display_name, "runs": node.is_up, "fails": node.own_view.ill is not None}
+                {
+                    "name": node.display_name,
+                    "runs": node.is_up,
+                    "fails": node.own_view.unhealthy_reason is not None,
+                }
                 for node in self._cluster[1:]
             ],
             "racks": [{"name": rack, "cut": rack in self._partitions.values()} for rack in racks],

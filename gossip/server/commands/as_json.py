@@ -74,7 +74,7 @@ def tombstone_fields(row: MemberView) -> JsonObject:
         "address": row.address,
         "status": row.status,
         "reason": row.blacklisted,
-        "since_s": round_seconds(row.gone_s),
+        "since_s": round_seconds(row.tombstone_age_s),
         "retry_in_s": round_seconds(row.retry_in_s),
         "retries": row.retries,
         "state": row.state,

@@ -134,7 +134,9 @@ def _find_long_departed(members: Sequence[MemberView]) -> dict[HostId, str]:
     """Return the line kinds of the dead and departed members that a terminal need not show."""
     kinds: dict[HostId, str] = {}
     for status, kind, fresh_s in (("dead", DEAD_EARLIER, _FRESH_DEATH_S), ("left", LEFT_EARLIER, 0.0)):
-        ages = {member.host_id: member.gone_s or 0.0 for member in members if member.status == status}
+        ages = {
+            member.host_id: member.tombstone_age_s or 0.0 for member in members if member.status == status
+        }
         latest = nsmallest(_RECENT_DEPARTURES, ages, key=ages.__getitem__)
         recent = {host for host in latest if ages[host] < _RECENT_S}
         kinds |= {host: kind for host, age_s in ages.items() if age_s >= fresh_s and host not in recent}
@@ -210,7 +212,7 @@ def format_health(member: MemberView) -> str:
     if member.tombstone_status == "left" and member.blacklisted not in (None, "", "left"):
         return escape_text(member.blacklisted)  # names the node that replaced it
     if member.tombstone_status is not None:
-        return format_status_age(member.tombstone_status, member.gone_s)
+        return format_status_age(member.tombstone_status, member.tombstone_age_s)
     if member.failures:
         return f"suspect ({member.failures})"
     return format_live_health(member)
@@ -227,10 +229,10 @@ def format_live_health(member: MemberView) -> str:
         return format_count(member.strikes, "strike", "strikes")
     if member.unreachable_s is not None:
         return f"unreachable for {format_duration(member.unreachable_s)}"
-    if member.unsteady_s is not None:
-        return f"flapping for {format_duration(member.unsteady_s)}"
-    if member.ill is not None or member.failing:
-        at = member.ill_since or 0
+    if member.flapping_s is not None:
+        return f"flapping for {format_duration(member.flapping_s)}"
+    if member.unhealthy_reason is not None or member.failing:
+        at = member.unhealthy_since or 0
         clock = "%H:%M" if time() - at < _DAY_S else "%Y-%m-%d %H:%M"
         reason = escape_invisible(member_text.format_unhealthy_reason(member))
         return f"{reason}, since {strftime(clock, localtime(at))}"
@@ -244,9 +246,9 @@ def urgency_key(member: MemberView) -> tuple[int, float]:
     that left or are blocked.
     """
     if member.status in ("dead", "misbehaving"):
-        return 0, member.gone_s or 0.0
+        return 0, member.tombstone_age_s or 0.0
     if member.status in ("left", "blocked"):
-        return 3, member.gone_s or 0.0
+        return 3, member.tombstone_age_s or 0.0
     return (1 if member.failures or format_live_health(member) != HEALTHY else 2), 0.0
 
 
@@ -258,7 +260,7 @@ def format_blacklist_table(rows: Sequence[MemberView]) -> Sequence[str]:
         (
             row.address,
             format_status_reason(row.status, row.blacklisted or ""),
-            format_duration(row.gone_s),
+            format_duration(row.tombstone_age_s),
             "never (blocked)" if row.retry_in_s is None else format_duration(max(0.0, row.retry_in_s)),
             str(row.retries),
         )

@@ -197,7 +197,7 @@ def _undrain(node: NodeApi, args: list[str]) -> CommandResult:
     """Run `undrain`: end a drain, and mention any health check that still fails."""
     node.drain(None)
     own = next(view for view in node.members() if view.is_own)
-    still = f", but {escape_text(own.ill)}" if own.ill else ""
+    still = f", but {escape_text(own.unhealthy_reason)}" if own.unhealthy_reason else ""
     return _change_result(
         False, f"{local_display_name(node)} is no longer drained{still}", {}, unsaved=node.save()
     )

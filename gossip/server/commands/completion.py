@@ -123,7 +123,7 @@ def _suggest_nodes(
 def _describe_node(view: MemberView) -> str:
     """Describe a member or tombstone in a few words for the completion menu."""
     if view.tombstone_status is not None:
-        since = f"{format_duration(view.gone_s)} ago"
+        since = f"{format_duration(view.tombstone_age_s)} ago"
         if view.tombstone_status == "blocked":
             return f"blocked manually {since}"
         return f"{as_text.format_status_reason(view.status, view.blacklisted or '')}, {since}"

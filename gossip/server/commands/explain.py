@@ -132,9 +132,9 @@ def format_provenance(report: MemberReport) -> list[str]:
 def _format_tombstone_summary(row: MemberView) -> str:
     """Summarise a tombstone in one line: its name and tags, how it ended, and when it is retried."""
     if row.tombstone_status == "blocked":
-        summary = f"blocked manually {_format_ago(row.gone_s)}"
+        summary = f"blocked manually {_format_ago(row.tombstone_age_s)}"
     else:
-        summary = as_text.format_status_age(row.status, row.gone_s)
+        summary = as_text.format_status_age(row.status, row.tombstone_age_s)
         if row.blacklisted != row.status:
             summary += f": {escape_text(row.blacklisted or '')}"
         if not row.displaced:
@@ -155,7 +155,7 @@ def _format_member_summary(member: MemberView, wall: float) -> str:
     facts.append(
         "this node itself" if member.is_own else f"learned from {escape_text(member.learned_from or '')}"
     )
-    source = f" ({format_source(member.told_by)})" if member.told_by else ""
+    source = f" ({format_source(member.update_source)})" if member.update_source else ""
     parts = ["; ".join(facts), f"announced {_format_ago(member.age_s)}{source}"]
     if not member.is_own:
         failed = f"{format_count(member.failures, 'failed pull', 'failed pulls')} in a row"

@@ -53,7 +53,7 @@ _TIME_COLUMNS = ("age", "contact", "round-trip")  # shown only with --times
 _BLACKLIST_KEYS: dict[str, Callable[[MemberView], Any]] = {
     "address": _MEMBER_KEYS["address"],
     "status": lambda row: (row.status, row.blacklisted),
-    "since": lambda row: row.gone_s,
+    "since": lambda row: row.tombstone_age_s,
     "retry": lambda row: math.inf if row.retry_in_s is None else row.retry_in_s,
     "retries": lambda row: row.retries,
 }

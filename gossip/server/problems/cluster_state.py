@@ -48,7 +48,7 @@ def read_alerting_state(node: NodeApi, wall: float) -> ClusterState:
     outages = detect_outages(
         members, tombstones, wall, node.history.entries_for, is_partitioned=node.status().is_partitioned
     )
-    departures = (HostProblem(view, wall - (view.gone_s or 0.0)) for view in find_overdue(node))
+    departures = (HostProblem(view, wall - (view.tombstone_age_s or 0.0)) for view in find_overdue(node))
     outages += group_outages(departures, members, tombstones, wall)
     return ClusterState(members, tombstones, outages, wall)
 

@@ -102,7 +102,9 @@ def find_host_problems(state: ClusterState) -> list[Problem]:
     if own.more_failing and not any(each.kind == "check_failing" for each in found):
         summary = f"{format_count(own.more_failing, 'health check fails', 'health checks fail')} on this host"
         detail = "their names do not fit in its record"
-        found.append(Problem("check_failing", "error", "", summary, detail, check_remedy, own.ill_since))
+        found.append(
+            Problem("check_failing", "error", "", summary, detail, check_remedy, own.unhealthy_since)
+        )
     if own.drained is not None:
         found.append(_describe_own_drain(own, state))
     conflicts = member_text.find_name_conflicts(state.members)
@@ -204,7 +206,9 @@ def _describe_own_drain(own: MemberView, state: ClusterState) -> Problem:
     effect = f"it causes no alerts, but {traffic}" if traffic else "it gets no traffic and causes no alerts"
     summary = f"This host is drained ({escape_text(own.drained)})" if own.drained else "This host is drained"
     remedy = f"when the work is done, run {quote_command('undrain')}"
-    return Problem("drained", "warning", own.name or own.address, summary, effect, remedy, own.ill_since)
+    return Problem(
+        "drained", "warning", own.name or own.address, summary, effect, remedy, own.unhealthy_since
+    )
 
 
 def _find_conditions(state: ClusterState) -> Iterator[Problem]:

@@ -66,7 +66,7 @@ class Site:
 
     def members(self):
         views = self.world.node.views.members(self.world.now)
-        flap = partial(replace, usable=False, unsteady_s=9.0)
+        flap = partial(replace, usable=False, flapping_s=9.0)
         return [flap(view) if view.address in self.flapping else view for view in views]
 
     def blacklist(self):

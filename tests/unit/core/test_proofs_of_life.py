@@ -239,7 +239,7 @@ def test_a_member_that_keeps_refuting_is_flapping_unless_this_host_is_overloaded
         world.fail(A, TIMED_OUT)
         world.mono += 15.0
         world.prove(proof)
-    assert (world.node.views.member(A, world.now).unsteady_s is not None) is is_flapping
+    assert (world.node.views.member(A, world.now).flapping_s is not None) is is_flapping
 
 
 @pytest.mark.parametrize("has_restarted", [True, False])

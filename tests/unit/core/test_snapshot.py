@@ -202,7 +202,7 @@ def test_a_retry_that_was_due_while_the_node_was_down_is_due_at_once() -> None:
     world.fail(A)
     again = restarted(world, 5000.0)
     (view,) = again.node.views.tombstones(again.now)
-    assert (view.retry_in_s, view.gone_s) == (0.0, pytest.approx(5000.0))
+    assert (view.retry_in_s, view.tombstone_age_s) == (0.0, pytest.approx(5000.0))
     assert (A, RequestPurpose.RETRY) in request_purposes(again.tick(0.1))
 
 
@@ -212,7 +212,7 @@ def test_a_clock_set_back_during_downtime_does_not_delay_retries() -> None:
     world.fail(A)
     again = restarted(world, -10_000.0)
     (view,) = again.node.views.tombstones(again.now)
-    assert view.gone_s == 0.0
+    assert view.tombstone_age_s == 0.0
     assert ev.MemberForgotten(A) in again.tick(86_401.0).events
 
 

@@ -82,7 +82,7 @@ class HookedNode:
 
     def set_health(self, address: Address, ill: str | None = None, **fields: object) -> None:
         healthy = {"failing": (), "starting": (), "drained": None}
-        self.members[address] = replace(self.members[address], ill=ill, **healthy | fields)
+        self.members[address] = replace(self.members[address], unhealthy_reason=ill, **healthy | fields)
         self.take(ev.MemberUnhealthy(address, ill, 1) if ill else ev.MemberHealthy(address, 1))
 
     def send(self, sender: Address, name: str, text: str = "") -> None:
@@ -511,7 +511,7 @@ def test_a_flapping_check_does_not_fill_the_queue(node):
 
 def test_a_member_that_joins_unhealthy_is_reported_as_both(node):
     node.run(f"member-join,{ON_HEALTH}={node.script(PRINT_MEMBER)}")
-    node.members[WEB] = MemberView(str(WEB), 0, ill="a", failing=(SHOP,))
+    node.members[WEB] = MemberView(str(WEB), 0, unhealthy_reason="a", failing=(SHOP,))
     node.take(ev.MemberAdded(WEB, 0, 1, "first-hand"))
     node.take(ev.MemberUnhealthy(WEB, "a", 1))
     node.wait(2)

@@ -39,12 +39,16 @@ def make_host(number: int, **fields: Any) -> MemberView:
 
 
 def dead(*numbers: int, why: str = "timeout", ago_s: float = AGO_S, **fields: Any) -> list[MemberView]:
-    return [make_host(each, status="dead", blacklisted=why, gone_s=ago_s, **fields) for each in numbers]
+    return [
+        make_host(each, status="dead", blacklisted=why, tombstone_age_s=ago_s, **fields) for each in numbers
+    ]
 
 
 def failing(number: int, **services: str) -> MemberView:
     table = tuple(FailingCheck(name, int(WALL - AGO_S), why) for name, why in services.items())
-    return make_host(number, ill="", usable=False, ill_since=int(WALL - AGO_S), failing=table)
+    return make_host(
+        number, unhealthy_reason="", usable=False, unhealthy_since=int(WALL - AGO_S), failing=table
+    )
 
 
 class Node(FakeNodeApi):
@@ -67,7 +71,7 @@ class Node(FakeNodeApi):
 
 def causes_alert(view: MemberView) -> bool:
     """Return whether a host's condition causes an alert."""
-    is_unhealthy = bool(view.failing or view.more_failing or view.unsteady_s is not None)
+    is_unhealthy = bool(view.failing or view.more_failing or view.flapping_s is not None)
     return view.drained is None and (
         view.tombstone_status in ("dead", "misbehaving") or (view.tombstone_status is None and is_unhealthy)
     )
@@ -77,9 +81,9 @@ def format_alert(node: Node) -> str:
     """Return the alert that the node would send for all problems that it sees."""
     found, incidents = [view for view in node.found if causes_alert(view)], []
     for view in found:
-        is_calm = view.failing or view.more_failing or (view.gone_s or 0.0) >= 60
-        lasts_s = (None if is_calm else view.unsteady_s) or view.gone_s or AGO_S
-        times = 2 if view.tombstone_status else 3 if view.unsteady_s is not None else 1
+        is_calm = view.failing or view.more_failing or (view.tombstone_age_s or 0.0) >= 60
+        lasts_s = (None if is_calm else view.flapping_s) or view.tombstone_age_s or AGO_S
+        times = 2 if view.tombstone_status else 3 if view.flapping_s is not None else 1
         for service in member_text.get_failure_reasons(view) or [""]:
             at = WALL - lasts_s
             incidents.append(Incident(view.entry.address, service, False, 0.0, at, 0.0, times))
@@ -125,12 +129,12 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
         ),
         (dead(*range(5, 13)), f"Rack a has been unable to reach 8 other hosts {T}", []),
         (
-            dead(5, ago_s=30, unsteady_s=90.0),
+            dead(5, ago_s=30, flapping_s=90.0),
             f"m5 has been flapping {LATELY}",
             ["t is currently dead (no response)"],
         ),
         (
-            dead(5, ago_s=30, unsteady_s=30.0),
+            dead(5, ago_s=30, flapping_s=30.0),
             f"m5 has been flapping {JUST}",
             ["t is currently dead (no response)"],
         ),
@@ -155,12 +159,12 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
             ["7 more health checks are failing."],
         ),
         (
-            [replace(failing(2), more_failing=1, ill="lost")],
+            [replace(failing(2), more_failing=1, unhealthy_reason="lost")],
             f"A health check has been failing on m2 {T}",
             ["lost"],
         ),
         (
-            [replace(failing(2), more_failing=3, ill="lost")],
+            [replace(failing(2), more_failing=3, unhealthy_reason="lost")],
             f"3 health checks have been failing on m2 {T}",
             ["lost"],
         ),
@@ -177,7 +181,7 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
         (
             [
                 *dead(5, 6, why="reset", ago_s=33),
-                *dead(9, unsteady_s=32.0, ago_s=32),
+                *dead(9, flapping_s=32.0, ago_s=32),
                 *dead(7, 8, why="reset", ago_s=31),
             ],
             f"m9 has been flapping since {member_text.format_utc_clock(WALL - 32)} UTC",
@@ -241,21 +245,21 @@ def test_alerts_web_ui_and_shell_agree(
 def arbitrary_host(rng: Random, number: int) -> MemberView:
     """Return a host in an arbitrary condition."""
     why, ago_s = rng.choice(("timeout", "refused", "reset", "odd")), rng.choice((30.0, 40.0, 720.0, 90_000.0))
-    drained = {"drained": "new disk", "ill": "", "ill_since": int(WALL - ago_s)}
+    drained = {"drained": "new disk", "unhealthy_reason": "", "unhealthy_since": int(WALL - ago_s)}
     services = {
         name: rng.choice(("", "HTTP 503")) for name in rng.sample(("web", "db", "disk"), rng.randint(0, 2))
     }
     ill = replace(failing(number, **services), more_failing=rng.choice((0, 0, 1, 4)))
-    lost = dead(number, why=why, ago_s=ago_s, unsteady_s=rng.choice((None, None, 90.0)))[0]
+    lost = dead(number, why=why, ago_s=ago_s, flapping_s=rng.choice((None, None, 90.0)))[0]
     return rng.choice(
         [
             make_host(number),
-            make_host(number, unsteady_s=50.0),
+            make_host(number, flapping_s=50.0),
             make_host(number, **drained),
             lost,
             lost,
-            replace(lost, drained="new disk", ill_since=int(WALL - ago_s)),
-            replace(lost, status=rng.choice(("misbehaving", "left", "blocked")), unsteady_s=None),
+            replace(lost, drained="new disk", unhealthy_since=int(WALL - ago_s)),
+            replace(lost, status=rng.choice(("misbehaving", "left", "blocked")), flapping_s=None),
             ill if ill.failing or ill.more_failing else make_host(number),
         ]
     )
@@ -308,7 +312,7 @@ def test_history_distinguishes_shared_names_and_forgotten_from_blocked() -> None
         ({}, "All 12 hosts are healthy.", []),
         ({"failures": 1}, "All 12 hosts are healthy.", []),  # for some seconds
         (
-            {"ill": "", "ill_since": int(WALL - AGO_S), "drained": "new disk"},
+            {"unhealthy_reason": "", "unhealthy_since": int(WALL - AGO_S), "drained": "new disk"},
             "11 hosts are healthy, 1 drained.",
             [f"m5 has been drained {T}: new disk."],
         ),
@@ -316,8 +320,8 @@ def test_history_distinguishes_shared_names_and_forgotten_from_blocked() -> None
             {
                 "status": "dead",
                 "blacklisted": "timeout",
-                "gone_s": 9.0,
-                "ill_since": int(WALL - AGO_S),
+                "tombstone_age_s": 9.0,
+                "unhealthy_since": int(WALL - AGO_S),
                 "drained": "new disk",
             },
             "11 hosts are healthy, 1 drained.",

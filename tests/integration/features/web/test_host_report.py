@@ -42,8 +42,8 @@ DRAIN = entry(8, "ill", drained="")
             0,
             "0 healthy",
         ),
-        ([], {"status": "dead", "gone_s": 30.0 * HOUR_S}, -40, "0 dead"),
-        ([], {"more_failing": 1, "ill_since": 20 * HOUR_S}, 0, "0 healthy, 20 unhealthy"),
+        ([], {"status": "dead", "tombstone_age_s": 30.0 * HOUR_S}, -40, "0 dead"),
+        ([], {"more_failing": 1, "unhealthy_since": 20 * HOUR_S}, 0, "0 healthy, 20 unhealthy"),
         ([DRAIN], {"started": 12 * HOUR_S}, 0, "0 healthy, 8 drained, 12 healthy"),
     ],
 )

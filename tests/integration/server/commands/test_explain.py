@@ -133,13 +133,17 @@ def test_provenance_entries_are_aligned_and_oldest_first() -> None:
 
 
 def test_summary_shows_the_source_and_content_of_the_latest_record() -> None:
-    through = replace(_member(A), told_by=events.format_relayed_source(B), name="web-1", tags={"role": "db"})
+    through = replace(
+        _member(A), update_source=events.format_relayed_source(B), name="web-1", tags={"role": "db"}
+    )
     (line,) = _records(A, through)
     assert line.startswith(
         "127.0.0.1:5001 --> 7: web-1, role=db; learned from 127.0.0.1:5003, "
         "announced 1m16s ago (signed, through [::1]:5002), last contact"
     )
-    lines = _records(A, None, _record(9, "entry taken", events.FIRST_HAND), _record(8, "x", through.told_by))
+    lines = _records(
+        A, None, _record(9, "entry taken", events.FIRST_HAND), _record(8, "x", through.update_source)
+    )
     assert [line.split()[3:] for line in lines[1:]] == [
         ["taken", "first-hand"],
         ["signed,", "through", str(B)],
@@ -233,17 +237,21 @@ def test_many_user_events_do_not_hide_the_hosts_condition() -> None:
             {"unreachable_s": 60.0},
             "has been unreachable for 1 minute. Other members can reach it,",
         ),
-        ({"unsteady_s": 600.0}, "has been flapping for 10 minutes. It keeps dying or pausing"),
+        ({"flapping_s": 600.0}, "has been flapping for 10 minutes. It keeps dying or pausing"),
         (
-            {"ill": "", "ill_since": NOW - 660, "failing": (FailingCheck("web", 1, "HTTP 503"),)},
+            {
+                "unhealthy_reason": "",
+                "unhealthy_since": NOW - 660,
+                "failing": (FailingCheck("web", 1, "HTTP 503"),),
+            },
             "has been unhealthy for 11 minutes. The host",
         ),
         (
-            {"ill": "", "ill_since": NOW - 660, "drained": "new disk"},
+            {"unhealthy_reason": "", "unhealthy_since": NOW - 660, "drained": "new disk"},
             "minutes. An operator drained it: new disk.",
         ),
         (
-            {"ill": "", "ill_since": NOW - 660, "drained": ""},
+            {"unhealthy_reason": "", "unhealthy_since": NOW - 660, "drained": ""},
             "drained for 11 minutes. An operator drained it.",
         ),
         ({"name": "db\x1b-1", "is_own": True}, "is healthy."),

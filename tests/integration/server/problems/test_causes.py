@@ -209,7 +209,9 @@ def test_a_remedy_names_a_command_that_runs(monkeypatch, found, command):
 
 def test_an_advisory_check_takes_no_host_out_of_service():
     node = Node()
-    node.change_peer(failing=(FailingCheck("disk", 1000, "full", ()),), ill_since=1000, tags={"role": "db"})
+    node.change_peer(
+        failing=(FailingCheck("disk", 1000, "full", ()),), unhealthy_since=1000, tags={"role": "db"}
+    )
     assert read_status(node)["health"] == {"healthy": 3}
     page = summarize_page(node, time.time())
     assert page.title == "Needs attention: b" and "in service" not in " ".join(page.detail)

@@ -101,7 +101,7 @@ def test_a_host_that_left_is_listed_from_the_time_of_its_alert(monkeypatch):
     pages = (json.loads(each[6:]) for each in ClusterFeed(node, "").stream() if each.startswith(b"data"))
     assert not cache.list_all() and len(next(pages)["machines"]) == 2
 
-    node.blocked[0] = replace(node.blocked[0], gone_s=100.0)  # no event marks this moment
+    node.blocked[0] = replace(node.blocked[0], tombstone_age_s=100.0)  # no event marks this moment
     assert [each.kind for each in cache.list_all()] == list_kinds(node) == ["member_absent"]
     page = next(pages)
     assert [(each["name"], each["health_text"], each["is_ill"]) for each in page["machines"]] == [

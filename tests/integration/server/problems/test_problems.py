@@ -77,7 +77,9 @@ class Node(FakeNodeApi):
         self.others[0] = replace(self.others[0], **fields)
 
     def lose_peer(self, status="dead", reason="refused"):
-        self.blocked.append(replace(self.others.pop(0), status=status, blacklisted=reason, gone_s=90.0))
+        self.blocked.append(
+            replace(self.others.pop(0), status=status, blacklisted=reason, tombstone_age_s=90.0)
+        )
 
 
 def set_to(**values):
@@ -151,7 +153,7 @@ CASES = [
     ),
     (
         "drained",
-        set_to(own_fields={"drained": "new disk", "ill_since": 1000}),
+        set_to(own_fields={"drained": "new disk", "unhealthy_since": 1000}),
         *("warning", "note", "drained (new disk)", "undrain"),
     ),
     ("name_conflict", lambda node: node.change_peer(name="a"), "error", "fail", "named a", "node.name"),
@@ -206,7 +208,7 @@ CASES = [
     ("member_absent", overdue_host, "error", "note", "b left the cluster", "retire 127.0.0.1:5002"),
     ("partitioned", partition, "error", "note", "unable to reach 2 other hosts", "its network"),
     ("member_dead", Node.lose_peer, "error", "note", "gossipd on b has been dead", "start gossipd"),
-    ("member_flapping", lambda node: node.change_peer(unsteady_s=9.0), "error", "note", "flapping", "loop"),
+    ("member_flapping", lambda node: node.change_peer(flapping_s=9.0), "error", "note", "flapping", "loop"),
     ("member_banned", lambda node: node.lose_peer("misbehaving"), "error", "note", "banned", "program"),
     ("member_unhealthy", lambda node: node.change_peer(failing=HTTP_503), "error", "note", "on b", "repair"),
     (
@@ -365,7 +367,7 @@ def test_a_problem_keeps_its_start_time_until_it_ends(monkeypatch):
 
 def test_a_check_that_fails_on_a_drained_host_is_only_a_warning():
     node = Node()
-    node.own_fields = {"failing": HTTP_503, "drained": "new disk", "ill_since": 1000}
+    node.own_fields = {"failing": HTTP_503, "drained": "new disk", "unhealthy_since": 1000}
     severities = {each["kind"]: each["severity"] for each in read_status(node)["problems"]}
     assert severities == {"check_failing": "warning", "drained": "warning"}
 

@@ -150,7 +150,7 @@ def test_history_survives_a_restart() -> None:
     assert (format_entries(after), after.healthy_since(A)) == (format_entries(before), BEGAN)
 
 
-def lost(number: int, reason: str = "timeout", *, gone_s: float = 5.0, **tags: str) -> MemberView:
+def lost(number: int, reason: str = "timeout", *, tombstone_age_s: float = 5.0, **tags: str) -> MemberView:
     entry = Entry(Address(f"10.0.{number}.1", 1), 1, 0)
     return MemberView(
         str(entry.address),
@@ -159,7 +159,7 @@ def lost(number: int, reason: str = "timeout", *, gone_s: float = 5.0, **tags: s
         0,
         blacklisted=reason,
         status="dead",
-        gone_s=gone_s,
+        tombstone_age_s=tombstone_age_s,
         tags=tags,
     )
 
@@ -174,7 +174,7 @@ NEAR = [MemberView(f"10.9.{number}.1:1", 0, 1, 0) for number in range(3)]
         ([lost(1, rack="b"), lost(2, rack="b")], {"rack b"}),
         ([lost(1, rack="b"), lost(2, rack="b"), lost(3, rack="a")], {"rack b"}),
         ([lost(1, rack="b"), lost(2, "refused", rack="b")], set()),  # a host that refuses connections is up
-        ([lost(1, rack="b"), lost(2, gone_s=900, rack="b")], set()),  # long before
+        ([lost(1, rack="b"), lost(2, tombstone_age_s=900, rack="b")], set()),  # long before
         ([lost(1, rack="a"), lost(2, rack="a")], set()),  # that domain has survivors
         ([lost(1, role="db"), lost(2, role="db")], set()),  # not a failure domain
         ([lost(1), lost(1)], {"network 10.0.1.0/24"}),

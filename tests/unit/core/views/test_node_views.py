@@ -112,7 +112,7 @@ def test_views_show_name_tags_and_the_source_of_the_record() -> None:
         ev.MemberDescribed(A, "web-1", {"role": "web"}, through, "web-1", {"role": "db"}),
     ]
     shown = next(view for view in world.node.views.members(world.now) if view.entry.address == A)
-    assert (shown.name, shown.tags, shown.told_by) == ("web-1", {"role": "web"}, through)
+    assert (shown.name, shown.tags, shown.update_source) == ("web-1", {"role": "web"}, through)
 
 
 def test_a_member_without_name_and_tags_is_not_described() -> None:

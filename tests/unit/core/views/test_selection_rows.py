@@ -33,6 +33,8 @@ def test_a_dead_member_is_excluded_although_its_replacement_makes_it_show_as_lef
 @pytest.mark.parametrize("more_failing", [0, 1])
 def test_a_failing_check_whose_name_did_not_fit_the_record_affects_the_whole_host(more_failing):
     cache = FailingCheck("cache", 1000, affects=("redis",))
-    view = MemberView(str(A), 0, 1, usable=False, ill="cache", failing=(cache,), more_failing=more_failing)
+    view = MemberView(
+        str(A), 0, 1, usable=False, unhealthy_reason="cache", failing=(cache,), more_failing=more_failing
+    )
     impairments = (Impairment(Tier.UNHEALTHY, ("redis",)), *[Impairment(Tier.UNHEALTHY)] * more_failing)
     assert read_availability(msgspec.to_builtins(view)) == Availability(Tier.HEALTHY, impairments)

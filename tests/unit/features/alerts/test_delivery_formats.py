@@ -111,7 +111,7 @@ def outage_of(names: list[str]) -> AlertMessage:
     """Return the alert for an outage in which a different service fails on each host."""
     views = {
         Address("10.0.0.7", 5001 + number): MemberView(
-            str(Address("10.0.0.7", 5001 + number)), 0, 1, 0, 0, name=name, ill=f"{name} fails"
+            str(Address("10.0.0.7", 5001 + number)), 0, 1, 0, 0, name=name, unhealthy_reason=f"{name} fails"
         )
         for number, name in enumerate(names)
     }

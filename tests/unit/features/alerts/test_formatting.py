@@ -37,7 +37,7 @@ def view(
         failing=failing,
         blacklisted=why or None,
         status="dead" if why else "ok",
-        gone_s=5,
+        tombstone_age_s=5,
     )
 
 
@@ -236,7 +236,7 @@ def test_an_alert_about_a_few_hosts_names_all_of_them(numbers: Sequence[int]) ->
     alerts = [
         alert_for([view(number, "timeout") for number in numbers]),
         alert_for([view(number, "refused") for number in numbers]),
-        alert_for([replace(view(number, "timeout"), unsteady_s=30.0) for number in numbers]),
+        alert_for([replace(view(number, "timeout"), flapping_s=30.0) for number in numbers]),
         alert_for([view(number, ill={"db": "HTTP 503"}) for number in numbers]),
         alert_for([view(number, "timeout") for number in numbers], "again"),
         alert_for([view(number) for number in numbers], "back"),

@@ -225,7 +225,7 @@ def test_all_members_learn_that_a_host_is_unhealthy_and_why() -> None:
     )
     assert word.tags == {"role": "web"}
     own = world.node.views.members(world.now)[0]
-    assert (own.ill, own.usable) == ("web fails: HTTP 503", False)
+    assert (own.unhealthy_reason, own.usable) == ("web fails: HTTP 503", False)
     world.mono += 60
     assert (
         events_of_type(world.node.set_health_check_result("web", "HTTP 503", world.now), ev.MemberUnhealthy)

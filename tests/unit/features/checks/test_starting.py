@@ -165,10 +165,10 @@ def test_a_starting_member_is_ill_but_not_drained() -> None:
     assert (event.starting, event.failing, event.drained) == ({"web": "HTTP 503"}, {}, None)
     world.node = world.new_node(saved=world.node.snapshot(world.now))
     members = world.node.views.members(world.now)
-    assert (members[1].ill, members[1].usable) == ("starting: web fails: HTTP 503", False)
+    assert (members[1].unhealthy_reason, members[1].usable) == ("starting: web fails: HTTP 503", False)
     assert member_text.describe_condition(members[1]).label == "starting"
     assert ([check.name for check in members[1].failing], members[1].excused) == (["web"], ("web",))
-    assert member_text.format_unhealthy_reason(members[1]) == members[1].ill
+    assert member_text.format_unhealthy_reason(members[1]) == members[1].unhealthy_reason
     history = History(world.node.local_record.address, lambda _: None, world.now.wall)
     history.handle_event(event, world.now.wall)
     history.handle_event(ev.MemberHealthy(A, 20), world.now.wall + 20)
@@ -180,17 +180,17 @@ def test_a_drain_and_the_start_up_state_are_independent() -> None:
     world.node.set_starting_checks({"web": ""}, world.now)
     world.node.drain("new disk", world.now)
     (own,) = world.node.views.members(world.now)
-    assert (own.drained, own.ill) == ("new disk", "drained: new disk; starting: waiting for web")
+    assert (own.drained, own.unhealthy_reason) == ("new disk", "drained: new disk; starting: waiting for web")
     world.node.drain(None, world.now)
     (own,) = world.node.views.members(world.now)
-    assert (own.drained, own.ill) == (None, "starting: waiting for web")
+    assert (own.drained, own.unhealthy_reason) == (None, "starting: waiting for web")
 
 
 @pytest.mark.parametrize("others", [0, 1])
 def test_failing_open_never_returns_a_starting_host(others: int) -> None:
     common = {"tags": {"role": "web", "http": "80"}, "usable": False}
     starting = MemberView("10.0.0.1:5001", name="new", starting=(FailingCheck("web", 9),), **common)
-    failing = [MemberView("10.0.0.2:5001", ill="web fails", **common)][:others]
+    failing = [MemberView("10.0.0.2:5001", unhealthy_reason="web fails", **common)][:others]
     views = [starting, *failing]
     assert select(views, Query(), Policy()) == failing
     live, _ = members_from_view({"rows": msgspec.to_builtins(views)})

@@ -233,7 +233,7 @@ def test_a_probe_with_options_gets_the_real_status() -> None:
 
 def test_sd_can_keep_the_members_that_are_out_of_service(monkeypatch: pytest.MonkeyPatch) -> None:
     web = (FailingCheck("web", 9, "HTTP 503"),)
-    out = {"ill": "a reason", "usable": False, "failing": web}
+    out = {"unhealthy_reason": "a reason", "usable": False, "failing": web}
     members = [
         MemberView("10.0.0.1:5001"),
         MemberView("10.0.0.2:5001", starting=web, **out),

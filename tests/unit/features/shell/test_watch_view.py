@@ -43,7 +43,7 @@ ROWS = (
     _row("10.0.0.1:7000", 3, age_s=50.0, contact_s=None, round_trip_s=None),
     _row("10.0.0.2:7000", 7, age_s=5.0, contact_s=1.0, failures=2),
     _row("10.0.0.3:7000", 1, age_s=500.0, contact_s=3.0, round_trip_s=0.25),
-    MemberView("10.0.0.4:7000", blacklisted="refused", retry_in_s=65.0, status="dead", gone_s=9.0),
+    MemberView("10.0.0.4:7000", blacklisted="refused", retry_in_s=65.0, status="dead", tombstone_age_s=9.0),
     MemberView("10.0.0.5:7000", 2, age_s=7.0, blacklisted="blocked", retry_in_s=None, status="blocked"),
 )
 
@@ -93,7 +93,7 @@ def test_names_and_tags_take_the_place_of_the_least_important_columns() -> None:
             tags=tags,
             blacklisted="refused",
             status="dead",
-            gone_s=65.0,
+            tombstone_age_s=65.0,
             retry_in_s=1.0,
         ),
         _row(
@@ -103,7 +103,7 @@ def test_names_and_tags_take_the_place_of_the_least_important_columns() -> None:
             tags=tags,
             blacklisted="left",
             status="left",
-            gone_s=65.0,
+            tombstone_age_s=65.0,
             retry_in_s=1.0,
         ),
     ]
@@ -120,7 +120,12 @@ def test_names_and_tags_take_the_place_of_the_least_important_columns() -> None:
 
 
 def test_health_column_grows_into_the_available_space() -> None:
-    ill = _row("10.0.0.1:7000", tags={"role": "web"}, ill="drained: new kernel", ill_since=1_630_281_124)
+    ill = _row(
+        "10.0.0.1:7000",
+        tags={"role": "web"},
+        unhealthy_reason="drained: new kernel",
+        unhealthy_since=1_630_281_124,
+    )
     shown = _overview(ill)
     assert "  drained: new kernel, since " in _text(WatchState(), shown, 120)[3]
     assert "  drained: ~  role=web" in _text(WatchState(), shown, 60)[3]
@@ -138,7 +143,7 @@ def test_names_of_any_script_keep_the_columns_in_their_places() -> None:
 @pytest.mark.parametrize("width", [30, 40, 60, 80])
 def test_dead_members_are_visible_at_any_width(width: int) -> None:
     tags = {"role": "web"}
-    gone = {"blacklisted": "refused", "status": "dead", "gone_s": 3.0, "retry_in_s": 1.0}
+    gone = {"blacklisted": "refused", "status": "dead", "tombstone_age_s": 3.0, "retry_in_s": 1.0}
     dead = _row("10.0.0.3:7000", name="prod-web-eu1-02", tags=tags, **gone)
     row = _text(WatchState(), _overview(dead, *ROWS), width)[3]
     assert row.startswith(">prod-web-eu1-02  ")
@@ -363,7 +368,12 @@ def test_overview_is_complete_and_round_trips_through_json() -> None:
             MemberView(str(OWN), 3, 1_630_281_124, 3723.0, is_own=True),
             MemberView(str(PEER), 1, 1_630_281_124, 125.0, 3.2, 0.012, "10.0.0.2:7000"),
             MemberView(
-                str(BAD), blacklisted="refused", retry_in_s=7.5, retries=2, status="dead", gone_s=65.0
+                str(BAD),
+                blacklisted="refused",
+                retry_in_s=7.5,
+                retries=2,
+                status="dead",
+                tombstone_age_s=65.0,
             ),
         ),
         ConvergenceView("10.0.0.9:1", 4, 17, 2.0, 1, 2, None),

@@ -16,10 +16,12 @@ from tests.support.core.harness import nth_address
 from tests.support.fake_node import OWN, PEER, FakeNodeApi, tombstone_view
 
 
-def former(number: int, name: str, status: str = "left", gone_s: float = 100.0, **tags: str) -> MemberView:
+def former(
+    number: int, name: str, status: str = "left", tombstone_age_s: float = 100.0, **tags: str
+) -> MemberView:
     last = MemberView(str(nth_address(number)), 0, 1, name=name, tags=tags)
     reason = "timeout" if status == "dead" else status
-    return tombstone_view(nth_address(number), reason, gone_s, 5.0, 2, last, status)
+    return tombstone_view(nth_address(number), reason, tombstone_age_s, 5.0, 2, last, status)
 
 
 def at_terminal(node: FakeNodeApi, line: str) -> list[str]:
@@ -30,7 +32,9 @@ def at_terminal(node: FakeNodeApi, line: str) -> list[str]:
 @pytest.fixture
 def node() -> FakeNodeApi:
     node = FakeNodeApi()
-    node.blocked = [former(number, f"web-{number}", gone_s=number, role="web") for number in range(200)]
+    node.blocked = [
+        former(number, f"web-{number}", tombstone_age_s=number, role="web") for number in range(200)
+    ]
     node.blocked += [former(200 + number, f"db-{number}", "dead", role="db") for number in range(8)]
     node.blocked += [former(210 + number, f"spot-{number}", "dead", 7200.0) for number in range(30)]
     node.answers = [QueryResponse(OWN, "", "forgotten", "", 0.0)]

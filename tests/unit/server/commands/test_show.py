@@ -122,7 +122,7 @@ def test_json_fields_of_a_member_and_of_a_tombstone(fake_node: FakeNodeApi) -> N
     output = {
         "name": "web-1",
         "tags": {"role": "db", "zone": "eu"},
-        "told_by": events.format_relayed_source(VIA),
+        "update_source": events.format_relayed_source(VIA),
     }
     fake_node.others[0] = replace(fake_node.others[0], **output)
     own, peer, _, lost = json.loads(run_command(fake_node, "members --json").lines[0])
