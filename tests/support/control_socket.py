@@ -94,7 +94,7 @@ ControlFactory = Callable[..., ControlFixture]
 
 @contextmanager
 def control_sockets(path: Path) -> Iterator[ControlFactory]:
-    """Yield a factory for control servers at `path`. Fail if a greenlet crashed or a descriptor leaked."""
+    """Yield a factory for control servers at `path`. Fail if a descriptor leaked."""
     opened: list[ControlFixture] = []
 
     def start(fake_node: Any = None, **settings: Any) -> ControlFixture:

@@ -33,16 +33,20 @@ LIVE_STATUSES = ("ok", "suspect")  # values of a row's `status` that mean a curr
 
 
 class InvalidRequestError(SocketError):
-    """The request cannot be encoded, is too long, or was rejected by the node as malformed."""
+    """The request cannot be encoded, is too long, or was rejected by the node."""
 
 
 class ClientRefusedError(SocketError):
     """The node is running, but has reached a limit on its clients. The message names the limit."""
 
 
-def run_json_command(node: ControlClient, line: str) -> Any:
-    """Run a gossipd shell command on the node and parse its first line of output as JSON."""
-    return json.loads(node.request(do="run", line=line)["lines"][0])
+def run_json_command(node: ControlClient, line: str, error: type[Exception] = InvalidRequestError) -> Any:
+    """Run a shell command with `--json`, and parse its output. If the node refuses it, raise `error`."""
+    output = node.request(do="run", line=line)["lines"][0]
+    try:
+        return json.loads(output)
+    except ValueError:
+        raise error(f"the node cannot run `{line}`: {output}") from None
 
 
 def open_client(target: str | None, response_timeout_s: float | None = None) -> ControlClient:

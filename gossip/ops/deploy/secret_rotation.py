@@ -204,8 +204,10 @@ class _RotationHost:
         return reissue_pass(self._pass, secrets) if self._pass else format_secrets(secrets)
 
     def _status(self) -> dict[str, Any] | None:
-        """Return the node's `status --json`, or None if no node is running."""
+        """Return the node's `status --json`, or None if no node is running. Raises DeployError."""
         answer = self.request(do="run", line="status --json")
+        if answer is not None and not answer["lines"][0].startswith("{"):
+            raise DeployError(answer["lines"][0])
         return None if answer is None else dict(json.loads(answer["lines"][0]))
 
     def _needs_reload(self, secrets: Sequence[Secret]) -> bool:

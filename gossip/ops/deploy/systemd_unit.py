@@ -143,9 +143,10 @@ def require_no_live_peers(*, was_unsecured: bool) -> None:
     """
     try:
         with closing(ControlClient(connect(SERVICE_SOCKET))) as node:
-            others = [row for row in run_json_command(node, "members --json") if not row["is_own"]]
+            rows = run_json_command(node, "members --json", DeployError)
     except SocketError:  # the node is not running
         return
+    others = [row for row in rows if not row["is_own"]]
     lost = [row["name"] or row["address"] for row in others if row["status"] in LIVE_STATUSES]
     if lost and was_unsecured:
         raise DeployError(
@@ -171,7 +172,7 @@ def wait_for_tls_peers(on_progress: Callable[[str], None]) -> None:
     deadline = time.monotonic() + _TLS_TIMEOUT_S
     try:
         with closing(ControlClient(connect(SERVICE_SOCKET))) as node:
-            while plain := run_json_command(node, "status --json").get("in_plain_text"):
+            while plain := run_json_command(node, "status --json", DeployError).get("in_plain_text"):
                 if time.monotonic() > deadline:
                     raise DeployError(
                         f"has the secret but still accepts plain text, because {list_names(plain)} "

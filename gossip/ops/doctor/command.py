@@ -26,7 +26,7 @@ from gevent import socket
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.loader import ConfigError, advertised_address, load_settings, with_values
 from gossip.common.config.sinks import needs_spool
-from gossip.common.control.client import LIVE_STATUSES, ControlClient, run_json_command
+from gossip.common.control.client import LIVE_STATUSES, ControlClient, InvalidRequestError, run_json_command
 from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
 from gossip.common.presentation.phrases import format_duration
@@ -183,7 +183,7 @@ def _find_node(
 
     The node is the one that `settings` describe if there are `options`, and otherwise `where` or the default
     node. Changes to the node's working directory. Exits with status 2 if there is no trace of `where`, the
-    choice is ambiguous, or the default node belongs to another user.
+    choice is ambiguous, the node refuses to report, or the default node belongs to another user.
     """
     chosen = settings.control.socket
     planned = str(advertised_address(settings)) if chosen in ("", "auto") else chosen
@@ -197,7 +197,7 @@ def _find_node(
             return settings, running, stopped
     except SocketError as error:
         is_forbidden = not options and isinstance(error.__cause__, PermissionError)
-        if is_forbidden or isinstance(error, AmbiguousNodeError):
+        if is_forbidden or isinstance(error, AmbiguousNodeError | InvalidRequestError):
             parser.exit(2, f"gossipd: {error}\n")
         stopped = [*find_stopped_nodes(target, has_answered=False)]
         if where and not stopped:
@@ -328,7 +328,7 @@ def _run_tests(
         yield from _check_clock(reports)
     yield from _check_secrets(certificates, running)
     yield from _check_security(settings, own, certificates, running)
-    predicted = _predict_problems(settings, certificates, running)
+    predicted = _predict_problems(settings, certificates, running)  # `_check_security` covers open_to_all
     yield from (report_problem(each) for each in predicted if each.kind not in {*kinds, "open_to_all"})
     if running is not None:
         yield from confirm_checks_pass(running.checks, problems)

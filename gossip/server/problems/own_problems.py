@@ -251,7 +251,7 @@ def describe_open_node(settings: Settings, without_secret: Sequence[str] = ()) -
     """Describe a node that admits any host. `without_secret` are members known to lack the node's secret."""
     summary = "Anyone who can reach this node can become a member"
     outputs = " and ".join(key for key in _DISCOVERY_SETTINGS if get_setting_value(settings, key))
-    detail = outputs and f"members are published to other programs through {outputs}"
+    detail = outputs and f"an intruder would be published to other programs through {outputs}"
     if not settings.tls.secret:
         remedy = adapt_references(remedies.SECURE_CLUSTER_REMEDY)
     elif without_secret:

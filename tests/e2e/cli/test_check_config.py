@@ -62,7 +62,7 @@ def test_warns_if_anybody_can_join_and_explains_how_to_secure_the_node(tmp_path:
     warning = "warning: Anyone who can reach this node can become a member"
     assert checked(*alone)[-1].startswith(f"{warning}; run `")
     assert checked(*followed)[-1].startswith(
-        f"{warning}: members are published to other programs through dns.listen; "
+        f"{warning}: an intruder would be published to other programs through dns.listen; "
     )
     (tmp_path / "secret").write_text(format_secrets([generate_secret()]))
     assert checked(*alone, f"tls.secret={tmp_path}/secret")[-1] == "tls.mode = require"

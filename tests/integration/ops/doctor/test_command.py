@@ -380,3 +380,13 @@ def test_a_secret_mismatch_is_reported_with_its_remedy(tmp_path: Path) -> None:
         in findings["seeds"].message
     )
     assert findings["seeds"].remedy.startswith("copy the cluster's secret to this host")
+
+
+def test_a_node_that_cannot_report_is_quoted(spawn: Spawn, monkeypatch, capsys: Capture) -> None:
+    node = spawn(HeadlessNode, *free_ports(1))
+    node.wait_event("control_opened")
+    why = "can't load part of the program; if its files were replaced, restart this node"
+    monkeypatch.setattr(doctor.ControlClient, "request", lambda *_, **__: {"ok": False, "lines": [why]})
+    with pytest.raises(SystemExit) as ended:
+        main(["doctor", node.address])
+    assert ended.value.code == 2 and why in capsys.readouterr().err
