@@ -16,8 +16,6 @@ from __future__ import annotations
 
 import os
 
-from gossip.version import __version__ as __version__
-
 if os.name == "nt":
     raise ImportError("gossip runs on Linux, macOS and BSD; on Windows, run your program in WSL")
 
@@ -47,6 +45,7 @@ if TYPE_CHECKING:
         TooFew,
         UserEvent,
     )
+    from gossip.version import __version__ as __version__
 
 __all__ = [
     "Answer",
@@ -78,15 +77,15 @@ if not TYPE_CHECKING:  # hidden from type checkers, which would otherwise accept
 
     def __getattr__(name: str) -> object:
         """Import a public name on first use."""
-        if name not in __all__:
+        if name not in (*__all__, "__version__"):
             raise AttributeError(f"module 'gossip' has no attribute {name!r}")
         from importlib import import_module
 
         if name == "aio":
             return import_module("gossip.aio")
-        module = "cluster" if name == "Cluster" else "members"
-        return getattr(import_module(f"gossip.client.{module}"), name)
+        module = {"__version__": "version", "Cluster": "client.cluster"}.get(name, "client.members")
+        return getattr(import_module(f"gossip.{module}"), name)
 
 
 def __dir__() -> list[str]:
-    return [*globals(), *__all__]
+    return [*globals(), *__all__, "__version__"]

@@ -96,11 +96,11 @@ class Availability(NamedTuple):
     """The facts that decide a member's tier: its connectivity (`base`), and its reported impairments."""
 
     base: Tier = Tier.HEALTHY
-    impairments: tuple[Impairment, ...] = ()
+    problems: tuple[Impairment, ...] = ()  # the name is in the released signature of `gossip.Member`
 
     def with_drain(self) -> Availability:
         """Return what the availability of a live member will be once it is drained."""
-        return Availability(self.base, (*self.impairments, Impairment(Tier.DRAINED)))
+        return Availability(self.base, (*self.problems, Impairment(Tier.DRAINED)))
 
 
 AVAILABLE: Final = Availability()

@@ -2,6 +2,7 @@
 
 from unittest.mock import Mock
 
+from gossip.core.settings import ShellSettings
 from gossip.ops.attach import _adopt_shell_settings
 from tests.support.processes import GOSSIPD, HeadlessNode, free_ports, settings
 from tests.support.terminal.emulator import Terminal
@@ -27,6 +28,6 @@ def test_attach_uses_the_history_file_and_keys_of_the_node(spawn, tmp_path):
 def test_only_a_node_of_the_same_user_chooses_the_file():
     client = Mock(hello={}, directory="/srv")
     client.request.return_value = {"ok": True, "lines": ['[{"setting": "shell.history", "value": "h"}]']}
-    assert _adopt_shell_settings(client, "own", "vi") == ("/srv/h", "vi")
+    assert _adopt_shell_settings(client, ShellSettings(history="own", keys="vi")) == ("/srv/h", "vi")
     client.is_same_user.return_value = False
-    assert _adopt_shell_settings(client, "own", "vi") == ("own", "vi")
+    assert _adopt_shell_settings(client, ShellSettings(history="own", keys="vi")) == ("own", "vi")
