@@ -4,20 +4,23 @@ The node's standard input is a pipe, the lifeline, whose write end only this pro
 process ends, the kernel closes the pipe and the node dies too (`--until-eof`). A forked child must close its
 copy of the lifeline, or it would keep the node alive.
 
-`addresses` chooses the node's address, `node_log` forwards its log, and `signals` lets it leave gracefully
-when the program receives SIGTERM or SIGHUP.
+The node's JSON log is forwarded to the Python logger `gossip`. `addresses` chooses its address, and `signals`
+lets it leave gracefully when the program receives SIGTERM or SIGHUP.
 """
 
 from __future__ import annotations
 
 import json
+import logging
 import os
 import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from contextlib import closing, suppress
+from time import monotonic
 from typing import IO
 
 from gossip.client.addresses import bind_candidates, can_bind, expand_port_range
@@ -25,16 +28,20 @@ from gossip.client.arguments import SettingsBySection
 from gossip.client.callbacks import LOG
 from gossip.client.connection import connect_to_node, to_native_socket
 from gossip.client.members import NodeFailed, NodeGone
-from gossip.client.node_log import start_log_forwarding
 from gossip.client.signals import run_before_fatal_signal
 from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
 from gossip.common.control.client import ControlClient
 from gossip.common.util.program import FROM_PYTHON_OPTION
+from gossip.core.bounded_dict import put_bounded
 
 _START_TIMEOUT_S = 60.0  # starting a program on a busy host can take this long
 _POLL_S = 0.005
 _STOP_TIMEOUT_S = 65.0  # longer than the maximum of node.shutdown_s
 _running: set[NodeProcess] = set()  # the nodes whose lifeline is open in this process
+_COMMON_FIELDS = ("ts", "level", "event", "node", "id", "repeated")
+_INFO_EVENTS = ("member_blacklisted", "member_unreachable")  # reported by events() already
+_DEDUPLICATE_S = 60.0  # a node repeats its warning each time it cannot find a seed
+_REMEMBERED_MAX = 256  # messages; peers can cause any number of different ones
 
 
 class NodeProcess:
@@ -236,6 +243,32 @@ def release_inherited_nodes() -> None:
 def install_signal_handlers() -> None:
     """Make this program's nodes leave before SIGTERM or SIGHUP ends it. Only works in the main thread."""
     run_before_fatal_signal(stop_own_nodes)
+
+
+def start_log_forwarding(sock: socket.socket) -> None:
+    """Start a thread that logs each line the node writes to `sock`, and closes `sock` at EOF."""
+    threading.Thread(target=_forward_log, args=(sock,), name="gossip log", daemon=True).start()
+
+
+def _forward_log(sock: socket.socket) -> None:
+    """Log each event from `sock` as one readable line until EOF, suppressing recent duplicates."""
+    logged_at: dict[str, float] = {}  # recent messages, and when each was logged
+    with sock, sock.makefile("rb") as lines:
+        for line in lines:
+            try:
+                event = json.loads(line)
+                name = event["event"]
+                node = event["node"]
+                level = event["level"].upper()
+            except (ValueError, LookupError, TypeError):  # not an event, so probably output of Python itself
+                LOG.error("%s", line.decode("utf-8", "replace").rstrip())
+                continue
+            details = ", ".join(f"{key} {value}" for key, value in event.items() if key not in _COMMON_FIELDS)
+            message = f"{node}: {name.replace('_', ' ')}{details and ': '}{details}"
+            now = monotonic()
+            if message not in logged_at or now - logged_at[message] >= _DEDUPLICATE_S:
+                put_bounded(logged_at, message, now, _REMEMBERED_MAX)
+                LOG.log(logging.INFO if name in _INFO_EVENTS else getattr(logging, level), "%s", message)
 
 
 os.register_at_fork(after_in_child=release_inherited_nodes)

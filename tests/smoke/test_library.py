@@ -17,8 +17,7 @@ import pytest
 import gossip.aio
 from gossip import Cluster, MemberJoined, MemberLeft, MemberUpdated, NodeFailed, Refused, TooFew
 from gossip.client.addresses import reserve_address
-from gossip.client.node_log import start_log_forwarding
-from gossip.client.process import NodeProcess
+from gossip.client.process import NodeProcess, start_log_forwarding
 from gossip.common.addressing import own_address
 from gossip.testing import World
 from tests.support.library import next_event_about, patient_joins, run_async_in_thread

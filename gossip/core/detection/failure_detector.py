@@ -20,10 +20,10 @@ from __future__ import annotations
 
 from math import inf
 from random import Random
+from typing import NamedTuple
 
 from gossip.core import legacy
-from gossip.core.backoff import backoff_s, jitter
-from gossip.core.detection.accusations import AccusationQuota
+from gossip.core.backoff import backoff_s, jitter, next_backoff_s
 from gossip.core.detection.congestion import CLOSED_REASONS, CongestionControl
 from gossip.core.detection.local_lag import LocalLag
 from gossip.core.detection.timeouts import AdaptiveTimeouts
@@ -40,6 +40,8 @@ _WEAK_LINK_PERIODS, _WEAK_LINK_MEMORY_S = 2, 100.0  # a period is `suspicion.sil
 _NODES_PER_GRACE_PERIOD, _MAX_GRACE_PERIODS = 20, 5
 _BUSY_S = 10.0  # how long a sign of load counts
 _WRONG_CLOCK_S = 120.0  # a member is probed again while it refuses streams
+_ACCUSATIONS_PER_PEER = 8
+_ACCUSER_BACKOFF_S, _ACCUSER_BACKOFF_MAX_S = 10.0, 600.0
 
 
 class FailureDetector:
@@ -382,3 +384,48 @@ class FailureDetector:
         member.suspicion = suspicion
         self._suspected[member.address] = member
         return suspicion
+
+
+class _Accusation(NamedTuple):
+    """When an accusation was last accepted, and how long repeats are ignored."""
+
+    at: float
+    wait_s: float
+
+
+class AccusationQuota:
+    """Limits the probes that one peer can cause by accusing members. Times are monotonic seconds.
+
+    Honest peers raise false suspicions too, so these earn no strike. Instead, each peer may have only a few
+    unconfirmed accusations, and repeats are subject to exponential back-off.
+    """
+
+    def __init__(self) -> None:
+        self._by_accuser: dict[Address, dict[Address, _Accusation]] = {}
+
+    def try_accept(self, accuser: Address, member: Address, now: float) -> bool:
+        """Return whether `accuser` may cause a probe of `member`, and count the accusation if so."""
+        accusations = self._by_accuser.setdefault(accuser, {})
+        previous = accusations.get(member)
+        if previous is None and len(accusations) >= _ACCUSATIONS_PER_PEER:
+            return False
+        if previous is not None and now < previous.at + previous.wait_s:
+            return False
+        wait_s = next_backoff_s(
+            previous.wait_s if previous else 0.0, _ACCUSER_BACKOFF_S, _ACCUSER_BACKOFF_MAX_S
+        )
+        accusations[member] = _Accusation(now, wait_s)
+        return True
+
+    def confirm(self, member: Address) -> None:
+        """Stop counting the accusations of a member that this node accuses too, because they were right."""
+        for accusations in self._by_accuser.values():
+            accusations.pop(member, None)
+
+    def expire(self, before: float) -> None:
+        """Forget the accusations that were accepted no later than `before`."""
+        recent = {
+            accuser: {member: each for member, each in accusations.items() if each.at > before}
+            for accuser, accusations in self._by_accuser.items()
+        }
+        self._by_accuser = {accuser: accusations for accuser, accusations in recent.items() if accusations}

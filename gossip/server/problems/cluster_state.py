@@ -29,27 +29,23 @@ class ClusterState(NamedTuple):
 
 def read_cluster_state(node: NodeApi, wall: float) -> ClusterState:
     """Read the node's members and former members, and derive the outages at the Unix time `wall`."""
-    members = node.members()
-    tombstones = filter_former_members(node.blacklist())
-    is_partitioned = node.status().is_partitioned
-    history_of = node.history.entries_for
-    return ClusterState(
-        members,
-        tombstones,
-        detect_outages(members, tombstones, wall, history_of, is_partitioned=is_partitioned),
-        wall,
-    )
+    return _derive_state(node, node.members(), wall)
 
 
 def read_alerting_state(node: NodeApi, wall: float) -> ClusterState:
     """Read the cluster's state as alerts judge it: a check within `health.startup_s` is no outage."""
     members = [_without_excused_checks(view) if view.excused else view for view in node.members()]
+    state = _derive_state(node, members, wall)
+    departures = (HostProblem(view, wall - (view.tombstone_age_s or 0.0)) for view in find_overdue(node))
+    overdue = group_outages(departures, members, state.tombstones, wall)
+    return state._replace(outages=[*state.outages, *overdue])
+
+
+def _derive_state(node: NodeApi, members: Sequence[MemberView], wall: float) -> ClusterState:
     tombstones = filter_former_members(node.blacklist())
     outages = detect_outages(
         members, tombstones, wall, node.history.entries_for, is_partitioned=node.status().is_partitioned
     )
-    departures = (HostProblem(view, wall - (view.tombstone_age_s or 0.0)) for view in find_overdue(node))
-    outages += group_outages(departures, members, tombstones, wall)
     return ClusterState(members, tombstones, outages, wall)
 
 

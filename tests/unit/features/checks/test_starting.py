@@ -31,7 +31,7 @@ from gossip.features.checks import checker as checks_module
 from gossip.features.checks.boot import BootMarker
 from gossip.features.checks.checker import HealthChecker
 from gossip.features.dns import NameIndex
-from gossip.ops.follow.filters import tagged
+from gossip.ops.follow.templates import tagged
 from tests.support.core.harness import A, NodeHarness, events_of_type
 from tests.support.polling import wait_until
 

@@ -16,7 +16,7 @@ from gossip.core.views.models import MemberView
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.features.http.metrics import EventMetrics, build_registry
 from gossip.features.http.pages import HttpEndpoints, HttpResponse
-from gossip.ops.follow.filters import labels
+from gossip.ops.follow.templates import labels
 from gossip.server.commands.registry import run_command
 from gossip.server.problems.readiness import Readiness
 from tests.support.cost import count_calls
