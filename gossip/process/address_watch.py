@@ -55,7 +55,7 @@ class AddressWatch:
         self._source = source
         self._rule = source.listen_rule
         self._environment = dict(os.environ)  # the node removes systemd's variables
-        self.new_ip: str | None = None  # set once the node has been stopped gracefully to move
+        self.new_ip: str | None = None  # set once the node has been stopped in order to move
 
     def start(self, daemon: Daemon) -> None:
         """Watch in the background until `daemon` stops. Does nothing if its IP is given in the settings."""
@@ -101,7 +101,7 @@ class AddressWatch:
         self.new_ip = None
 
     def restart_if_moved(self) -> None:
-        """Replace this process with a new start of the same command, if the node stopped gracefully to move.
+        """Replace this process with a new start of the same command, if the node stopped in order to move.
 
         Under systemd this returns instead: the unit is already stopping, and exit status 1 restarts it.
         """

@@ -288,9 +288,7 @@ def filter_unresponsive(tombstones: Iterable[MemberView]) -> list[MemberView]:
 def is_probably_isolated(alive_count: int, tombstones: Iterable[MemberView]) -> bool:
     """Return whether at least `alive_count` members stopped responding within the same minute."""
     times = [view.tombstone_age_s or 0.0 for view in filter_unresponsive(tombstones)]
-    return sum(tombstone_age_s < min(times) + _PARTITION_WINDOW_S for tombstone_age_s in times) >= max(
-        1, alive_count
-    )
+    return sum(age_s < min(times) + _PARTITION_WINDOW_S for age_s in times) >= max(1, alive_count)
 
 
 def find_failure_domains(

@@ -91,9 +91,8 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     @cached_property
     def availability(self) -> Availability:
         """The member as the selection rule sees it."""
-        if (
-            self.usable and self.unhealthy_reason is None and self.status == "ok"
-        ):  # skips the conversion for most members
+        # Skip the conversion for most members.
+        if self.usable and self.unhealthy_reason is None and self.status == "ok":
             return AVAILABLE
         return read_availability(to_builtins(self))
 

@@ -137,9 +137,8 @@ class IncidentRecorder:
             self._suspend(host, now)
             return
         self._failing.pop(host, None)
-        died_at = now.wall - (
-            row.tombstone_age_s or 0.0
-        )  # earlier than now if it was missing until a peer listed it
+        # Earlier than now if it was missing until a peer listed it.
+        died_at = now.wall - (row.tombstone_age_s or 0.0)
         for incidents in self._list_trackers():
             incidents.record_failure(
                 host,

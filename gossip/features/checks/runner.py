@@ -68,9 +68,8 @@ def run_check(
     except OSError as error:
         if missing := exhausted_resource(error):
             raise SpawnResourceError(missing) from None
-        return _CERTIFICATE_HINTS.get(getattr(error.__cause__, "verify_code", 0)) or describe_request_error(
-            error
-        )
+        hint = _CERTIFICATE_HINTS.get(getattr(error.__cause__, "verify_code", 0))
+        return hint or describe_request_error(error)
 
 
 def _send_request(check: CheckSpec, body_deadline: float) -> Response:

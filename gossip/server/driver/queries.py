@@ -80,8 +80,8 @@ class Queries:
         pool = Pool(_CONCURRENT_QUERIES_MAX)
         responses = pool.imap_unordered(ask_one, members)
         try:
-            for response in responses:  # in this greenlet, because it raises if the client has disconnected
-                on_response(response)
+            for response in responses:
+                on_response(response)  # not in the pool: it raises if the client has disconnected
         finally:
             responses.kill()
             pool.kill()  # cancel the remaining queries if the caller was interrupted
