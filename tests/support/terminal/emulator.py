@@ -88,10 +88,13 @@ class Terminal:
         termios.tcsetwinsize(self._fd, (rows, columns))
 
     def prompt(self) -> str | None:
-        """Return the text typed at the open prompt, or None if the cursor is not at a prompt."""
+        """Return the text typed at the open prompt, or None if the cursor is not at a prompt.
+
+        The prompt hides the cursor while it draws, and one frame may take several reads.
+        """
         line = self._screen.display[self._screen.cursor.y]
         found = PROMPT.match(line)
-        return line[found.end() :].rstrip() if found else None
+        return line[found.end() :].rstrip() if found and not self._screen.cursor.hidden else None
 
     def read(self) -> bool:
         """Feed pending output to the screen. Return False once the terminal is closed."""

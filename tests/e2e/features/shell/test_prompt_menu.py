@@ -63,8 +63,8 @@ def test_cancelled_search_restores_the_typed_text(terminal: PromptTerminal) -> N
         terminal.type("xyz" + "\x7f" * 5 + "msa")
         terminal.wait(lambda: any(line.strip() == "members --sort age" for line in terminal.lines()))
         terminal.type(leave)
+        terminal.wait(lambda: not any("members --sort age" in line for line in terminal.lines()))
         terminal.wait_prompt("jo")
-        assert not any("members --sort age" in line for line in terminal.lines())
 
 
 def test_tab_shows_a_menu_in_columns_with_descriptions(terminal: PromptTerminal) -> None:
