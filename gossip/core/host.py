@@ -3,7 +3,8 @@
 On the wire, an address identifies a node. But addresses are reused, so whatever outlives a process (alerts,
 flapping, history, hooks, metrics) is about a host. A host is identified by its key and by its name: it keeps
 its key when it is renamed or moved, and its name when it loses its data. Without a name, only the address
-remains, so two nameless nodes at one address are the same host.
+remains, so two nameless nodes at one address are the same host. Nodes that ran at the same time are different
+hosts, whatever they share (`membership/succession.py`).
 
 `Membership` applies this rule when a node replies first-hand. Everything else follows its events, and refers
 to a host by a `HostId`: the address while the host holds it, and a `DisplacedHost` afterwards.
@@ -20,16 +21,19 @@ if TYPE_CHECKING:
     from gossip.core.wire.record import Record
 
 
-def list_identifiers(record: Record) -> tuple[bytes, str | Address]:
-    """Return the values that identify a record's host. Records that share one belong to the same host."""
-    return record.key, record.name or record.address
+class HostIdentity(NamedTuple):
+    """The fields of a record that identify its host."""
+
+    address: Address
+    name: str
+    key: bytes
 
 
-def is_same_host(known: Record, other: Record | None) -> bool:
-    """Return whether two records belong to one host. None is a legacy peer at the address of `known`."""
+def is_same_host(known: Record | HostIdentity, other: Record | None) -> bool:
+    """Return whether two records look like one host. None is a legacy peer at the address of `known`."""
     if other is None:
         return not known.name
-    return not {*list_identifiers(known)}.isdisjoint(list_identifiers(other))
+    return known.key == other.key or (known.name or known.address) == (other.name or other.address)
 
 
 class DisplacedHost(NamedTuple):

@@ -65,6 +65,7 @@ from gossip.core.user_messages import (
     UserMessages,
     parse_user_message,
 )
+from gossip.core.views.completeness import Completeness
 from gossip.core.views.convergence import ConvergenceTracker
 from gossip.core.views.inspection import LineIterator, TableInspection, inspect_table
 from gossip.core.views.node_views import NodeViews
@@ -110,8 +111,7 @@ class Node:
         saved: Snapshot | None = None,
         binding: Binding = UNBOUND,
     ) -> None:
-        live = LiveSettings(settings)
-        self._settings = live
+        self._settings = live = LiveSettings(settings)
         self._rng = rng
         self._next_round_at = now.mono
         self._wake_at = inf
@@ -125,8 +125,9 @@ class Node:
         self._lag = self.membership.detector.lag
         self._hearsay = HearsayVerifier(live, self.membership, self._local, rng)
         self._leave_line = b""  # a leave record for the former address, if the node has moved
+        self.start_events: list[ev.Event] = []  # about a saved host whose address this node has taken
         if saved is not None:
-            restore_snapshot(self.membership, saved, now, self._local)
+            self.start_events = restore_snapshot(self.membership, saved, now, self._local)
             self.membership.exclude_disallowed(now)
             if saved.address != address:
                 self._leave_line = self._local.sign_leave_record(saved.address).line + b"\n"
@@ -168,6 +169,7 @@ class Node:
             convergence=self._convergence,
         )
         self._provenance = Provenance(settings.explain.history, 2 * settings.gossip.max_members)
+        self._completeness = Completeness(now.mono)
         self.views = self._build_views()
 
     def _build_views(self) -> NodeViews:
@@ -183,6 +185,7 @@ class Node:
             self._convergence,
             self._provenance,
             self._local,
+            self._completeness,
         )
 
     @property
@@ -204,7 +207,7 @@ class Node:
     def handle_start(self, now: Instant) -> Output:
         """Start the node: join immediately, and schedule the first round at a random phase."""
         self._next_round_at = now.mono + self._rng.uniform(0, self._settings.current.gossip.interval_s)
-        out = Output([Schedule(Timer.ROUND, self._next_round_at)])
+        out = Output([Schedule(Timer.ROUND, self._next_round_at)], self.start_events.copy())
         if self._join_schedule.begin_round(now.mono):
             out.effects.append(ResolveJoinNames())
         return self._finish(out, now)
@@ -732,6 +735,10 @@ class Node:
         is_available = self.membership.detector.is_available
         self._dial(self._streams.choose_peers_to_dial(self.table, now.mono, is_available), out, now)
         self._broadcaster.flush(out, now)
+        restored = len(self.membership.restored)
+        is_probing = restored or self._requests or self.membership.probe_queue
+        is_in_sync = self.anti_entropy.has_read_table and not is_probing
+        self._completeness.update(len(self.table) - restored, now.mono, is_in_sync=is_in_sync)
         self._provenance.observe_events(out.events, now.wall, self.table)
         if self._settings.current.node.data_dir and self._saved_revision not in (None, self._revision):
             self._saved_revision = None  # until `snapshot` is called

@@ -17,7 +17,7 @@ class Origin(Struct, frozen=True):
     The field names are part of the snapshot format.
 
     Attributes:
-        name: `node.name`, which is "" for a node without a name.
+        name: From `node.name` or the node's pass, or "" for a node without a name.
         hostname: Stands in for the name of a node that has none.
         machine_id: A digest of the operating system's machine ID.
         directory: The absolute `node.data_dir`. It is no evidence of a copy, but shows a shared directory.

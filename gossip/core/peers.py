@@ -60,6 +60,16 @@ class Suspicion(Struct):
 NO_SUSPICION = Suspicion(next_probe_at=inf, since=-inf, is_settled=True)  # shared, so never change it
 
 
+class Tenure(Struct, array_like=True):
+    """When a host was known to run, counted in this node's admissions (`membership/succession.py`).
+
+    0 is the time before this node existed, for the members in a copied snapshot.
+    """
+
+    admitted: int = 1
+    replied: int = 1  # the latest admission before its last reply
+
+
 class Member(Struct):
     """A verified node in the member table."""
 
@@ -73,6 +83,8 @@ class Member(Struct):
     suspicion: Suspicion = field(default_factory=lambda: NO_SUSPICION)
     via: Address | None = None  # the peer that relayed the latest update; None if first-hand
     is_listed: bool = False  # a peer has reported it as a suspect or dead; this matters while it is RESTORED
+    saved_start: int | None = None  # the start time of its process, according to the snapshot
+    tenure: Tenure = field(default_factory=Tenure)
     contacted_at: float | None = None
     last_rtt_s: float | None = None  # the duration of the last request that it answered
     uptime: UptimeBound | None = None  # None until it has reported its uptime first-hand
@@ -82,6 +94,11 @@ class Member(Struct):
     busy_until: float = -inf  # a suspicion that begins earlier may get a grace period
     weak_link_at: float = -inf  # when a proof of life last showed that this node's link to it is broken
     binding: Binding | None = None  # of the certificate in its last reply; None if this node has seen none
+
+    @property
+    def is_saved_process(self) -> bool:
+        """Whether the member has not restarted since the snapshot, as far as this node knows."""
+        return bool(self.record and self.saved_start and self.saved_start == self.record.started_at)
 
     @property
     def gossip_line(self) -> bytes:
@@ -109,7 +126,8 @@ class Tombstone(Struct):
     retry_at: float = inf
     retries: int = 0
     is_flap: bool = False  # its death counted towards flapping, and so will its return
-    successor: Address | None = None  # the member that has REPLACED it
+    successor: Address | None = None  # where its host has returned, or was replaced
+    has_witness: bool = False  # it is MISSING, and no longer in doubt (`membership/witnesses.py`)
     last_failure: str = ""  # why the last retry failed
     early_retry_from: float = -inf  # the earliest time for another retry ahead of schedule
     # The earliest time at which a peer that still lists the node triggers an indirect probe.
@@ -118,7 +136,9 @@ class Tombstone(Struct):
     # Events describe a rejoin relative to this record, and a leave record is passed on to peers. It is None
     # after a restart, and for a blocked node.
     record_at_removal: Record | None = None
-    binding: Binding | None = None  # as in `Member`
+    binding: Binding | None = None  # these three as in `Member`
+    tenure: Tenure = field(default_factory=Tenure)
+    contacted_at: float | None = None
 
     @property
     def is_banned(self) -> bool:
@@ -129,6 +149,16 @@ class Tombstone(Struct):
     def has_died(self) -> bool:
         """Whether the node was a member until this node found it dead."""
         return self.state in DIED
+
+    @property
+    def is_vacant(self) -> bool:
+        """Whether the host has died or left, and has neither returned nor been replaced."""
+        return self.successor is None and (self.has_died or self.state is MemberState.LEFT)
+
+    @property
+    def is_reported_dead(self) -> bool:
+        """Whether this node lists the host as dead to its peers."""
+        return self.has_died and not (self.state is MemberState.MISSING and self.has_witness)
 
     @property
     def is_lost(self) -> bool:

@@ -393,6 +393,7 @@ class ReplyHandler:
             reply.merged.events += self._membership.displace(peer, record, now)
             self._hearsay.throttle_key_changes(peer, now)
         member = self._table.get(peer)
+        is_new = member is None
         if member is not None:
             reply.merged.events += self._membership.handle_probe_success(member, now)
             self._store_binding(reply, member)
@@ -406,6 +407,12 @@ class ReplyHandler:
         key = member.record.key if member is not None and member.record is not None else None
         if member is not None:
             self._measure(member, reply)
+            if is_new:
+                self._membership.link_predecessors(member, now)
+            if reply.raw.end not in TRUNCATING_ENDS and reply.raw.end is not ReplyEnd.ENOUGH:
+                reply.merged.events += self._anti_entropy.handle_reply(
+                    peer, reply.request, reply.decoded, now
+                )
         if key is not None:
             self._streams.authenticate(peer, key)
             self._streams.handle_reply(peer, now.mono)
@@ -601,7 +608,8 @@ class ReplyHandler:
         if member is None:
             sources = (probe.learned_from for probe in reply.request.probes)
             source = next(filter(None, sources), str(reply.request.purpose))
-            details = Details(source=source, entry=entry, record=record)
+            former_host = self._membership.find_former_host(peer, record)
+            details = Details(source=source, entry=entry, record=record, former_host=former_host)
             reply.merged.events += self._membership.change_state(peer, Evidence.REPLY, reply.now, details)
             self._store_binding(reply, self._table.members[peer])
             self._hearsay.handle_admission(peer, reply.now)

@@ -12,14 +12,17 @@ from math import inf
 from typing import Any
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from gossip.core import legacy
 from gossip.core.effects import Instant
+from gossip.core.events import Event
+from gossip.core.host import HostIdentity
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import Identity, LocalNode
 from gossip.core.membership.tombstones import STATUS_BY_STATE
 from gossip.core.origin import Origin
-from gossip.core.peers import Tombstone
+from gossip.core.peers import Member, Tenure, Tombstone
 from gossip.core.states import MemberState
 from gossip.core.user_messages import UserMessages
 from gossip.core.views.history import HistoryEntry
@@ -42,6 +45,8 @@ class PersistedTombstone(Struct):
     successor: Address | None = None
     binding: Binding | None = None
     is_missing: bool = False
+    has_witness: bool = True
+    tenure: Tenure = field(default_factory=Tenure)
 
 
 class PersistedMember(Struct, frozen=True):
@@ -51,6 +56,9 @@ class PersistedMember(Struct, frozen=True):
     record: Record | None = field(name="word")
     source: str
     binding: Binding | None = None
+    tenure: Tenure = field(default_factory=Tenure)
+    is_suspect: bool = False
+    is_witness: bool = True
 
 
 class _PersistedHealth(Struct, frozen=True, array_like=True):
@@ -75,6 +83,7 @@ class Snapshot(Struct, frozen=True):
     alert_state: Mapping[str, Any] = field(default_factory=dict, name="reported")  # the notifier's state
     origin: Origin | None = None  # None up to version 0.8.0; read it with `origin_of`
     displaced: tuple[PersistedTombstone, ...] = ()  # apart from `tombstones`, which has one item per address
+    forgotten: tuple[HostIdentity, ...] | None = None  # None up to version 0.9.0
 
 
 def origin_of(snapshot: Snapshot) -> Origin:
@@ -95,7 +104,8 @@ def snapshot_for_copy(original: Snapshot, address: Address, origin: Origin, secr
     not be replayed.
     """
     blocked = tuple(each for each in original.tombstones if _read_state(each) is MemberState.BLOCKED)
-    return Snapshot(address, Identity(secret, 0), original.members, blocked, original.messages, origin=origin)
+    members = tuple(replace(each, tenure=Tenure(0, 0), is_suspect=False) for each in original.members)
+    return Snapshot(address, Identity(secret, 0), members, blocked, original.messages, origin=origin)
 
 
 def take_snapshot(
@@ -103,18 +113,28 @@ def take_snapshot(
 ) -> Snapshot:
     """Return the core's state as a `Snapshot`. The caller adds history, alerts and the host's traits."""
     to_wall = now.wall - now.mono
-    members = membership.table.members.values()
     return Snapshot(
         address=local_node.record.address,
         identity=local_node.identity,
-        members=tuple(
-            PersistedMember(each.entry, _to_persisted_record(each.record), each.source, each.binding)
-            for each in members
-        ),
+        members=tuple(_to_persisted_member(each, membership) for each in membership.members.values()),
         tombstones=tuple(_to_persisted_tombstone(each, to_wall) for each in membership.tombstones),
         messages=tuple(messages.lines),
         origin=Origin(name=local_node.record.name),
         displaced=tuple(_to_persisted_tombstone(each, to_wall) for each in membership.displaced),
+        forgotten=tuple(membership.forgotten.values()),
+    )
+
+
+def _to_persisted_member(member: Member, membership: Membership) -> PersistedMember:
+    """Return a member as it is stored. A new process is no witness for hosts that are still unsettled."""
+    return PersistedMember(
+        entry=member.entry,
+        record=_to_persisted_record(member.record),
+        source=member.source,
+        binding=member.binding,
+        tenure=replace(member.tenure),
+        is_suspect=member.state is MemberState.SUSPECT,
+        is_witness=member.is_saved_process or not (membership.restored or membership.in_doubt),
     )
 
 
@@ -132,6 +152,8 @@ def _to_persisted_tombstone(tombstone: Tombstone, to_wall: float) -> PersistedTo
         successor=tombstone.successor,
         binding=tombstone.binding,
         is_missing=tombstone.state is MemberState.MISSING,
+        has_witness=tombstone.has_witness,
+        tenure=replace(tombstone.tenure),
     )
 
 
@@ -153,6 +175,8 @@ def _from_persisted_tombstone(persisted: PersistedTombstone, max_delay_s: float,
         retries=persisted.retries,
         successor=persisted.successor,
         binding=persisted.binding,
+        has_witness=persisted.has_witness,
+        tenure=replace(persisted.tenure),
     )
 
 
@@ -187,18 +211,22 @@ def _from_persisted_record(record: Record | None) -> Record | None:
     return parse_record(record.line) or record
 
 
-def restore_snapshot(membership: Membership, snapshot: Snapshot, now: Instant, local_node: LocalNode) -> None:
-    """Load a snapshot's tombstones and members into `membership`, without events.
+def restore_snapshot(
+    membership: Membership, snapshot: Snapshot, now: Instant, local_node: LocalNode
+) -> list[Event]:
+    """Load a snapshot's tombstones and members into `membership`. Return the events for a host whose address
+    this node has taken.
 
     A retry that fell due while the node was down is due now. No retry is delayed by more than its maximum
     back-off, since the clock may have been wrong. Only the first record's signature is verified; if it is
     invalid, the members are restored without their records.
     """
-    # The last item for an address counts. This node may have taken over a former member's address.
+    own = local_node.record
+    # The last item for an address counts.
     tombstones = {each.address: each for each in snapshot.tombstones}
     members = {each.entry.address: each for each in snapshot.members}
     for address, persisted in tombstones.items():
-        if address != local_node.record.address:
+        if address != own.address or (persisted.record and persisted.retry_at is not None):
             max_delay_s = membership.tombstones.max_retry_delay_s(persisted.retries)
             membership.tombstones.add(_from_persisted_tombstone(persisted, max_delay_s, now))
     for persisted in snapshot.displaced:
@@ -208,9 +236,35 @@ def restore_snapshot(membership: Membership, snapshot: Snapshot, now: Instant, l
     first = next((member.record for member in snapshot.members if member.record is not None), None)
     is_same_cluster = first is not None and local_node.verify(first.line, first.key)
     for address, member in members.items():
-        if address != local_node.record.address and address not in tombstones:
-            record = _from_persisted_record(member.record) if is_same_cluster else None
-            membership.restore_member(member.entry, record, member.source).binding = member.binding
+        record = _from_persisted_record(member.record) if is_same_cluster else None
+        if address not in tombstones and (address != own.address or (record and record.key != own.key)):
+            restored = membership.restore_member(member.entry, record, member.source)
+            restored.binding = member.binding
+            restored.tenure = replace(member.tenure)
+            restored.is_listed = member.is_suspect
+            restored.saved_start = record.started_at if record and member.is_witness else None
             if record is not None:
                 # Register the name; any conflict was reported before.
                 membership.descriptions.report_name_conflict(record)
+    former = [*membership.iter_latest_tombstones()]
+    tenures = [each.tenure for each in former] + [each.tenure for each in snapshot.members]
+    membership.admissions = max([1, *(each.replied for each in tenures)])
+    membership.in_doubt = [*filter(membership.is_in_doubt, former)]
+    membership.forgotten = {each.address: each for each in snapshot.forgotten or ()}
+    if snapshot.forgotten is None:
+        _identify_hosts_by_name(membership, snapshot)
+    return membership.displace(own.address, own, now) if membership.lookup(own.address) else []
+
+
+def _identify_hosts_by_name(membership: Membership, snapshot: Snapshot) -> None:
+    """Derive what 0.9.0 did not store: forgotten hosts, and the successors of those that left."""
+    for entry in snapshot.history:
+        if entry.name and entry.displaced_as is None and membership.last_record_of(entry.member) is None:
+            membership.forgotten[entry.member] = HostIdentity(entry.member, entry.name, b"")
+    live = [membership.table.local_record, *(each.record for each in membership.members.values())]
+    later = {each.name or each.key: each.address for each in live if each}
+    for tombstone in membership.iter_latest_tombstones():
+        if record := tombstone.record:
+            if tombstone.state is MemberState.LEFT:
+                tombstone.successor = later.get(record.name or record.key)
+            later.setdefault(record.name or record.key, record.address)

@@ -44,7 +44,7 @@ class MemberState(StrEnum):
     UNREACHABLE = auto()  # it gives proofs of life, but this node's own probes fail
 
     DEAD = auto()
-    MISSING = auto()  # it never got beyond RESTORED, and no peer lists it; users see "dead", without an alert
+    MISSING = auto()  # it never got beyond RESTORED, and may be retired; users see "dead", without an alert
     REPLACED = auto()  # dead, and the same host is a member elsewhere; users see "left"
     FAILED = auto()  # it never was a member, and the operator's `join` failed; users see "dead"
     LEFT = auto()
@@ -76,13 +76,13 @@ class Evidence(StrEnum):
     REPEATED_PROOF = auto()  # after an ack or a refutation, the recheck fails too, and another follows
     PROBE_FAILURE = auto()  # a request fails, or the reply does not qualify it as a member
     SUSPICION_TIMEOUT = auto()  # two probes have failed, and the time that `VerdictTerms` gives has come
-    NO_TRACE = auto()  # the same for a RESTORED member that no peer has listed
-    LISTED = auto()  # a peer lists the address, as a member, a suspect or dead
+    NO_TRACE = auto()  # the same for a RESTORED member that no peer has listed, if a witness may exist
+    LISTED = auto()  # a peer lists the address, as a member, a suspect or dead; or no witness answers
     CONNECT_FAILURE = auto()  # the operator's `join` command (`Node.connect`) fails; not a pull from a seed
     LEAVE_RECORD = auto()  # first-hand from a member, or relayed and signed with its trusted key
     STRIKES = auto()  # it has sent too many forgeries or false reports (`membership/reputation.py`)
     CONTRADICTION = auto()  # its own record contradicts its certificate (`membership/bindings.py`)
-    HOST_RETURNED = auto()  # a member is the same host (`host.py`), and started after the death
+    HOST_RETURNED = auto()  # a member is the same host (`membership/succession.py`)
     ADDRESS_TAKEN = auto()  # another host replies at the address; `membership/displaced.py` keeps the old one
     BLOCK = auto()  # this and the next two are commands of the operator
     UNBLOCK = auto()

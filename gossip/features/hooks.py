@@ -181,6 +181,9 @@ class Hooks:
         self._find_member = find_member
         self._members: dict[Address, MemberView] = {}  # as last reported
         self._by_name: dict[str, list[Address]] = {}  # an index of `_members`
+        self._tombstones = {view.host_id: view for view in tombstones}
+        # No hook runs for these tombstones, unless the host turns out to be dead.
+        self._missing = {host for host, view in self._tombstones.items() if view.unconfirmed}
         for view in members:
             self._put_member(view)
         # The members that were last reported as not healthy, including those that have departed since.
@@ -189,7 +192,6 @@ class Hooks:
             for address, view in self._members.items()
             if (health := _read_health(view)) != _Health()
         }
-        self._tombstones = {view.host_id: view for view in tombstones if not view.unconfirmed}
         self._runners = [
             _HookRunner(text, settings, emit, on_exhaustion) for text in settings.current.hooks.run
         ]
@@ -208,16 +210,19 @@ class Hooks:
         match event:
             case ev.UserEventReceived(sender, name, text):
                 self._dispatch_message("user", sender, name, text)
-            case ev.MemberDisplaced(address, unconfirmed=True):
-                self._forget(address)
-            case ev.MemberDisplaced():
+            case ev.MemberDisplaced(address) if address != self._own:
                 self._displace(event.host)
+                if event.unconfirmed:
+                    self._missing.add(event.host)
             case ev.DisplacedHostSettled(outcome="expired") if event.host in self._tombstones:
                 self._report_departure("member-reap", event.host)
                 self._forget(event.host)
             case ev.DisplacedHostSettled(outcome="retired"):
                 self._forget(event.host)
-            case ev.MemberBlacklisted(reason=ev.ADDRESS_TAKEN):
+            case ev.MemberBlacklisted(reason=reason) if reason == ev.ADDRESS_TAKEN or (
+                event.host in self._missing and reason != LEFT
+            ):
+                self._missing.discard(event.host)
                 self._report_departure("member-failed", event.host, event.reason)
             case ev.MemberBlacklisted(address, reason):
                 departure = "member-leave" if reason == LEFT else "member-failed"
@@ -327,7 +332,7 @@ class Hooks:
         Those joins wait for all hooks of the departure, because different hooks may handle the two events.
         """
         member = self._tombstones.get(host)
-        if member is None:  # its join was never reported
+        if member is None or host in self._missing:
             return
         departed = self._dispatch(event, member, reason=reason)
         namesakes = [each for each in self._by_name.get(member.name or "", ()) if self._find_member(each)]
@@ -367,6 +372,7 @@ class Hooks:
         if address in self._members:
             self._pop_member(address)
         self._members[address] = member
+        self._missing.discard(address)
         if member.name:
             self._by_name.setdefault(member.name, []).append(address)
 
@@ -384,6 +390,7 @@ class Hooks:
         if isinstance(host, Address) and host in self._members:
             self._pop_member(host)
         self._flapping.discard(host)
+        self._missing.discard(host)
         self._tombstones.pop(host, None)
         self._problems.pop(host, None)
 

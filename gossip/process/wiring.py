@@ -195,6 +195,7 @@ def open_control_socket(daemon: Daemon, settings: Settings, log: NodeLog, *, is_
         daemon,
         daemon.config.live,
         daemon.readiness.why_incomplete,
+        daemon.readiness.why_not_discoverable,
         on_refusal=partial(daemon.report_exhaustion, "control_clients"),
     )
     control.start()

@@ -22,6 +22,7 @@ from gossip.core.wire.entry import Entry
 if TYPE_CHECKING:
     from gevent.event import Event as Flag
 
+    from gossip.core.views.completeness import Awaited
     from gossip.core.views.history import History
     from gossip.core.views.models import NodeStats, OutOfService
     from gossip.core.wire.health_tags import HealthFailure
@@ -206,6 +207,9 @@ class RunningNode(NodeApi, Protocol):
     @property
     def is_up(self) -> bool:
         """Whether the node has opened its gossip port."""
+
+    def find_awaited(self) -> Awaited | None:
+        """Return what the member list is waiting for, or None if it counts as complete."""
 
     def stats(self) -> NodeStats:
         """Return the numbers for monitoring that `status` does not include."""

@@ -24,6 +24,7 @@ from gossip.core.host import HostId
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.user_messages import RETIRE_QUERY
+from gossip.core.views.completeness import Awaited
 from gossip.core.views.history import History
 from gossip.core.views.models import (
     ConvergenceView,
@@ -133,6 +134,8 @@ class Daemon:
         self.features.add(feature)
         if feature.on_event is not None:
             self.watch(feature.on_event)
+            for event in self._node.start_events if self.is_up else ():
+                feature.on_event(event)
         if feature.on_settings is not None:
             self.config.subscribe(feature.on_settings)
         if feature.on_reload is not None:
@@ -226,8 +229,9 @@ class Daemon:
                 timestamp=entry.timestamp,
             )
         )
-        self.history.append("restarted" if any(self.history) else "started", self.address, time.time())
-        self.driver.start()
+        has_run_before = any(self.history)
+        self.driver.start()  # first, because it moves the history of any former host at this address
+        self.history.append("restarted" if has_run_before else "started", self.address, time.time())
 
     def stop(self) -> None:
         """Set `stopping` and return at once. The daemon's owner then calls `shut_down`."""
@@ -324,6 +328,9 @@ class Daemon:
 
     def status(self) -> NodeStatus:
         return self._node.views.status()
+
+    def find_awaited(self) -> Awaited | None:
+        return self._node.views.find_awaited(time.monotonic())
 
     def stats(self) -> NodeStats:
         listener = self.driver.listeners.by_address.get(self.address)

@@ -13,6 +13,7 @@ import re
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
+from functools import cache
 from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
@@ -66,7 +67,7 @@ class Claim(NamedTuple):
 def claim_data_directory(settings: Settings, get_tls: Callable[[], TlsPolicy | None]) -> Claim:
     """Arrange `node.data_dir` so that the files named after this node's address are its own.
 
-    Call this before the spool is opened. `get_tls` is called only to probe a former address. The snapshot is
+    Call this before the spool is opened. `get_tls` is called only if the data may be a copy. The snapshot is
     locked only during the call. Raise SnapshotStoreError.
     """
     if not settings.node.data_dir:
@@ -83,7 +84,7 @@ class _Claimant:
     ) -> None:
         self._settings = settings
         self._store = store
-        self._get_tls = get_tls
+        self._get_tls = cache(get_tls)
         self._origin = read_origin(settings.node)
 
     def claim(self) -> Claim:
@@ -126,6 +127,9 @@ class _Claimant:
         has_moved = snapshot.address != address
         # An earlier start that was interrupted, or the operator, has renamed the file for this node.
         is_claimed = has_moved and found_in is self._store
+        may_be_copy = has_moved or origin_of(snapshot).machine_id != self._origin.machine_id
+        if may_be_copy and not self._origin.name and (tls := self._get_tls()):
+            self._origin = replace(self._origin, name=tls.binding.name)
         evidence = find_copy_evidence(snapshot.address, origin_of(snapshot), address, self._origin)
         if evidence and not is_claimed:
             reason = f"this node differs from that node in its {' and '.join(evidence)}"
@@ -233,13 +237,13 @@ def _probe_public_key(address: Address, source: str | None, tls: TlsPolicy | Non
 def read_origin(node: NodeSettings) -> Origin:
     """Return the traits of a node on this host.
 
-    A container gets a new hostname whenever it is recreated, so the hostname counts only on a host with an
-    operating system of its own.
+    A container gets a new hostname whenever it is recreated, and its machine ID belongs to its image. So both
+    count only on a host with an operating system of its own.
     """
-    machine_id = _read_machine_id()
     is_container = "KUBERNETES_SERVICE_HOST" in os.environ or any(map(os.path.exists, _CONTAINER_FILES))
+    machine_id = None if is_container else _read_machine_id()
     hostname = socket.gethostname().partition(".")[0].lower()
-    has_hostname = machine_id is not None and not is_container and hostname != "localhost"
+    has_hostname = machine_id is not None and hostname != "localhost"
     return Origin(
         name=node.name,
         hostname=ascii(hostname) if has_hostname else None,

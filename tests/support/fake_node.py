@@ -99,6 +99,7 @@ class FakeNodeApi:
         self.stopping = Flag()
         self.exit_status = 0
         self.round = 12
+        self.awaited = None
         self.is_called = True
         self.is_first = False
         self.refused: str | None = None
@@ -139,6 +140,9 @@ class FakeNodeApi:
     def out_of_service(self) -> OutOfService:
         view = MemberView("10.0.0.9:5001", name="web-9", failing=(FailingCheck("web", 9, "HTTP 503"),))
         return OutOfService({"unhealthy": 1}, [("unhealthy", view)])
+
+    def find_awaited(self):
+        return self.awaited
 
     def stats(self) -> NodeStats:
         return self.fake_stats

@@ -29,7 +29,6 @@ from gossip.core.views.selection import (
 )
 from gossip.core.wire.address import Address
 
-REDISCOVERY_S = 30.0  # peers retry a node that they have lost within this time
 _HOSTNAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 
 
@@ -106,17 +105,6 @@ def find_view_policy(view: Mapping[str, Any]) -> Policy:
 
 def _sort_rows(rows: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
     return sorted(rows, key=lambda row: Address.parse(row["address"]).sort_key)
-
-
-def may_be_undiscovered(view: Mapping[str, Any]) -> bool:
-    """Return whether a node is alone and younger than `REDISCOVERY_S`, by its own clock.
-
-    Such a node may be the cluster's restarted seed, which knows no members until they contact it.
-    """
-    if view.get("members") != 1:
-        return False
-    own = view["rows"][0]
-    return bool(own.get("started")) and own["timestamp"] + own["age_s"] - own["started"] < REDISCOVERY_S
 
 
 def _members_from_rows(rows: Sequence[Mapping[str, Any]], policy: Policy) -> list[TemplateMember]:

@@ -21,20 +21,30 @@ from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from random import Random
 
-from gossip.core.dissemination.requests import RequestScheduler
+from gossip.core.dissemination.requests import OpenRequest, RequestScheduler
 from gossip.core.dissemination.streams import Stream, StreamOverlay
 from gossip.core.effects import BufferedReply, Instant, Output, ReplyStep, SendLines, SendRequest
-from gossip.core.events import RequestPurpose
+from gossip.core.events import Event, RequestPurpose
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.membership.table import bucket_of
+from gossip.core.membership.witnesses import Witnesses
 from gossip.core.settings import LiveSettings
 from gossip.core.user_messages import UserMessages
 from gossip.core.wire.address import Address
-from gossip.core.wire.messages import COMPARED, SAME, Digest, encode_pull, encode_suspect, parse_pull
+from gossip.core.wire.legacy_table import DecodedReply
+from gossip.core.wire.messages import (
+    COMPARED,
+    MAX_SUSPECTS_PER_REPLY,
+    PULL,
+    SAME,
+    Digest,
+    encode_pull,
+    encode_suspect,
+    parse_pull,
+)
 
 _PULL_EVERY_ROUNDS = 4
-_MAX_SUSPECTS_PER_REPLY = 64
 _MAX_LEAVE_RECORDS_PER_REPLY = 64
 _MAX_JOINED_REPLY_BYTES = 65_536
 _QUEUE_NEARLY_EMPTY = 32  # pending probes
@@ -66,6 +76,8 @@ class AntiEntropy:
         self._capable_peers: set[Address] = set()  # peers that have sent one before
         # A peer whose reply was not read in full, and the size of the table after that reply.
         self._truncated: tuple[Address, int] | None = None
+        self._witnesses = Witnesses(membership)
+        self.has_read_table = False  # whether this node has seen all members of some peer
 
     # Pulling.
 
@@ -85,9 +97,15 @@ class AntiEntropy:
         return self.build_pull(now) if is_client and peer not in self._table else None
 
     def begin_round(self, out: Output, now: Instant) -> None:
-        """Compare digests on a stream, or else pull from the next member."""
-        stream_id = self._choose_stream()
-        if stream_id is not None:
+        """Pull from a witness if one is needed, compare digests on a stream, or pull from the next member."""
+        out.events += self._witnesses.begin_round(now)
+        native = self._table.native_peers
+        if witnesses := [each for each in self._witnesses.find() if each in native and self._may_pull(each)]:
+            witness = self._rng.choice(witnesses)
+            pull = encode_pull(self._witnesses.build_digests(), self._messages.bucket_digests(now))
+            out.effects.append(self._requests.open(witness, RequestPurpose.ROUND, now, pull))
+            self._requests.require(witness).in_doubt = [*self._membership.in_doubt]
+        elif (stream_id := self._choose_stream()) is not None:
             self._compare(stream_id, out, now)
         elif self._membership.detector.congestion.try_pull():
             peer = self._membership.pull_order.select(self._table.members, self._may_pull)
@@ -112,10 +130,19 @@ class AntiEntropy:
         self._pending.remove(stream_id)
         self._capable_peers.add(peer)
         if line.removeprefix(COMPARED).split(b" ")[0] == _COMPARED_SAME:
+            self.has_read_table = True
             return True
         if self._may_pull(peer) and self._membership.detector.congestion.try_pull():
             out.effects.append(self._pull(peer, now))
         return False
+
+    def handle_reply(
+        self, peer: Address, request: OpenRequest, reply: DecodedReply, now: Instant
+    ) -> list[Event]:
+        """Draw conclusions from what a member's reply does not list. The reply has been read to its end."""
+        is_table = request.payload.startswith(PULL) or self._table.record_of(peer) is None
+        self.has_read_table |= is_table and not reply.skipped_messages
+        return self._witnesses.settle(peer, request.in_doubt, reply.seen, now) if request.in_doubt else []
 
     def observe_truncation(self, peer: Address) -> None:
         """Note that the reply of a native peer was not read in full."""
@@ -194,8 +221,12 @@ class AntiEntropy:
         differing, events = self._find_differences(theirs, now)
         if not differing and not events:
             return table.header + SAME + b"\n" + last_line
-        dead = membership.tombstones.latest_dead(_MAX_SUSPECTS_PER_REPLY)
-        suspects = [*membership.detector.suspects(), *dead][:_MAX_SUSPECTS_PER_REPLY]
+        dead = membership.tombstones.latest_dead(MAX_SUSPECTS_PER_REPLY)
+        displaced = (
+            each.address for each in membership.displaced if each.is_reported_dead and each.is_vacant
+        )
+        dead += [address for address in displaced if bucket_of(address) in differing]
+        suspects = [*dict.fromkeys([*membership.detector.suspects(), *dead])][:MAX_SUSPECTS_PER_REPLY]
         leave_records = membership.latest_leave_records(_MAX_LEAVE_RECORDS_PER_REPLY)
         pieces = [table.encode_local_record(), *table.encode_buckets(differing)]
         pieces += [record.line + b"\n" for record in leave_records if bucket_of(record.address) in differing]

@@ -23,6 +23,7 @@ from gossip.core.events import RequestPurpose
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.probe_queue import PendingProbe
+from gossip.core.peers import Tombstone
 from gossip.core.settings import LiveSettings
 from gossip.core.states import PeerProtocol
 from gossip.core.wire.address import Address
@@ -50,6 +51,7 @@ class OpenRequest(Struct):
     probes: list[PendingProbe] = field(default_factory=list)
     is_liveness_probe: bool = False
     repeat_at: float | None = None
+    in_doubt: Sequence[Tombstone] = ()  # the hosts for which the peer is asked as a witness
 
 
 class RequestScheduler:

@@ -45,9 +45,9 @@ class DisplacedHosts:
         self._by_host[host] = tombstone
         self.revision += 1
 
-    def mark_replaced(self, tombstone: Tombstone) -> None:
-        """Note that the host of a stored tombstone has returned."""
-        tombstone.state = MemberState.REPLACED
+    def set_state(self, tombstone: Tombstone, state: MemberState) -> None:
+        """Change the state of a stored tombstone."""
+        tombstone.state = state
         self.revision += 1
 
     def find_leaver(self, record: Record) -> Tombstone | None:
@@ -64,7 +64,6 @@ class DisplacedHosts:
         tombstone.state = MemberState.LEFT
         tombstone.reason = "left"
         tombstone.record = tombstone.record_at_removal = record
-        tombstone.successor = None
         self.revision += 1
         return [ev.DisplacedHostSettled(record.address, record.name, "left")]
 

@@ -20,19 +20,21 @@ from msgspec import Struct
 
 from gossip.core import events as ev
 from gossip.core import legacy
+from gossip.core.bounded_dict import put_bounded
 from gossip.core.detection.congestion import BUSY_REASONS
 from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.detection.flapping import FlapDetector
 from gossip.core.effects import Instant
-from gossip.core.host import DisplacedHost, HostId, is_same_host
+from gossip.core.host import DisplacedHost, HostId, HostIdentity, is_same_host
 from gossip.core.membership.candidates import Candidates
 from gossip.core.membership.descriptions import DescriptionEvents, record_name
 from gossip.core.membership.displaced import DisplacedHosts
 from gossip.core.membership.peer_selection import PeerSelector
 from gossip.core.membership.probe_queue import PendingProbe, ProbeQueue, ProbeReason
+from gossip.core.membership.succession import claim_predecessors, has_key, may_succeed
 from gossip.core.membership.table import MemberTable
 from gossip.core.membership.tombstones import STATUS_BY_STATE, Tombstones
-from gossip.core.peers import Candidate, Member, Peer, Tombstone
+from gossip.core.peers import Candidate, Member, Peer, Tenure, Tombstone
 from gossip.core.settings import LiveSettings
 from gossip.core.states import (
     CANDIDATES,
@@ -52,7 +54,8 @@ from gossip.core.wire.record import Record
 _RETRY_SPREAD_S = 0.5  # early retries are spread over at least this time
 _RETRIES_PER_SECOND = 100
 _HEALING_S = 5.0
-_MAX_DETECTION_S = 15.0  # the longest that detecting a death is assumed to take
+_MAX_NAMESAKES = 8  # a name that more members share identifies no host
+_MAX_FORGOTTEN = 500
 
 
 class Details(Struct, frozen=True):
@@ -63,6 +66,7 @@ class Details(Struct, frozen=True):
     relay: Address | None = None  # the peer that delivered a proof of life
     entry: Entry | None = None  # the node's own entry and record, if the evidence includes them
     record: Record | None = None
+    former_host: str | None = None  # as in `MemberAdded`
 
 
 _NO_DETAILS = Details()
@@ -96,6 +100,10 @@ class Membership:
         self.tombstones = Tombstones(settings, rng)
         self.displaced = DisplacedHosts(settings)
         self.restored: dict[Address, None] = {}  # the members that are RESTORED
+        self.in_doubt: list[Tombstone] = []  # the MISSING hosts that await a witness, and some that did
+        self.admissions = 1  # the number of the latest one; see `Tenure`
+        # The last host at each address whose tombstone is gone. History and alerts outlast a tombstone.
+        self.forgotten: dict[Address, HostIdentity] = {}
         self.detector = FailureDetector(settings, rng)
         self.flapping = FlapDetector()
         self.descriptions = DescriptionEvents(settings, self.table)
@@ -121,12 +129,14 @@ class Membership:
         if transition is None:
             return []
         state = transition.after
-        if state is not MemberState.RESTORED:
-            self.restored.pop(address, None)
+        if state is not MemberState.RESTORED and address in self.restored:
+            del self.restored[address]
+            self.table.revision += 1
         consequences: list[ev.Event] = []
         is_flap = state is MemberState.DEAD and self._isolated_at < self.detector.suspected_since(address)
         if before is not None and _stays_in_place(before.state, state):
             before.state = state
+            self.tombstones.revision += isinstance(before, Tombstone)
         else:
             self._remove(address, before, state)
             if state in MEMBERS:
@@ -153,6 +163,9 @@ class Membership:
         if state not in MEMBERS | TOMBSTONES:
             self.detector.timeouts.forget(address)
             self.flapping.forget(address)
+            if isinstance(before, Member | Tombstone) and before.record is not None:
+                identity = HostIdentity(address, before.record.name, before.record.key)
+                put_bounded(self.forgotten, address, identity, _MAX_FORGOTTEN)
         # A waiting probe would cut a new tombstone's back-off short, or revive a forgotten address.
         if state in TOMBSTONES or (state not in MEMBERS and isinstance(before, Member | Tombstone)):
             self.probe_queue.discard(address)
@@ -166,7 +179,8 @@ class Membership:
         member = self.table.add(details.entry, record, details.source)
         member.contacted_at = now.mono if has_replied else None
         self.pull_order.add(member.address)
-        self._link_successors([*self.tombstones.lost(), *self.displaced], [member], now)
+        self.forgotten.pop(member.address, None)
+        self._begin_tenure(member, before, now)
         if not isinstance(before, Tombstone):
             return self.descriptions.compare(None, record, ev.FIRST_HAND)
         member.binding = before.binding
@@ -199,16 +213,16 @@ class Membership:
             since=now.mono,
             entry=entry,
             record=record,
-            binding=before.binding if isinstance(before, Member | Tombstone) else None,
         )
+        if isinstance(before, Member | Tombstone):
+            _copy_host_facts(before, tombstone)
         self.tombstones.add(tombstone)
         if state is MemberState.BLOCKED:
             return []
         tombstone.last_probe_at = now.mono
         tombstone.record_at_removal = record
         self.tombstones.schedule_retry(tombstone, now.mono, self._cycle_s)
-        namesakes = map(self.table.get, self.table.find_by_name(record_name(record) or ""))
-        self._link_successors([tombstone], [*filter(None, namesakes)], now)
+        self._follow_up_removal(tombstone, now)
         tombstone.is_flap = is_flap
         return self._count_flap(address, now) if is_flap else []
 
@@ -236,51 +250,124 @@ class Membership:
         if known is None or known.record is None:
             return False
         is_doubtful = isinstance(known, Member) and self._settings.current.gossip.trust == "hearsay"
-        return not is_doubtful and not is_same_host(known.record, record)
+        return not is_doubtful and self._differs_from(known.record, record)
+
+    def find_former_host(self, address: Address, record: Record | None) -> str | None:
+        """Return the name of the forgotten host at `address`, unless `record` is of that host."""
+        former = self.forgotten.get(address)
+        return former.name if former is not None and self._differs_from(former, record) else None
+
+    def _differs_from(self, known: Record | HostIdentity, record: Record | None) -> bool:
+        """Return whether `record` is of a stranger, or of a known namesake that has moved to this address."""
+        if record is None or record.key == known.key or not is_same_host(known, record):
+            return not is_same_host(known, record)
+        return any(has_key(each.record, record.key) for each in self._list_hosts(self.members))
 
     def displace(self, address: Address, by: Record | None, now: Instant) -> list[ev.Event]:
         """Free an address for the host `by`, if `is_other_host`. A live member there has evidently died."""
         known = self.lookup(address)
         assert known is not None
         events = self.change_state(address, Evidence.ADDRESS_TAKEN, now, Details(record=by))
+        del self.forgotten[address]
         if isinstance(known, Tombstone):
             tombstone = known
             if tombstone.is_banned:  # the ban was on the address, and the new host has answered its retry
                 tombstone.state = MemberState.DEAD
                 tombstone.reason = ev.ADDRESS_TAKEN
         else:
-            state = MemberState.MISSING if _has_left_no_trace(known) else MemberState.DEAD
+            state = MemberState.MISSING if self._may_be_retired(known) else MemberState.DEAD
             tombstone = Tombstone(
                 address, state, known.protocol, ev.ADDRESS_TAKEN, now.mono, known.entry, known.record
             )
-            tombstone.binding = known.binding
+            _copy_host_facts(known, tombstone)
             if state is MemberState.DEAD:
                 events.append(ev.MemberBlacklisted(address, ev.ADDRESS_TAKEN, 0.0, record_name(known.record)))
         self.displaced.add(tombstone)
-        self._link_successors([tombstone], self.table.members.values(), now)
+        self._follow_up_removal(tombstone, now)
         return events
 
-    def _link_successors(
-        self, tombstones: Iterable[Tombstone], members: Collection[Member], now: Instant
-    ) -> None:
-        """Mark each dead host as REPLACED that has returned as one of `members`.
+    def is_displaced(self, tombstone: Tombstone) -> bool:
+        return self.tombstones.get(tombstone.address) is not tombstone
 
-        A member that was running elsewhere before the death merely shares the name.
+    def _begin_tenure(self, member: Member, before: Peer | None, now: Instant) -> None:
+        """Number an admission, and probe the member's namesakes: a reply shows that they are other hosts."""
+        self.admissions += 1
+        member.tenure = Tenure(self.admissions, self.admissions)
+        namesakes = self._find_namesakes(member)
+        if isinstance(before, Tombstone) and before.record is not None and before.successor is None:
+            member.tenure.admitted = before.tenure.admitted  # it merely returns
+        elif len(namesakes) > _MAX_NAMESAKES:
+            member.tenure.admitted = 0
+        else:
+            for address in namesakes:
+                self.schedule_probe(address, now)
+
+    def _find_namesakes(self, member: Member) -> list[Address]:
+        """Return the other nodes with a member's name, but only one more than `_MAX_NAMESAKES`."""
+        name = record_name(member.record)
+        others = (each for each in self.table.find_by_name(name) if each != member.address) if name else ()
+        return [*islice(others, _MAX_NAMESAKES + 1)]
+
+    def _list_hosts(self, members: Iterable[Address]) -> list[Member | Tombstone]:
+        """Return these members, and the former members that have no successor."""
+        vacant = (each for each in (*self.tombstones, *self.displaced) if each.is_vacant)
+        return [*filter(None, map(self.table.get, members)), *vacant]
+
+    def link_predecessors(self, member: Member, now: Instant) -> None:
+        """Make a member the successor of the former members that were the same host."""
+        for tombstone in claim_predecessors(member, self._list_hosts(self._find_namesakes(member))):
+            self._set_successor(tombstone, member.address, now)
+
+    def _follow_up_removal(self, tombstone: Tombstone, now: Instant) -> None:
+        """Look for a new tombstone's successor, which may be this node. A MISSING host needs a witness."""
+        own = self.table.local_record
+        if not tombstone.tenure.replied and tombstone.record and is_same_host(tombstone.record, own):
+            self._set_successor(tombstone, own.address, now)
+        for member in [each for each in self.members.values() if may_succeed(each, tombstone)]:
+            self.link_predecessors(member, now)
+        if self.is_in_doubt(tombstone):
+            self.in_doubt.append(tombstone)
+
+    def _set_successor(self, tombstone: Tombstone, successor: Address, now: Instant) -> None:
+        """Point a host's tombstone, and those of its predecessors, to its new address."""
+        for each in (*self.tombstones, *self.displaced):
+            if each.successor == tombstone.address and each.tenure.admitted == tombstone.tenure.admitted:
+                each.successor = successor
+        tombstone.successor = successor
+        if not self.is_displaced(tombstone):
+            self.change_state(tombstone.address, Evidence.HOST_RETURNED, now)
+        elif tombstone.has_died:
+            self.displaced.set_state(tombstone, MemberState.REPLACED)
+
+    # Saved members that do not answer; see `witnesses.py`.
+
+    def find_witnesses(self, host: Member | Tombstone) -> Iterator[Address]:
+        """Yield the members that, as far as is known, have kept running while this node was off.
+
+        A copy never knew the members in its snapshot, which may be months old. For them, any peer will do.
         """
-        for tombstone in tombstones:
-            if tombstone.record is None or not tombstone.has_died or tombstone.successor is not None:
-                continue
-            died_at = now.wall - now.mono + tombstone.since - _MAX_DETECTION_S
-            for member in members:
-                if member.record is None or not is_same_host(tombstone.record, member.record):
-                    continue
-                if member.address == tombstone.address or (member.record.started_at or 0) > died_at:
-                    tombstone.successor = member.address
-                    if self.tombstones.get(tombstone.address) is tombstone:
-                        self.change_state(tombstone.address, Evidence.HOST_RETURNED, now)
-                    else:
-                        self.displaced.mark_replaced(tombstone)
-                    break
+        for member in self.members.values():
+            is_running = member is not host and not member.suspicion.failed_probes
+            if is_running and (member.is_saved_process or not host.tenure.replied):
+                yield member.address
+
+    def _may_be_retired(self, member: Member) -> bool:
+        return _has_left_no_trace(member) and any(self.find_witnesses(member))
+
+    def is_in_doubt(self, tombstone: Tombstone) -> bool:
+        """Return whether a tombstone is still stored, and is MISSING without a witness."""
+        host = DisplacedHost(tombstone.address, record_name(tombstone.record) or "")
+        is_stored = not self.is_displaced(tombstone) or self.find_tombstone(host) is tombstone
+        return is_stored and tombstone.state is MemberState.MISSING and not tombstone.has_witness
+
+    def report_death(self, missing: Tombstone, now: Instant) -> list[ev.Event]:
+        """Make a host DEAD if it is MISSING."""
+        if missing.state is not MemberState.MISSING:
+            return []
+        if not self.is_displaced(missing):
+            return self.change_state(missing.address, Evidence.LISTED, now)
+        self.displaced.set_state(missing, MemberState.DEAD)
+        return [ev.MemberBlacklisted(missing.address, ev.ADDRESS_TAKEN, 0.0, record_name(missing.record))]
 
     # Evidence from probes and acks.
 
@@ -305,6 +392,9 @@ class Membership:
         """Clear any suspicion of a member that has replied, and record the time of contact."""
         self.detector.clear_suspicion(member)
         member.contacted_at = now.mono
+        if member.tenure.replied < self.admissions and self._find_namesakes(member):
+            self.table.revision += 1  # the snapshot must show that they ran at the same time
+        member.tenure.replied = self.admissions
         return self.change_state(member.address, Evidence.REPLY, now)
 
     def handle_probe_failure(
@@ -330,7 +420,7 @@ class Membership:
                 )
                 if self._is_isolated():
                     self._isolated_at = now.mono
-                if evidence is Evidence.SUSPICION_TIMEOUT and _has_left_no_trace(member):
+                if evidence is Evidence.SUSPICION_TIMEOUT and self._may_be_retired(member):
                     evidence = Evidence.NO_TRACE
                 details = Details(reason=reason)
                 return [] if evidence is None else self.change_state(address, evidence, now, details)
@@ -665,6 +755,15 @@ def _has_left_no_trace(host: Member | Tombstone) -> bool:
     return host.state is MemberState.RESTORED and not host.is_listed
 
 
+def _copy_host_facts(before: Member | Tombstone, tombstone: Tombstone) -> None:
+    """Keep what is known about a host, whatever its state, in its new tombstone."""
+    tombstone.binding = before.binding
+    tombstone.tenure = before.tenure
+    tombstone.contacted_at = before.contacted_at
+    if isinstance(before, Tombstone):
+        tombstone.successor = before.successor
+
+
 def _stays_in_place(before: MemberState, after: MemberState) -> bool:
     """Return whether an address keeps its object. Otherwise it gets a new one, with new timers."""
     is_still_member = before in MEMBERS and after in MEMBERS
@@ -687,7 +786,9 @@ def _build_event(
         case ev.CandidateRefused, _, _:
             return ev.CandidateRefused(address, details.reason)
         case ev.MemberAdded, _, Member(entry=entry, source=source, record=record):
-            return ev.MemberAdded(address, entry.state, entry.timestamp, source, record_name(record))
+            return ev.MemberAdded(
+                address, entry.state, entry.timestamp, source, record_name(record), details.former_host
+            )
         case ev.MemberRejoined, Tombstone(since=since), Member(entry=entry, record=record):
             return ev.MemberRejoined(address, entry.state, round(now.mono - since, 3), record_name(record))
         case ev.MemberSuspected, _, Member(suspicion=suspicion):

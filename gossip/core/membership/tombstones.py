@@ -162,7 +162,7 @@ class Tombstones:
 
     def latest_dead(self, limit: int) -> list[Address]:
         """Return up to `limit` former members that died, rather than left or were banned, latest first."""
-        dead = (tombstone.address for tombstone in reversed(self._by_address.values()) if tombstone.has_died)
+        dead = (tombstone.address for tombstone in reversed(self) if tombstone.is_reported_dead)
         return list(islice(dead, limit))
 
     def due_retries(self, mono: float) -> list[Address]:

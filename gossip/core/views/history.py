@@ -157,9 +157,8 @@ class History:
                 self._forget(member)
                 self.revision += 1
             case ev.MemberAdded(member):
-                earlier = self.entries_for(member)  # of a host that was retired or has expired
-                if earlier and earlier[-1].name not in ("", event.name):
-                    self._displace(DisplacedHost(member, earlier[-1].name))
+                if event.former_host is not None:
+                    self._displace(DisplacedHost(member, event.former_host))
                 self._detect_restart(member)
                 self.revision += 1
                 if not self._predates_this_node(member, at):

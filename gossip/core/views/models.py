@@ -7,7 +7,7 @@ decode views stay light. The fields of `MemberView` and `ConvergenceView` are re
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
 from math import isfinite
 from typing import Any, Literal, cast
@@ -76,6 +76,9 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     discovery: Mapping[str, bool] | None = None  # the node's `Policy`; only in its own row
     services: Mapping[str, Mapping[str, Any]] | UnsetType = UNSET  # its [services], if any; only there too
     certified: Binding | UnsetType = UNSET  # what its certificate binds, if anything
+    successor: str | UnsetType = UNSET  # the address at which a former member returned, or was replaced
+    # Only for a member that left: what each check that it was failing then affects.
+    failed_scopes: tuple[tuple[str, ...] | None, ...] | UnsetType = UNSET
 
     @cached_property
     def entry(self) -> Entry:
@@ -213,6 +216,12 @@ def find_policy(members: Iterable[MemberView]) -> Policy:
 def filter_former_members(rows: Iterable[MemberView]) -> list[MemberView]:
     """Drop the tombstones of nodes that were never members, such as a mistyped address."""
     return [row for row in rows if row.state is not None]
+
+
+def find_successor(view: MemberView, find_row: Callable[[Address], MemberView | None]) -> MemberView | None:
+    """Return the live member that has taken a former member's place, or None."""
+    row = find_row(Address.parse(view.successor)) if view.successor else None
+    return row if row is not None and row.tombstone_status is None else None
 
 
 def classify_health(

@@ -14,7 +14,7 @@ from msgspec import UNSET
 
 from gossip.core.effects import Instant
 from gossip.core.events import ADDRESS_TAKEN
-from gossip.core.host import DisplacedHost, HostId, address_of, list_identifiers
+from gossip.core.host import DisplacedHost, HostId, address_of
 from gossip.core.membership.bindings import CONTRADICTS_CERTIFICATE
 from gossip.core.membership.tombstones import STATUS_BY_STATE
 from gossip.core.peers import Tombstone
@@ -32,6 +32,7 @@ from gossip.core.views.models import (
 from gossip.core.views.selection import Policy, read_services
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
+from gossip.core.wire.health_tags import HealthFailure
 from gossip.core.wire.record import FINGERPRINT_SEPARATOR, Record
 
 if TYPE_CHECKING:
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
     from gossip.core.membership.local_node import LocalNode
     from gossip.core.membership.reputation import Reputation
     from gossip.core.settings import LiveSettings, Settings
+    from gossip.core.views.completeness import Completeness
     from gossip.core.views.convergence import ConvergenceTracker
     from gossip.core.views.provenance import Provenance
 
@@ -67,7 +69,9 @@ class NodeViews:
         convergence: ConvergenceTracker,
         provenance: Provenance,
         local: LocalNode,
+        completeness: Completeness,
     ) -> None:
+        self.find_awaited = completeness.find_awaited
         self._local = local
         self._settings = settings
         self._membership = membership
@@ -230,16 +234,19 @@ class NodeViews:
 
     def _build_tombstone_view(self, tombstone: Tombstone, now: Instant) -> MemberView:
         address = tombstone.address
-        is_displaced = self._membership.tombstones.get(address) is not tombstone
+        is_displaced = self._membership.is_displaced(tombstone)
         flapping_since = None if is_displaced else self._membership.flapping.flapping_since(address)
         is_explained = tombstone.is_lost or tombstone.last_failure == CONTRADICTS_CERTIFICATE
         reason = (is_explained and tombstone.last_failure) or tombstone.reason
-        if is_displaced and tombstone.has_died:
+        if tombstone.state is MemberState.REPLACED:
+            reason = f"replaced by {tombstone.successor}"
+        elif is_displaced and tombstone.has_died:
             reason = ADDRESS_TAKEN
         is_retried = tombstone.state is not MemberState.BLOCKED and not is_displaced
         retry_in_s = max(0.0, tombstone.retry_at - now.mono) if is_retried else None
         fields: dict[str, Any] = {
-            "blacklisted": reason if tombstone.successor is None else f"replaced by {tombstone.successor}",
+            "blacklisted": reason,
+            "successor": UNSET if tombstone.successor is None else str(tombstone.successor),
             "retry_in_s": round_seconds(retry_in_s),
             "retries": tombstone.retries,
             "status": STATUS_BY_STATE[tombstone.state],
@@ -262,6 +269,7 @@ class NodeViews:
             drained=None if health is None else health.drained,  # a drained host's death raises no alert
             unhealthy_since=None if health is None or health.drained is None else health.since,
             starting=health.starting if health and health.is_only_starting else (),  # for service discovery
+            failed_scopes=_list_failed_scopes(health) if tombstone.state is MemberState.LEFT else UNSET,
             **fields,
         )
 
@@ -273,24 +281,13 @@ class NodeViews:
     def iter_absent(self, now: Instant) -> Iterator[MemberView]:
         """Yield the members that left gracefully and are expected back, the most recent departure first.
 
-        A member is not expected if it was drained, or if it was replaced: a live member, or one that died or
-        left later, is the same host.
+        A member is not expected if it was drained, or has a successor.
         """
-        table = self._membership.table
-        tombstones = list(self._membership.iter_latest_tombstones())
-        if not any(each.state is MemberState.LEFT for each in tombstones):
-            return
-        live = (table.local_record, *(member.record for member in table.members.values()))
-        taken = {identifier for record in live if record for identifier in list_identifiers(record)}
-        for tombstone in tombstones:
-            if tombstone.record is None:
-                continue
-            identifiers = list_identifiers(tombstone.record)
-            if tombstone.state is MemberState.LEFT and taken.isdisjoint(identifiers):
+        for tombstone in list(self._membership.iter_latest_tombstones()):
+            if tombstone.state is MemberState.LEFT and tombstone.is_vacant:
                 view = self._build_tombstone_view(tombstone, now)
                 if view.drained is None:
                     yield view
-            taken.update(identifiers)
 
     def out_of_service(self, now: Instant) -> OutOfService:
         """Count the unhealthy, starting and drained members, and list a bounded number of them.
@@ -342,6 +339,14 @@ def _build_view(entry: Entry, now: Instant, since: float, **fields: Any) -> Memb
     view = MemberView(str(address), state, timestamp, age_s, **fields)
     view.__dict__["entry"] = entry  # prime the cache, to save parsing the address again
     return view
+
+
+def _list_failed_scopes(health: HealthFailure | None) -> tuple[tuple[str, ...] | None, ...]:
+    """Return what each check that does not pass affects. Failures without details affect the whole host."""
+    if health is None:
+        return ()
+    scopes = tuple(check.affects for check in (*health.failing, *health.starting))
+    return (None,) if health.more_failing or not (scopes or health.is_advisory) else scopes
 
 
 def _is_in_service(record: Record | None) -> bool:

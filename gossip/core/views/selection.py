@@ -23,7 +23,7 @@ _ROLE_TAG: Final = "role"
 
 
 class Tier(IntEnum):
-    """How fit a member is to answer a query, the best first."""
+    """How fit a member is to answer a query, the best first; but see `_rank`. Pickles have the values."""
 
     HEALTHY = 1
     DEGRADED = 2  # healthy, but flapping or unreachable from this node
@@ -162,12 +162,22 @@ def is_tag_in_scope(name: str, value: str, affects: Iterable[str]) -> bool:
 
 def select(members: Iterable[_Member], query: Query, policy: Policy) -> list[_Member]:
     """Return the members that discovery lists for `query`, in the given order. `members` may be any rows."""
-    tiers: dict[Tier, list[_Member]] = {}
+    tiers: dict[float, list[_Member]] = {}
     for member in members:
         if query.matches(member.tags):
-            tiers.setdefault(find_tier(member, query, policy), []).append(member)
+            tiers.setdefault(_rank(member, query, policy), []).append(member)
     best = min(tiers, default=Tier.EXCLUDED)
     return tiers[best] if best <= (Tier.DRAINED if policy.fail_open else Tier.HEALTHY) else []
+
+
+def _rank(member: Selectable, query: Query, policy: Policy) -> float:
+    """Return a member's tier, except that one which was healthy when it left ranks above failing members."""
+    base, impairments = member.availability
+    if base is Tier.DEPARTED and not any(
+        query.is_affected(each.affects, member.tags) for each in impairments
+    ):
+        return (Tier.DEGRADED + Tier.UNHEALTHY) / 2
+    return find_tier(member, query, policy)
 
 
 def find_tier(member: Selectable, query: Query, policy: Policy) -> Tier:
@@ -247,7 +257,10 @@ def find_departure_left_s(row: Mapping[str, Any]) -> float:
 def read_availability(row: Mapping[str, Any]) -> Availability:
     """Return the availability of a member or tombstone."""
     if row["status"] not in ("ok", "suspect"):
-        return Availability(Tier.DEPARTED if find_departure_left_s(row) else Tier.EXCLUDED)
+        if not find_departure_left_s(row):
+            return Availability(Tier.EXCLUDED)
+        scopes = [None if each is None else tuple(each) for each in row.get("failed_scopes", [None])]
+        return Availability(Tier.DEPARTED, tuple(Impairment(Tier.UNHEALTHY, each) for each in scopes))
     if row.get("unconfirmed"):
         return Availability(Tier.EXCLUDED)
     is_usable = row.get("usable", True)

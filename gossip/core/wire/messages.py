@@ -67,6 +67,7 @@ from gossip.core.wire.signing import (
 
 ASK: Final = b"#ask"
 SAME: Final = b"#same"
+MAX_SUSPECTS_PER_REPLY = 64
 BUCKETS: Final = 64
 MAX_REQUEST_BYTES: Final = 1024
 _DIGESTS = struct.Struct(f">{BUCKETS}I")

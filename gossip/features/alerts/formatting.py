@@ -16,7 +16,7 @@ from gossip.common.presentation import member_text, outage, outage_text
 from gossip.common.presentation.outage import HostProblem, Outage
 from gossip.core.host import HostId, address_of
 from gossip.core.text import escape_invisible, format_count, printable
-from gossip.core.views.models import MemberView
+from gossip.core.views.models import MemberView, find_successor
 from gossip.features.alerts.incidents import Incident
 from gossip.features.alerts.scheduler import PendingAlert
 
@@ -70,10 +70,12 @@ def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:
     rows = {view.host_id: view for view in (*context.tombstones, *context.members)}
     concerned = {each.host for each in alert.incidents}
     others = [view for view in context.members if view.host_id not in concerned]
-    replacements = {view.name or "": view for view in others if is_back}
+    replacements = {view.host_id: view for view in others if is_back}
     absent = {each.host for each in alert.incidents if each.is_departure and not is_back}
     views = {
-        host: view if view.tombstone_status != "left" or host in absent else replacements.get(view.name or "")
+        host: view
+        if view.tombstone_status != "left" or host in absent
+        else find_successor(view, replacements.get)
         for host, view in rows.items()
     }
     # A host that left may have just returned, before its incident was updated.

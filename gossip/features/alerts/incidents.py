@@ -14,7 +14,7 @@ This module does no I/O. Times are monotonic seconds unless stated otherwise.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from math import inf
 from typing import Final, NamedTuple
 
@@ -369,16 +369,11 @@ class IncidentTracker:
                 self.record_recovery(member, now)
 
     def follow_hosts(self, event: ev.Event) -> None:
-        """If an event shows another host at an address, move the former host's incidents out of its way.
-
-        Incidents outlast a tombstone that was retired or has expired, and then only they know the name.
-        """
+        """If an event shows another host at an address, move the former host's incidents out of its way."""
         if isinstance(event, ev.MemberDisplaced):
             self._displace(event.host)
-        elif isinstance(event, ev.MemberAdded):
-            names = [each.name for each in self._by_member.get(event.member, {}).values()]
-            if names and names[-1] is not None and (event.name or "") not in names:
-                self._displace(DisplacedHost(event.member, names[-1]))
+        elif isinstance(event, ev.MemberAdded) and event.former_host is not None:
+            self._displace(DisplacedHost(event.member, event.former_host))
 
     def _displace(self, host: DisplacedHost) -> None:
         """Keep a host's incidents, and the claims about them, apart from the next host at its address."""
@@ -430,14 +425,17 @@ class IncidentTracker:
         until = min(-inf if each is None else each.recovered_at or -inf for each in deaths)
         return kind == "lost" and bool(incident.check) and incident.began_at < until
 
-    def presume_reported(self, witnesses: Mapping[Address, float], since: float, now: Instant) -> None:
+    def presume_reported(
+        self, witnesses: Mapping[Address, float], since: float, now: Instant, unseen: Container[Incident] = ()
+    ) -> None:
         """Presume that peers have reported the incidents detected from `since` on, because this node was
         down.
 
         `witnesses` maps the peers that could have sent alerts to their start times, in Unix seconds. If a
         check failed before all of them started, the presumption is unconfirmed, and expires unless a claim
         backs it. Unless there is no witness, incidents that have already recovered are dropped. No departure
-        is presumed reported, because the witnesses may have that alert turned off.
+        is presumed reported, because the witnesses may have that alert turned off. Nor are the `unseen`
+        incidents, of which the witnesses may know nothing.
         """
         if len(witnesses) > 1:  # a single witness may be malicious
             self._absence = since, now.mono
@@ -447,7 +445,7 @@ class IncidentTracker:
                 continue
             if incident.recovered_at is not None:
                 del self._by_member[incident.host][incident.check]
-            if incident.is_departure:
+            if incident.is_departure or incident in unseen:
                 continue
             is_confirmed = min(starts) < incident.since
             presumed = Delivery(now.mono, incident.member, _PRESUMED_ID, is_confirmed)

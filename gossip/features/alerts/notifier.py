@@ -114,6 +114,7 @@ class Notifier:
         self._node = node
         members = node.members()
         self._started = _now()
+        self._saved_starts = {view.entry.address: view.started for view in members}
         self._startup_ends = self._started.wall + _startup_remaining_s(members)
         self._recorder = IncidentRecorder(node, self._list_trackers, self._startup_ends)
         # Both are keyed by the receiver's fingerprint.
@@ -246,11 +247,22 @@ class Notifier:
             self._schedule_reconcile()
 
     def _finish_startup(self) -> None:
-        """Presume that peers that stayed up have reported what happened while this node was down."""
+        """Presume that peers that stayed up have reported what happened while this node was down.
+
+        A peer that has restarted may have forgotten a dead host. So may any peer, if the death dates from an
+        earlier start of this node. Only a claim shows that such a death was reported.
+        """
         was_long_away = self._started.wall > self._saved.at + CLAIM_REPLAY_S
         since = -inf if was_long_away else self._started.mono
         for outbox in self._all_outboxes:
-            outbox.scheduler.incidents.presume_reported(outbox.witnesses(), since, _now())
+            incidents = outbox.scheduler.incidents
+            witnesses = outbox.witnesses()
+            unseen = {each for each in incidents if not each.check}
+            if witnesses.items() & self._saved_starts.items():
+                unseen = {
+                    each for each in unseen if each.detected_at < self._started.mono and each.is_at_startup
+                }
+            incidents.presume_reported(witnesses, since, _now(), unseen)
             outbox.wakeup.set()
 
     def _schedule_reconcile(self) -> None:

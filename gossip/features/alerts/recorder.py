@@ -21,9 +21,9 @@ from gossip.common.presentation import member_text
 from gossip.common.presentation.outage import NO_RESPONSE_REASONS, filter_overdue, find_check_flapping_start
 from gossip.core import events as ev
 from gossip.core.effects import Instant
-from gossip.core.host import HostId
+from gossip.core.host import HostId, address_of
 from gossip.core.membership.tombstones import LEFT
-from gossip.core.views.models import MemberReport, MemberView
+from gossip.core.views.models import MemberReport, MemberView, find_successor
 from gossip.core.wire.address import Address
 from gossip.features.alerts.incidents import IncidentTracker
 
@@ -96,7 +96,6 @@ class IncidentRecorder:
 
     def reconcile(self, now: Instant) -> None:
         """Update the incidents for changes without an event: a host was replaced, or has returned."""
-        by_name = {view.name: view for view in self._node.members() if view.name}
         for incidents in self._list_trackers():
             unsettled = [each for each in incidents if each.recovered_at is None or each.left_at is not None]
             dead = {each.host for each in unsettled if not each.check and each.recovered_at is None}
@@ -111,8 +110,8 @@ class IncidentRecorder:
                 elif row.tombstone_status == "left":
                     if host in dead:
                         incidents.record_leave(host, now)
-                    if row.name in by_name:  # the successor's failures are incidents of its own
-                        undecided = _read_checks(by_name[row.name]).silence().undecided
+                    if successor := find_successor(row, lambda each: self._node.explain(each).row):
+                        undecided = _read_checks(successor).silence().undecided  # it has its own incidents
                         incidents.update_checks(host, now, (), undecided)
 
     def _update(self, update: Callable[[IncidentTracker], None]) -> None:
@@ -145,7 +144,7 @@ class IncidentRecorder:
                 now,
                 name=row.name or "",
                 is_silent=reason in NO_RESPONSE_REASONS,
-                is_at_startup=died_at < self._startup_ends and host in self._known_before,
+                is_at_startup=died_at < self._startup_ends and address_of(host) in self._known_before,
                 is_stable=row.flapping_s is None,
             )
 

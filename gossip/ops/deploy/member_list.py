@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from gossip.common.control import credentials, sockets
 from gossip.common.control.client import ControlClient
-from gossip.common.control.members import REDISCOVERY_S, may_be_undiscovered
 from gossip.common.control.sockets import SERVICE_SOCKET, AmbiguousNodeError, SocketError, connect_to_node
+from gossip.common.control.waiting import why_waiting
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.util.terminal import print_error, print_note
 from gossip.core.text import printable
@@ -26,7 +26,6 @@ from gossip.ops.deploy.fleet import Fleet
 USAGE: Final = 2
 NO_NODE: Final = 3
 _JOIN_WAIT_S: Final = 5.0  # a node that can reach its seeds joins faster
-_STEADY_S: Final = 2.0
 _POLL_INTERVAL_S: Final = 0.25
 
 
@@ -102,31 +101,25 @@ def fetch_cluster_view(at: str, selector: str | None, fleet: Fleet) -> dict[str,
 def wait_for_complete_view(fetch: Callable[[], Mapping[str, Any]], stopped: Event) -> dict[str, Any]:
     """Repeat the request `look` until the node knows all members, and return the reply's `picture`.
 
-    Raises DeployError if the node is still joining after a few seconds, or if `stopped` is set. A node that
-    has just started and is alone may be the cluster's restarted seed. It cannot know that, so it is given
-    time to be found by its peers.
+    Raises DeployError if the node has not met its cluster after a few seconds, or if `stopped` is set.
     """
     began = time.monotonic()
-    steady_at = 0.0
-    known = 0  # the number of rows, once the node has been seen alone
+    has_waited = False
     while True:
         reply = fetch()
         view = dict(reply["picture"])
-        now = time.monotonic()
+        waiting = why_waiting(reply, known=None)
         if why := reply.get("incomplete"):
-            if now > began + _JOIN_WAIT_S:
+            is_progressing = waiting and view["members"] > 1  # the node limits that wait itself
+            if not is_progressing and time.monotonic() > began + _JOIN_WAIT_S:
                 raise DeployError(
                     f"the member list of {view['address']} is incomplete: {printable(why, 300)}; "
                     "try again when the node has joined, or use another node"
                 )
-        elif may_be_undiscovered(view) and now < began + REDISCOVERY_S:
-            if not known:
-                print_note(f"{view['address']} has just started; waiting for other members to contact it")
-            known = len(view["rows"])
-        elif known and known != len(view["rows"]) and now < began + REDISCOVERY_S:
-            known = len(view["rows"])
-            steady_at = now + _STEADY_S
-        elif now >= steady_at:
+        elif not waiting:
             return view
+        elif not has_waited:
+            print_note(f"{view['address']} has just started; waiting for other members to contact it")
+            has_waited = True
         if stopped.wait(_POLL_INTERVAL_S):
             raise DeployError("interrupted")

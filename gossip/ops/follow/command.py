@@ -29,16 +29,17 @@ from typing import TYPE_CHECKING, Any
 from gossip.common.config.shell_operators import find_shell_operator_warning
 from gossip.common.control.client import LIVE_STATUSES, ControlClient, open_client, require_subscription
 from gossip.common.control.finder import NodeFinder
-from gossip.common.control.members import find_view_lifetime_s, may_be_undiscovered
+from gossip.common.control.members import find_view_lifetime_s
 from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import AmbiguousNodeError, SocketError
+from gossip.common.control.waiting import why_waiting
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.util.atomic_file import replace_atomically
 from gossip.common.util.paths import expand_path
 from gossip.common.util.program import list_shipped_directory
 from gossip.common.util.terminal import print_error, redirect_to_null
 from gossip.common.util.text_file import UnreadableError, read_verbatim
-from gossip.core.text import format_count, printable
+from gossip.core.text import printable
 from gossip.ops.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE
 from gossip.ops.follow import FollowError
 from gossip.ops.follow.exec_command import ExecError, FollowCommand
@@ -52,7 +53,6 @@ _POLL_INTERVAL_S = 10.0  # some member fields, and the template itself, change w
 _RETRY_S = 1.0  # after a problem
 _SHORTEST_READ_S = 0.001  # a timeout of 0 would make the socket non-blocking
 _DEBOUNCE_PERIODS_MAX = 10  # continuous updates delay a write by at most this many times `--wait-s`
-_REJOIN_GRACE_S = 30.0  # time for a restarted node to find all members, once it has found one
 # A file that cannot be replaced for one of these reasons may still be writable in place.
 _IN_PLACE_ERRNOS = (errno.EBUSY, errno.EROFS, errno.EACCES, errno.EPERM)
 _OUTPUT_MAX = 64 << 20  # an ad-blocking hosts file has 6 MiB
@@ -175,7 +175,6 @@ class Follower:
         self._template = template
         self._command = FollowCommand(args.command, args.path, is_once=args.once)
         self._known: set[str] | None = None  # the other live addresses in the last accepted view
-        self._grace_until = 0.0
         self._problem = "" if args.once else "it has just begun"  # non-empty, to report the first result
         self._is_busy = self._is_stopping = False
 
@@ -226,7 +225,6 @@ class Follower:
         The connection must be subscribed to the node's notices. Without `--once`, a FollowError is printed,
         unless it repeats, and the update is retried.
         """
-        self._grace_until = monotonic() + _REJOIN_GRACE_S
         while True:
             reply = self._fetch_when_quiet(node)
             if self._must_wait_for_peers(reply):
@@ -268,33 +266,19 @@ class Follower:
                 return reply
 
     def _must_wait_for_peers(self, reply: dict[str, Any]) -> bool:
-        """Return whether the first write must wait, because the node may be a seed that has just restarted.
+        """Return whether to keep the file, because the node may be a seed that has just restarted.
 
         A new file is written at once, because it replaces nothing. Standard output may replace a file.
         """
-        view = reply["picture"]
-        if self._known is not None or reply.get("incomplete") is not None or len(view["rows"]) > 1:
-            return False
-        return may_be_undiscovered(view) and (self._args.path is None or os.path.exists(self._args.path))
+        is_new = self._known is None and self._args.path is not None and not os.path.exists(self._args.path)
+        will_end = reply.get("incomplete") is None or (self._args.once and reply["picture"]["members"] > 1)
+        return will_end and why_waiting(reply, set() if is_new else self._known) is not None
 
     def _require_complete_view(self, node: ControlClient, reply: dict[str, Any]) -> None:
-        """Raise FollowError if the node is still joining, or has restarted and lacks members that it had
-        before.
-
-        A node without seeds is ready at once, but may be alone until a peer contacts it. Missing members are
-        accepted `_REJOIN_GRACE_S` after the node has found a peer.
-        """
-        unchanged = f"{self._args.output} is left unchanged"
-        if reply.get("incomplete") is not None:
-            raise FollowError(f"{node.address} is joining: {reply['incomplete']}; {unchanged}")
-        rows = reply["picture"]["rows"]
-        live = {row["address"] for row in rows if row["status"] in LIVE_STATUSES}
-        missing = (self._known or set()) - {row["address"] for row in rows}
-        if len(live) == 1:
-            self._grace_until = monotonic() + _REJOIN_GRACE_S
-        if missing and monotonic() < self._grace_until:
-            members = format_count(len(missing), "member", "members")
-            raise FollowError(f"{node.address} restarted and has not rediscovered {members} yet; {unchanged}")
+        """Raise FollowError if the node is still joining. Otherwise remember its members."""
+        if why := reply.get("incomplete"):
+            raise FollowError(f"{node.address} is joining: {why}; {self._args.output} is left unchanged")
+        live = {row["address"] for row in reply["picture"]["rows"] if row["status"] in LIVE_STATUSES}
         self._known = live - {node.address}  # the node may return at another address
 
     def _update(self, view: dict[str, Any]) -> bool:

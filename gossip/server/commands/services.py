@@ -28,7 +28,10 @@ def show_services(node: NodeApi, names: Sequence[str], *, json: bool) -> Command
     if json:
         return CommandResult((as_json.encode_line(msgspec.to_builtins(reports)),))
     lines = tuple(line for report in reports for line in _format_service(report))
-    return CommandResult(lines or ("this node defines no services; define them under [services]",))
+    if not lines:
+        return CommandResult(("this node defines no services; define them under [services]",))
+    waiting = [each.message for each in node.own_problems() if each.kind == "discovery_waiting"]
+    return CommandResult((*(StyledLine(each, as_text.SUSPECT) for each in waiting), *lines))
 
 
 def _format_service(report: ServiceReport) -> Iterator[str]:

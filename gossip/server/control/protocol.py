@@ -136,11 +136,12 @@ class CompletionsMessage(_ServerMessage, frozen=True, tag="offers"):
 
 
 class OverviewMessage(_ServerMessage, frozen=True, tag="picture"):
-    """The response to an `OverviewRequest`. `incomplete` is why the node may not know all members yet."""
+    """The response to an `OverviewRequest`. The two reasons are those of `Readiness`."""
 
     id: int
     overview: NodeOverview = msgspec.field(name="picture")
-    incomplete: str | None = None
+    incomplete: str | None = None  # why the node has not finished joining
+    waiting: str | None = None  # why clients should keep the members that they have
 
 
 class TraceMessage(_ServerMessage, frozen=True, tag="trace"):

@@ -83,7 +83,7 @@ _Encoded = tuple[bytes, ...]  # one message, in parts that other clients may sha
 class ControlServer:
     """Serve a node's control socket, given as a socket that is already listening at `path`.
 
-    `why_incomplete` returns why the node may not know all members yet, or None. `on_refusal` is called
+    `why_incomplete` and `why_waiting` supply the reasons in `OverviewMessage`. `on_refusal` is called
     whenever a limit refuses a client.
     """
 
@@ -94,6 +94,7 @@ class ControlServer:
         node: NodeApi,
         settings: LiveSettings,
         why_incomplete: Callable[[], str | None] = lambda: None,
+        why_waiting: Callable[[], str | None] = lambda: None,
         on_refusal: Callable[[], None] = lambda: None,
     ) -> None:
         self.path = path
@@ -104,7 +105,7 @@ class ControlServer:
         self._why_incomplete = why_incomplete
         self._on_refusal = on_refusal
         self._admission = Admission(settings)
-        self._overview = SharedOverview(node, why_incomplete)
+        self._overview = SharedOverview(node, why_incomplete, why_waiting)
         self._clients: set[_Connection] = set()
         self._is_stopping = False
         self._closed = gevent.event.Event()

@@ -23,9 +23,12 @@ class SharedOverview:
     A client therefore never receives an overview that is older than its request.
     """
 
-    def __init__(self, node: NodeApi, why_incomplete: Callable[[], str | None]) -> None:
+    def __init__(
+        self, node: NodeApi, why_incomplete: Callable[[], str | None], why_waiting: Callable[[], str | None]
+    ) -> None:
         self._node = node
         self._why_incomplete = why_incomplete
+        self._why_waiting = why_waiting
         self._lock = Semaphore()
         self._builds_begun = 0
         self._latest_build = 0  # the number of the build that produced `_tail`
@@ -37,7 +40,8 @@ class SharedOverview:
         with self._lock:
             if self._latest_build <= begun_before_request:
                 self._builds_begun += 1
-                message = protocol.OverviewMessage(0, build_overview(self._node), self._why_incomplete())
+                reasons = self._why_incomplete(), self._why_waiting()  # first, because the build may yield
+                message = protocol.OverviewMessage(0, build_overview(self._node), *reasons)
                 self._tail = protocol.encode_message(message).removeprefix(_HEAD % 0)
                 self._latest_build = self._builds_begun
             return _HEAD % request_id, self._tail

@@ -84,6 +84,7 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "ours": "the name of this node's cluster",
     "path": "the file",
     "moved_to": "the directory that now holds the other node's files; empty if none were moved",
+    "former_host": "the name of another host that had this address, and was retired or has expired",
     "by": "the name of the host that has the address now",
     "unconfirmed": "whether only this node's snapshot knew of the former member",
     "outcome": "what became of the host",

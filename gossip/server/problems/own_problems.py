@@ -35,6 +35,7 @@ OWN_TOPICS: Final = {
     "peer_refused": "tls",
     "seed_failing": "seeds",
     "no_peers": "seeds",
+    "discovery_waiting": "seeds",
     "no_inbound": "address",
     "source_ip_hidden": "address",
     "unsaved": "disk",
@@ -81,6 +82,14 @@ def describe_no_peers(own: Address, tls_error: str, *, had_peers: bool) -> Probl
     summary = "This node has lost all its peers" if had_peers else "This node has not joined yet"
     remedy = f"if this lasts, run {quote_command('doctor')}, which tests the seeds"
     return Problem("no_peers", "critical", str(own), summary, escape_text(tls_error), remedy)
+
+
+def describe_waiting_discovery(why: str) -> Problem:
+    """Describe a node that declines discovery queries, because its member list is incomplete."""
+    remedy = "wait; meanwhile, clients get 503 or SERVFAIL and keep their lists"
+    return Problem(
+        "discovery_waiting", "warning", "discovery", "Discovery is waiting", escape_text(why), remedy
+    )
 
 
 def describe_loopback_listener(own: Address) -> Problem:

@@ -4,8 +4,8 @@ Each `why_...` method returns a one-line reason, or None if there is no problem:
 
     why_unhealthy          liveness, for /healthz and the systemd watchdog
     why_not_ready          readiness, for /readyz: the first critical problem of `find_readiness_problems`
-    why_incomplete         whether the member list is complete, for the control socket
-    why_not_discoverable   the same for DNS and /sd, whose clients cannot wait for long
+    why_not_discoverable   whether the member list is complete, for all of service discovery
+    why_incomplete         whether the node has joined, for commands that act on all members
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from gossip.core.bounded_dict import put_bounded
 from gossip.core.events import Event, JoinFailed, JoinRecovered, PullFailed, PullFinished, StreamOpened
 from gossip.core.settings import LiveSettings
 from gossip.core.text import format_count
+from gossip.core.views.completeness import FIRST_PEER_S, Awaited
 from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, is_loopback
 from gossip.server.api import Problem, RunningNode
@@ -29,11 +30,9 @@ from gossip.server.problems import own_problems, remedies
 TICK_S = 1.0
 _STALL_S_MIN = 10.0
 _STALL_ROUNDS = 3
-_SYNC_ROUNDS = 3
 _REFUSALS_MAX = 16
 _STOPPING = "the node is stopping"
 _TLS_REASONS = frozenset(TlsReason)
-_REDISCOVERY_S = 30.0  # peers retry a node that they have lost within this time
 
 
 class Readiness:
@@ -45,8 +44,7 @@ class Readiness:
     def __init__(self, node: RunningNode, settings: LiveSettings) -> None:
         self._node = node
         self._settings = settings
-        self._joined_round: int | None = None  # the round of the first reply from a member
-        self._is_synced = False
+        self._has_joined = False  # a member has replied
         self._join_error = self._tls_error = ""
         self._failed_seeds: dict[str, Problem] = {}  # by their entry in `node.join`
         self._has_remote_peer = False  # a member on another host has replied
@@ -85,8 +83,7 @@ class Readiness:
             case PullFinished(peer=peer, against=None):
                 self._tls_error = ""
                 self._has_remote_peer = self._has_remote_peer or not peer.is_loopback
-                if self._joined_round is None:
-                    self._joined_round = self._node.status().round
+                self._has_joined = True
             case JoinFailed(name, reason, detail):
                 self._join_error = f"{name}: {detail or reason}"
                 self._failed_seeds[name] = own_problems.describe_failed_seed(name, reason, detail)
@@ -142,9 +139,8 @@ class Readiness:
             return
         is_alone = status.is_bootstrap and status.members < 2
         if not is_alone and (why := self._why_not_joined()):
-            had_peers = self._joined_round is not None
             causes = failed_seeds or [
-                own_problems.describe_no_peers(own, self._tls_error, had_peers=had_peers)
+                own_problems.describe_no_peers(own, self._tls_error, had_peers=self._has_joined)
             ]
             yield from (replace(each, severity="critical", readyz=why) for each in causes)
         else:
@@ -173,61 +169,38 @@ class Readiness:
             names = format_count(len(self._seeds), "name", "names")
             why = f"the node knows no other member yet; node.join has {names}"
             error = self._join_error or self._tls_error
-        elif self._seeds and self._joined_round is None:
+        elif self._seeds and not self._has_joined:
             why = "no member from the snapshot has responded yet"
             error = self._tls_error
         else:
             return None
         return f"{why}: {error}" if error else why
 
-    def why_incomplete(self) -> str | None:
-        """Return why the member list may still be incomplete, or None.
-
-        Service discovery clients drop members that are missing from the list, and use those that are on it.
-        So the node first probes the members in its snapshot, and those that its first peer reports. If no
-        peer replies, a node that remembers its cluster takes itself for the last survivor. Losing all peers
-        later does not make the list incomplete again.
-        """
-        status = self._node.status()
+    def why_not_discoverable(self) -> str | None:
+        """Return why discovery is waiting for the member list (`core/views/completeness.py`), or None."""
         if self._node.stopping.is_set():
             return _STOPPING
-        if status.restored:
-            members = format_count(status.restored, "member", "members")
-            return f"the node is still probing {members} from its snapshot"
-        if not self._has_other_seeds:
+        if (awaited := self._node.find_awaited()) is None:
             return None
-        if self._joined_round is not None:
-            return self._why_syncing(self._joined_round)
-        is_survivor = self._has_waited_for_peers and filter_former_members(self._node.blacklist())
-        return None if is_survivor else self._why_not_joined()
+        if restored := self._node.status().restored:
+            return (
+                f"the node is still probing {format_count(restored, 'member', 'members')} from its snapshot"
+            )
+        if awaited is Awaited.MEMBERS:
+            return "the node is still probing newly discovered members"
+        alone = f"the node knows no other member yet; waiting up to {FIRST_PEER_S:g} s for one to connect"
+        return (self._has_other_seeds and self._why_not_joined()) or alone
 
-    def why_not_discoverable(self) -> str | None:
-        """Return why the member list should not be served for service discovery yet, or None.
+    def why_incomplete(self) -> str | None:
+        """Return why the node has not finished joining, or None.
 
-        Unlike in `why_incomplete`, every node waits `_REDISCOVERY_S` for a first peer, and no longer. One
-        without seeds may be the cluster's restarted seed, which knows no members until they contact it.
+        This differs from `why_not_discoverable` only for a node that has met no peer. Without seeds, it has
+        nothing to join. With seeds, it must not pass for the cluster, unless it remembers being a member.
         """
         status = self._node.status()
-        if self._node.stopping.is_set() or status.restored:
-            return self.why_incomplete()
-        if self._joined_round is not None:
-            return self._why_syncing(self._joined_round)
-        if self._has_waited_for_peers:
+        waiting = self.why_not_discoverable()
+        if self._has_joined or status.members > 1 or self._node.stopping.is_set():
+            return waiting
+        if not self._has_other_seeds:
             return None
-        alone = f"the node knows no other member yet; waiting up to {_REDISCOVERY_S:g} s for one to connect"
-        return self.why_incomplete() or (alone if status.members < 2 else None)
-
-    @property
-    def _has_waited_for_peers(self) -> bool:
-        """Whether every seed has been tried, and any peer that has lost this node has retried it."""
-        return self._node.status().round * self._interval_s >= _REDISCOVERY_S
-
-    def _why_syncing(self, joined_round: int) -> str | None:
-        """Return a reason until the node has first run out of probes, or `_SYNC_ROUNDS` have passed since
-        joining. A malicious peer can invent candidates forever.
-        """
-        if not self._is_synced:
-            stats = self._node.stats()
-            is_idle = not stats.open_pulls and not stats.pending_probes
-            self._is_synced = is_idle or self._node.status().round >= joined_round + _SYNC_ROUNDS
-        return None if self._is_synced else "the node is still probing newly discovered members"
+        return waiting if filter_former_members(self._node.blacklist()) else self._why_not_joined()

@@ -123,6 +123,10 @@ class ProblemTracker:
         node = self._node
         readiness = [*self._readiness.find_readiness_problems()]
         yield from readiness
+        settings = node.config.current
+        has_discovery = settings.dns.listen or settings.http.listen or settings.services
+        if has_discovery and not node.stopping.is_set() and (why := self._readiness.why_not_discoverable()):
+            yield own_problems.describe_waiting_discovery(why)
         if why := self._readiness.why_unhealthy():
             yield own_problems.describe_internal_error(node.address, why)
         if why := node.config.reload_error or self._renewal_error:

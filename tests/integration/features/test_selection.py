@@ -61,6 +61,9 @@ class Site:
         if "flapping" in words:
             self.flapping.add(str(address))
 
+    def own_problems(self):
+        return []
+
     def status(self):
         return self.world.node.views.status()
 
@@ -129,7 +132,8 @@ def templates(tmp_path_factory):
     [
         (["", "", "flapping", "host", "left", "drained"], {}, "12/12/12"),
         (["flapping", "host", "left", "drained"], {}, "1/1/1"),
-        (["host", "flapping host", "host starting-host", "left", "drained"], {}, "123/123/123"),
+        (["host", "left", "left disk", "left cache"], {}, "234/234/23"),
+        (["host", "flapping host", "host starting-host", "left host", "drained"], {}, "123/123/123"),
         (["left", "drained", "left drained", "left starting-host"], {}, "1/1/1"),
         (["drained", "drained host", "left drained", "starting-host"], {}, "12/12/12"),
         (["starting-host", "drained starting-host"], {}, "//"),

@@ -7,12 +7,16 @@ import shutil
 import socket
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
+from gossip.core.settings import NodeSettings, Settings
 from gossip.core.wire.address import Address
+from gossip.core.wire.binding import Binding
 from gossip.server import restore
+from gossip.server.log.daemon_events import AddressChanged
 from gossip.server.snapshot_store import SnapshotStore, SnapshotStoreError
 from tests.support.daemons import RunningDaemon, StartDaemon
 from tests.support.peers import ON_LOOPBACK, free_addresses
@@ -64,6 +68,8 @@ def machine_id(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     path = tmp_path / "machine-id"
     path.write_text("a" * 32)
     monkeypatch.setattr(restore, "_MACHINE_ID", path)
+    monkeypatch.setattr(restore, "_CONTAINER_FILES", ())
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     return path
 
 
@@ -95,6 +101,14 @@ def test_a_copy_is_recognised_without_its_original(
     assert (image.copy / "copied-1").exists() == is_copy
     assert [view.address for view in node.daemon.blacklist()] == [str(BLOCKED)]
     wait_until(lambda: node.address in image.seed.states(), "the node, which has no seeds")
+
+
+@pytest.mark.parametrize(("certified", "is_own"), [("web-1", True), ("web-2", False)])
+def test_the_name_in_a_pass_counts(start, tmp_path, certified, is_own):
+    image = Image(start, tmp_path)
+    nameless = Settings(node=NodeSettings(listen=str(image.elsewhere), data_dir=str(image.copy)))
+    claim = restore.claim_data_directory(nameless, lambda: Mock(binding=Binding(certified)))
+    assert isinstance(claim.events[0], AddressChanged) is is_own
 
 
 def test_a_wrong_guess_is_logged_once_and_can_be_undone(start: StartDaemon, tmp_path: Path) -> None:

@@ -271,6 +271,7 @@ class NodeHarness:
         life: int = 0,
         leaving: bool = False,
         secret: bytes = b"",
+        started_at: int | None = None,
     ) -> Record:
         """Return a record that a native peer signed `age_s` seconds ago."""
         return sign_record(
@@ -283,6 +284,7 @@ class NodeHarness:
             secret=secret or secret_of(peer, life),
             signatures=ED,
             is_leaving=leaving,
+            started_at=started_at,
         )
 
     def forged_record(self, peer: Address, state: int = 9, age_s: float = 0) -> Record:

@@ -1,9 +1,15 @@
 """Which records belong to one host, and what a node does when another host takes a member's address."""
 
+from random import Random
+
 import pytest
+from msgspec.structs import replace
 
 from gossip.core import events as ev
 from gossip.core.host import DisplacedHost, is_same_host, parse_host_id
+from gossip.core.node import Node
+from gossip.core.origin import Origin
+from gossip.core.snapshot import snapshot_for_copy
 from gossip.core.views.selection import Policy, Query, select
 from gossip.core.wire.record import sign_record
 from tests.support.core.harness import ED, A, B, C, NodeHarness, secret_of
@@ -45,7 +51,7 @@ def test_a_host_id_survives_its_text_form(host):
 
 def with_database(**settings):
     world = NodeHarness(**settings)
-    world.admit(B)
+    world.connect_and_reply(B, world.record(B, started_at=1))
     world.connect_and_reply(A, world.record(A, name="db-1"))
     return world
 
@@ -140,3 +146,42 @@ def test_the_number_of_displaced_hosts_is_bounded():
         take_address(world, f"pod-{life}", life)
     world.tick()
     assert [host.name for host in former(world)] == [f"pod-{life}" for life in range(14, 19)]
+
+
+def test_a_node_that_moves_to_a_saved_members_address_reports_that_member():
+    before = NodeHarness()
+    before.connect_and_reply(A, before.record(A, name="db-1"))
+    world = NodeHarness(own=A)
+    world.node = Node(world.settings, A, Random(1), ED, world.now, before.node.snapshot(before.now))
+    assert ev.MemberBlacklisted(A, ev.ADDRESS_TAKEN, 0.0, "db-1") in world.node.start_events
+    assert former(world) == {DB: "dead"}
+
+
+@pytest.mark.parametrize(("is_copy", "status"), [(True, "left"), (False, "dead")])
+def test_a_node_succeeds_a_namesake_that_never_answered_it(is_copy, status):
+    world = with_database(node={"name": "db-1"})
+    saved = world.node.snapshot(world.now)
+    world.node = world.new_node(
+        saved=snapshot_for_copy(saved, saved.address, Origin("db-1"), secret_of(C)) if is_copy else saved
+    )
+    world.lose(A)
+    assert former(world) == {A: status}
+
+
+@pytest.mark.parametrize(("life", "former_host"), [(0, None), (1, "db-1")])
+def test_a_retired_host_is_recognised_by_its_key_after_a_restart(life, former_host):
+    world = with_database()
+    world.lose(A)
+    world.node.retire(A, world.now)
+    world.node = world.new_node(saved=world.node.snapshot(world.now))
+    (added,) = (each for each in take_address(world, life=life).events if isinstance(each, ev.MemberAdded))
+    assert added.former_host == former_host
+
+
+def test_a_replaced_host_in_an_older_snapshot_is_not_expected_back():
+    world = with_database()
+    world.connect_and_reply(C, world.record(C, name="db-1"))
+    world.connect_and_reply(A, world.record(A, age_s=0, name="db-1", leaving=True))
+    assert len([*world.node.views.iter_absent(world.now)]) == 1
+    world.node = world.new_node(saved=replace(world.node.snapshot(world.now), forgotten=None))
+    assert [*world.node.views.iter_absent(world.now)] == []

@@ -20,6 +20,7 @@ from gossip.core.membership.local_node import Identity, LocalNode
 from gossip.core.membership.tombstones import Tombstone
 from gossip.core.merge import RecordMerger
 from gossip.core.origin import Origin
+from gossip.core.peers import Tenure
 from gossip.core.settings import LiveSettings, Settings
 from gossip.core.snapshot import (
     PersistedMember,
@@ -123,8 +124,9 @@ def test_a_snapshot_round_trips(kept: Snapshot, later_s: int, mono: float) -> No
     hearsay = HearsayVerifier(LIVE, membership, own, Random(1))
     beliefs = RecordMerger(LIVE, membership, membership.table, hearsay, own)
     restore_snapshot(membership, kept, now, own)
+    membership.assume_alive()
     taken = take_snapshot(membership, own, UserMessages(LIVE, own, beliefs, now), now)
-    assert taken == replace(kept, identity=own.identity, origin=Origin(name=""))
+    assert taken == replace(kept, identity=own.identity, origin=Origin(name=""), forgotten=())
     assert own.identity == Identity(kept.identity.secret, own.record.incarnation_ms)
 
 
@@ -136,9 +138,11 @@ def test_a_snapshot_holds_members_blacklist_and_blocks() -> None:
     snapshot = world.node.snapshot(world.now)
     assert snapshot.address == OWN
     assert snapshot.identity.latest_ms == world.node.local_record.incarnation_ms
-    assert snapshot.members == (PersistedMember(a.entry, a, "user"),)
+    assert snapshot.members == (PersistedMember(a.entry, a, "user", tenure=Tenure(2, 2)),)
     refused, by_hand = snapshot.tombstones
-    assert by_hand == PersistedTombstone(B, "blocked", world.now.wall, None, 0, b.entry, b)
+    assert by_hand == PersistedTombstone(
+        B, "blocked", world.now.wall, None, 0, b.entry, b, has_witness=False, tenure=Tenure(3, 3)
+    )
     assert (refused.address, refused.reason, refused.retries) == (C, "refused", 0)
     assert refused.retry_at is not None
     assert 0.5 <= refused.retry_at - world.now.wall <= 4.5  # two nodes try it three times in six seconds

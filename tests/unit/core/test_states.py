@@ -25,7 +25,7 @@ class Subject:
 
     def connect(self):
         self.node = self.world.node
-        self.world.admit(B)
+        self.world.connect_and_reply(B, self.world.record(B, started_at=1))  # a witness after a restart
         self.stream = self.world.open_outbound(B)
         self.node.membership.change_state = self.record_change
 

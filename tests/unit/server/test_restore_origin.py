@@ -44,4 +44,4 @@ def test_the_hostname_counts_without_its_domain_and_not_in_a_container(
     assert recorded("one") == recorded("ONE.example.com") != recorded("two")
     assert recorded("localhost.localdomain") is None
     machine_id.with_name("container").touch()
-    assert recorded("one") is None
+    assert recorded("one") is restore.read_origin(NodeSettings()).machine_id is None

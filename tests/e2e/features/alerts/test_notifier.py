@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 import subprocess
 import sys
 import time
@@ -97,6 +98,38 @@ def test_one_death_causes_one_alert_and_the_webhook_secret_stays_hidden(spawn: S
         assert len(messages(tmp_path)) == 2
         assert not any(SECRET in node.log() for node in nodes)
         assert not any(node.events("hook_finished") for node in nodes), "a claim is no event of a user"
+    finally:
+        chat.kill()
+        chat.wait()
+
+
+def test_a_host_that_does_not_boot_after_a_power_cut_causes_an_alert(spawn, tmp_path):
+    """This takes the three minutes that a host gets for booting."""
+    *ports, chat_port = free_ports(4)
+    chat = start_chat(tmp_path, chat_port)
+
+    def start(number):
+        more = settings(notify__urls=f"http://{HOST}:{chat_port}/", node__data_dir=tmp_path / f"db-{number}")
+        return spawn(
+            HeadlessNode, ports[number], "--join", f"{HOST}:{ports[0]}", "--name", f"db-{number}", *more
+        )
+
+    def have_saved_each_other():
+        saved = [json.loads(path.read_text().splitlines()[1]) for path in tmp_path.glob("db-*/*.json")]
+        return [len(each["members"]) for each in saved] == [2, 2, 2]
+
+    try:
+        nodes = [start(number) for number in range(3)]
+        wait_until(have_saved_each_other, "the snapshots")
+        for how in (signal.SIGSTOP, signal.SIGKILL):  # so that none sees another stop
+            for node in nodes:
+                node.popen.send_signal(how)
+        for node in nodes:
+            node.popen.wait()
+        for node in [start(0), start(1)]:
+            node.wait_event("member_blacklisted", member=nodes[2].address)
+        wait_until(lambda: messages(tmp_path), "the alert")
+        assert [[host["name"] for host in each["machines"]] for each in messages(tmp_path)] == [["db-2"]]
     finally:
         chat.kill()
         chat.wait()

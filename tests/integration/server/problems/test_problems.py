@@ -11,7 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.core import events as ev
-from gossip.core.settings import NodeSettings, Settings
+from gossip.core.settings import DnsSettings, NodeSettings, Settings
+from gossip.core.views.completeness import Awaited
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
@@ -104,6 +105,11 @@ def overdue_host(node):
     node.lose_peer("left", "left")
 
 
+def waiting_dns(node):
+    node.config.live.current = replace(node.config.current, dns=DnsSettings(listen=":5301"))
+    node.awaited = Awaited.MEMBERS
+
+
 def receives(*events):
     return lambda node: node.receive(*events)
 
@@ -120,6 +126,7 @@ CASES = [
     ("seed_failing", dead_seed, "critical", "fail", f"{SEED}: connection refused", "start gossipd"),
     ("seed_failing", wrong_secret, "critical", "fail", "different secret", "copy the cluster's secret"),
     ("no_peers", Node.start_joining, "critical", "fail", "has not joined yet", "doctor"),
+    ("discovery_waiting", waiting_dns, "warning", "note", "still probing", "SERVFAIL"),
     ("no_inbound", set_to(is_called=False), "critical", "fail", "port 5001", "firewall"),
     ("internal_error", set_to(exit_status=1), "error", "fail", "crashed", "restart"),
     ("unsaved", set_to(save_error="No space left"), "error", "fail", "No space left", "free disk space"),

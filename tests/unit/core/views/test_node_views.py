@@ -6,6 +6,7 @@ import pytest
 
 from gossip.core import events as ev
 from gossip.core.views.models import filter_former_members
+from gossip.core.wire.messages import Uptime, encode_uptime
 from tests.support.core.harness import (
     REFUSED,
     TIMED_OUT,
@@ -53,7 +54,8 @@ def test_a_newer_member_with_the_same_name_replaces_a_dead_one(is_newer: bool) -
     assert status_of_a(world) == "dead"
     world.mono += 60
     began = world.mono - 1 if is_newer else 100.0
-    world.connect_and_reply(C, NodeHarness(own=C, mono=began, node={"name": "web-3"}).node.local_record)
+    uptime = encode_uptime(Uptime(1, round(1000 * (world.mono - began))))
+    world.connect_and_reply(C, world.record(C, name="web-3"), uptime)
     assert status_of_a(world) == ("left" if is_newer else "dead")
     (row,) = world.node.views.tombstones(world.now)
     assert row.blacklisted == (f"replaced by {C}" if is_newer else "refused")

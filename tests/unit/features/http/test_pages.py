@@ -12,6 +12,7 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 from gossip.common.control.members import members_from_view
 from gossip.core.settings import LiveSettings
+from gossip.core.views.completeness import Awaited
 from gossip.core.views.models import MemberView
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.features.http.metrics import EventMetrics, build_registry
@@ -184,7 +185,7 @@ def test_invalid_target_filter_is_rejected_with_advice(query: str, problem: str)
 
 def test_no_targets_are_listed_before_all_members_are_known() -> None:
     site = Site(settings_with_seeds(str(PEER)))
-    site.node.round = 1
+    site.node.awaited = Awaited.FIRST_PEER
     page = site.get("/sd")
     assert page.status == "503 Service Unavailable"
     assert page.body == str(site.readiness.why_not_ready()).encode() + b"\n"

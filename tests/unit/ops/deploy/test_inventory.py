@@ -203,8 +203,16 @@ def test_a_restarted_seed_is_given_time_to_be_found(
     alone = view_of("a")
     alone["rows"][0] |= {"started": 1000, "timestamp": 1000, "age_s": uptime_s}
     views = [alone, alone, view_of("a", "b"), view_of("a", "b", "c")]
+    views[2]["rows"][0] = alone["rows"][0]
     assert wait_for_view(*({"picture": view} for view in views))["members"] == found
-    assert wait_for_view({"picture": alone}) == alone
+
+
+@pytest.mark.parametrize("incomplete", [None, "probing"])
+def test_the_wait_lasts_as_long_as_the_node_says(wait_for_view, incomplete):
+    waiting = {"picture": view_of("a", "b"), "waiting": "probing", "incomplete": incomplete}
+    assert (
+        wait_for_view(*[waiting] * 200, {"picture": view_of("a", "b", "c"), "waiting": None})["members"] == 3
+    )
 
 
 def test_a_host_with_musl_reports_no_glibc(monkeypatch: pytest.MonkeyPatch) -> None:

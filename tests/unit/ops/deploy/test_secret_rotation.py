@@ -439,7 +439,11 @@ def test_an_incomplete_member_list_stops_the_rotation(
     cluster: dict[str, FakeHost], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The members that are missing from the list would be locked out unnoticed."""
-    joining = {"picture": {"address": "10.0.0.0:5001", "rows": []}, "incomplete": "it is joining"}
+    joining = {
+        "picture": {"address": "10.0.0.0:5001", "rows": []},
+        "incomplete": "it is joining",
+        "waiting": None,
+    }
     answer = cluster["web-1"].request
     monkeypatch.setattr(
         cluster["web-1"],

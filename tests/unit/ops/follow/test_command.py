@@ -125,21 +125,19 @@ def test_it_writes_and_runs_only_when_something_changed(bench: Bench) -> None:
 
 
 def test_a_node_that_is_still_joining_empties_no_file(
-    bench: Bench, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    bench: Bench, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert bench.show(look(TWO, THREE)) == ["5001,5002,5003"]
     # The node has restarted with seeds, so it reports that it is joining.
     assert bench.show(look(incomplete="the node knows no other member yet")) == ["5001,5002,5003"]
     # Without seeds, it is alone until peers connect. It never learns what became of the last member.
-    monkeypatch.setattr(follow, "_REJOIN_GRACE_S", 600.0)
-    assert bench.show(*[look()] * 3, look(TWO)) == ["5001,5002,5003"] * 4
+    waiting = {"waiting": "it is alone"}
+    assert bench.show(*[look() | waiting] * 3, look(TWO) | waiting) == ["5001,5002,5003"] * 4
     shown = capsys.readouterr().err.splitlines()
     assert [line.partition("; ")[0] for line in shown[1:]] == [
         f"gossipd: {OWN} is joining: the node knows no other member yet",
-        f"gossipd: {OWN} restarted and has not rediscovered 2 members yet",
-        f"gossipd: {OWN} restarted and has not rediscovered 1 member yet",
+        f"gossipd: {OWN} has just started",
     ]
-    monkeypatch.setattr(follow, "_REJOIN_GRACE_S", 0)
     assert bench.show(look(TWO)) == ["5001,5002"]
 
 
@@ -381,7 +379,7 @@ def test_a_file_follows_the_members(spawn: Spawn, tmp_path: Path) -> None:
     )
     second.kill()
     spawn(HeadlessNode, ports[0], *settings(tags__http=8001))
-    wait_until(lambda: "has not rediscovered 1 member yet" in following.stderr, lambda: following.stderr)
+    wait_until(lambda: "has just started" in following.stderr, lambda: following.stderr)
     assert output.stat().st_ino == held
     again = spawn(HeadlessNode, ports[1], *join, *settings(tags__http=8003))
     wait_for(8001, 8003)

@@ -15,7 +15,7 @@ from tests.support.fake_node import FakeNodeApi
 def test_requests_during_a_build_share_the_next_one():
     node, may_finish = FakeNodeApi(), Flag()
     node.convergence = lambda: may_finish.wait() and None
-    shared = SharedOverview(node, lambda: None)
+    shared = SharedOverview(node, lambda: None, lambda: None)
     requests = [gevent.spawn(shared.encode_response, number) for number in range(50)]
     gevent.sleep(0)
     node.own = node.own._replace(state=9)

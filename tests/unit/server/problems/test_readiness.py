@@ -16,6 +16,7 @@ from gossip.core.events import (
     RequestPurpose,
 )
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
+from gossip.core.views.completeness import Awaited
 from gossip.server.problems.readiness import TICK_S, Readiness
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
 from tests.support.metrics import settings_with_seeds
@@ -129,38 +130,24 @@ def test_node_without_inbound_connections_is_complete_but_not_ready() -> None:
     assert health.why_incomplete() is None
 
 
-def test_list_is_incomplete_until_all_candidates_are_probed() -> None:
+@pytest.mark.parametrize("seeds", [(), (str(PEER),)])
+def test_every_client_waits_while_members_are_probed(seeds) -> None:
     node = FakeNodeApi()
-    health = Readiness(node, settings_with_seeds(str(PEER)))
-    assert health.why_incomplete() == health.why_not_ready() is not None
+    node.awaited = Awaited.MEMBERS
+    health = Readiness(node, settings_with_seeds(*seeds))
     health.handle_event(ANSWER)
-    checks = "the node is still probing newly discovered members"
-    assert (health.why_not_ready(), health.why_incomplete()) == (None, checks)
-    busy = node.fake_stats
-    node.fake_stats = replace(busy, open_pulls=1, pending_probes=0)
-    assert health.why_incomplete() == checks
-    node.fake_stats = replace(busy, open_pulls=0, pending_probes=0)
-    assert health.why_incomplete() is None
-    node.fake_stats = busy
-    assert health.why_incomplete() is None
-
-
-def test_invented_candidates_cannot_keep_the_list_incomplete() -> None:
-    node = FakeNodeApi()
-    health = Readiness(node, settings_with_seeds(str(PEER)))
-    health.handle_event(ANSWER)
-    node.round += 2
-    health.handle_event(ANSWER)
-    assert health.why_incomplete() is not None
-    node.round += 1
-    assert health.why_incomplete() is None
+    why = "the node is still probing newly discovered members"
+    assert (health.why_not_ready(), health.why_incomplete(), health.why_not_discoverable()) == (
+        None,
+        why,
+        why,
+    )
 
 
 def test_list_stays_complete_after_losing_all_peers() -> None:
     node = FakeNodeApi()
     health = Readiness(node, settings_with_seeds(str(PEER)))
     health.handle_event(ANSWER)
-    node.round += 3
     node.others = []
     assert health.why_not_ready() is not None
     assert health.why_incomplete() is None
@@ -169,27 +156,14 @@ def test_list_stays_complete_after_losing_all_peers() -> None:
 
 
 def test_restarted_seed_is_not_discoverable_while_alone() -> None:
-    node, others = alone(), FakeNodeApi().others
+    node = alone()
     health = Readiness(node, settings_with_seeds(interval_s=3.0))
-    node.round = 9
+    node.awaited = Awaited.FIRST_PEER
     assert (
         health.why_not_discoverable()
         == "the node knows no other member yet; waiting up to 30 s for one to connect"
     )
     assert (health.why_not_ready(), health.why_incomplete()) == (None, None)
-    node.others = others
-    health.handle_event(ANSWER)
-    assert health.why_not_discoverable() == "the node is still probing newly discovered members"
-    node.fake_stats = replace(node.fake_stats, open_pulls=0, pending_probes=0)
-    assert health.why_not_discoverable() is None
-    node.others = []
-    assert health.why_not_discoverable() is None, "it knows that all others have died"
-
-    first = alone()
-    first.round = 10
-    assert Readiness(first, settings_with_seeds(interval_s=3.0)).why_not_discoverable() is None, (
-        "it is the only one"
-    )
 
 
 def test_a_node_that_is_not_ready_says_why_it_could_not_join() -> None:
@@ -222,18 +196,19 @@ def test_a_node_whose_seeds_lead_only_to_itself_has_a_complete_list() -> None:
     node.is_first = True
     health = Readiness(node, settings_with_seeds("me.example.org:5001", interval_s=3.0))
     assert (health.why_incomplete(), health.why_not_discoverable()) == (None, None)
-    node.round = 1
+    node.awaited = Awaited.FIRST_PEER
     assert health.why_not_discoverable() is not None
 
 
-def test_discovery_waits_until_every_saved_member_is_settled(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_discovery_waits_for_saved_members_until_the_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     node = FakeNodeApi()
     health = Readiness(node, settings_with_seeds())
-    status = replace(node.status(), restored=2, round=1000)
+    status = replace(node.status(), restored=2)
+    node.awaited = Awaited.MEMBERS
     monkeypatch.setattr(node, "status", lambda: status)
     why = "the node is still probing 2 members from its snapshot"
     assert (health.why_incomplete(), health.why_not_discoverable()) == (why, why)
-    status = replace(status, restored=0)
+    node.awaited = None
     assert (health.why_incomplete(), health.why_not_discoverable()) == (None, None)
 
 
@@ -242,10 +217,10 @@ def test_the_wait_for_a_first_peer_ends(remembers_a_member: bool) -> None:
     node = FakeNodeApi()
     node.blocked = [replace(node.others[0], status="dead")] if remembers_a_member else []
     node.others = []
-    node.round = 9
+    node.awaited = Awaited.FIRST_PEER
     health = Readiness(node, settings_with_seeds(str(PEER)))
     assert health.why_not_discoverable() and health.why_incomplete()
-    node.round = 10
+    node.awaited = None
     assert health.why_not_discoverable() is None
     assert (health.why_incomplete() is None) is remembers_a_member
     assert health.why_not_ready()
