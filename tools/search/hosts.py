@@ -1,269 +1,189 @@
-"""Search for mistaken identities among replaceable hosts: `python -m tools.search --only hosts`.
+"""Search for hidden deaths and wrong answers around restarts: `python -m tools.search --only hosts`.
 
-Hosts start and stop at a few addresses, so most launches reuse one. Some use the image of another host,
-and some return, with or without their data. Two permanent nodes record incidents as a notifier does. A third,
-the balancer, restarts from an old snapshot. The search knows which host is which, and checks:
+A cluster begins with 1 to 8 hosts. Some share a name, and some have no data directory. Hosts start and stop
+at a few addresses, so most launches reuse one. One, several or all of them restart, in any order. Every node
+records incidents as a notifier does. The search knows which host is which, and checks what users see:
 
-- An incident is about one host throughout, and is closed only if that host has run or left since.
-- A host that crashed stays visible as dead, with an open incident, until it returns or is retired.
-- A running host is listed, and inherits no key, drain or flapping from another.
-- Discovery returns no host that has not run since the node started.
+- A host that crashed has an open incident on every node that remembers it, until it returns or is retired.
+- No incident stays open for a running host, which inherits no key, drain or flapping from another.
+- Discovery answers within its time limit, and then with exactly the hosts that should be in service.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
 from functools import partial
-from math import inf
 from random import Random
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from gossip.core import events as ev
-from gossip.core.host import HostId
 from gossip.core.origin import Origin, find_copy_evidence
 from gossip.core.settings import NodeSettings, Settings
-from gossip.core.snapshot import Snapshot, origin_of, snapshot_for_copy
-from gossip.core.views.models import MemberReport, MemberView
-from gossip.core.views.selection import Policy, Query, select
+from gossip.core.snapshot import origin_of, snapshot_for_copy
 from gossip.core.wire.address import Address
-from gossip.features.alerts.incidents import Incident, IncidentTracker
-from gossip.features.alerts.recorder import IncidentRecorder
 from gossip.lab.sim.invariants import InvariantViolation
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.world import SimulatedWorld
+from tools.search.host_checks import QUIET_S, Disk, Host, Process, require
 from tools.search.shrink import remove_steps
 
-_SEED, _OBSERVER, _BALANCER, *_POOL = map(make_node_address, range(1, 8))
+_SHARED_NAME = "ubuntu"
 _STEPS = 25
-_PAUSES_S = (1, 2, 4, 12, 45)
-_QUIET_S = 40  # after this long without a step, all nodes know the truth
+_PAUSES_S = (1, 2, 4, 12, 45, 45)
 _MAX_SHRINK_RUNS = 40
-
-
-@dataclass
-class _Host:
-    """The truth about one process of a host. `stopped_at` is infinite while it runs."""
-
-    name: str
-    sim_node: SimNode
-    is_drained: bool = False
-    stopped_at: float = inf
-    has_left: bool = False
-    is_last_process: bool = True
-    crashes: int = 0  # of all the host's processes
-    seen_by: set[Address] = field(default_factory=set)  # the nodes that have listed it
-
-    @property
-    def is_running(self) -> bool:
-        return self.stopped_at == inf
-
-
-class _Observer:
-    """A permanent node, with the incidents that its notifier would have."""
-
-    def __init__(self, world: SimulatedWorld, sim_node: SimNode) -> None:
-        self._world = world
-        self.sim_node = sim_node
-        self.incidents = IncidentTracker()
-        self.recorder = IncidentRecorder(self, lambda: [self.incidents], startup_ends=0.0)
-        self.subjects: dict[Incident, _Host] = {}  # the host for which each incident was opened
-
-    def members(self) -> Sequence[MemberView]:
-        return self.sim_node.node.views.members(self._world.read_clock(self.sim_node))
-
-    def tombstones(self) -> Sequence[MemberView]:
-        return self.sim_node.node.views.tombstones(self._world.read_clock(self.sim_node))
-
-    def explain(self, host: HostId) -> MemberReport:
-        return self.sim_node.node.views.explain(host, self._world.read_clock(self.sim_node))
 
 
 class _Fleet:
     """The world of one run. Each public method other than `run_for` is a kind of step."""
 
     def __init__(self, seed: int) -> None:
+        rng = Random(f"{seed} hosts")
+        size = rng.randint(1, 8)
         self._world = SimulatedWorld(seed)
-        self._hosts: dict[str, _Host] = {}
-        self._retired: set[str] = set()
-        self._observers = {
-            address: _Observer(self._world, self._start_node(f"ops-{address.host}", address))
-            for address in (_SEED, _OBSERVER)
-        }
-        self._balancer = self._start_node("balancer", _BALANCER)
-        self._old_snapshot: Snapshot | None = None
         self._world.observe(self._record_event)
+        self._pool = [make_node_address(number) for number in range(1, size + 3)]
+        self._hosts: list[Host] = []
+        self._by_key: dict[bytes, Host] = {}
+        self._running: dict[Address, Process] = {}
+        for address in self._pool[:size]:
+            self._start(self._add_host(rng, rng.choice((_SHARED_NAME, "", ""))), address, None)
 
     # Steps.
 
     def launch(self, rng: Random) -> None:
         """Start a new host at a free address."""
         if (address := self._draw_free_address(rng)) is not None:
-            self._start_host(f"host-{len(self._hosts)}", address, None)
+            self._start(self._add_host(rng), address, None)
 
     def clone(self, rng: Random) -> None:
         """Start a new host from the image of another, which may be running, drained or dead."""
-        original = self._draw_host(rng, lambda _: True)
+        original = rng.choice(self._hosts).process
         address = self._draw_free_address(rng)
-        if original is not None and address is not None and address != original.sim_node.address:
-            self._start_host(f"host-{len(self._hosts)}", address, original.sim_node.snapshot)
+        if address is not None and address != original.address:
+            self._start(self._add_host(rng), address, original.disk)
 
     def stop(self, rng: Random) -> None:
         """Let a host leave, crash or lose power."""
-        if (host := self._draw_host(rng, lambda each: each.is_running)) is not None:
-            self._stop_host(host, rng)
+        for process in self._draw_running(rng, 1):
+            self._stop(process, rng)
 
     def swap(self, rng: Random) -> None:
         """Stop a host, and start a new one at its address at once."""
-        if (host := self._draw_host(rng, lambda each: each.is_running)) is not None:
-            self._stop_host(host, rng)
-            self._start_host(f"host-{len(self._hosts)}", host.sim_node.address, None)
+        for process in self._draw_running(rng, 1):
+            self._stop(process, rng)
+            self._start(self._add_host(rng), process.address, None)
 
     def revive(self, rng: Random) -> None:
-        """Start a stopped host again at any free address, with or without its data."""
-        host = self._draw_host(rng, lambda each: not each.is_running)
+        """Start a stopped host again at any free address, with its data or as a replacement without it."""
+        host = self._draw_stopped(rng)
         address = self._draw_free_address(rng)
-        if host is not None and address is not None:
-            self._start_host(host.name, address, rng.choice((host.sim_node.snapshot, None)))
+        if host is None or address is None:
+            return
+        if host.name != _SHARED_NAME:
+            self._start(host, address, rng.choice((host.process.disk, None)))
+        elif host.process.disk is not None:  # without its key and its address, nothing would identify it
+            self._start(host, address, host.process.disk)
+
+    def restart(self, rng: Random) -> None:
+        """Stop one, several or all hosts at once, and start most of them again, in any order."""
+        stopped = self._draw_running(rng, rng.choice((1, rng.randint(2, 4), len(self._running))))
+        for process in stopped:
+            self._stop(process, rng)
+        for process in rng.sample(stopped, len(stopped)):
+            self.run_for(rng.choice((0, 0, 1, 8)))
+            if rng.random() < 0.8:
+                self._start(process.host, process.address, process.disk)
 
     def drain(self, rng: Random) -> None:
         """Drain a host."""
-        if (host := self._draw_host(rng, lambda each: each.is_running)) is not None:
-            sim_node = host.sim_node
-            self._world.apply_output(sim_node, sim_node.node.drain("", self._world.read_clock(sim_node)))
-            host.is_drained = True
+        for process in self._draw_running(rng, 1):
+            self._world.apply_output(process.sim_node, process.node.drain("", process.now))
+            process.host.was_drained = True
 
     def retire(self, rng: Random) -> None:
-        """Retire a stopped host on the permanent nodes."""
-        if (host := self._draw_host(rng, lambda each: not each.is_running)) is None:
+        """Retire a stopped host on the running nodes."""
+        if (host := self._draw_stopped(rng)) is None:
             return
-        self._retired.add(host.name)
-        for observer in self._observers.values():
-            sim_node = observer.sim_node
-            for row in observer.tombstones():
-                if row.name == host.name:
-                    out = sim_node.node.retire(row.host_id, self._world.read_clock(sim_node))
-                    self._world.apply_output(sim_node, out)
+        host.process.is_retired = True
+        for process in self._running.values():
+            process.forget_namesakes_of(host)
+            for row in process.node.views.tombstones(process.now):
+                if process.identify(row.host_id) is host:
+                    self._world.apply_output(process.sim_node, process.node.retire(row.host_id, process.now))
 
     def rollback(self, rng: Random) -> None:
-        """Restart the balancer from the snapshot that it had at its previous restart."""
-        self._world.stop(_BALANCER)
-        older = self._old_snapshot or self._balancer.snapshot
-        self._old_snapshot = self._balancer.snapshot
-        self._balancer.snapshot = older
-        self._world.restart(_BALANCER, keep_snapshot=True)
+        """Restart a host from the data that it had at its previous start."""
+        for process in self._draw_running(rng, 1):
+            if process.first_disk is not None:
+                self._stop(process, rng)
+                self._start(process.host, process.address, process.first_disk)
 
     def run_for(self, seconds: int) -> None:
         """Let time pass, and raise InvariantViolation as soon as a check fails."""
         for elapsed_s in range(1, seconds + 1):
             self._world.run_until(self._world.now + 1)
-            self._check_discovery()
-            for address, observer in self._observers.items():
-                observer.recorder.reconcile(self._world.read_clock(observer.sim_node))
-                self._check_incidents(observer)
-                listed = observer.sim_node.node.table.lines
-                for host in self._hosts.values():
-                    if host.sim_node.node.local_record.line in listed:
-                        host.seen_by.add(address)
-                if elapsed_s == _QUIET_S:
-                    self._check_view(observer)
+            for process in self._running.values():
+                process.observe(self._running.values())
+                process.check_always(self._running.values())
+                if elapsed_s == QUIET_S:
+                    process.check_alerts(self._hosts)
+                    process.check_answer(self._running.values())
 
     # Hosts.
 
-    def _draw_host(self, rng: Random, condition: Callable[[_Host], bool]) -> _Host | None:
-        hosts = [*filter(condition, self._hosts.values())]
+    def _draw_running(self, rng: Random, count: int) -> list[Process]:
+        return rng.sample([*self._running.values()], min(count, len(self._running)))
+
+    def _draw_stopped(self, rng: Random) -> Host | None:
+        hosts = [each for each in self._hosts if not each.process.is_running]
         return rng.choice(hosts) if hosts else None
 
     def _draw_free_address(self, rng: Random) -> Address | None:
-        taken = {each.address for each in self._world.live_nodes()}
-        free = [address for address in _POOL if address not in taken]
+        free = [address for address in self._pool if address not in self._running]
         return rng.choice(free) if free else None
 
-    def _start_node(self, name: str, address: Address, snapshot: Snapshot | None = None) -> SimNode:
-        node = NodeSettings(
-            listen=str(address), name=name, join=(str(_SEED),), cluster="shop", data_dir="data"
-        )
-        return self._world.add_node(Settings(node=node), address, snapshot)
+    def _add_host(self, rng: Random, name: str = "") -> Host:
+        label = f"host-{len(self._hosts)}"
+        self._hosts.append(Host(label, name or label, has_data=rng.random() < 0.75))
+        return self._hosts[-1]
 
-    def _start_host(self, name: str, address: Address, saved: Snapshot | None) -> None:
-        """Start a host from the data `saved`, which it claims as `server/restore.py` does."""
-        if saved is not None and find_copy_evidence(saved.address, origin_of(saved), address, Origin(name)):
-            saved = snapshot_for_copy(saved, address, Origin(name), self._world.signatures.new_secret())
-        elif saved is not None and any(each.address == saved.address for each in self._world.live_nodes()):
-            saved = replace(saved, address=address)  # no leave record for an address that is in use
-        sim_node = self._start_node(name, address, saved)
-        before = self._hosts.get(name)
-        has_drain = sim_node.node.health_failure is not None
-        is_drained = before is not None and before.is_drained and has_drain
-        self._hosts[name] = _Host(name, sim_node, is_drained, crashes=before.crashes if before else 0)
-        self._retired.discard(name)
-        if before is not None:
-            before.is_last_process = False
-        keys = {each.sim_node.node.local_record.key for each in self._hosts.values()}
-        _require(len(keys) == len(self._hosts), f"{name} has the key of another host")
-        _require(is_drained or not has_drain, f"{name} has inherited a drain")
+    def _claim(self, disk: Disk, host: Host, address: Address) -> Disk:
+        """Return what a host keeps of the data that it finds, as `server/restore.py` decides."""
+        saved = disk.snapshot
+        origin = Origin(host.name)
+        if find_copy_evidence(saved.address, origin_of(saved), address, origin):
+            return Disk(snapshot_for_copy(saved, address, origin, self._world.signatures.new_secret()))
+        if saved.address in self._running:  # no leave record for an address that is in use
+            return disk._replace(snapshot=replace(saved, address=address))
+        return disk
 
-    def _stop_host(self, host: _Host, rng: Random) -> None:
+    def _start(self, host: Host, address: Address, found: Disk | None) -> None:
+        """Start a host with the data `found`. Its seed is the node that has been running longest, if any."""
+        disk = None if found is None else self._claim(found, host, address)
+        seeds = tuple(map(str, self._running))[:1]
+        node = NodeSettings(listen=str(address), name=host.name, join=seeds, cluster="shop", data_dir="data")
+        sim_node = self._world.add_node(Settings(node=node), address, None if disk is None else disk.snapshot)
+        self._running[address] = host.process = Process(self._world, sim_node, host, disk, self._by_key)
+        owner = self._by_key.setdefault(sim_node.node.local_record.key, host)
+        require(owner is host, f"{host} has the key of another host")
+        require(host.was_drained or not host.process.is_drained, f"{host} has inherited a drain")
+
+    def _stop(self, process: Process, rng: Random) -> None:
         how = rng.choice(("leave", "crash", "power"))
-        host.stopped_at = self._world.now
-        host.has_left = how == "leave"
-        host.crashes += not host.has_left
-        if host.has_left:
-            self._world.stop(host.sim_node.address)
+        process.stopped_at = self._world.now
+        process.has_left = how == "leave"
+        process.host.stops += 1
+        if process.has_left:
+            self._world.stop(process.address)
         else:
-            self._world.kill(host.sim_node.address, silent=how == "power")
-
-    # Checks.
+            self._world.kill(process.address, silent=how == "power")
+        del self._running[process.address]
 
     def _record_event(self, sim_node: SimNode, event: ev.Event, now: float) -> None:
-        observer = self._observers.get(sim_node.address)
-        if observer is not None and observer.recorder.handle_event(event, self._world.read_clock(sim_node)):
-            for incident in observer.incidents:
-                if incident not in observer.subjects:
-                    assert isinstance(event, ev.MemberBlacklisted)
-                    _require(event.name in self._hosts, f"{event.name} was declared dead")
-                    observer.subjects[incident] = self._hosts[event.name or ""]
-
-    def _check_incidents(self, observer: _Observer) -> None:
-        for incident in observer.incidents:
-            subject = observer.subjects[incident]
-            name = subject.name
-            row = observer.explain(incident.host).row
-            is_continued = row is not None and row.name != name and incident.left_at is None
-            _require(not is_continued, f"the incident of {name} has passed to another host")
-            is_over = subject.has_left or subject.is_running or not subject.is_last_process
-            _require(incident.recovered_at is None or is_over, f"another host closed the incident of {name}")
-
-    def _check_view(self, observer: _Observer) -> None:
-        """Compare a node's view with the truth, after a quiet period."""
-        live = {row.name: row for row in observer.members()}
-        dead = {row.name for row in observer.tombstones() if row.status == "dead"}
-        alerted = {observer.subjects[each].name for each in observer.incidents if each.recovered_at is None}
-        for name, host in self._hosts.items():
-            if host.is_running:
-                _require(name in live and name not in dead, f"{name} runs, but is not listed as alive")
-                is_flapping = live[name].flapping_s is not None
-                _require(not is_flapping or host.crashes > 1, f"{name} has inherited flapping")
-                continue
-            _require(name not in live, f"{name} has stopped, but is listed as alive")
-            if not host.has_left and name not in self._retired and observer.sim_node.address in host.seen_by:
-                _require(name in dead, f"{name} has crashed, but is not listed as dead")
-                _require(name in alerted or host.is_drained, f"{name} has crashed, but has no open incident")
-
-    def _check_discovery(self) -> None:
-        rows = self._balancer.node.views.members(self._world.read_clock(self._balancer))
-        for row in select(rows, Query(), Policy(keep_ill=True)):
-            host = self._hosts.get(row.name or "")
-            has_run = host is None or host.stopped_at >= self._balancer.up_since
-            _require(has_run, f"discovery returns {row.name}, which stopped before the balancer started")
-
-
-def _require(condition: bool, violation: str) -> None:
-    if not condition:
-        raise InvariantViolation(violation)
+        self._running[sim_node.address].handle_event(event)
 
 
 _KINDS = (
@@ -272,6 +192,9 @@ _KINDS = (
     _Fleet.stop,
     _Fleet.swap,
     _Fleet.revive,
+    _Fleet.revive,
+    _Fleet.restart,
+    _Fleet.restart,
     _Fleet.drain,
     _Fleet.retire,
     _Fleet.rollback,
@@ -302,7 +225,7 @@ def play_steps(seed: int, numbers: Sequence[int]) -> HostFinding | None:
         for step, rng in _draw_steps(seed, numbers):
             step(fleet, rng)
             fleet.run_for(rng.choice(_PAUSES_S))
-        fleet.run_for(_QUIET_S)
+        fleet.run_for(QUIET_S)
     except InvariantViolation as violation:
         return HostFinding(str(violation), tuple(numbers))
     return None
