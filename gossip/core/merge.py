@@ -227,6 +227,7 @@ class RecordMerger:
                 return
             tombstone.record = record
             tombstone.entry = record.entry
+            self._table.changes.mark(record.address)
         if not record.is_leaving:
             self._hearsay.queue_probe(record, source, ProbeReason.RETRY, now, tombstone.early_retry_from)
 

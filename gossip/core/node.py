@@ -673,6 +673,7 @@ class Node:
         """
         before = self._settings.current
         self._settings.current = settings
+        self.table.changes.mark(self.local_record.address)
         out = Output()
         for key, previous, value in diff_settings(before, settings):
             out.events.append(ev.SettingChanged(key, redact_setting(previous), redact_setting(value)))
@@ -777,5 +778,4 @@ class Node:
     @property
     def _revision(self) -> int:
         """A number that changes whenever the state to persist does."""
-        parts = self.table, self.membership.tombstones, self.membership.displaced, self.messages
-        return sum(part.revision for part in parts)
+        return self.table.changes.revision + self.messages.revision

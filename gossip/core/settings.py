@@ -174,6 +174,7 @@ class HttpSettings(Struct, frozen=True):
 
     listen: Annotated[str, Restart()] = ""
     names: tuple[str, ...] = ()
+    datacenter: str = "dc1"
     max_callers: Annotated[int, Range(1, 1000), Restart()] = 16
     timeout_s: Annotated[float, Range(0.1, 600), Restart()] = 5.0
 

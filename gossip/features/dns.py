@@ -18,11 +18,12 @@ import struct
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import accumulate, chain
-from math import inf
-from random import sample, shuffle
+from random import sample
+from sys import getsizeof
 from time import monotonic
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import dns.exception
 import dns.message
@@ -37,22 +38,20 @@ from dns.rdatatype import RdataType
 from gevent import Greenlet, socket
 from gevent.server import DatagramServer
 
-from gossip.common.util.slices import enable_time_slicing, in_slices
 from gossip.core.settings import DnsSettings
 from gossip.core.text import normalize_text
-from gossip.core.views.models import MemberView, find_policy
-from gossip.core.views.selection import DEPARTED_S, Availability, Policy, Query, Service, Tier, select
+from gossip.core.views.models import MemberView
+from gossip.core.views.selection import Availability, Query, Service, select
+from gossip.core.views.services import list_instances, select_instances
 from gossip.core.wire.address import Address, is_loopback
 from gossip.server.api import RunningNode
+from gossip.server.directory import Directory, Index, Topic
 from gossip.server.net.server import (
     BackoffServer,
     open_datagram_socket,
     open_listening_socket,
     parse_listen_address,
 )
-
-if TYPE_CHECKING:
-    from gossip.core.views.services import Instance
 
 _HEADER_BYTES = 12
 QUERY_MAX = 512  # a name has at most 255 bytes; the rest is for EDNS
@@ -64,19 +63,19 @@ _DATAGRAMS_PER_WAKEUP = 4
 _CLIENTS_MAX = 64
 _IDLE_S = 10.0
 _BACKLOG = 64
-_REBUILD_TIME_SHARE = 0.1  # the largest fraction of time spent on rebuilding the index
-_INLINE_REBUILD_MAX = 500  # members; a larger index takes milliseconds and is built in the background
 _PROTOCOLS = ("_tcp", "_udp")
 _QNAME_POINTER = b"\xc0\x0c"  # compression pointer to the question's name
 _NAME_TAG = "node"
 _ADDRESS_TAG = "addr"
 _SERVICE_TAG = "service"
+_INDEXES = {_NAME_TAG: Index.NAME, _ADDRESS_TAG: Index.ADDRESS}
+_RECORD_BYTES_MIN = 16  # an A record
 _ADDRESS_TYPES = (RdataType.A, RdataType.AAAA)
 
 _Records = tuple[dict[int, list[bytes]], list[bytes]]  # a name's records by type, and its additional records
 
 
-class IndexedMember(NamedTuple):
+class EncodedMember(NamedTuple):
     """A live or recently departed member, prepared for DNS lookups.
 
     tags: lower-cased, plus the member's name as `node` and its address label as `addr`.
@@ -91,36 +90,31 @@ class IndexedMember(NamedTuple):
     availability: Availability
 
 
-class NameIndex:
-    """An immutable index of members by tag and value. `domain` is the zone's name in wire format.
+class NameLookup:
+    """Looks names up in a directory, which keeps the encoded records. `domain` is in wire format.
 
     Lookups take lower-case labels without the domain. A named service hides the same value of a tag called
     `service`, so that no member can take over the service's name.
     """
 
-    def __init__(self, members: Sequence[MemberView], domain: bytes, ttl_s: int = 0) -> None:
-        self._policy = find_policy(members)
-        self._ttl_s = ttl_s
-        self._by_address: dict[str, IndexedMember] = {}  # only if there are services
-        self._instances: dict[str, list[Instance[MemberView]]] = {}  # by service
-        suffix = _encode_label(_ADDRESS_TAG) + domain
-        self._by_tag: dict[str, dict[str, list[IndexedMember]]] = defaultdict(dict)  # by tag and value
-        for view in in_slices(members):
-            member = _index_member(view, suffix, ttl_s)
-            for tag, value in member.tags.items():
-                self._by_tag[tag].setdefault(value, []).append(member)
-            if self._policy.services:
-                self._by_address[view.address] = member
-        for service in self._policy.services:
-            from gossip.core.views.services import list_instances
-
-            self._instances[service.name] = list_instances(service, in_slices(members))
+    def __init__(self, directory: Directory, domain: bytes) -> None:
+        self._directory = directory
+        self._policy = directory.policy
+        self._ttl_s = directory.settings.dns.ttl_s
+        self._suffix = _encode_label(_ADDRESS_TAG) + domain
 
     def find(self, labels: Sequence[str]) -> _Records | None:
         """Return a name's encoded records by type and its additional records, or None for NXDOMAIN."""
-        if self._instances and labels and labels[-1] == _SERVICE_TAG:
+        if self._policy.services and labels and labels[-1] == _SERVICE_TAG:
             return self._find_by_service(labels[:-1]) or self._find_by_tag(labels)
         return self._find_by_tag(labels)
+
+    def _remember(
+        self, topic: Topic, port_tag: str | None, build: Callable[[], _Records | None]
+    ) -> _Records | None:
+        """Return the records about a topic, at a port tag or without one."""
+        revision = self._directory.revision_of(topic)
+        return self._directory.remember((self._suffix, topic, port_tag), revision, build, _measure_records)
 
     def _find_by_service(self, labels: Sequence[str]) -> _Records | None:
         """Look up the labels before `service`. Return None if they do not name a defined service."""
@@ -128,7 +122,7 @@ class NameIndex:
             case [] | ["_tcp" | "_udp"]:
                 return {}, []
             case ["_tcp" | "_udp", name]:
-                return ({}, []) if name in self._instances else None
+                return ({}, []) if self._policy.find_service(name) else None
             case [name]:
                 port_tag = ""
             case [prefix, "_tcp" | "_udp"] if prefix.startswith("_"):
@@ -141,20 +135,19 @@ class NameIndex:
         service = self._policy.find_service(name)
         if service is None:
             return None
-        records, targets = self._find_instances(service, port_tag)
+        build = partial(self._find_instances, service, port_tag)
+        records, targets = self._remember((Index.SERVICE, name), port_tag, build) or ({}, [])
         return (records if len(labels) == 1 else {RdataType.SRV: records[RdataType.SRV]}), targets
 
     def _find_instances(self, service: Service, port_tag: str) -> _Records:
         """Return the address and SRV records of a service's instances, at their ports or at `port_tag`."""
-        from gossip.core.views.services import select_instances
-
-        instances = self._instances[service.name]
+        instances = list_instances(service, self._list_hosts((Index.SERVICE, service.name)))
         # Like every label, `port_tag` is in lower case, but a member's own tags may not be.
         spellings = (tag for each in instances for tag in each.tags if tag.lower() == port_tag)
         port_tag = port_tag and next(spellings, port_tag)
         query = Query((), (port_tag,) if port_tag else ())
         chosen = [
-            (self._by_address[each.member.address], int(each.tags[port_tag]) if port_tag else each.port)
+            (self._encode(each.member), int(each.tags[port_tag]) if port_tag else each.port)
             for each in select_instances(service, instances, self._policy, query)
         ]
         records, targets = _srv_records([(member, port) for member, port in chosen if port], self._ttl_s)
@@ -162,65 +155,71 @@ class NameIndex:
 
     def _find_by_tag(self, labels: Sequence[str]) -> _Records | None:
         """Look up a name that selects members by a tag, their name or their address."""
-        service = None
+        port_tag = None
         if len(labels) > 1 and labels[0].startswith("_") and labels[1] in _PROTOCOLS:
-            service = labels[0][1:]
+            port_tag = labels[0][1:]
             labels = labels[2:]
         elif labels and labels[0] in _PROTOCOLS:
-            return ({}, []) if self._match(labels[1:]) else None
-        found = self._match(labels)
-        if not found:
-            return ({}, []) if service is None and self._has_descendants(labels) else None
-        query = Query(((labels[-1], None),), () if service is None else (service,))
+            return ({}, []) if self._match(labels[1:], None) else None
+        found = self._match(labels, port_tag)
+        return found or (({}, []) if port_tag is None and self._has_descendants(labels) else None)
+
+    def _match(self, labels: Sequence[str], port_tag: str | None) -> _Records | None:
+        """Look up labels such as `web.role`. The last is the tag, and the others form its value."""
+        *values, tag = labels or ("",)
+        topic = (_INDEXES.get(tag, tag), ".".join(values))
+        if not values or not self._directory.revision_of(topic):  # unknown names must not evict answers
+            return None
+        return self._remember(topic, port_tag, partial(self._find_members, topic, tag, port_tag))
+
+    def _find_members(self, topic: Topic, tag: str, port_tag: str | None) -> _Records | None:
+        """Return the address records of a topic's members, or their SRV records at `port_tag`."""
+        found = [self._encode(view) for view in self._list_hosts(topic)]
+        query = Query(((tag, None),), () if port_tag is None else (port_tag,))
+        if not any(query.matches(member.tags) for member in found):  # it exists even if none is selected
+            return None
         members = select(found, query, self._policy)
-        if service is not None:
-            # The name exists while any member offers the service, even if none is selected now.
-            is_offered = members or any(query.matches(member.tags) for member in found)
-            ports = [(member, int(member.tags[service])) for member in members]
-            return _srv_records(ports, self._ttl_s) if is_offered else None
-        if labels[-1] in (_NAME_TAG, _ADDRESS_TAG):  # a host's own name always resolves, for logins
+        if port_tag is not None:
+            return _srv_records([(member, int(member.tags[port_tag])) for member in members], self._ttl_s)
+        if tag in _INDEXES:  # a host's own name always resolves, for logins
             members = members or found
         return _address_records(members), []
-
-    def _match(self, labels: Sequence[str]) -> list[IndexedMember]:
-        """Return all members for labels such as `web.role`.
-
-        The last label is the tag. The others form its value, which may contain dots.
-        """
-        *values, tag = labels or ("",)
-        return self._by_tag.get(tag, {}).get(".".join(values), []) if values else []
 
     def _has_descendants(self, labels: Sequence[str]) -> bool:
         """Return whether a longer name ends in `labels`, which makes this name an empty non-terminal."""
         *values, tag = labels or ("",)
         end = ".".join(["", *values])
-        return not labels or any(value.endswith(end) for value in self._by_tag.get(tag, ()))
+        index = _INDEXES.get(tag, tag)
+        longer = (value for value in self._directory.list_values(index) if value.endswith(end))
+        return not labels or any(self._list_hosts((index, value)) for value in longer)
+
+    def _list_hosts(self, topic: Topic) -> list[MemberView]:
+        return [view for view in self._directory.list_hosts(topic) if view.status != "dead"]
+
+    def _encode(self, view: MemberView) -> EncodedMember:
+        """Encode a member's address record and its target name."""
+        address = view.entry.address
+        label = address.label
+        tags = {tag.lower(): value.lower() for tag, value in view.tags.items()}
+        tags |= {_NAME_TAG: (view.name or "").lower(), _ADDRESS_TAG: label}
+        kind, family = (RdataType.AAAA, socket.AF_INET6) if address.is_ipv6 else (RdataType.A, socket.AF_INET)
+        record = _encode_record(kind, socket.inet_pton(family, address.host), self._ttl_s)
+        return EncodedMember(tags, kind, record, _encode_label(label) + self._suffix, view.availability)
 
 
-def _index_member(view: MemberView, suffix: bytes, ttl_s: int) -> IndexedMember:
-    """Pre-encode a member's address record and its target name, which ends in the wire-format `suffix`."""
-    address = view.entry.address
-    label = address_label(address)
-    tags = {tag.lower(): value.lower() for tag, value in view.tags.items()}
-    tags |= {_NAME_TAG: (view.name or "").lower(), _ADDRESS_TAG: label}
-    kind = RdataType.A
-    family = socket.AF_INET
-    if address.is_ipv6:
-        kind = RdataType.AAAA
-        family = socket.AF_INET6
-    record = _encode_record(kind, socket.inet_pton(family, address.host), ttl_s)
-    return IndexedMember(tags, kind, record, _encode_label(label) + suffix, view.availability)
+def _measure_records(found: _Records | None) -> int:
+    return 0 if found is None else sum(map(getsizeof, chain(*found[0].values(), found[1])))
 
 
-def _address_records(members: Iterable[IndexedMember]) -> dict[int, list[bytes]]:
-    """Return the members' A and AAAA records, by type."""
+def _address_records(members: Iterable[EncodedMember]) -> dict[int, list[bytes]]:
+    """Return the members' A and AAAA records, by type. Members may share an IP."""
     records: dict[int, list[bytes]] = defaultdict(list)
     for member in members:
         records[member.record_type].append(_QNAME_POINTER + member.record)
-    return records
+    return {kind: [*dict.fromkeys(found)] for kind, found in sorted(records.items())}
 
 
-def _srv_records(ports: Iterable[tuple[IndexedMember, int]], ttl_s: int) -> _Records:
+def _srv_records(ports: Iterable[tuple[EncodedMember, int]], ttl_s: int) -> _Records:
     """Return an SRV record for each member and port, and the address records of their targets."""
     found = []
     targets = []
@@ -228,39 +227,26 @@ def _srv_records(ports: Iterable[tuple[IndexedMember, int]], ttl_s: int) -> _Rec
         data = struct.pack("!HHH", 0, 1, port) + member.target_name
         found.append(_QNAME_POINTER + _encode_record(RdataType.SRV, data, ttl_s))
         targets.append(member.target_name + member.record)
-    return {RdataType.SRV: found}, targets
+    return {RdataType.SRV: [*dict.fromkeys(found)]}, [*dict.fromkeys(targets)]
 
 
 class DnsZone:
     """Answers DNS queries for one domain from a node's members. Does no network I/O.
 
-    Queries get SERVFAIL while `why_not_discoverable` returns a reason. The index of a large cluster is
-    rebuilt through `run_in_background`, and queries use the old index meanwhile. By default that call is
-    synchronous. `settings` returns the current TTL and limit on addresses.
+    Queries get SERVFAIL while `why_not_discoverable` returns a reason.
     """
 
     def __init__(
-        self,
-        domain: str,
-        node: RunningNode,
-        why_not_discoverable: Callable[[], str | None],
-        settings: Callable[[], DnsSettings] = DnsSettings,
+        self, domain: str, node: RunningNode, why_not_discoverable: Callable[[], str | None]
     ) -> None:
-        self._settings = settings
         self._domain = dns.name.from_text(domain)
         self._owner = self._domain.to_wire() or b""
         self._node = node
         self._why_not_discoverable = why_not_discoverable
-        self.run_in_background: Callable[[Callable[[], None]], object] = lambda rebuild: rebuild()
-        self._is_rebuilding = False
-        self._revision: tuple[int, Policy, int] | None = None
-        self._expires_at = inf  # when the first departed member must leave the index
-        self._next_rebuild_at = 0.0
-        own = f"{address_label(node.status().own.address)}.{_ADDRESS_TAG}.{self._domain}"
+        own = f"{node.status().own.address.label}.{_ADDRESS_TAG}.{self._domain}"
         soa = f"{own} hostmaster.{self._domain} 1 3600 600 86400 0"
         self._soa = self._encode_apex_record(RdataType.SOA, soa)
         self._ns = self._encode_apex_record(RdataType.NS, own)
-        self._index = NameIndex((), self._owner)
 
     def _encode_apex_record(self, kind: RdataType, text: str) -> bytes:
         """Encode a record of the domain itself, from its data in zone-file syntax."""
@@ -290,11 +276,11 @@ class DnsZone:
         is_in_zone = question.rdclass == dns.rdataclass.IN and name.is_subdomain(self._domain)
         if not is_in_zone or kind in (RdataType.AXFR, RdataType.IXFR):
             return _encode_response(request, max_bytes, Rcode.REFUSED)
-        self._refresh_index()
         if self._why_not_discoverable() is not None:
             return _encode_response(request, max_bytes, Rcode.SERVFAIL)
         labels = [_decode_label(label) for label in name.labels[: -len(self._domain.labels)]]
-        found = self._index.find(labels)
+        directory = self._node.directory
+        found = NameLookup(directory, self._owner).find(labels)
         if found is None:
             return _encode_response(request, max_bytes, Rcode.NXDOMAIN, authority=[self._soa])
         records, targets = found
@@ -306,44 +292,9 @@ class DnsZone:
             return _encode_response(request, max_bytes, Rcode.NOERROR, authority=[self._soa])
         if kind in _ADDRESS_TYPES:
             targets = []
-            if limit := self._settings().max_addresses:
-                distinct = [*dict.fromkeys(answer)]
-                answer = sample(distinct, min(limit, len(distinct)))
+            if limit := directory.settings.dns.max_addresses:
+                answer = sample(answer, min(limit, len(answer)))
         return _encode_response(request, max_bytes, Rcode.NOERROR, answer=answer, additional=targets)
-
-    def _refresh_index(self) -> None:
-        """Rebuild the index if it is out of date, unless a rebuild is running or was too recent."""
-        status = self._node.status()
-        now = monotonic()
-        revision = (status.revision, status.policy, self._settings().ttl_s)
-        is_current = self._revision == revision and now < self._expires_at
-        if is_current or self._is_rebuilding or now < self._next_rebuild_at:
-            return
-        self._is_rebuilding = True
-        if status.members + status.blacklisted > _INLINE_REBUILD_MAX:
-            self.run_in_background(self.rebuild_index)
-        else:
-            self.rebuild_index()
-
-    def rebuild_index(self) -> None:
-        """Index the current members, and delay the next rebuild in proportion to the time this took."""
-        try:
-            status = self._node.status()
-            ttl_s = self._settings().ttl_s
-            began = monotonic()
-            members = self._node.members()
-            departed = [
-                view for view in in_slices(self._node.blacklist()) if view.availability.base is Tier.DEPARTED
-            ]
-            self._index = NameIndex([*members, *departed], self._owner, ttl_s)
-            self._expires_at = min(
-                (began + DEPARTED_S - (view.tombstone_age_s or 0) for view in departed), default=inf
-            )
-            self._revision = (status.revision, status.policy, ttl_s)
-            now = monotonic()
-            self._next_rebuild_at = now + (now - began) / _REBUILD_TIME_SHARE
-        finally:
-            self._is_rebuilding = False
 
 
 def _encode_response(
@@ -351,11 +302,11 @@ def _encode_response(
     max_bytes: int,
     rcode: Rcode,
     *,
-    answer: Iterable[bytes] = (),
+    answer: Sequence[bytes] = (),
     authority: Iterable[bytes] = (),
-    additional: Iterable[bytes] = (),
+    additional: Sequence[bytes] = (),
 ) -> bytes:
-    """Encode the response to `request`, with its answer and additional records shuffled.
+    """Encode the response to `request`, with its answer records shuffled.
 
     Additional records are dropped if they exceed `max_bytes`. If the others do, the response has the answers
     that fit, and the TC flag tells the client to retry over TCP.
@@ -367,8 +318,9 @@ def _encode_response(
     flags = QR | (request.flags & RD) | (rcode & 0xF)
     if rcode in (Rcode.NOERROR, Rcode.NXDOMAIN):
         flags |= AA
-    needed = [_dedupe_and_shuffle(answer), [*authority]]
-    optional = _dedupe_and_shuffle(additional)
+    too_many = max_bytes // _RECORD_BYTES_MIN + 1
+    needed = [sample(answer, min(len(answer), too_many)), [*authority]]
+    optional = additional[:too_many]
     spare_bytes = max_bytes - _HEADER_BYTES - len(question_bytes) - sum(map(len, chain(*needed, edns)))
     if spare_bytes < 0:
         flags = flags | TC
@@ -388,13 +340,6 @@ def _header_only_response(query: bytes, rcode: Rcode) -> bytes:
     return query[:2] + bytes((0x80 | (query[2] & 0x79), rcode)) + bytes(8)
 
 
-def _dedupe_and_shuffle(records: Iterable[bytes]) -> list[bytes]:
-    """Return the distinct records in random order. Duplicates arise when members share an IP."""
-    mixed = list(dict.fromkeys(records))
-    shuffle(mixed)
-    return mixed
-
-
 def _decode_label(label: bytes) -> str:
     """Decode a query's label into the normalised, lower-case form that the index uses."""
     return normalize_text(label.decode("utf-8", "replace")).lower()
@@ -408,14 +353,6 @@ def _encode_label(text: str) -> bytes:
 def _encode_record(kind: RdataType, data: bytes, ttl_s: int = 0) -> bytes:
     """Encode a resource record of class IN, without its owner name."""
     return struct.pack("!HHIH", kind, dns.rdataclass.IN, ttl_s, len(data)) + data
-
-
-def address_label(address: Address) -> str:
-    """Return an address as one label of a host name: `10-0-0-5-5001`, `2001-db8-0-0-0-0-0-7-5001`."""
-    if not address.is_ipv6:
-        return f"{address.host.replace('.', '-')}-{address.port}"
-    groups = struct.unpack("!8H", socket.inet_pton(socket.AF_INET6, address.host))
-    return "-".join([*(f"{group:x}" for group in groups), str(address.port)])
 
 
 class DnsServer:
@@ -434,12 +371,10 @@ class DnsServer:
             stream.close()
             raise
         self._tcp = BackoffServer(stream, self._handle_connection, spawn=self._spawn_client)
-        zone.run_in_background = self._spawn_rebuild
         self._udp = _UdpServer(self._datagrams, self._handle_datagram, spawn=None)
 
     def start(self) -> None:
-        """Index the members that are already known, then start serving."""
-        self._spawn_rebuild(self._zone.rebuild_index).join()
+        """Start serving."""
         self._tcp.start()
         self._udp.start()
 
@@ -448,15 +383,6 @@ class DnsServer:
         self._udp.stop()
         self._tcp.stop()
         gevent.killall(list(self._clients))
-
-    def _spawn_rebuild(self, rebuild: Callable[[], None]) -> Greenlet:
-        """Run `rebuild` in a new greenlet that regularly yields to the event loop."""
-
-        def run() -> None:
-            enable_time_slicing()
-            rebuild()
-
-        return gevent.spawn(run)
 
     def _handle_datagram(self, query: bytes, sender: tuple[Any, ...]) -> None:
         """Answer a UDP query. The source may be spoofed, so a network over its rate limit gets no records.

@@ -31,8 +31,9 @@ from gossip.server.log import daemon_events
 from gossip.server.log.logger import NodeLog
 from gossip.server.log.router import LogRouter
 from gossip.server.net.queries import QueryError
+from gossip.server.problems.cluster_state import report_services
+from gossip.server.problems.listing import read_problems
 from gossip.server.problems.own_problems import describe_missing_control_socket
-from gossip.server.problems.tracker import CachedProblems
 from gossip.server.start_error import StartError, listen_error
 
 if TYPE_CHECKING:
@@ -91,7 +92,7 @@ def open_http(
         return response
 
     try:
-        server = HttpServer(endpoints.respond, settings.http, serve_site, catalog.is_enabled)
+        server = HttpServer(endpoints.respond, settings.http, serve_site)
     except OSError as error:
         raise listen_error("http.listen", settings.http.listen, error) from None
 
@@ -110,15 +111,14 @@ def _build_state_metrics(daemon: Daemon, router: LogRouter | None) -> StateMetri
     """Return the collector of the metrics that are read from the node at each scrape."""
     from gossip.features.http.metrics import StateMetrics
 
-    problems = CachedProblems(daemon)
     return StateMetrics(
         daemon,
         settings=lambda: daemon.config.current,
         is_ready=lambda: daemon.readiness.why_not_ready() is None,
         lines_dropped=lambda: 0 if router is None else router.dropped,
         shipping=lambda: () if router is None else router.shipper_views(),
-        problems=problems.list_all,
-        services=problems.count_instances,
+        problems=partial(read_problems, daemon),
+        services=partial(report_services, daemon),
         certificate_start=lambda: None if daemon.tls is None else daemon.tls.certificate_start(),
         certificate_expiry=lambda: None if daemon.tls is None else daemon.tls.certificate_expiry(),
     )
@@ -134,13 +134,9 @@ class _LazyCatalog:
         self._daemon = daemon
         self._api: ConsulApi | None = None
 
-    def is_enabled(self) -> bool:
-        """Return whether `answer` serves requests."""
-        return self._api is not None or bool(self._daemon.config.current.services)
-
     def answer(self, environ: Mapping[str, Any]) -> HttpResponse | None:
         """Answer a request as `ConsulApi.answer` does, or return None if the catalog is not enabled."""
-        if self._api is None and self.is_enabled():
+        if self._api is None and self._daemon.config.current.services:
             from gossip.features.consul.api import ConsulApi
 
             daemon = self._daemon
@@ -154,13 +150,12 @@ def open_dns(daemon: Daemon, settings: Settings, log: NodeLog) -> DnsServer | No
         return None
     from gossip.features.dns import DnsServer, DnsZone
 
-    zone = DnsZone(
-        settings.dns.domain, daemon, daemon.readiness.why_not_discoverable, lambda: daemon.config.current.dns
-    )
+    zone = DnsZone(settings.dns.domain, daemon, daemon.readiness.why_not_discoverable)
     try:
         server = DnsServer(zone, settings.dns)
     except OSError as error:
         raise listen_error("dns.listen", settings.dns.listen, error) from None
+    daemon.directory.refresh()  # now, because a query over UDP cannot yield while it builds the directory
     server.start()
     daemon.register(Feature(close=server.close))
     log.emit(daemon_events.DnsOpened(settings.dns.listen, settings.dns.domain))

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from gossip.core.views.history import History
     from gossip.core.views.models import NodeStats, OutOfService
     from gossip.core.wire.health_tags import HealthFailure
+    from gossip.server.directory import Directory
 
 
 class ConfigApi(Protocol):
@@ -84,6 +85,10 @@ class NodeApi(Protocol):
     @property
     def history(self) -> History:
         """What happened to the members during the last day."""
+
+    @property
+    def directory(self) -> Directory:
+        """The hosts, indexed and up to date. The first use builds the directory. May yield."""
 
     # Reading the node's view.
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import partial
+from functools import cached_property, partial
 from random import Random, SystemRandom
+from typing import TYPE_CHECKING
 
 import gevent
 from msgspec.structs import replace
@@ -57,6 +58,9 @@ from gossip.server.restore import Claim, claim_data_directory, read_origin
 from gossip.server.retire_query import handle_retire
 from gossip.server.snapshot_store import SnapshotStore, SnapshotWriter
 from gossip.server.tls_setup import find_binding_conflict, load_tls, reload_tls, watch_expiry
+
+if TYPE_CHECKING:
+    from gossip.server.directory import Directory
 
 
 class Daemon:
@@ -325,6 +329,19 @@ class Daemon:
         """Log an event that watchers do not get, but that may begin or end one of the node's problems."""
         self._log.emit(event)
         self._problems.handle_event(event)
+
+    @property
+    def directory(self) -> Directory:
+        return self._directory.refresh()
+
+    @cached_property
+    def _directory(self) -> Directory:
+        from gossip.server.directory import Directory  # a node that serves no discovery never needs it
+
+        directory = Directory(self._node.views, self._settings, now)
+        follower = gevent.spawn(directory.follow, self.driver.has_changes)
+        self.stopping.rawlink(lambda _: follower.kill(block=False))
+        return directory
 
     def status(self) -> NodeStatus:
         return self._node.views.status()

@@ -46,12 +46,13 @@ INNER_LAYERS = {
         "usage": "util config",
     },
     "server": {
-        "api": "",
+        "directory": "",
+        "api": "directory",
         "net": "",
         "log": "net",
         "driver": "api net log",
         "problems": "api net log",
-        "commands": "api problems",
+        "commands": "api directory problems",
         "control": "api commands",
     },
     "features": {

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
+from types import SimpleNamespace
 from typing import Any
 
 from gevent.event import Event as Flag
 from msgspec.structs import replace
 
+from gossip.core.effects import Instant
 from gossip.core.events import Event
-from gossip.core.settings import Settings
+from gossip.core.settings import LiveSettings, Settings
 from gossip.core.views.history import History
 from gossip.core.views.inspection import inspect_table
 from gossip.core.views.models import (
@@ -20,6 +22,7 @@ from gossip.core.views.models import (
     NodeStats,
     NodeStatus,
     OutOfService,
+    find_policy,
 )
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
@@ -28,6 +31,7 @@ from gossip.core.wire.legacy_table import EntryRules
 from gossip.core.wire.record import check_tags_size, merge_tags
 from gossip.core.wire.reply import RawReply, ReplyEnd
 from gossip.server.api import JoinReport, Problem, QueryResponse, TableReadResult
+from gossip.server.directory import Directory
 from gossip.server.log.logger import EventLog
 from gossip.server.problems.readiness import Readiness
 from gossip.server.problems.tracker import ProblemTracker
@@ -57,6 +61,19 @@ def tombstone_view(
         retries=retries,
         status=status,
     )
+
+
+def build_directory(node, settings):
+    """Return a new directory of the views that `node` lists. Its revision identifies those views."""
+    rows = {view.host_id: view for view in (*node.blacklist(), *node.members())}
+    views = SimpleNamespace(
+        follow_changes=lambda: set(rows),
+        find=lambda host, now: rows.get(host),
+        policy=find_policy(rows.values()),
+    )
+    directory = Directory(views, LiveSettings(settings), lambda: Instant(0.0, 0.0)).refresh()
+    directory.revision = hash(repr(rows))
+    return directory
 
 
 class FakeNodeApi:
@@ -111,6 +128,10 @@ class FakeNodeApi:
     @property
     def refused_by(self) -> Mapping[Address, str]:
         return self.readiness.refused_by
+
+    @property
+    def directory(self):
+        return build_directory(self, self.config.current)
 
     def own_problems(self) -> Sequence[Problem]:
         return self.problem_tracker.list_own()

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from prometheus_client import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
+from gossip.common.presentation.service_report import ServiceReport
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
 from gossip.features.http.metrics import EventMetrics, StateMetrics, build_registry
-from gossip.server.problems.tracker import ServiceCount
 from tests.support.fake_node import FakeNodeApi
 
 
@@ -36,7 +36,7 @@ def make_state_metrics(
         lambda: shipping,
         lambda: 1.5e9,
         certificate_start=lambda: 1.4e9,
-        services=lambda: [ServiceCount("shop", 2, 1)],
+        services=lambda: [ServiceReport("shop", "", 1, 1, "", [None, None])],
     )
 
 

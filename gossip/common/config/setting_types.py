@@ -634,6 +634,12 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
         lambda text: normalize_host_port(text, None),
         split=split_words,
     ),
+    "http.datacenter": TextRule(
+        "a name, such as dc1",
+        _require(re.compile(r"[a-z0-9_-]{1,64}").fullmatch, "expected up to 64 letters, digits, - and _"),
+        str.lower,
+        is_required=True,
+    ),
     "dns.listen": TextRule(_SERVER_ALLOWED, _check_dns, _normalize_server, (bool, int)),
     "dns.domain": TextRule(
         "a domain, such as gossip or prod.example.org",

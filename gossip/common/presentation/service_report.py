@@ -47,25 +47,8 @@ class ServiceReport(Struct, frozen=True):
     instances: Sequence[InstanceReport]
 
 
-def report_services(members: Sequence[MemberView], tombstones: Sequence[MemberView]) -> list[ServiceReport]:
-    """Report the services of the node that listed these members, sorted by name. May yield."""
-    policy = find_policy(members)
-    hosts = list_hosts(members, tombstones)
-    return [report_service(service, hosts, policy) for service in policy.services]
-
-
-def list_hosts(members: Sequence[MemberView], tombstones: Sequence[MemberView]) -> list[MemberView]:
-    """Return the members that can have instances: the live, the dead, and those that have just left."""
-    former = [
-        view
-        for view in in_slices(tombstones)
-        if view.state is not None and (view.status == "dead" or view.availability.base is Tier.DEPARTED)
-    ]
-    return sorted([*members, *former], key=lambda view: view.entry.address.sort_key)
-
-
 def report_service(service: Service, hosts: Sequence[MemberView], policy: Policy) -> ServiceReport:
-    """Report one service, given the result of `list_hosts`. May yield."""
+    """Report one service, given the hosts that may have instances. May yield."""
     instances = list_instances(service, in_slices(hosts))
     listed = {(each.member.host_id, each.port_tag) for each in select_instances(service, instances, policy)}
     healthy = sum(each.is_healthy for each in instances)
@@ -135,7 +118,9 @@ def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[
 def describe_unserved(members: Sequence[MemberView]) -> Iterator[str]:
     """Yield a phrase for each service of a drained node's own host that has no healthy instance elsewhere."""
     own = next(view.address for view in members if view.is_own)
-    for report in report_services(members, ()):
+    policy = find_policy(members)
+    for service in policy.services:
+        report = report_service(service, members, policy)
         local = [each for each in report.instances if each.member == own]
         if local and not report.healthy:
             effect = "only unhealthy hosts get its traffic" if report.listed else "discovery returns no host"

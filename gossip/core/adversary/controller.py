@@ -160,13 +160,13 @@ class Adversary:
         """Collect the node's knowledge for an attack. Member lists are cached per table revision."""
         table = self._membership.table
         settings = self._settings.current
-        if table.revision != self._others_revision:
+        if table.changes.revision != self._others_revision:
             others = [each for each in table.members.values() if each.entry.address not in self.aliases]
             self._others = [member.entry for member in others]
             self._records = [member.record for member in others if member.record is not None]
             self._seen_records |= {(record.address, record.key): record for record in self._records}
             evict_oldest(self._seen_records, 2 * settings.gossip.max_members)
-            self._others_revision = table.revision
+            self._others_revision = table.changes.revision
         return AttackContext(
             own=table.local_record.entry,
             others=self._others,

@@ -61,7 +61,6 @@ class FailureDetector:
         self._accusations = AccusationQuota()
         self._indirect_probe_targets: list[Address] = []
         self.next_repeat_at = inf  # when to call `repeat_indirect_probes`
-        self.revision = 0  # changes when a member becomes unreachable or reachable
 
     def __contains__(self, address: object) -> bool:
         return address in self._suspected
@@ -235,7 +234,6 @@ class FailureDetector:
 
     def clear_suspicion(self, member: Member) -> None:
         """Drop any suspicion of a member that has replied or is being removed."""
-        self.revision += member.state is MemberState.UNREACHABLE
         member.suspicion = NO_SUSPICION
         self._suspected.pop(member.address, None)
 
@@ -265,7 +263,6 @@ class FailureDetector:
             return proof
         if recheck.is_link_broken:
             member.weak_link_at = now
-        self.revision += member.state is not MemberState.UNREACHABLE
         return Evidence.REPEATED_PROOF
 
     # Failures and the verdict.

@@ -63,7 +63,6 @@ class FlapDetector:
     def __init__(self) -> None:
         self._histories: dict[Address, _FlapHistory] = {}
         self._streaks: dict[Address, _Streak] = {}
-        self.revision = 0  # changes when a member starts or stops flapping
 
     @property
     def flapping_count(self) -> int:
@@ -81,7 +80,6 @@ class FlapDetector:
         if history.flapping_since is not None or find_flapping_start(history.changes, now) is None:
             return 0
         history.flapping_since = now
-        self.revision += 1
         return len(history.changes)
 
     def observe_refutation(self, member: Address, silent_since: float, now: float) -> int:
@@ -97,7 +95,6 @@ class FlapDetector:
 
     def forget(self, member: Address) -> None:
         """Drop the history of an address, so that the next host there does not inherit it."""
-        self.revision += self.flapping_since(member) is not None
         self._histories.pop(member, None)
         self._streaks.pop(member, None)
 
@@ -111,7 +108,6 @@ class FlapDetector:
             stable_s = now - history.changes[-1]
             if history.flapping_since is not None and stable_s >= history.required_stable_s:
                 settled.append((member, now - history.flapping_since))
-                self.revision += 1
                 history.flapping_since = None
                 history.changes = history.changes[-1:]
                 history.required_stable_s = next_backoff_s(history.required_stable_s, STABLE_S, _STABLE_MAX_S)

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from gossip.core import events as ev
 from gossip.core.host import DisplacedHost
+from gossip.core.membership.changes import Changes
 from gossip.core.peers import Tombstone
 from gossip.core.settings import LiveSettings
 from gossip.core.states import MemberState
@@ -19,10 +20,10 @@ from gossip.core.wire.record import Record
 class DisplacedHosts:
     """Store the tombstones of displaced hosts, in the order of displacement. Each has a record."""
 
-    def __init__(self, settings: LiveSettings) -> None:
+    def __init__(self, settings: LiveSettings, changes: Changes) -> None:
         self._settings = settings
         self._by_host: dict[DisplacedHost, Tombstone] = {}
-        self.revision = 0  # increases with every change
+        self._changes = changes
 
     def __len__(self) -> int:
         return len(self._by_host)
@@ -43,12 +44,7 @@ class DisplacedHosts:
         host = DisplacedHost(tombstone.address, tombstone.record.name)
         self._by_host.pop(host, None)
         self._by_host[host] = tombstone
-        self.revision += 1
-
-    def set_state(self, tombstone: Tombstone, state: MemberState) -> None:
-        """Change the state of a stored tombstone."""
-        tombstone.state = state
-        self.revision += 1
+        self._changes.mark(host)
 
     def find_leaver(self, record: Record) -> Tombstone | None:
         """Return the host that counts as dead, but has left if `record` is genuine; or else None."""
@@ -60,18 +56,19 @@ class DisplacedHosts:
 
     def handle_leave_record(self, record: Record) -> list[ev.Event]:
         """Apply a verified record for which `find_leaver` has found a host."""
-        tombstone = self._by_host[DisplacedHost(record.address, record.name)]
+        host = DisplacedHost(record.address, record.name)
+        tombstone = self._by_host[host]
         tombstone.state = MemberState.LEFT
         tombstone.reason = "left"
         tombstone.record = tombstone.record_at_removal = record
-        self.revision += 1
+        self._changes.mark(host)
         return [ev.DisplacedHostSettled(record.address, record.name, "left")]
 
     def remove(self, host: DisplacedHost, outcome: ev.DisplacedOutcome) -> list[ev.Event]:
         """Forget a host. Return no event if it was unknown."""
         if self._by_host.pop(host, None) is None:
             return []
-        self.revision += 1
+        self._changes.mark(host)
         return [ev.DisplacedHostSettled(host.address, host.name, outcome)]
 
     def expire(self, mono: float) -> list[ev.Event]:

@@ -115,7 +115,8 @@ class HearsayVerifier:
 
     def expire(self, now: Instant) -> None:
         """Expire old state here and in the reputation table."""
-        self.reputation.expire(now.mono)
+        for peer in self.reputation.expire(now.mono):
+            self._membership.changes.mark(peer)
         self._probing_by_network = +self._probing_by_network  # drops zero counts
         cutoff = now.mono - self._settings.current.attention.distrust_s
         self._key_changes = {subject: each for subject, each in self._key_changes.items() if each[1] > cutoff}

@@ -96,9 +96,10 @@ class Membership:
             encode_cluster_header(settings.current.node.cluster),
             settings.current.listener.render_min_s,
         )
+        self.changes = self.table.changes
         self.candidates = Candidates(settings, self.table)
         self.tombstones = Tombstones(settings, rng)
-        self.displaced = DisplacedHosts(settings)
+        self.displaced = DisplacedHosts(settings, self.changes)
         self.restored: dict[Address, None] = {}  # the members that are RESTORED
         self.in_doubt: list[Tombstone] = []  # the MISSING hosts that await a witness, and some that did
         self.admissions = 1  # the number of the latest one; see `Tenure`
@@ -129,14 +130,14 @@ class Membership:
         if transition is None:
             return []
         state = transition.after
-        if state is not MemberState.RESTORED and address in self.restored:
-            del self.restored[address]
-            self.table.revision += 1
+        if state is not MemberState.RESTORED:
+            self.restored.pop(address, None)
+        if isinstance(before, Member | Tombstone) or state in TOMBSTONES:
+            self.changes.mark(address)
         consequences: list[ev.Event] = []
         is_flap = state is MemberState.DEAD and self._isolated_at < self.detector.suspected_since(address)
         if before is not None and _stays_in_place(before.state, state):
             before.state = state
-            self.tombstones.revision += isinstance(before, Tombstone)
         else:
             self._remove(address, before, state)
             if state in MEMBERS:
@@ -289,6 +290,11 @@ class Membership:
     def is_displaced(self, tombstone: Tombstone) -> bool:
         return self.tombstones.get(tombstone.address) is not tombstone
 
+    def identify(self, tombstone: Tombstone) -> HostId:
+        """Return the key under which a tombstone is stored."""
+        name = record_name(tombstone.record) or ""
+        return DisplacedHost(tombstone.address, name) if self.is_displaced(tombstone) else tombstone.address
+
     def _begin_tenure(self, member: Member, before: Peer | None, now: Instant) -> None:
         """Number an admission, and probe the member's namesakes: a reply shows that they are other hosts."""
         self.admissions += 1
@@ -331,13 +337,16 @@ class Membership:
     def _set_successor(self, tombstone: Tombstone, successor: Address, now: Instant) -> None:
         """Point a host's tombstone, and those of its predecessors, to its new address."""
         for each in (*self.tombstones, *self.displaced):
-            if each.successor == tombstone.address and each.tenure.admitted == tombstone.tenure.admitted:
+            is_same = (
+                each.successor == tombstone.address and each.tenure.admitted == tombstone.tenure.admitted
+            )
+            if is_same or each is tombstone:
                 each.successor = successor
-        tombstone.successor = successor
+                self.changes.mark(self.identify(each))
         if not self.is_displaced(tombstone):
             self.change_state(tombstone.address, Evidence.HOST_RETURNED, now)
         elif tombstone.has_died:
-            self.displaced.set_state(tombstone, MemberState.REPLACED)
+            tombstone.state = MemberState.REPLACED
 
     # Saved members that do not answer; see `witnesses.py`.
 
@@ -356,8 +365,7 @@ class Membership:
 
     def is_in_doubt(self, tombstone: Tombstone) -> bool:
         """Return whether a tombstone is still stored, and is MISSING without a witness."""
-        host = DisplacedHost(tombstone.address, record_name(tombstone.record) or "")
-        is_stored = not self.is_displaced(tombstone) or self.find_tombstone(host) is tombstone
+        is_stored = self.find_tombstone(self.identify(tombstone)) is tombstone
         return is_stored and tombstone.state is MemberState.MISSING and not tombstone.has_witness
 
     def report_death(self, missing: Tombstone, now: Instant) -> list[ev.Event]:
@@ -366,7 +374,8 @@ class Membership:
             return []
         if not self.is_displaced(missing):
             return self.change_state(missing.address, Evidence.LISTED, now)
-        self.displaced.set_state(missing, MemberState.DEAD)
+        missing.state = MemberState.DEAD
+        self.changes.mark(self.identify(missing))
         return [ev.MemberBlacklisted(missing.address, ev.ADDRESS_TAKEN, 0.0, record_name(missing.record))]
 
     # Evidence from probes and acks.
@@ -393,7 +402,7 @@ class Membership:
         self.detector.clear_suspicion(member)
         member.contacted_at = now.mono
         if member.tenure.replied < self.admissions and self._find_namesakes(member):
-            self.table.revision += 1  # the snapshot must show that they ran at the same time
+            self.changes.mark(member.address)  # the snapshot must show that they ran at the same time
         member.tenure.replied = self.admissions
         return self.change_state(member.address, Evidence.REPLY, now)
 
@@ -474,6 +483,7 @@ class Membership:
         delay = self.tombstones.handle_retry_failure(tombstone.address, now.mono, self._cycle_s)
         novelty = tombstone.novelty_of(reason)
         tombstone.last_failure = reason
+        self.changes.mark(tombstone.address)
         return [ev.RetryFailed(tombstone.address, reason, round(delay, 3), novelty)]
 
     def _reject_candidate(
@@ -534,6 +544,8 @@ class Membership:
         forgotten += self.displaced.expire(now.mono)
         self.reused_addresses = {node for node in self.reused_addresses if self.lookup(node) is not None}
         settled = self.flapping.expire(now.mono)
+        for address, _ in settled:
+            self.changes.mark(address)
         return forgotten + [ev.MemberStable(each, round(s, 3), self.name_of(each)) for each, s in settled]
 
     def _expire_all(self, addresses: Iterable[Address], now: Instant) -> list[ev.Event]:
@@ -740,6 +752,7 @@ class Membership:
             return []
         silent_since = member.suspicion.since if member.suspicion.failed_probes else now.mono
         changes = self.flapping.observe_refutation(member.address, silent_since, now.mono)
+        self.changes.mark(member.address)
         return [ev.MemberFlapping(member.address, changes, self.name_of(member.address))] if changes else []
 
     def _count_flap(self, member: Address, now: Instant) -> list[ev.Event]:

@@ -32,6 +32,7 @@ class Reputation:
     def __init__(self, settings: LiveSettings) -> None:
         self._settings = settings
         self._conduct: dict[Address, _Conduct] = {}
+        self._penalised: set[Address] = set()  # as of the last `expire`
 
     def strike(self, peer: Address, mono: float) -> int:
         """Add a strike, and return the number of active strikes. Each expires after `strike_decay_s`."""
@@ -89,8 +90,8 @@ class Reputation:
         """Forget all offences of `peer`."""
         self._conduct.pop(peer, None)
 
-    def expire(self, mono: float) -> None:
-        """Drop expired offences, and the peers that have none left."""
+    def expire(self, mono: float) -> set[Address]:
+        """Drop expired offences. Return the peers whose penalties have begun or ended since the last call."""
         since = mono - self._distrust_s
         for peer, conduct in list(self._conduct.items()):
             conduct.strikes = self._active_strikes(conduct.strikes, mono)
@@ -101,6 +102,13 @@ class Reputation:
             has_history = conduct.strikes or conduct.false_hints or conduct.unconfirmed_hints
             if not has_history and max(conduct.distrusted_until, conduct.contradicted_until) <= mono:
                 del self._conduct[peer]
+        before = self._penalised
+        self._penalised = {
+            peer
+            for peer in self._conduct
+            if any(self.penalties(peer, mono)) or self.has_contradicted(peer, mono)
+        }
+        return before ^ self._penalised
 
     def _conduct_of(self, peer: Address) -> _Conduct:
         return self._conduct.setdefault(peer, _Conduct())

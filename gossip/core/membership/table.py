@@ -15,6 +15,7 @@ from functools import lru_cache
 from hashlib import blake2b
 
 from gossip.core.legacy import LegacyTable
+from gossip.core.membership.changes import Changes
 from gossip.core.peers import Member
 from gossip.core.states import MemberState, PeerProtocol
 from gossip.core.wire.address import Address
@@ -32,14 +33,14 @@ class MemberTable:
     - `lines`: every entry and record line held, including this node's.
     - `digests`: the anti-entropy digest of each bucket.
     - `legacy`: the same members in Pygossip's format.
-    - `revision`: increases with every change.
+    - `changes`: the hosts that have changed, here or elsewhere in the membership.
     """
 
     def __init__(self, local_record: Record, header: bytes = b"", render_min_s: float = 0.0) -> None:
         self.local_record = local_record
         self.header = header
         self._per_network: Counter[str] = Counter()
-        self.revision = 0
+        self.changes = Changes()
         self.members: dict[Address, Member] = {}
         self._native_peers: dict[Address, None] = {}
         self._by_name: dict[str, dict[Address, None]] = {}
@@ -103,7 +104,7 @@ class MemberTable:
         self.local_record = record
         self.lines |= {record.entry.line, record.line}
         self._toggle_digest(record.address, record.line)
-        self.revision += 1
+        self.changes.mark(record.address)
         self.legacy.set_local_record(record)
 
     def add(self, entry: Entry, record: Record | None, source: str) -> Member:
@@ -140,7 +141,7 @@ class MemberTable:
     def set_binding(self, member: Member, binding: Binding | None) -> None:
         """Set a member's binding."""
         member.binding = binding
-        self.revision += 1
+        self.changes.mark(member.address)
 
     def remove(self, address: Address) -> None:
         """Remove the member at `address`, which must be in the table."""
@@ -149,7 +150,7 @@ class MemberTable:
         self._per_network[address.network] -= 1
         if not self._per_network[address.network]:
             del self._per_network[address.network]
-        self.revision += 1
+        self.changes.mark(address)
         self.legacy.observe_removal(address)
 
     def _index(self, member: Member) -> None:
@@ -159,7 +160,7 @@ class MemberTable:
         self.lines.add(member.line)
         self.lines.add(member.gossip_line)
         self._toggle_digest(member.address, member.gossip_line)
-        self.revision += 1
+        self.changes.mark(member.address)
 
     def _unindex(self, member: Member) -> None:
         """Remove a member's current data from the name index, the line set and the digests."""

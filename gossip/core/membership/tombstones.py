@@ -65,7 +65,6 @@ class Tombstones:
         self._schedule: list[tuple[float, Address]] = []
         self._due: dict[Address, None] = {}  # taken from the heap, and not yet rescheduled
         self.seeds: Set[Address] = frozenset()  # the addresses that `node.join` last resolved to
-        self.revision = 0  # increases with every change
 
     def __len__(self) -> int:
         return len(self._by_address)
@@ -111,7 +110,6 @@ class Tombstones:
 
     def add(self, tombstone: Tombstone) -> None:
         """Store the tombstone of an address that has none, with the retry time that it has, if any."""
-        self.revision += 1
         self._by_address[tombstone.address] = tombstone
         if tombstone.retry_at < inf:
             self._set_retry_time(tombstone, tombstone.retry_at)
@@ -122,7 +120,6 @@ class Tombstones:
 
     def remove(self, address: Address) -> None:
         """Remove the tombstone of `address`, which must have one."""
-        self.revision += 1
         tombstone = self._by_address.pop(address)
         self._due.pop(address, None)
         if self._lost.pop(address, None) is not None:
@@ -157,7 +154,6 @@ class Tombstones:
         if mono < tombstone.retry_at:
             return tombstone.retry_at - mono
         tombstone.retries += 1
-        self.revision += 1
         return self.schedule_retry(tombstone, mono, cycle_s)
 
     def latest_dead(self, limit: int) -> list[Address]:

@@ -66,6 +66,6 @@ class Witnesses:
                 events += membership.report_death(host, now)
             else:
                 host.has_witness = True
+                membership.changes.mark(membership.identify(host))
         membership.in_doubt = [*filter(membership.is_in_doubt, membership.in_doubt)]
-        membership.tombstones.revision += 1
         return events

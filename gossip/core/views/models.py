@@ -12,13 +12,13 @@ from functools import cached_property, lru_cache
 from math import isfinite
 from typing import Any, Literal, cast
 
-from msgspec import UNSET, Struct, UnsetType, to_builtins
+from msgspec import UNSET, Struct, UnsetType
 
 from gossip.core.host import DisplacedHost, HostId
 from gossip.core.membership.tombstones import TombstoneStatus
 from gossip.core.views.history import HistoryEntry
 from gossip.core.views.provenance import ProvenanceEntry
-from gossip.core.views.selection import AVAILABLE, Availability, Policy, read_availability, read_policy
+from gossip.core.views.selection import Availability, Policy, find_availability, read_services
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
@@ -94,10 +94,7 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     @cached_property
     def availability(self) -> Availability:
         """The member as the selection rule sees it."""
-        # Skip the conversion for most members.
-        if self.usable and self.unhealthy_reason is None and self.status == "ok":
-            return AVAILABLE
-        return read_availability(to_builtins(self))
+        return find_availability(self)
 
     @property
     def certified_tags(self) -> Mapping[str, str]:
@@ -210,7 +207,8 @@ def round_seconds(value: float | None) -> float | None:
 
 def find_policy(members: Iterable[MemberView]) -> Policy:
     """Return the discovery policy of the node that listed these members."""
-    return next((read_policy(to_builtins(view)) for view in members if view.is_own), Policy())
+    own = next((view for view in members if view.is_own), MemberView(""))
+    return Policy(**(own.discovery or {}), services=read_services(own.services or {}))
 
 
 def filter_former_members(rows: Iterable[MemberView]) -> list[MemberView]:

@@ -86,8 +86,8 @@ class NodeViews:
         self._policy_cache: tuple[Settings, Policy] | None = None
 
     @property
-    def _policy(self) -> Policy:
-        """The policy of the current settings. It is cached, because every DNS query reads it."""
+    def policy(self) -> Policy:
+        """The policy of the current settings. It is cached, because every status reads it."""
         settings = self._settings.current
         if self._policy_cache is None or self._policy_cache[0] is not settings:
             health = settings.health
@@ -102,7 +102,6 @@ class NodeViews:
         own = self._membership.table.local_record
         listed = [each.state for each in membership.tombstones if each.state not in _UNCOUNTED]
         displaced = [each.state for each in membership.displaced if each.state not in _UNCOUNTED]
-        revisions = membership.table.revision + membership.detector.revision + membership.flapping.revision
         return NodeStatus(
             own=own.entry,
             round=self._requests.rounds,
@@ -110,7 +109,7 @@ class NodeViews:
             tombstones=Counter(STATUS_BY_STATE[state] for state in (*listed, *displaced)),
             strategy=self.get_strategy(),
             trust=self._settings.current.gossip.trust,
-            revision=revisions + membership.displaced.revision - len(membership.restored),
+            revision=membership.changes.revision,
             is_reachable=self_check.is_reachable,
             is_partitioned=self_check.is_partitioned,
             clock_ahead_s=self_check.clock_ahead_s,
@@ -119,7 +118,7 @@ class NodeViews:
             failed_candidates=len(membership.tombstones) - len(listed),
             displaced=len(displaced),
             restored=len(membership.restored),
-            policy=self._policy,
+            policy=self.policy,
         )
 
     def stats(self, clients: int, accepted: int) -> NodeStats:
@@ -136,6 +135,13 @@ class NodeViews:
             unreachable=membership.detector.unreachable_count,
             flapping=membership.flapping.flapping_count,
         )
+
+    def follow_changes(self) -> set[HostId]:
+        """Return a set of all hosts, to which the node adds each host that changes. Call this once."""
+        membership = self._membership
+        former = map(membership.identify, membership.iter_latest_tombstones())
+        membership.changes.pending = {membership.table.local_record.address, *membership.table, *former}
+        return membership.changes.pending
 
     def members(self, now: Instant) -> list[MemberView]:
         """Return all members: this node first, then the others by address."""
@@ -159,8 +165,8 @@ class NodeViews:
             usable = _is_in_service(own) or keep_unhealthy
             fields = {"learned_from": "self", "is_own": True, "usable": usable, **_record_fields(own)}
             fields["certified"] = self._local.binding or UNSET
-            fields["discovery"] = {"keep_ill": keep_unhealthy, "fail_open": self._policy.fail_open}
-            if services := self._policy.services:
+            fields["discovery"] = {"keep_ill": keep_unhealthy, "fail_open": self.policy.fail_open}
+            if services := self.policy.services:
                 fields["services"] = {
                     each.name: {
                         "tags": dict(each.tags),

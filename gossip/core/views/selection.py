@@ -5,7 +5,7 @@ remaining member into a `Tier`, and returns the best tier that is not empty, muc
 levels. Returning any tier but the first is *failing open*: a host that may not answer is better than no host.
 `services.py` applies the same function to the instances of a named service.
 
-The input is derived from a node's member rows (`MemberView` as JSON), which may come from an older node. The
+A node selects among its `MemberView` values, and a client among their JSON rows, through `DecodedRow`. The
 library imports this module, so it must stay light.
 """
 
@@ -13,10 +13,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import parse_port
+
+if TYPE_CHECKING:
+    from gossip.core.views.models import MemberView
 
 DEPARTED_S: Final = 10.0  # how long a member that left may still be returned; enough to restart gossipd
 _ROLE_TAG: Final = "role"
@@ -140,6 +143,20 @@ class Query(NamedTuple):
                 return False
         return all(parse_port(tags.get(name, "")) is not None for name in self.port_tags)
 
+    def explain_near_miss(self, tags: Mapping[str, str]) -> str:
+        """Return why tags do not match, if only because of their case or an invalid port; otherwise ""."""
+        folded = {name.lower(): (name, value) for name, value in tags.items()}
+        reasons = []
+        for name, wanted in (*self.tags, *((name, None) for name in self.port_tags)):
+            spelling, value = (name, tags[name]) if name in tags else folded.get(name.lower(), (name, ""))
+            if not value if wanted is None else value.lower() != wanted.lower():
+                return ""
+            if spelling != name or wanted not in (None, value):
+                reasons.append(f"{spelling}={value} differs in case")
+            elif name in self.port_tags and parse_port(value) is None:
+                reasons.append(f"{name}={value} is not a port")
+        return "; ".join(reasons)
+
     def is_affected(self, affects: Iterable[str] | None, tags: Mapping[str, str]) -> bool:
         """Return whether an impairment with this scope counts, for a matching member that has these tags."""
         if affects is None:
@@ -244,46 +261,68 @@ def read_certified_tags(row: Mapping[str, Any]) -> Mapping[str, str]:
     return dict(row.get("certified", {}).get("tags", {}))
 
 
-def find_departure_left_s(row: Mapping[str, Any]) -> float:
-    """Return for how much longer a row belongs to `Tier.DEPARTED`, or 0 if it does not."""
-    has_left = row["status"] == row.get("blacklisted") == "left"  # and no other member has replaced it
-    if row.get("displaced"):  # its address leads to another host
-        return 0.0
-    if not has_left or row.get("drained") is not None or row.get("starting") or row.get("gone_s") is None:
-        return 0.0
-    return max(0.0, DEPARTED_S - float(row["gone_s"]))
+class _Check(NamedTuple):
+    name: str
+    affects: tuple[str, ...] | None
 
 
-def read_availability(row: Mapping[str, Any]) -> Availability:
+class DecodedRow:
+    """The fields of a `MemberView` that decide its availability, decoded from a row of any version."""
+
+    def __init__(self, row: Mapping[str, Any]) -> None:
+        self.status: str = row["status"]
+        self.blacklisted = row.get("blacklisted")
+        self.displaced = row.get("displaced")
+        self.unconfirmed = row.get("unconfirmed")
+        self.tombstone_age_s = row.get("gone_s")
+        self.unreachable_s = row.get("unreachable_s")
+        self.flapping_s = row.get("unsteady_s")
+        self.usable = row.get("usable", True)
+        # An older node states no policy, and its `keep_ill` shows only in `usable`.
+        self.unhealthy_reason = row.get("ill") if "discovery" in row or not self.usable else None
+        self.drained = row.get("drained")
+        self.failing = [_Check(each["name"], _scope(each.get("affects"))) for each in row.get("failing", ())]
+        self.starting = [
+            _Check(each["name"], _scope(each.get("affects"))) for each in row.get("starting", ())
+        ]
+        self.excused = row.get("excused", ())
+        self.more_failing = row.get("more_failing")
+        self.failed_scopes = [*map(_scope, row.get("failed_scopes", [None]))]
+
+
+def _scope(affects: Iterable[str] | None) -> tuple[str, ...] | None:
+    return None if affects is None else tuple(affects)
+
+
+def find_departure_left_s(view: MemberView | DecodedRow) -> float:
+    """Return for how much longer a host belongs to `Tier.DEPARTED`, or 0 if it does not."""
+    has_left = view.status == view.blacklisted == "left" and not view.displaced  # rather than being replaced
+    if not has_left or view.drained is not None or view.starting or view.tombstone_age_s is None:
+        return 0.0
+    return max(0.0, DEPARTED_S - view.tombstone_age_s)
+
+
+def find_availability(view: MemberView | DecodedRow) -> Availability:
     """Return the availability of a member or tombstone."""
-    if row["status"] not in ("ok", "suspect"):
-        if not find_departure_left_s(row):
-            return Availability(Tier.EXCLUDED)
-        scopes = [None if each is None else tuple(each) for each in row.get("failed_scopes", [None])]
-        return Availability(Tier.DEPARTED, tuple(Impairment(Tier.UNHEALTHY, each) for each in scopes))
-    if row.get("unconfirmed"):
+    if find_departure_left_s(view):
+        failed = tuple(Impairment(Tier.UNHEALTHY, scope) for scope in view.failed_scopes or ())
+        return Availability(Tier.DEPARTED, failed)
+    if view.unconfirmed or view.status not in ("ok", "suspect"):
         return Availability(Tier.EXCLUDED)
-    is_usable = row.get("usable", True)
-    if is_usable and not (row.get("ill") and "discovery" in row):  # `keep_ill` of an older node shows here
+    if view.usable and not view.unhealthy_reason:
         return AVAILABLE
-    impairments = tuple(_read_impairments(row))
-    is_unstable = row.get("unreachable_s") is not None or row.get("unsteady_s") is not None
+    impairments = tuple(_find_impairments(view))
+    is_unstable = view.unreachable_s is not None or view.flapping_s is not None
     return Availability(Tier.DEGRADED if is_unstable or not impairments else Tier.HEALTHY, impairments)
 
 
-def _read_impairments(row: Mapping[str, Any]) -> Iterator[Impairment]:
+def _find_impairments(view: MemberView | DecodedRow) -> Iterator[Impairment]:
     """Yield the impairments that a live member reports. One without details affects the whole host."""
-
-    def read_scope(check: Mapping[str, Any]) -> tuple[str, ...] | None:
-        return None if check.get("affects") is None else tuple(check["affects"])
-
-    failing = [check for check in row.get("failing", ()) if check["name"] not in row.get("excused", ())]
-    overdue = {check["name"] for check in failing}
-    starting = [check for check in row.get("starting", ()) if check["name"] not in overdue]
-    yield from (Impairment(Tier.UNHEALTHY, read_scope(check)) for check in failing)
-    yield from (Impairment(Tier.EXCLUDED, read_scope(check)) for check in starting)
-    is_drained = row.get("drained") is not None
-    if is_drained:
+    failing = {check.name: check.affects for check in view.failing if check.name not in view.excused}
+    starting = [check.affects for check in view.starting if check.name not in failing]
+    yield from (Impairment(Tier.UNHEALTHY, scope) for scope in failing.values())
+    yield from (Impairment(Tier.EXCLUDED, scope) for scope in starting)
+    if view.drained is not None:
         yield Impairment(Tier.DRAINED)
-    if row.get("more_failing") or (row.get("ill") and not (failing or starting or is_drained)):
+    if view.more_failing or (view.unhealthy_reason and not (failing or starting) and view.drained is None):
         yield Impairment(Tier.UNHEALTHY)

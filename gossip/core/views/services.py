@@ -2,13 +2,11 @@
 
 An instance is a member at one of the service's port tags. It keeps only the member's problems that affect the
 service at that port, so `select` can choose among instances exactly as it does among members.
-
-Only code that has found a service in a `Policy` imports this module.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from gossip.core.views.selection import (
@@ -84,7 +82,7 @@ def _apply_scopes(member: Selectable, query: Query) -> Availability:
 
 
 def select_instances(
-    service: Service, instances: Sequence[Instance[_Member]], policy: Policy, query: Query = _NO_FILTER
+    service: Service, instances: Iterable[Instance[_Member]], policy: Policy, query: Query = _NO_FILTER
 ) -> list[Instance[_Member]]:
     """Return those of a service's `instances` that discovery lists. `query` adds filters to the service's."""
     return select(instances, query, policy.for_service(service))

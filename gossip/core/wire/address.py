@@ -59,6 +59,14 @@ class Address(NamedTuple):
         return _ipv6_prefix(self.host) if ":" in self.host else self.host
 
     @property
+    def label(self) -> str:
+        """The address as one label of a host name: `10-0-0-5-5001`, `2001-db8-0-0-0-0-0-7-5001`."""
+        if not self.is_ipv6:
+            return f"{self.host.replace('.', '-')}-{self.port}"
+        groups = ipaddress.IPv6Address(self.host).packed.hex(":", 2).split(":")
+        return "-".join([*(group.lstrip("0") or "0" for group in groups), str(self.port)])
+
+    @property
     def sort_key(self) -> tuple[int, int, int]:
         """A key that sorts numerically: IPv4 before IPv6, then by IP, then by port."""
         return (*_host_sort_key(self.host), self.port)

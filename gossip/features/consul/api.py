@@ -8,28 +8,36 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from time import monotonic
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qs
 
 import msgspec
+from gevent.lock import Semaphore
 
-from gossip.features.consul.blocking import BlockingQueries
-from gossip.features.consul.catalog import DATACENTER, Catalog
+from gossip.features.consul.blocking import Answer, Indexes
+from gossip.features.consul.catalog import Catalog
 from gossip.features.http.pages import CATALOG_PREFIX, HttpResponse, sanitize, text_response
 from gossip.features.http.server import CLIENT_KEY, LONG_POLLS_MAX
 from gossip.server.api import RunningNode
+from gossip.server.directory import ALL_HOSTS, ALL_SERVICES, Index, Topic
 
 _WAIT_DEFAULT_S: Final = 300.0  # both as in Consul
 _WAIT_MAX_S: Final = 600.0
 _FIELDS_MAX: Final = 64
 _UNITS_S: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}
-_DURATION_PART: Final = re.compile(rf"([0-9]{{1,20}}(?:\.[0-9]{{0,20}})?)({'|'.join(_UNITS_S)})")
+_DURATION_PART: Final = re.compile(
+    rf"([0-9]{{1,20}}(?:\.[0-9]{{0,20}})?|\.[0-9]{{1,20}})({'|'.join(_UNITS_S)})"
+)
 _BOOLEANS: Final = {"": True, "1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 # Every node answers from its own view and has no ACLs, so consistency modes and tokens change nothing.
-_COMMON_PARAMETERS: Final = ("index", "wait", "pretty", "stale", "max_stale", "consistent", "cached", "token")
-_ONLY_VALUES: Final = {"dc": DATACENTER, "ns": "default", "partition": "default"}
+# `near` only sorts.
+_IGNORED_PARAMETERS: Final = ("stale", "max_stale", "consistent", "cached", "token", "near")
+_COMMON_PARAMETERS: Final = ("index", "wait", "pretty", *_IGNORED_PARAMETERS)
+_ONLY_VALUES: Final = {"ns": "default", "partition": "default"}
 _HEADER_PARAMETERS: Final = {"HTTP_X_CONSUL_NAMESPACE": "ns", "HTTP_X_CONSUL_PARTITION": "partition"}
-_FILTERS_UNLESS_EMPTY: Final = ("filter", "near", "node-meta", "peer")
+_FILTERS_UNLESS_EMPTY: Final = ("filter", "node-meta", "peer")
 
 
 class _Question(NamedTuple):
@@ -41,11 +49,19 @@ class _Question(NamedTuple):
     only_passing: bool
     is_pretty: bool
 
+    @property
+    def topic(self) -> Topic:
+        """The hosts on which the answer depends."""
+        if self.service:
+            return Index.SERVICE, self.service
+        return ALL_SERVICES if self.path == "catalog/services" else ALL_HOSTS
+
 
 class _Endpoint(NamedTuple):
     """How to answer one path, given the catalog, the question and the answer's index.
 
-    An endpoint that `can_block` describes the cluster: it has an index, and needs a complete member list.
+    An endpoint that `can_block` describes the cluster: it has an index, and needs a complete member list. The
+    others get a catalog of this node alone.
     """
 
     build: Callable[[Catalog, _Question, int], object]
@@ -56,10 +72,11 @@ class _Endpoint(NamedTuple):
 _ENDPOINTS: Final = {
     "catalog/services": _Endpoint(lambda catalog, asked, index: catalog.list_services()),
     "catalog/service/NAME": _Endpoint(
-        lambda catalog, asked, index: catalog.list_instances(asked.service, asked.tags, index), ["tag"]
+        lambda catalog, asked, index: catalog.list_instances(asked.service, asked.tags, index),
+        ["tag", "passing"],
     ),
     "catalog/nodes": _Endpoint(lambda catalog, asked, index: catalog.list_nodes(index)),
-    "catalog/datacenters": _Endpoint(lambda catalog, asked, index: [DATACENTER], can_block=False),
+    "catalog/datacenters": _Endpoint(lambda catalog, asked, index: [catalog.datacenter], can_block=False),
     "health/service/NAME": _Endpoint(
         lambda catalog, asked, index: catalog.list_health(
             asked.service, asked.tags, index, only_passing=asked.only_passing
@@ -68,7 +85,7 @@ _ENDPOINTS: Final = {
     ),
     "health/state/any": _Endpoint(lambda catalog, asked, index: catalog.list_checks(index)),
     "agent/self": _Endpoint(lambda catalog, asked, index: catalog.describe_agent(), can_block=False),
-    "status/leader": _Endpoint(lambda catalog, asked, index: catalog.own.address, can_block=False),
+    "status/leader": _Endpoint(lambda catalog, asked, index: catalog.hosts[0].address, can_block=False),
 }
 
 
@@ -80,7 +97,9 @@ class ConsulApi:
 
     def __init__(self, node: RunningNode, why_not_discoverable: Callable[[], str | None]) -> None:
         self._why_not_discoverable = why_not_discoverable
-        self._queries = BlockingQueries(node)
+        self._node = node
+        self._indexes = Indexes()
+        self._lock = Semaphore()  # rendering yields, and the clients that one change wakes share its result
 
     def answer(self, environ: Mapping[str, Any]) -> HttpResponse:
         """Answer a WSGI request of `HttpServer`. A blocking query returns after a change or its `wait`."""
@@ -94,30 +113,57 @@ class ConsulApi:
         if path not in _ENDPOINTS:
             served = ", ".join(CATALOG_PREFIX + each for each in _ENDPOINTS)
             problem = f"{sanitize(environ['PATH_INFO'])}: of Consul's API, gossipd serves only {served}"
-            return text_response("404 Not Found", problem)
+            return text_response("501 Not Implemented", problem)  # clients read 404 as "no such key"
         endpoint = _ENDPOINTS[path]
         try:
-            parameters = _parse_parameters(environ, endpoint.filters)
+            parameters = _parse_parameters(
+                environ, endpoint.filters, self._node.config.current.http.datacenter
+            )
             question = _parse_question(path, service, parameters)
             seen_index = _parse_index(parameters.get("index", [""])[0])
             wait_s = _parse_wait_s(parameters.get("wait", [""])[0])
         except ValueError as error:
             return text_response("400 Bad Request", str(error))
-        if endpoint.can_block and (why := self._why_not_discoverable()):
-            return text_response("503 Service Unavailable", why)
+        if not endpoint.can_block:
+            own = Catalog(self._node.directory, (Index.ADDRESS, self._node.address.label))
+            return HttpResponse("200 OK", _render(own, question, 0), "application/json")
         client = environ[CLIENT_KEY]
-        if not client.begin_long_poll():
-            return text_response("429 Too Many Requests", f"{LONG_POLLS_MAX} clients are already waiting")
+        deadline = monotonic() + wait_s
+        while not (why := self._why_not_discoverable()):
+            changed = self._node.directory.watch(question.topic)
+            index, body = self._read(question, seen_index)
+            if index == seen_index and not client.begin_long_poll():
+                return text_response("429 Too Many Requests", f"{LONG_POLLS_MAX} clients are already waiting")
+            if (
+                index != seen_index
+                or monotonic() >= deadline
+                or not client.wait(changed, deadline - monotonic())
+            ):
+                return HttpResponse("200 OK", body, "application/json", _build_index_headers(index))
+        return text_response("503 Service Unavailable", why)
 
-        def render(catalog: Catalog, index: int) -> bytes:
-            body = msgspec.json.encode(endpoint.build(catalog, question, index), order="sorted")
-            return msgspec.json.format(body, indent=4) + b"\n" if question.is_pretty else body
+    def _read(self, question: _Question, seen_index: int) -> Answer:
+        """Return the current answer, whose index is not below the client's unless that one is absurd."""
 
-        with self._queries.ask(question, render, seen_index) as answer:
-            if endpoint.can_block and answer.index == seen_index:
-                client.wait(answer.changed, wait_s)
-            headers = _build_index_headers(answer.index) if endpoint.can_block else ()
-            return HttpResponse("200 OK", answer.body, "application/json", headers)
+        def build() -> Answer:
+            # Some clients take the index of the list of services as the signal to read the instances again.
+            salt = b"%d" % revision if question.topic == ALL_SERVICES else b""
+            render = partial(_render, Catalog(directory, question.topic), question)
+            return self._indexes.build_answer(question, render, salt)
+
+        with self._lock:
+            directory = self._node.directory
+            if self._indexes.overtake(question, seen_index):
+                directory.forget((self, question))
+            revision = directory.revision_of(question.topic)
+            return directory.remember(
+                (self, question), revision, build, lambda answer: len(answer.body) + len(repr(question))
+            )
+
+
+def _render(catalog: Catalog, question: _Question, index: int) -> bytes:
+    body = msgspec.json.encode(_ENDPOINTS[question.path].build(catalog, question, index), order="sorted")
+    return msgspec.json.format(body, indent=4) + b"\n" if question.is_pretty else body
 
 
 def _split_path(full_path: str) -> tuple[str, str]:
@@ -127,7 +173,9 @@ def _split_path(full_path: str) -> tuple[str, str]:
     return (f"{parent}/NAME", name.lower()) if name and f"{parent}/NAME" in _ENDPOINTS else (path, "")
 
 
-def _parse_parameters(environ: Mapping[str, Any], filters: Sequence[str]) -> dict[str, list[str]]:
+def _parse_parameters(
+    environ: Mapping[str, Any], filters: Sequence[str], datacenter: str
+) -> dict[str, list[str]]:
     """Return a request's parameters. Raises ValueError for one that is not common or in `filters`."""
     try:
         parameters = parse_qs(environ["QUERY_STRING"], keep_blank_values=True, max_num_fields=_FIELDS_MAX)
@@ -136,7 +184,12 @@ def _parse_parameters(environ: Mapping[str, Any], filters: Sequence[str]) -> dic
     for header, name in _HEADER_PARAMETERS.items():
         parameters.setdefault(name, []).append(environ.get(header, ""))
     for name, values in parameters.items():
-        if name in _ONLY_VALUES:
+        if name == "dc":
+            if other := next((each for each in values if each.lower() not in ("", datacenter)), ""):
+                raise ValueError(
+                    f"?dc={sanitize(other)}: this node has only {datacenter}; set http.datacenter"
+                )
+        elif name in _ONLY_VALUES:
             only = _ONLY_VALUES[name]
             if other := next((each for each in values if each not in ("", only)), ""):
                 raise ValueError(f"?{name}={sanitize(other)}: gossipd has only {only}; omit the parameter")

@@ -9,40 +9,39 @@ Methods that take an `index` put it into the `ModifyIndex` of each object.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 from uuid import NAMESPACE_URL, uuid5
 
-from gossip.common.presentation.service_report import InstanceReport, list_hosts, report_service
+from gossip.common.presentation.service_report import InstanceReport, report_service
 from gossip.common.util.slices import in_slices
-from gossip.core.settings import ServiceSettings
-from gossip.core.views.models import MemberView, find_policy
+from gossip.core.views.models import MemberView
+from gossip.server.directory import ALL_HOSTS, ALL_SERVICES, Directory, Index, Topic
 from gossip.version import __version__
 
-DATACENTER: Final = "dc1"  # Consul's default; a gossipd cluster spans all sites
 _SERF_ALIVE: Final = 1
 
 Json = dict[str, Any]
 
 
 class Catalog:
-    """Answers for these members and tombstones. `services` is the node's `[services]`. Methods may yield."""
+    """Answers about the hosts of one topic, as a directory has them now. Methods may yield."""
 
-    def __init__(
-        self,
-        members: Sequence[MemberView],
-        tombstones: Sequence[MemberView],
-        services: Mapping[str, Mapping[str, Any]],
-    ) -> None:
-        self._policy = find_policy(members)
-        self.own = next(view for view in members if view.is_own)
-        # Clients identify a node by its address, which for a displaced host is another's.
-        self.hosts = list_hosts(members, [view for view in tombstones if not view.displaced])
+    def __init__(self, directory: Directory, topic: Topic) -> None:
+        def list_hosts(wanted: Topic) -> list[MemberView]:
+            # Clients identify a node by its address, which for a displaced host is another's.
+            return [view for view in directory.list_hosts(wanted) if not view.displaced]
+
+        services = directory.settings.services
+        self._policy = directory.policy
+        self.datacenter = directory.settings.http.datacenter
+        self.hosts = [] if topic == ALL_SERVICES else list_hosts(topic)  # the list of services names no host
         self._by_address = {view.address: view for view in self.hosts}
-        self._name_counts = Counter([*self._by_address, *(view.name for view in self.hosts)])
-        self._consul_tags = {name: ServiceSettings(**table).consul_tags for name, table in services.items()}
-        self._instances: dict[str, Sequence[InstanceReport]] = {}  # by service; filled on demand
+        self._unique_names = {view.name for view in self.hosts if directory.has_unique_name(view)}
+        self._consul_tags = {name: table.get("consul_tags", ()) for name, table in services.items()}
+        self._by_service = {
+            name: list_hosts((Index.SERVICE, name)) for name in services if topic == ALL_HOSTS
+        }
 
     def list_services(self) -> Mapping[str, Sequence[str]]:
         """Answer /v1/catalog/services. A service is listed even while it has no instance."""
@@ -86,13 +85,13 @@ class Catalog:
         return checks
 
     def describe_agent(self) -> Json:
-        """Answer /v1/agent/self, without the parts that describe Consul's internals."""
-        own = self.own
+        """Answer /v1/agent/self for the only host, without the parts that describe Consul's internals."""
+        (own,) = self.hosts
         name = self._name_node(own)
         host, port = own.entry.address
         return {
             "Config": {
-                "Datacenter": DATACENTER,
+                "Datacenter": self.datacenter,
                 "NodeName": name,
                 "NodeID": _identify_node(own),
                 "Revision": "",
@@ -109,13 +108,12 @@ class Catalog:
         own_tags = {tag.lower() for tag in self._consul_tags.get(name, ())}  # Consul ignores their case
         if service is None or not own_tags.issuperset(tag.lower() for tag in tags):
             return
-        if name not in self._instances:
-            self._instances[name] = report_service(service, self.hosts, self._policy).instances
-        yield from in_slices(self._instances[name])
+        hosts = self._by_service.get(name, self.hosts)
+        yield from in_slices(report_service(service, hosts, self._policy).instances)
 
     def _name_node(self, view: MemberView) -> str:
         """Return a member's name, or its address unless the name is unique, which Consul's clients assume."""
-        return view.name if view.name and self._name_counts[view.name] == 1 else view.address
+        return view.name if view.name and view.name in self._unique_names else view.address
 
     def _build_node(self, view: MemberView, index: int) -> Json:
         host = view.entry.address.host
@@ -123,7 +121,7 @@ class Catalog:
             "ID": _identify_node(view),
             "Node": self._name_node(view),
             "Address": host,
-            "Datacenter": DATACENTER,
+            "Datacenter": self.datacenter,
             "TaggedAddresses": dict.fromkeys(["lan", "wan", *_list_address_tags(view)], host),
             "Meta": view.tags,
             **_index_fields(index),

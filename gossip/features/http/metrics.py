@@ -17,6 +17,7 @@ from msgspec import Struct
 from prometheus_client import CollectorRegistry, Counter, Histogram, ProcessCollector, disable_created_metrics
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoMetricFamily, Metric
 
+from gossip.common.presentation.service_report import ServiceReport
 from gossip.core import events as ev
 from gossip.core.events import RequestPurpose
 from gossip.core.membership.tombstones import TOMBSTONE_STATUSES
@@ -26,7 +27,6 @@ from gossip.core.views.node_views import MAX_DEAD_IN_METRICS, MAX_OUT_OF_SERVICE
 from gossip.core.wire.health_tags import OTHER_CHECKS, HealthFailure
 from gossip.core.wire.legacy_table import RejectReason
 from gossip.server.api import Problem, RunningNode
-from gossip.server.problems.tracker import ServiceCount
 
 if TYPE_CHECKING:
     from gossip.server.log.ship.shipper import ShipperView
@@ -41,7 +41,7 @@ _INVALID_REPLIES = ("no_own_entry", "rejected_lines", "cluster_mismatch")
 REFUSALS = (*_INVALID_REPLIES, "table_full", "too_many_on_ip", "not_allowed", *FAILURES)
 TOMBSTONE_REASONS = ("misbehaving", "left", "cluster_mismatch", "address_reused", *FAILURES)
 
-_HTTP_CODES = ("200", "303", "400", "403", "404", "405", "409", "421", "429", "503", OTHER)
+_HTTP_CODES = ("200", "303", "400", "403", "404", "405", "409", "421", "429", "501", "503", OTHER)
 _Metric = TypeVar("_Metric", Counter, Histogram)
 _PROBLEMS_MAX = 100  # each is a time series
 _PULL_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
@@ -314,7 +314,7 @@ class StateMetrics(Struct, frozen=True, eq=False):
     shipping: Callable[[], Sequence[ShipperView]] = tuple
     certificate_expiry: Callable[[], float | None] = lambda: None
     problems: Callable[[], Sequence[Problem]] = tuple
-    services: Callable[[], Sequence[ServiceCount]] = tuple
+    services: Callable[[], Sequence[ServiceReport]] = tuple
     certificate_start: Callable[[], float | None] = lambda: None
 
     def collect(self) -> Iterator[Metric]:
@@ -422,7 +422,7 @@ def _tombstone_gauge(status: str, meaning: str, rows: Iterable[MemberView]) -> G
     return since
 
 
-def _service_gauges(services: Sequence[ServiceCount]) -> Iterator[Metric]:
+def _service_gauges(services: Sequence[ServiceReport]) -> Iterator[Metric]:
     """Yield the gauges that have a series for each named service."""
     known = GaugeMetricFamily(
         "gossipd_service_instances",
@@ -433,7 +433,7 @@ def _service_gauges(services: Sequence[ServiceCount]) -> Iterator[Metric]:
         "gossipd_service_healthy_instances", "Healthy instances of a named service.", labels=["service"]
     )
     for service in services:
-        known.add_metric([service.name], service.instances)
+        known.add_metric([service.name], len(service.instances))
         healthy.add_metric([service.name], service.healthy)
     yield from (known, healthy)
 

@@ -6,7 +6,7 @@ separately, in `cross_site`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 from urllib.parse import parse_qsl
 
@@ -22,13 +22,13 @@ from gossip.core.views.models import (
     build_prometheus_labels,
     classify_health,
     filter_former_members,
-    find_policy,
 )
-from gossip.core.views.selection import Query, Service, build_query, select
+from gossip.core.views.selection import Policy, Query, Service, build_query
+from gossip.core.views.services import list_instances, select_instances
 from gossip.core.wire.address import Address
-from gossip.core.wire.record import matches_tags
 from gossip.server.api import RunningNode
 from gossip.server.commands import as_json, overview
+from gossip.server.directory import ALL_HOSTS, Index, Topic
 from gossip.server.problems.readiness import Readiness
 
 CATALOG_PREFIX = "/v1/"
@@ -36,7 +36,7 @@ _TEXT = "text/plain; charset=utf-8"
 _ECHO_MAX = 60
 _METHODS = ("GET", "HEAD", "OPTIONS")
 _ALLOW = (("Allow", ", ".join(_METHODS)),)
-_PROBE_PATHS = ("/healthz", "/readyz")
+PROBE_PATHS = ("/healthz", "/readyz")
 _FIELDS_MAX = 16
 _INDEX = """\
 gossipd {node}
@@ -102,12 +102,12 @@ class HttpEndpoints:
         """
         handler = self._routes.get(path)
         if method == "OPTIONS" and (handler is not None or path == "*"):
-            is_probe = handler is not None and path in _PROBE_PATHS
+            is_probe = handler is not None and path in PROBE_PATHS
             response = self._routes[path](query, accept) if is_probe else HttpResponse("200 OK", b"")
             return response._replace(headers=_ALLOW)
         if handler is None and path.startswith(CATALOG_PREFIX):  # otherwise the catalog would have answered
             advice = "Consul's catalog API is off, because this node defines nothing under [services]"
-            return text_response("404 Not Found", f"no such page: {sanitize(path)}; {advice}")
+            return text_response("501 Not Implemented", f"{sanitize(path)}: {advice}")
         if handler is None:
             return text_response(
                 "404 Not Found", f"no such page: {sanitize(path)}; available: {', '.join(self._routes)}"
@@ -174,54 +174,59 @@ class HttpEndpoints:
         keep_ill = tags.pop("keep_ill", "false")
         if keep_ill not in ("true", "false"):
             return text_response("400 Bad Request", f"?keep_ill={sanitize(keep_ill)}: expected true or false")
-        members = self._node.members()
-        policy = find_policy(members)
-        if policy.services and (name := tags.get("service")):
-            if service := policy.find_service(name):
-                del tags["service"]
-                filters = build_query(tags, port_tag)
-                return self._service_targets(service, members, filters, keep_unhealthy=keep_ill == "true")
-            if not any("service" in view.tags for view in in_slices([*members, *self._node.blacklist()])):
-                return text_response("400 Bad Request", policy.describe_unknown_service(sanitize(name)))
+        directory = self._node.directory
+        policy = directory.policy
+        if service := policy.find_service(name := tags.get("service", "")):
+            del tags["service"]
+        elif name and policy.services and not directory.list_values("service"):
+            return text_response("400 Bad Request", policy.describe_unknown_service(sanitize(name)))
         wanted = build_query(tags, port_tag)
-        if keep_ill == "true":
-            chosen = [view for view in in_slices(members) if wanted.matches(view.tags)]
-        else:
-            chosen = select(in_slices([*members, *self._node.blacklist()]), wanted, policy)
-        if not chosen and not any(matches_tags(view.tags, tags) for view in in_slices(members)):
-            for name, value in tags.items():
-                if two := split_at_second_tag(value):  # two filters joined by something other than &
-                    both = f"?{sanitize(name)}={sanitize(two[0])}&{sanitize(two[1])}"
-                    problem = f"?{sanitize(query)}: no member has this tag; for two tags, write {both}"
-                    return text_response("400 Bad Request", problem)
-        groups = []
-        for view in in_slices(chosen):
-            host, port = view.entry.address
-            served_at = port if port_tag is None else int(view.tags[wanted.port_tags[0]])
-            groups.append({"targets": [str(Address(host, served_at))], "labels": _labels(view)})
-        return HttpResponse("200 OK", msgspec.json.encode(groups), "application/json")
+        for name, value in wanted.tags:
+            two = split_at_second_tag(value or "")  # two filters joined by something other than &
+            if two and not service and not directory.revision_of(_find_topic(Query(((name, value),)))):
+                both = f"?{sanitize(name)}={sanitize(two[0])}&{sanitize(two[1])}"
+                problem = f"?{sanitize(query)}: no member has this tag; for two tags, write {both}"
+                return text_response("400 Bad Request", problem)
+        topic = (Index.SERVICE, service.name) if service else _find_topic(wanted)
 
-    def _service_targets(
-        self, service: Service, members: Sequence[MemberView], filters: Query, *, keep_unhealthy: bool
-    ) -> HttpResponse:
-        """Serve the instances of a service as targets. A port tag in `filters` replaces their ports."""
-        from gossip.core.views.services import list_instances, select_instances
+        def build() -> bytes:
+            hosts = directory.list_hosts(topic)
+            return _encode_targets(
+                hosts, service or Service(""), wanted, None if keep_ill == "true" else policy
+            )
 
-        if keep_unhealthy:
-            chosen = [
-                each for each in list_instances(service, in_slices(members)) if filters.matches(each.tags)
-            ]
-        else:
-            instances = list_instances(service, in_slices([*members, *self._node.blacklist()]))
-            chosen = select_instances(service, instances, find_policy(members), filters)
-        groups = {}
-        for instance in in_slices(chosen):
-            view = instance.member
-            host, gossip_port = view.entry.address
-            port = int(view.tags[filters.port_tags[0]]) if filters.port_tags else instance.port or gossip_port
-            labels = _labels(view) | {"__meta_gossipd_service": service.name}
-            groups[view.address, port] = {"targets": [str(Address(host, port))], "labels": labels}
-        return HttpResponse("200 OK", msgspec.json.encode([*groups.values()]), "application/json")
+        revision = directory.revision_of(topic, with_state=True)
+        body = directory.remember(("/sd", query), revision, build, lambda body: len(body) + len(query))
+        return HttpResponse("200 OK", body, "application/json")
+
+
+def _find_topic(query: Query) -> Topic:
+    """Return a topic that has all hosts that match a query."""
+    return next(((name.lower(), value.lower()) for name, value in query.tags if value), ALL_HOSTS)
+
+
+def _encode_targets(
+    hosts: list[MemberView], service: Service, filters: Query, policy: Policy | None
+) -> bytes:
+    """Encode a service's instances as targets, this node first. Without `policy`, all live ones are listed.
+
+    A nameless service stands for all members. A port tag in `filters` replaces the instances' ports.
+    """
+    instances = list_instances(service, in_slices(sorted(hosts, key=lambda view: not view.is_own)))
+    if policy is None:
+        chosen = [
+            each for each in instances if not each.member.tombstone_status and filters.matches(each.tags)
+        ]
+    else:
+        chosen = select_instances(service, in_slices(instances), policy, filters)
+    groups = {}
+    for instance in in_slices(chosen):
+        view = instance.member
+        host, gossip_port = view.entry.address
+        port = int(view.tags[filters.port_tags[0]]) if filters.port_tags else instance.port or gossip_port
+        labels = _labels(view) | ({"__meta_gossipd_service": service.name} if service.name else {})
+        groups[view.address, port] = {"targets": [str(Address(host, port))], "labels": labels}
+    return msgspec.json.encode([*groups.values()])
 
 
 def _labels(view: MemberView) -> dict[str, str]:

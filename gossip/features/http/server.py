@@ -1,11 +1,11 @@
 """A node's HTTP server, built on gevent's WSGI server and hardened against slow or hostile clients.
 
-Each connection serves one request within a deadline. Headers are limited in size, and a full server evicts an
-old client instead of refusing a new one. Except for streams, a response is complete before its first byte is
-sent, so any later error is the client's fault.
+Each connection serves one request within a deadline, and headers are limited in size. Except for streams, a
+response is complete before its first byte is sent, so any later error is the client's fault.
 
-A long poll, such as a blocking query, is the exception. It gives up its slot and counts against a limit of
-its own, so that waiting clients neither evict other clients nor are evicted.
+One rule admits clients: a complete request waits for one of `max_callers` slots, and keeps it until its
+response is sent. The probes need no slot. A blocking query or a stream trades its slot for one of a larger
+set. Only a client that has not sent its request yet is ever evicted.
 """
 
 from __future__ import annotations
@@ -21,17 +21,22 @@ from typing import Any, BinaryIO
 import gevent
 from gevent import Greenlet, GreenletExit, Timeout
 from gevent.event import Event as Flag
+from gevent.lock import Semaphore
 from gevent.pool import Pool
 from gevent.pywsgi import WSGIHandler, WSGIServer
 
 from gossip.common.util.slices import enable_time_slicing
 from gossip.core.settings import HttpSettings
 from gossip.core.wire.address import Address
-from gossip.features.http.pages import HttpResponse
+from gossip.features.http.pages import PROBE_PATHS, HttpResponse, text_response
 from gossip.server.net.server import BackoffServer, open_listening_socket, parse_listen_address
 from gossip.server.problems.readiness import TICK_S
 
 LONG_POLLS_MAX = 1000
+_WAITING_MAX = 1000  # clients that are sending a request, and as many that wait for a slot
+_STREAMS_MAX = 64
+_BUSY = text_response("503 Service Unavailable", "too many clients; try again, or raise http.max_callers")
+_TOO_MANY_STREAMS = text_response("429 Too Many Requests", f"{_STREAMS_MAX} streams are open; close a page")
 CLIENT_KEY = "gossipd.client"  # in the WSGI environment: an object with `begin_long_poll` and `wait`
 _BACKLOG = 1024  # long polls that one change has woken all reconnect at once
 _STOP_S = 0.2  # grace period for unfinished responses at shutdown
@@ -59,8 +64,7 @@ class HttpServer:
     """Serves HTTP at `settings.listen`. The constructor binds the socket and raises OSError if it cannot.
 
     `site` sees each request's WSGI environment first. If it returns None, `respond` is called with the
-    method, path, query string and Accept header. `expects_long_polls` returns whether hundreds of clients may
-    connect at once.
+    method, path, query string and Accept header.
     """
 
     def __init__(
@@ -68,7 +72,6 @@ class HttpServer:
         respond: Callable[[str, str, str, str], HttpResponse],
         settings: HttpSettings,
         site: SiteHandler | None = None,
-        expects_long_polls: Callable[[], bool] = lambda: False,
     ) -> None:
         host, port = parse_listen_address(settings.listen)
         sock = open_listening_socket(host, port, _BACKLOG)
@@ -76,14 +79,14 @@ class HttpServer:
         self._server = _Server(
             sock,
             _make_application(respond, site),
-            spawn=_ClientPool(settings.max_callers, expects_long_polls),
+            spawn=Pool(),
             log=None,
             error_log=None,
             handler_class=_Handler,
             environ={"SERVER_NAME": host},
         )
         self.address = str(Address(*sock.getsockname()[:2]))  # with the port, if the kernel chose it
-        self._server.timeout_s = settings.timeout_s
+        self._server.set_limits(settings)
         self._ticker: Greenlet | None = None
 
     def start(self, on_tick: Callable[[float], None]) -> None:
@@ -116,9 +119,12 @@ def _make_application(
     def application(environ: dict[str, Any], start_response: Callable[..., object]) -> Iterable[bytes]:
         """Serve one WSGI request."""
         method, path, query = (environ[key] for key in ("REQUEST_METHOD", "PATH_INFO", "QUERY_STRING"))
-        response = None if site is None else site(environ)
-        if response is None:
-            response = respond(method, path, query, environ.get("HTTP_ACCEPT", ""))
+        response = _BUSY
+        if path in PROBE_PATHS or environ[CLIENT_KEY].begin_work():
+            from_site = None if site is None else site(environ)
+            response = from_site or respond(method, path, query, environ.get("HTTP_ACCEPT", ""))
+        if response.stream is not None and not environ[CLIENT_KEY].begin_stream():
+            response = _TOO_MANY_STREAMS
         headers = [
             ("Content-Type", response.content_type),
             *([("Content-Length", str(len(response.body)))] if response.stream is None else []),
@@ -134,69 +140,19 @@ def _make_application(
     return application
 
 
-class _ClientPool(Pool):  # type: ignore[misc]
-    """A greenlet pool for at most `max_clients` clients, in which a new client evicts an old one.
-
-    Clients are either still sending their request or reading their response. The larger group loses its
-    oldest client, so slow clients block nobody and a crowd of idle connections cannot end a long response.
-
-    While the server `expects_long_polls`, up to `LONG_POLLS_MAX` clients may be sending, besides those that
-    read. Otherwise a burst of reconnecting long polls would evict clients before their requests arrive.
-    """
-
-    def __init__(self, max_clients: int, expects_long_polls: Callable[[], bool]) -> None:
-        super().__init__()
-        self._expects_long_polls = expects_long_polls
-        self._polling: set[Greenlet] = set()
-        self._max_clients = max_clients
-        self._sending: dict[Greenlet, None] = {}  # the oldest first, as in `_reading`
-        self._reading: dict[Greenlet, None] = {}
-
-    def add(self, greenlet: Greenlet, *args: Any, **kwargs: Any) -> None:
-        """Track a new client's greenlet, first evicting a client if the pool is full."""
-        if self._expects_long_polls():
-            _evict_oldest(self._sending, keep=LONG_POLLS_MAX - 1)
-            _evict_oldest(self._reading, keep=self._max_clients)
-        elif len(self._sending) + len(self._reading) >= self._max_clients:
-            larger = max(self._sending, self._reading, key=len)
-            _evict_oldest(larger, keep=len(larger) - 1)
-        super().add(greenlet, *args, **kwargs)
-        self._sending[greenlet] = None
-        greenlet.rawlink(self._forget)
-
-    def has_sent(self, greenlet: Greenlet) -> None:
-        """Record that a client has sent its whole request and is now reading the response."""
-        if greenlet in self._sending:
-            del self._sending[greenlet]
-            self._reading[greenlet] = None
-
-    def begin_long_poll(self, greenlet: Greenlet) -> bool:
-        """Free a client's slot, and count it as a long poll until it ends. False if there is no room."""
-        if len(self._polling) >= LONG_POLLS_MAX:
-            return False
-        self._forget(greenlet)
-        self._polling.add(greenlet)
-        return True
-
-    def _forget(self, greenlet: Greenlet) -> None:
-        self._sending.pop(greenlet, None)
-        self._reading.pop(greenlet, None)
-        self._polling.discard(greenlet)
-
-
-def _evict_oldest(clients: dict[Greenlet, None], keep: int) -> None:
-    """Disconnect the oldest clients of a group, until at most `keep` remain."""
-    while len(clients) > keep:
-        oldest = next(iter(clients))
-        del clients[oldest]
-        oldest.kill(block=False)
-
-
 class _Server(BackoffServer, WSGIServer):  # type: ignore[misc]
-    """A WSGI server that pauses accepting when descriptors run out. `timeout_s` limits each request."""
+    """A WSGI server with the limits that its handlers share. It pauses accepting when descriptors run out."""
 
-    max_accept = 1  # serve a complete request before the next client can evict it
-    timeout_s: float
+    max_accept = 1  # so that a burst of clients does not stall the event loop
+
+    def set_limits(self, settings: HttpSettings) -> None:
+        """Create the slots. Call this before `start`."""
+        self.timeout_s = settings.timeout_s
+        self.sending: dict[Greenlet, None] = {}  # the clients whose request is incomplete, the oldest first
+        self.queue_slots = Semaphore(_WAITING_MAX)
+        self.work_slots = Semaphore(settings.max_callers)
+        self.poll_slots = Semaphore(LONG_POLLS_MAX)
+        self.stream_slots = Semaphore(_STREAMS_MAX)
 
 
 class _Handler(WSGIHandler):  # type: ignore[misc]
@@ -204,24 +160,58 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
 
     headers_sent = False
     _is_streaming = False
+    _slots: Semaphore | None = None  # of which this client holds one
     _refusal: tuple[str, bytes] | None = None  # the status code and response for a malformed request
 
     def handle(self) -> None:
         """Serve the connection, silently dropping it on a socket error or at the deadline."""
         enable_time_slicing()
-        with Timeout(self.server.timeout_s, False) as self._deadline, suppress(OSError):
-            super().handle()
+        sending = self.server.sending
+        if len(sending) >= _WAITING_MAX:
+            oldest = next(iter(sending))
+            del sending[oldest]
+            oldest.kill(block=False)
+        sending[gevent.getcurrent()] = None
+        try:
+            with Timeout(self.server.timeout_s, False) as self._deadline, suppress(OSError):
+                super().handle()
+        finally:
+            sending.pop(gevent.getcurrent(), None)
+            if self._slots is not None:
+                self._slots.release()
+
+    def _move_to(self, slots: Semaphore, timeout_s: float = 0.0) -> bool:
+        """Trade this client's slot for one of `slots`. Return False if none becomes free in time."""
+        if slots is not self._slots:
+            if not slots.acquire(blocking=timeout_s > 0, timeout=timeout_s or None):
+                return False
+            if self._slots is not None:
+                self._slots.release()
+            self._slots = slots
+        return True
+
+    def begin_work(self) -> bool:
+        """Wait for a slot, and restart the deadline. Return False if the server stays too busy."""
+        server = self.server
+        self._deadline.cancel()
+        has_slot = self._move_to(server.queue_slots) and self._move_to(server.work_slots, server.timeout_s)
+        self._deadline.start()
+        return has_slot
+
+    def begin_stream(self) -> bool:
+        """Free this client's slot for others. Return False if there are too many streams."""
+        return self._move_to(self.server.stream_slots)
 
     def get_environ(self) -> dict[str, Any]:
         """Return the WSGI environment, with this handler under `CLIENT_KEY`."""
         return {**super().get_environ(), CLIENT_KEY: self}
 
     def begin_long_poll(self) -> bool:
-        """Protect this client from eviction, so that it may `wait`. Return False if too many clients do."""
-        return bool(self.server.pool.begin_long_poll(gevent.getcurrent()))
+        """Free this client's slot, so that it may `wait`. Return False if too many clients do."""
+        return self._move_to(self.server.poll_slots)
 
-    def wait(self, flag: Flag, timeout_s: float) -> None:
-        """Wait until `flag` is set, the time is up, or the client hangs up. Then the deadline restarts."""
+    def wait(self, flag: Flag, timeout_s: float) -> bool:
+        """Return whether `flag` is set in time, and before the client hangs up. The deadline restarts."""
         self._deadline.cancel()
         hang_up = gevent.spawn(self._wait_for_hang_up)
         try:
@@ -229,6 +219,7 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
         finally:
             hang_up.kill()
         self._deadline.start()
+        return bool(flag.is_set())
 
     def _wait_for_hang_up(self) -> None:
         """Return when the client closes its end, or sends more than its one request."""
@@ -265,7 +256,7 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
             return False
         self.content_length = 0
         del self.headers["Transfer-Encoding"], self.headers["Content-Length"]
-        self.server.pool.has_sent(gevent.getcurrent())
+        self.server.sending.pop(gevent.getcurrent(), None)
         return is_read
 
     def MessageClass(self, file: BinaryIO, *args: object) -> Any:

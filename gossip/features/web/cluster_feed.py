@@ -25,14 +25,13 @@ from gossip.core.text import format_count
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import Query, Tier, find_tier
 from gossip.server.api import Problem, ProblemSeverity, RunningNode
-from gossip.server.problems.cluster_state import ClusterState, find_overdue, read_alerting_state
+from gossip.server.problems.cluster_state import ClusterState, read_alerting_state
 from gossip.server.problems.listing import LOSS_KINDS, find_host_problems, list_problems
 
 if TYPE_CHECKING:
     from gossip.common.presentation.service_report import ServiceReport
 
 _POLL_S = 1.0
-_REFRESH_TIME_SHARE = 0.2  # the largest share of time spent on refreshes, which are slow at 10,000 members
 _HEARTBEAT_S = 5.0
 _LISTED_MAX = 8  # problems below the headline
 _INSTANCES_MAX = 50  # of one service
@@ -110,7 +109,6 @@ class ClusterFeed:
         self._revision = -1  # grows with each refresh
         self._inputs: tuple[object, ...] = ()  # what the last refresh depended on
         self._services: Sequence[ServiceRow] = ()
-        self._next_refresh_at = 0.0
         self._summary: ClusterSummary | None = None
         self._hosts: Mapping[str, HostRow] = {}
         self._lines: Mapping[int, TimelineLine] = {}
@@ -147,7 +145,7 @@ class ClusterFeed:
             elif now - sent_at >= _HEARTBEAT_S:
                 sent_at = now
                 yield self._encode_event({})
-            gevent.sleep(_POLL_S)
+            gevent.sleep(_POLL_S - time.monotonic() % _POLL_S)  # all browsers together, to share a refresh
 
     def _describe_node(self) -> dict[str, object]:
         """Return the fields of the first event, which cannot change while the node runs."""
@@ -155,19 +153,13 @@ class ClusterFeed:
         return {"is_all": True, "invitation": self._invitation, "cluster": cluster}
 
     def _refresh(self) -> None:
-        """Rebuild the state that all browsers share, if its inputs have changed. Rate-limited."""
+        """Rebuild the state that all browsers share, if its inputs have changed."""
         with self._refresh_lock:
-            inputs = (
-                self._node.history.revision,
-                self._node.own_problems(),
-                self._node.status().policy,
-                len(find_overdue(self._node)),  # a host becomes overdue without an event
-                self._read_service_inputs(),
-            )
-            began = time.monotonic()
-            if inputs == self._inputs or began < self._next_refresh_at:
+            directory = self._node.directory
+            inputs = (directory.revision, self._node.history.revision, self._node.own_problems())
+            if inputs == self._inputs:
                 return
-            now = read_alerting_state(self._node, time.time())
+            now = read_alerting_state(self._node, time.time(), directory.list_everyone())
             entries = self._node.history.entries_by_id()
             self._hosts = build_host_rows(self._node, now, time.time())
             self._lines = {
@@ -178,15 +170,6 @@ class ClusterFeed:
             self._summary = summarize_cluster(now, self._hosts, [*self._lines.values()], problems)
             self._inputs = inputs
             self._revision += 1
-            self._next_refresh_at = time.monotonic() + (time.monotonic() - began) / _REFRESH_TIME_SHARE
-
-    def _read_service_inputs(self) -> object:
-        """Return a value that changes whenever the services' rows may. A departure ends without an event."""
-        status = self._node.status()
-        if not status.policy.services:
-            return None
-        is_departing = any(each.health == "left" for row in self._services for each in row.report.instances)
-        return status.revision, time.monotonic() if is_departing else None
 
     def _encode_event(self, fields: Mapping[str, object]) -> bytes:
         """Return `fields` as a server-sent event, adding this node's time and address."""
@@ -229,12 +212,8 @@ def _list_hosts(now: ClusterState) -> list[MemberView]:
 
 def build_service_rows(now: ClusterState) -> list[ServiceRow]:
     """Return a row for each of the node's named services."""
-    if not any(view.services for view in now.members if view.is_own):
-        return []
-    from gossip.common.presentation.service_report import report_services
-
     rows = []
-    for report in report_services(now.members, now.tombstones):
+    for report in now.services:
         first = sorted(report.instances, key=lambda each: each.health == "healthy")[:_INSTANCES_MAX]
         rows.append(ServiceRow(replace(report, instances=first), len(report.instances) - len(first)))
     return rows

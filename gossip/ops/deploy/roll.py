@@ -30,6 +30,8 @@ from gossip.common.presentation.member_text import join_with_and
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.util.terminal import print_error, print_note
 from gossip.common.util.typos import find_tag_typo
+from gossip.core.text import printable
+from gossip.core.views.selection import build_query
 from gossip.core.wire.address import Address
 from gossip.ops.deploy import DeployError, roll_report
 from gossip.ops.deploy.fleet import WORKERS_MAX, Fleet, print_or_discard
@@ -96,6 +98,10 @@ def _select_hosts(
     """Return the group in the order to which `--from` refers, and its hosts to update. May exit with 2."""
     known = [member for member in members.values() if member.health != "left"]
     group = order_by_rack(select_members(known, args.group))
+    query = build_query(dict(each.split("=", 1) for each in args.group if "=" in each))
+    for member in select_members(known, [each for each in args.group if "=" not in each]):
+        if why := query.explain_near_miss(member.tags):
+            print_note(printable(f"omitting {member.name}, which DNS would match: {why}"))
     group.sort(key=lambda member: member.host == local_ip)  # last: its reboot would end this command
     skipped = list(takewhile(lambda member: args.first not in (None, member.name, member.id), group))
     if group and skipped == group:

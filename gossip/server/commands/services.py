@@ -7,13 +7,16 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from gossip.common.presentation.phrases import escape_text
-from gossip.common.presentation.service_report import ServiceReport, report_services
+from gossip.common.presentation.service_report import ServiceReport
 from gossip.common.util.slices import in_slices
 from gossip.common.util.tables import align_columns
+from gossip.core.views.models import MemberView
+from gossip.core.views.selection import Query, Service
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_json, as_text
 from gossip.server.commands.as_text import StyledLine, escape_input
 from gossip.server.commands.registry import CommandError, CommandResult
+from gossip.server.directory import ALL_HOSTS
 
 
 def show_services(node: NodeApi, names: Sequence[str], *, json: bool) -> CommandResult:
@@ -23,15 +26,28 @@ def show_services(node: NodeApi, names: Sequence[str], *, json: bool) -> Command
         if policy.find_service(name) is None:
             raise CommandError(policy.describe_unknown_service(escape_input(name)))
     wanted = {name.lower() for name in names}
-    reports = report_services(node.members(), node.blacklist())
-    reports = [each for each in reports if not wanted or each.name in wanted]
+    services = [each for each in policy.services if not wanted or each.name in wanted]
+    reports = [node.directory.report_service(each) for each in services]
     if json:
         return CommandResult((as_json.encode_line(msgspec.to_builtins(reports)),))
-    lines = tuple(line for report in reports for line in _format_service(report))
-    if not lines:
+    if not reports:
         return CommandResult(("this node defines no services; define them under [services]",))
     waiting = [each.message for each in node.own_problems() if each.kind == "discovery_waiting"]
-    return CommandResult((*(StyledLine(each, as_text.SUSPECT) for each in waiting), *lines))
+    lines: list[str] = [StyledLine(each, as_text.SUSPECT) for each in waiting]
+    live = [view for view in node.directory.list_hosts(ALL_HOSTS) if view.tombstone_status is None]
+    for service, report in zip(services, reports, strict=True):
+        lines += [*_format_service(report), *dict.fromkeys(_format_near_misses(service, live))]
+    return CommandResult(tuple(lines))
+
+
+def _format_near_misses(service: Service, members: Sequence[MemberView]) -> Iterator[str]:
+    """Yield a line for each member that lacks an instance only because of a tag's case or an invalid port."""
+    for query in [Query(service.tags, (tag,)) for tag in service.port_tags] or [Query(service.tags)]:
+        for view in in_slices(members):
+            if why := query.explain_near_miss(view.tags):
+                yield StyledLine(
+                    f"  {escape_text(f'{view.name or view.address} is omitted: {why}')}", as_text.SUSPECT
+                )
 
 
 def _format_service(report: ServiceReport) -> Iterator[str]:

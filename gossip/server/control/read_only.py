@@ -20,6 +20,7 @@ _READABLE = (
     "certificate_problem",
     "convergence",
     "dead",
+    "directory",
     "explain",
     "failing_receivers",
     "failing_sinks",

@@ -13,6 +13,7 @@ from collections.abc import Callable
 
 import gevent
 from gevent import Greenlet
+from gevent.event import Event as Flag
 
 from gossip.core import effects
 from gossip.core.adversarial_node import AdversarialNode
@@ -66,6 +67,7 @@ class Driver:
         self.queries = Queries(node, self.execute, supervisor, transport, settings, answer_query)
         self._joiner = Joiner(node, self.execute, supervisor, settings)
         self._timers: dict[Timer, Greenlet] = {}
+        self.has_changes = Flag()  # set when the core has changes for the directory
 
     def start(self) -> None:
         """Start gossiping."""
@@ -97,6 +99,8 @@ class Driver:
         timers.
         """
         stopping = self._supervisor.stopping
+        if self.node.table.changes.pending:
+            self.has_changes.set()
         for event in out.events:
             self._emit(event)
         for effect in out.effects:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
@@ -17,6 +17,9 @@ from gossip.common.presentation.outage import (
 from gossip.core.views.models import MemberView, filter_former_members
 from gossip.server.api import NodeApi
 
+if TYPE_CHECKING:
+    from gossip.common.presentation.service_report import ServiceReport
+
 
 class ClusterState(NamedTuple):
     """The current and former members, and the outages among them, at the Unix time `wall`."""
@@ -25,31 +28,43 @@ class ClusterState(NamedTuple):
     tombstones: Sequence[MemberView]
     outages: Sequence[Outage]
     wall: float
+    services: Sequence[ServiceReport] = ()
 
 
 def read_cluster_state(node: NodeApi, wall: float) -> ClusterState:
     """Read the node's members and former members, and derive the outages at the Unix time `wall`."""
-    return _derive_state(node, node.members(), wall)
+    return _derive_state(node, [*node.members(), *node.blacklist()], wall)
 
 
-def read_alerting_state(node: NodeApi, wall: float) -> ClusterState:
-    """Read the cluster's state as alerts judge it: a check within `health.startup_s` is no outage."""
-    members = [_without_excused_checks(view) if view.excused else view for view in node.members()]
-    state = _derive_state(node, members, wall)
-    departures = (HostProblem(view, wall - (view.tombstone_age_s or 0.0)) for view in find_overdue(node))
-    overdue = group_outages(departures, members, state.tombstones, wall)
-    return state._replace(outages=[*state.outages, *overdue])
+def read_alerting_state(node: NodeApi, wall: float, hosts: Sequence[MemberView] = ()) -> ClusterState:
+    """Read the cluster's state as alerts judge it: a check within `health.startup_s` is no outage.
+
+    A regular reader passes the directory's `hosts`. A single command does not build a directory for them.
+    """
+    hosts = hosts or [*node.members(), *node.blacklist()]
+    state = _derive_state(
+        node, [_without_excused_checks(each) if each.excused else each for each in hosts], wall
+    )
+    departures = (HostProblem(view, wall - (view.tombstone_age_s or 0.0)) for view in _find_overdue(node))
+    overdue = group_outages(departures, state.members, state.tombstones, wall)
+    return state._replace(outages=[*state.outages, *overdue], services=report_services(node))
 
 
-def _derive_state(node: NodeApi, members: Sequence[MemberView], wall: float) -> ClusterState:
-    tombstones = filter_former_members(node.blacklist())
+def report_services(node: NodeApi) -> list[ServiceReport]:
+    """Report the node's named services, sorted by name. May yield to other greenlets."""
+    return [node.directory.report_service(service) for service in node.status().policy.services]
+
+
+def _derive_state(node: NodeApi, hosts: Sequence[MemberView], wall: float) -> ClusterState:
+    members = [view for view in hosts if view.tombstone_status is None]
+    tombstones = filter_former_members(view for view in hosts if view.tombstone_status)
     outages = detect_outages(
         members, tombstones, wall, node.history.entries_for, is_partitioned=node.status().is_partitioned
     )
     return ClusterState(members, tombstones, outages, wall)
 
 
-def find_overdue(node: NodeApi) -> list[MemberView]:
+def _find_overdue(node: NodeApi) -> list[MemberView]:
     """Return the hosts that left gracefully and have not returned within `notify.left_after_s`."""
     after_s = node.config.current.notify.left_after_s
     return filter_overdue(node.absent(), after_s) if after_s else []

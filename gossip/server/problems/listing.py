@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
+from time import time
 from typing import Final, get_args
 
 from msgspec.structs import replace
@@ -23,7 +24,7 @@ from gossip.core.text import format_count
 from gossip.core.views.models import MemberView
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.server.api import NodeApi, Problem, ProblemSeverity
-from gossip.server.problems.cluster_state import ClusterState
+from gossip.server.problems.cluster_state import ClusterState, read_alerting_state
 from gossip.server.problems.own_problems import OTHER_HOSTS, OWN_TOPICS
 from gossip.server.problems.remedies import NETWORK_REASONS, find_peer_remedy, quote_command
 
@@ -74,6 +75,18 @@ def list_problems(node: NodeApi, host_problems: Iterable[Problem]) -> list[Probl
     return sorted(_drop_symptoms(node, [*host_problems]), key=lambda each: ranks.index(each.severity))
 
 
+def read_problems(node: NodeApi) -> list[Problem]:
+    """Return `list_problems` for a regular reader, looking at the hosts only after one has changed."""
+    directory = node.directory
+    of_hosts = directory.remember(
+        ("problems", node.status().is_partitioned),
+        directory.revision,
+        lambda: find_host_problems(read_alerting_state(node, time(), directory.list_everyone())),
+        lambda found: sum(len(str(each)) for each in found),
+    )
+    return list_problems(node, of_hosts)
+
+
 def _drop_symptoms(node: NodeApi, of_hosts: list[Problem]) -> list[Problem]:
     """Join the problems of hosts and of the node, without those that the other list explains."""
     own = node.own_problems()
@@ -114,18 +127,12 @@ def find_host_problems(state: ClusterState) -> list[Problem]:
         remedy = "give each node a unique node.name"
         since = max(view.started or 0 for view in state.members if view.name == name) or None
         found.append(Problem("name_conflict", "error", name, summary, detail, remedy, since))
-    if own.services:
-        found += _find_service_problems(state.members, state.tombstones)
-    return [*found, *_find_conditions(state)]
+    return [*found, *_find_service_problems(state), *_find_conditions(state)]
 
 
-def _find_service_problems(
-    members: Sequence[MemberView], tombstones: Sequence[MemberView]
-) -> Iterator[Problem]:
-    """Yield a problem for each service that has no healthy instance. May yield to other greenlets."""
-    from gossip.common.presentation.service_report import report_services
-
-    for report in report_services(members, tombstones):
+def _find_service_problems(state: ClusterState) -> Iterator[Problem]:
+    """Yield a problem for each service that has no healthy instance."""
+    for report in state.services:
         if report.healthy:
             continue
         detail = report.summary

@@ -28,15 +28,12 @@ from gossip.server.net.tls.events import (
     TlsReloadFailed,
 )
 from gossip.server.problems import own_problems
-from gossip.server.problems.cluster_state import find_overdue, read_alerting_state
-from gossip.server.problems.listing import find_host_problems, list_problems
 from gossip.server.problems.readiness import Readiness
 
 _REPORTS_MAX = 5  # of one kind; any client can cause a refusal
 _RECURRENCE_S = 150.0  # a failure that goes on is reported at least once a minute
 _UNSPECIFIC_REASONS = (TlsReason.HANDSHAKE, TlsReason.NO_ANSWER)  # as after a port scan
 _SAME_CAUSE: Mapping[str, str] = {TlsReason.PLAIN_CLIENT: TlsReason.PLAIN_PEER}  # inbound, and outbound
-_CACHE_S = 60.0  # some conditions, such as the flapping of a check, end without an event
 
 
 class _Report(NamedTuple):
@@ -158,49 +155,3 @@ class ProblemTracker:
             reason = _SAME_CAUSE.get(problem.reason, problem.reason)
             if reason not in seeds and (host, reason) not in dead:
                 yield problem
-
-
-class ServiceCount(NamedTuple):
-    """How many instances a named service has, and how many of them are healthy."""
-
-    name: str
-    instances: int
-    healthy: int
-
-
-class CachedProblems:
-    """Lists all of a node's problems, but looks at every member only after one of them has changed."""
-
-    def __init__(self, node: RunningNode) -> None:
-        self._node = node
-        self._revision: tuple[object, ...] = ()
-        self._host_problems: list[Problem] = []
-        self._service_counts: list[ServiceCount] = []
-
-    def list_all(self) -> list[Problem]:
-        """Return what `list_problems` does. May yield to other greenlets."""
-        self._refresh()
-        return list_problems(self._node, self._host_problems)
-
-    def count_instances(self) -> list[ServiceCount]:
-        """Return the numbers of instances of each named service. May yield to other greenlets."""
-        self._refresh()
-        return self._service_counts
-
-    def _refresh(self) -> None:
-        node = self._node
-        status = node.status()
-        period = int(time.monotonic() / _CACHE_S)
-        revision = (node.history.revision, status.revision, status.policy, len(find_overdue(node)), period)
-        if revision == self._revision:
-            return
-        state = read_alerting_state(node, time.time())
-        counts = []
-        if status.policy.services:
-            from gossip.common.presentation.service_report import report_services
-
-            reports = report_services(state.members, state.tombstones)
-            counts = [ServiceCount(each.name, len(each.instances), each.healthy) for each in reports]
-        self._host_problems = find_host_problems(state)
-        self._service_counts = counts
-        self._revision = revision

@@ -12,7 +12,7 @@ from gossip.common.util.program import list_shipped_directory
 from gossip.core.views.models import ConvergenceView, MemberView, NodeStatus
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import encode_suspect
-from gossip.features.dns import DnsZone, address_label
+from gossip.features.dns import DnsZone
 from gossip.features.http.pages import HttpEndpoints
 from gossip.ops.follow.templates import Template
 from gossip.server.commands import overview
@@ -54,7 +54,7 @@ class DiscoveryOutputs(FakeNodeApi):
     def all(self) -> tuple[bytes, list[list[str]], list[str]]:
         """Return the targets for Prometheus, the records of some names, and the files."""
         self._zone._next_rebuild_at = 0.0
-        names = ("api.role", "_http._tcp.api.role", "web-1.node", f"{address_label(OUTSIDER)}.addr")
+        names = ("api.role", "_http._tcp.api.role", "web-1.node", f"{OUTSIDER.label}.addr")
         targets = self._pages.respond("GET", "/sd", "", "").body
         return (
             targets,

@@ -29,7 +29,7 @@ from gossip.ops.deploy.roll_plan import find_blocker, find_exposure, read_member
 from gossip.ops.follow.templates import Template
 from gossip.server.commands.registry import run_command
 from tests.support.core.harness import OWN, NodeHarness
-from tests.support.fake_node import FakeNodeApi
+from tests.support.fake_node import FakeNodeApi, build_directory
 
 SCOPES = {"host": None, "shop": ("http",), "cache": ("redis",), "site": ("role=web",), "disk": ()}
 CHECKS = {name: {"run": "exec:true", "affects": affects} for name, affects in SCOPES.items()}
@@ -60,6 +60,10 @@ class Site:
             self.world.connect_and_reply(address, host.node.local_record)
         if "flapping" in words:
             self.flapping.add(str(address))
+
+    @property
+    def directory(self):
+        return build_directory(self, self.world.settings)
 
     def own_problems(self):
         return []
@@ -189,9 +193,8 @@ def test_the_order_of_template_filters_does_not_matter(tmp_path, members, expect
     assert numbers(load_template(tmp_path, members).render(view, [], "").split()) == expected
 
 
-def test_a_departed_member_drops_out_without_any_further_change(monkeypatch):
+def test_a_departed_member_drops_out_without_any_further_change():
     site = Site("left")
-    monkeypatch.setattr("gossip.features.dns.monotonic", lambda: site.world.mono)
     zone = DnsZone("gossip", site, lambda: None)
     assert ask_dns(zone, "") == "1"
     site.world.mono += DEPARTED_S - 1
@@ -200,9 +203,8 @@ def test_a_departed_member_drops_out_without_any_further_change(monkeypatch):
     assert ask_dns(zone, "") == ""
 
 
-def test_dns_follows_a_change_of_the_policy_but_keeps_a_host_s_own_name(monkeypatch):
+def test_dns_follows_a_change_of_the_policy_but_keeps_a_host_s_own_name():
     site = Site("host")
-    monkeypatch.setattr("gossip.features.dns.monotonic", lambda: site.world.mono)
     zone = DnsZone("gossip", site, lambda: None)
     assert ask_dns(zone, "http") == "1"
     site.world.node.apply_settings(NodeHarness(health={"fail_open": False}).settings, site.world.now)

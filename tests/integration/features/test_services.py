@@ -21,6 +21,7 @@ from gossip.features.dns import DnsZone
 from gossip.features.http.pages import HttpEndpoints
 from gossip.ops.follow.templates import Template, TemplateError
 from gossip.server.commands.registry import run_command
+from gossip.server.directory import Index
 from gossip.server.problems.listing import list_drain_warnings
 from tests.integration.features.test_selection import CONDITIONS, Site
 from tests.support.core.harness import OWN
@@ -32,8 +33,7 @@ def make_site(*hosts, sets=(), **health):
     """Return a `Site` whose observer defines `shop`, with an instance at port 80 and one at 6379."""
     site = Site(*hosts, **health)
     loaded = load_settings(sets=["services.shop={tags={role='web'}, port_tag=['http', 'redis']}", *sets])
-    site.services = loaded.services
-    settings = replace(site.world.settings, services=loaded.services, tags=loaded.tags)
+    site.world.settings = settings = replace(site.world.settings, services=loaded.services, tags=loaded.tags)
     site.world.node.apply_settings(settings, site.world.now)
     return site
 
@@ -69,7 +69,7 @@ def open_library(site):
 
 
 def ask_everyone(site):
-    catalog = Catalog(site.members(), site.blacklist(), site.services)
+    catalog = Catalog(site.directory, (Index.SERVICE, "shop"))
     passing = catalog.list_health("shop", (), 1, only_passing=True)
     everything = catalog.list_health("shop", (), 1, only_passing=False)
     assert passing == [each for each in everything if {c["Status"] for c in each["Checks"]} == {"passing"}]

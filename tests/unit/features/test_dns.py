@@ -7,7 +7,7 @@ import struct
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
+from functools import cached_property, partial
 from typing import Any
 
 import dns.edns
@@ -50,15 +50,16 @@ class NodeWithMembers(FakeNodeApi):
 
     def __init__(self, *members: MemberView) -> None:
         super().__init__()
-        self.known, self.revision, self.looks = list(members), 1, 0
+        self.known = list(members)
         self.blocked = []
 
     def status(self) -> NodeStatus:
-        return NodeStatus(self.known[0].entry, 1, len(self.known), {}, None, "verify", self.revision)
+        return NodeStatus(self.known[0].entry, 1, len(self.known), {}, None, "verify")
 
     def members(self) -> list[MemberView]:
-        self.looks += 1
         return self.known
+
+    directory = cached_property(FakeNodeApi.directory.fget)
 
 
 SMALL = (
@@ -195,29 +196,6 @@ def test_joining_node_returns_servfail() -> None:
     assert ask(zone, "web.role.gossip").rcode() == Rcode.NOERROR
 
 
-def test_index_is_rebuilt_only_after_membership_changes(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    now = [100.0]
-    monkeypatch.setattr(discovery, "monotonic", lambda: now[0])
-    node = NodeWithMembers(*SMALL)
-    zone = DnsZone("gossip", node, lambda: None)
-    assert [len(ask(zone, "web.role.gossip").answer) for _ in range(9)] == [2] * 9
-    assert node.looks == 1
-    del node.known[1]
-    node.revision += 1
-    assert len(ask(zone, "web.role.gossip").answer) == 1
-    assert node.looks == 2
-
-    zone._next_rebuild_at = now[0] + 0.05  # as if that had taken 5 ms
-    node.revision += 1
-    ask(zone, "web.role.gossip")
-    assert node.looks == 2
-    now[0] += 0.05
-    ask(zone, "web.role.gossip")
-    assert node.looks == 3
-
-
 # Many members.
 
 CROWD = [
@@ -232,11 +210,12 @@ def test_records_are_shuffled() -> None:
 
 
 def test_the_number_of_addresses_and_the_ttl_follow_the_settings() -> None:
-    settings = DnsSettings()
-    zone = DnsZone("gossip", NodeWithMembers(*SMALL), lambda: None, lambda: settings)
+    node = NodeWithMembers(*SMALL)
+    zone = DnsZone("gossip", node, lambda: None)
     assert [each.ttl for each in ask(zone, "web.role.gossip").answer] == [0, 0]
-    settings = DnsSettings(max_addresses=1, ttl_s=7)
-    zone.rebuild_index()
+    node.config.change("dns.max_addresses=1")
+    node.config.change("dns.ttl_s=7")
+    del node.directory
     answers = {" ".join(map(str, ask(zone, "web.role.gossip").answer)) for _ in range(60)}
     assert answers == {f"web.role.gossip. 7 IN A 10.0.0.{host}" for host in (1, 2)}
     services = ask(zone, "_http._tcp.web.role.gossip", "SRV")
@@ -266,7 +245,8 @@ def test_response_with_a_thousand_members_takes_few_calls_per_member() -> None:
     """Encoding the same response with dnspython takes about 175 calls per member."""
     query = dns.message.make_query("_http._tcp.web.role.gossip", "SRV").to_wire()
     zone = zone_of(*CROWD)
-    assert count_calls(zone.answer, query) < 100 * len(CROWD)  # the first query builds the index
+    ask(zone, "gossip")  # builds the directory
+    assert count_calls(zone.answer, query) < 100 * len(CROWD)
     assert count_calls(zone.answer, query) < 30 * len(CROWD)
     assert len(zone.answer(query)) > 40_000
 

@@ -37,8 +37,9 @@ def waiting(monkeypatch):
 
     def record(handler, *args):
         handlers.add(handler)
-        wait(handler, *args)
+        is_set = wait(handler, *args)
         handlers.remove(handler)
+        return is_set
 
     monkeypatch.setattr(http_server._Handler, "wait", record)
     return handlers
@@ -67,14 +68,12 @@ def test_consul_tags_come_from_the_settings_and_members_tags_are_metadata(site):
 def test_what_is_not_supported_gets_an_error(site):
     for method, target, status, text in [
         ("PUT", "/v1/agent/service/register", 405, "read-only"),
-        ("GET", "/v1/kv/key", 404, "serves only /v1/catalog/services"),
-        ("GET", "/v1/health/state/critical", 404, "/v1/health/state/any"),
-        ("GET", "/v1/health/service/", 404, "serves only"),
+        ("GET", "/v1/kv/key", 501, "serves only /v1/catalog/services"),
+        ("GET", "/v1/health/state/critical", 501, "/v1/health/state/any"),
+        ("GET", "/v1/health/service/", 501, "serves only"),
         ("GET", f"{SHOP}?filter=Service.Port==1", 400, "?filter: gossipd does not support"),
-        ("GET", f"{SHOP}?near=_agent", 400, "?near"),
         ("GET", f"{SHOP}?connect", 400, "?connect"),
         ("GET", "/v1/catalog/nodes?node-meta=a:b", 400, "?node-meta"),
-        ("GET", "/v1/catalog/service/shop?passing", 400, "?passing"),
         ("GET", f"{SHOP}?passing=maybe", 400, "true or false"),
         ("GET", f"{SHOP}?dc=dc2", 400, "only dc1"),
         ("GET", f"{SHOP}?index=-1", 400, "X-Consul-Index"),
@@ -107,8 +106,38 @@ def test_a_wait_may_outlast_the_timeout_of_a_request(site):
         assert get(port, f"{SHOP}?index={index}&wait=1100ms").consul_index == index
 
 
-def test_waiting_clients_lock_out_nobody(site, waiting, monkeypatch):
+def test_the_requests_of_real_clients_are_accepted(site):
+    configure(site.node, "http.datacenter=EU-West")
+    index = get(site.port, SHOP).consul_index
+    assert f"{index:.14g}" == str(index)  # as Lua prints it
+    for query in ("near=_agent", "dc=eu-west", f"index={index}&wait=.001s", f"index={1000 * index}"):
+        reply = get(site.port, f"{SHOP}?{query}")
+        assert (reply.consul_index, reply.json[0]["Node"]["Datacenter"]) == (index, "eu-west")
+    assert len(get(site.port, "/v1/catalog/service/shop?passing").json) == 2
+    assert get(site.port, "/v1/catalog/datacenters").json == ["eu-west"]
+
+
+def test_the_list_of_services_wakes_its_client_when_an_instance_goes(site, waiting):
+    before = get(site.port, "/v1/catalog/services")
+    client = send_request(site.port, f"/v1/catalog/services?index={before.consul_index}")
+    wait_until(lambda: waiting)
+    site.peer.daemon.set_tags({"http": ""})
+    after = read_reply(client)
+    assert after.body == before.body and after.consul_index > before.consul_index
+
+
+def test_the_end_of_a_departure_wakes_a_client(site, monkeypatch):
+    monkeypatch.setattr("gossip.core.views.selection.DEPARTED_S", 0.3)
+    monkeypatch.setattr("gossip.server.directory.DEPARTED_S", 0.3)
+    path = "/v1/catalog/service/shop"
+    client = send_request(site.port, f"{path}?index={get(site.port, path).consul_index}")
+    site.peer.daemon.shut_down()
+    assert [each["ServicePort"] for each in read_reply(client).json] == [81]
+
+
+def test_waiting_clients_lock_out_nobody(request, waiting, monkeypatch):
     monkeypatch.setattr(http_server, "LONG_POLLS_MAX", 200)
+    site = request.getfixturevalue("site")
     target = f"{SHOP}?passing&index={get(site.port, f'{SHOP}?passing').consul_index}"
     clients = [send_request(site.port, target) for _ in range(200)]
     wait_until(lambda: len(waiting) == 200)
@@ -125,7 +154,7 @@ def test_the_index_grows_across_a_restart_even_if_the_clock_was_set_back(site, m
     first = get(site.port, SHOP).consul_index
     with serving_http(site.node) as port:
         second = get(port, SHOP).consul_index
-    clock = SimpleNamespace(time_ns=lambda: (first - 10**9) * 1000, monotonic=blocking.time.monotonic)
+    clock = SimpleNamespace(time=lambda: first / 1000 - 1000)
     monkeypatch.setattr(blocking, "time", clock)
     with serving_http(site.node) as port:
         third = get(port, f"{SHOP}?index={second}").consul_index
@@ -137,7 +166,7 @@ def test_the_catalog_follows_the_settings_and_waits_for_the_members(start):
     node = start(own, absent)
     with serving_http(node) as port:
         reply = get(port, "/v1/catalog/services")
-        assert reply.status == 404 and "[services]" in reply.body
+        assert reply.status == 501 and "[services]" in reply.body
         configure(node, *SERVICES)
         assert get(port, SHOP).status == 503
         start(absent)

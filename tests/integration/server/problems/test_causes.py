@@ -18,8 +18,8 @@ from gossip.ops.doctor.findings import report_problem
 from gossip.server.api import Problem, QueryResponse
 from gossip.server.commands.overview import notice_for_event
 from gossip.server.net.tls.events import TlsCertificateExpiring, TlsRefused
+from gossip.server.problems.listing import read_problems
 from gossip.server.problems.remedies import quote_command
-from gossip.server.problems.tracker import CachedProblems
 from tests.integration.server.problems.test_problems import SEED, Node, read_status
 from tests.support.daemons import StartDaemon
 from tests.support.fake_node import OWN
@@ -39,7 +39,7 @@ def list_failures(node, monkeypatch, report):
     """Return what `doctor` wants fixed, if it gets `report` from the one peer that it contacts."""
     monkeypatch.setattr(doctor, "_contact_peers", lambda *_: [report])
     dead = {view.entry.address: view.blacklisted for view in node.dead()}
-    running = doctor.RunningNodeStatus(1, [FAR], dead=dead, problems=CachedProblems(node).list_all())
+    running = doctor.RunningNodeStatus(1, [FAR], dead=dead, problems=read_problems(node))
     return [each for each in doctor.examine(node.config.current, running) if each.severity == "fail"]
 
 

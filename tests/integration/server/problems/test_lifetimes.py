@@ -28,8 +28,8 @@ from gossip.server.net.tls.events import (
     TlsReloadFailed,
 )
 from gossip.server.problems import listing
+from gossip.server.problems.listing import read_problems
 from gossip.server.problems.security import find_security_problems
-from gossip.server.problems.tracker import CachedProblems
 from tests.integration.server.problems.test_problems import SEED, Node, read_status, run_doctor
 from tests.support.daemons import StartDaemon
 from tests.support.fake_node import OWN
@@ -91,18 +91,16 @@ def test_a_warning_ends_when_the_setting_is_corrected():
 
 
 def test_a_host_that_left_is_listed_from_the_time_of_its_alert(monkeypatch):
-    monkeypatch.setattr("gossip.features.web.cluster_feed._POLL_S", 0.0)
-    monkeypatch.setattr("gossip.features.web.cluster_feed._REFRESH_TIME_SHARE", float("inf"))
+    monkeypatch.setattr("gossip.features.web.cluster_feed._POLL_S", 0.001)
     node = Node()
     node.lose_peer("left", "left")
     assert not list_kinds(node)  # no such alert is configured
     node.config.change("notify.left_after_s=100")
-    cache = CachedProblems(node)
     pages = (json.loads(each[6:]) for each in ClusterFeed(node, "").stream() if each.startswith(b"data"))
-    assert not cache.list_all() and len(next(pages)["machines"]) == 2
+    assert not read_problems(node) and len(next(pages)["machines"]) == 2
 
     node.blocked[0] = replace(node.blocked[0], tombstone_age_s=100.0)  # no event marks this moment
-    assert [each.kind for each in cache.list_all()] == list_kinds(node) == ["member_absent"]
+    assert [each.kind for each in read_problems(node)] == list_kinds(node) == ["member_absent"]
     page = next(pages)
     assert [(each["name"], each["health_text"], each["is_ill"]) for each in page["machines"]] == [
         ("b", "absent", True)
@@ -110,13 +108,13 @@ def test_a_host_that_left_is_listed_from_the_time_of_its_alert(monkeypatch):
     assert "2 of 3 hosts are still in service." in page["verdict"]["detail"]
 
     node.blocked.clear()
-    assert not cache.list_all() and next(pages)["gone"] == [SEED]
+    assert not read_problems(node) and next(pages)["gone"] == [SEED]
 
 
 def test_doctor_does_not_give_the_all_clear_beside_a_dead_member(monkeypatch):
     node = Node()
     node.lose_peer()
-    running = doctor.RunningNodeStatus(1, [], problems=CachedProblems(node).list_all())
+    running = doctor.RunningNodeStatus(1, [], problems=read_problems(node))
     *_, last = doctor._format_report("a", running, run_doctor(node, monkeypatch))
     assert last.startswith(
         "no check of this host failed, but the node reports 1 problem; see the notes on members"

@@ -24,7 +24,7 @@ from gossip.server.commands.registry import run_command
 from gossip.server.log.daemon_events import KeyExposed, ResourceExhaustionBegan, ResourceExhaustionEnded
 from gossip.server.net.tls.events import TlsCertificateExpiring, TlsCrlExpired, TlsRefused, TlsReloadFailed
 from gossip.server.problems import tracker as problem_tracker
-from gossip.server.problems.listing import TOPICS
+from gossip.server.problems.listing import TOPICS, read_problems
 from gossip.server.problems.own_problems import (
     describe_exposed_key,
     describe_log_loss,
@@ -32,7 +32,6 @@ from gossip.server.problems.own_problems import (
     describe_open_node,
     describe_unreachable_manager,
 )
-from gossip.server.problems.tracker import CachedProblems
 from tests.support.daemons import running_daemons
 from tests.support.fake_node import OWN, FakeNodeApi
 from tests.support.metrics import parse_samples
@@ -240,7 +239,7 @@ CASES = [
 
 
 def fetch(node, path):
-    metrics = StateMetrics(node, Settings, bool, int, problems=CachedProblems(node).list_all)
+    metrics = StateMetrics(node, Settings, bool, int, problems=lambda: read_problems(node))
     endpoints = HttpEndpoints(
         node, node.readiness, build_registry(EventMetrics(), metrics), lambda code: None
     )
@@ -348,8 +347,7 @@ def test_several_problems_are_listed_by_severity():
 
 
 def test_an_open_page_learns_of_a_problem_that_leaves_no_history(monkeypatch):
-    monkeypatch.setattr("gossip.features.web.cluster_feed._POLL_S", 0.0)
-    monkeypatch.setattr("gossip.features.web.cluster_feed._REFRESH_TIME_SHARE", float("inf"))
+    monkeypatch.setattr("gossip.features.web.cluster_feed._POLL_S", 0.001)
     node = Node()
     batches = ClusterFeed(node, "").stream()
     assert not read_page(batches)["is_ill"]
@@ -393,15 +391,6 @@ def test_refused_clients_cannot_flood_the_list():
     node = Node()
     node.receive(*(TlsRefused(f"127.0.1.{number}", "tls_other_secret", "") for number in range(200)))
     assert len(node.own_problems()) == 5
-
-
-def test_the_cached_list_follows_a_change_of_the_members():
-    node = Node()
-    cache = CachedProblems(node)
-    assert not cache.list_all()
-    node.lose_peer()
-    node.history.handle_event(ev.MemberBlacklisted(Address.parse(SEED), "refused", 1.0), 2.0)
-    assert [each.kind for each in cache.list_all()] == ["member_dead"]
 
 
 def test_a_daemon_reports_a_dead_seed_until_the_seed_starts():

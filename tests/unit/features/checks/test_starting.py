@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from time import monotonic
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -14,7 +15,7 @@ from gossip.common.control.members import members_from_view
 from gossip.common.presentation import member_text
 from gossip.common.util.child_process import SpawnResourceError
 from gossip.core import events as ev
-from gossip.core.settings import HealthSettings
+from gossip.core.settings import HealthSettings, Settings
 from gossip.core.views.history import History
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import Policy, Query, select
@@ -30,9 +31,10 @@ from gossip.features.checks import boot
 from gossip.features.checks import checker as checks_module
 from gossip.features.checks.boot import BootMarker
 from gossip.features.checks.checker import HealthChecker
-from gossip.features.dns import NameIndex
+from gossip.features.dns import NameLookup
 from gossip.ops.follow.templates import tagged
 from tests.support.core.harness import A, NodeHarness, events_of_type
+from tests.support.fake_node import build_directory
 from tests.support.polling import wait_until
 
 SLOW = "exec:sleep 600"
@@ -188,14 +190,16 @@ def test_a_drain_and_the_start_up_state_are_independent() -> None:
 
 @pytest.mark.parametrize("others", [0, 1])
 def test_failing_open_never_returns_a_starting_host(others: int) -> None:
-    common = {"tags": {"role": "web", "http": "80"}, "usable": False}
+    common = {"state": 0, "tags": {"role": "web", "http": "80"}, "usable": False}
     starting = MemberView("10.0.0.1:5001", name="new", starting=(FailingCheck("web", 9),), **common)
     failing = [MemberView("10.0.0.2:5001", unhealthy_reason="web fails", **common)][:others]
     views = [starting, *failing]
     assert select(views, Query(), Policy()) == failing
     live, _ = members_from_view({"rows": msgspec.to_builtins(views)})
     assert [member.id for member in tagged(live, role="web")] == [view.address for view in failing]
-    index = NameIndex(views, b"\x06gossip\x00")
+    index = NameLookup(
+        build_directory(Mock(members=lambda: views, blacklist=list), Settings()), b"\x06gossip\x00"
+    )
     for name, count in (("web.role", others), ("_http._tcp.web.role", others), ("new.node", 1)):
         found = index.find(name.split("."))
         assert found is not None and sum(map(len, found[0].values())) == count

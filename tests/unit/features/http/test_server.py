@@ -154,8 +154,39 @@ def test_client_disconnect_is_not_a_crash() -> None:
         assert get(port, "/")[0] == 200
 
 
-@pytest.mark.parametrize("limit", [{"timeout_s": 0.1}, {"max_callers": 1, "timeout_s": 600.0}], ids=str)
-def test_a_request_that_is_dropped_while_its_page_waits_is_not_a_crash(limit):
+def test_a_burst_waits_for_its_turn_and_the_probes_do_not():
+    working = []
+    may_finish = gevent.event.Event()
+
+    def page(*request):
+        if request[1] == "/x":
+            working.append(request)
+            may_finish.wait()
+        return echo(*request)
+
+    with serving(page, max_callers=2, timeout_s=600.0) as port, ExitStack() as held:
+        clients = [held.enter_context(dial(port)) for _ in range(50)]
+        for client in clients:
+            client.sendall(GET)
+        assert (get(port, "/readyz")[0], len(working)) == (200, 2)
+        may_finish.set()
+        assert {client.recv(12) for client in clients} == {b"HTTP/1.1 200"}
+
+
+def test_beyond_the_limits_a_request_is_refused_and_an_idle_client_is_dropped(monkeypatch):
+    monkeypatch.setattr("gossip.features.http.server._WAITING_MAX", 1)
+    with serving(long_or_short, max_callers=1, timeout_s=600.0) as port, dial(port) as slow:
+        slow.sendall(LONG)
+        assert slow.recv(12) == b"HTTP/1.1 200"
+        with dial(port) as idle, dial(port) as queued:
+            queued.sendall(GET)
+            assert idle.recv(12) == b""
+            assert get(port, "/")[0] == 503
+            slow.close()
+            assert queued.recv(12) == b"HTTP/1.1 200"
+
+
+def test_a_request_that_is_dropped_while_its_page_waits_is_not_a_crash():
     waiting = []
 
     def page(*request):
@@ -164,7 +195,7 @@ def test_a_request_that_is_dropped_while_its_page_waits_is_not_a_crash(limit):
             gevent.sleep(600)
         return echo(*request)
 
-    with serving(page, **limit) as port:  # fails if a greenlet crashes
+    with serving(page, timeout_s=0.1) as port:  # fails if a greenlet crashes
         dropped = gevent.spawn(ask, port)
         wait_until(lambda: waiting, "the request")
         with dial(port):

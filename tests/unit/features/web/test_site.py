@@ -8,7 +8,6 @@ import subprocess
 import sys
 from collections.abc import Generator, Iterator
 from itertools import islice
-from math import inf
 from typing import Any
 
 import gevent
@@ -111,7 +110,6 @@ def test_the_cluster_feed_sends_all_hosts_then_differences_then_heartbeats(
 ) -> None:
     monkeypatch.setattr(cluster_feed, "_POLL_S", 0.001)
     monkeypatch.setattr(cluster_feed, "_HEARTBEAT_S", 0.0)
-    monkeypatch.setattr(cluster_feed, "_REFRESH_TIME_SHARE", inf)
     node = FakeNodeApi()
     batches = cluster_feed.ClusterFeed(node, "gossipd --join me").stream()
 
