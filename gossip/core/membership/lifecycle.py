@@ -475,6 +475,8 @@ class Membership:
         self.clear_backoff(address)
         details = Details(source="caller", entry=record.entry, record=record)
         events = self.change_state(address, proof, now, details)
+        if member := self.table.get(address):
+            self.link_predecessors(member, now)
         self.schedule_probe(address, now)
         return events
 

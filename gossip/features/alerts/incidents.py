@@ -415,8 +415,9 @@ class IncidentTracker:
 
         That is so if this node was down or partitioned at the time. Such a claim is trusted even out of turn.
         A departure can always have been missed, because the sender may have a shorter `notify.left_after_s`.
+        So can a death that this node found at its start, because the sender may have started earlier.
         """
-        if kind == "lost" and incident.is_departure:
+        if kind == "lost" and (incident.is_departure or incident.is_at_startup):
             return True
         if kind == "back":
             return self._absence[0] <= (incident.recovered_at or inf) < self._absence[1]
@@ -428,8 +429,7 @@ class IncidentTracker:
     def presume_reported(
         self, witnesses: Mapping[Address, float], since: float, now: Instant, unseen: Container[Incident] = ()
     ) -> None:
-        """Presume that peers have reported the incidents detected from `since` on, because this node was
-        down.
+        """Presume that peers reported the incidents detected from `since` on, while this node was down.
 
         `witnesses` maps the peers that could have sent alerts to their start times, in Unix seconds. If a
         check failed before all of them started, the presumption is unconfirmed, and expires unless a claim

@@ -320,11 +320,11 @@ def test_a_host_missing_at_startup_is_reported_unless_a_sender_stayed_up(
 ) -> None:
     node = NotifyingNode()
     node.other_receiver = set() if has_same_receiver else {OTHER}
+    node.started[OTHER] = time.time() - 1000 * was_there
     notifier = Notifier(node)
     notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
     node.dead_members = {WEB}
-    node.started[OTHER] = time.time() - 1000 * was_there
     notifier.handle_event(ev.MemberBlacklisted(WEB, "timeout", 1.0))
     notifier._finish_startup()
     now, alerts = Instant(time.time(), time.monotonic()), []

@@ -58,12 +58,10 @@ def test_repeated_reboots_cause_no_alert(site):
     assert alerts(site) == []
 
 
-@pytest.mark.parametrize("how", ["drained", "retired", "replaced", "replaced beforehand", "blocked"])
+@pytest.mark.parametrize("how", ["drained", "retired", "replaced", "blocked"])
 def test_a_host_that_is_not_expected_back_causes_no_alert(site, how):
     if how == "drained":
         site.do(2, "drain", "")
-    if how == "replaced beforehand":
-        site.add(102, name="m2")
     site.wait(5)
     site.stop(2)
     site.wait(20)
@@ -75,6 +73,17 @@ def test_a_host_that_is_not_expected_back_causes_no_alert(site, how):
         site.do(number, "block", site.address(2))
     site.wait(100)
     assert (alerts(site), absent(site)) == ([], [])
+
+
+@pytest.mark.parametrize("is_drained", [False, True])
+def test_a_host_whose_replacement_ran_beside_it_is_absent_unless_drained(site, is_drained):
+    site.add(102, name="m2")
+    if is_drained:
+        site.do(2, "drain", "")
+    site.wait(5)
+    site.stop(2)
+    site.wait(120)
+    assert (len(alerts(site)), absent(site)) == ((0, []) if is_drained else (1, ["m2"]))
 
 
 def test_a_replacement_ends_the_alert_and_its_death_does_not_revive_it(site):

@@ -83,7 +83,7 @@ def revive_without_binding(membership, record, *args, revive=Membership.revive):
     [
         ((Binding, "permits", lambda *_: True), 0),
         ((merge, "may_accept_relayed", lambda *_: True), 0),
-        ((snapshot, "PersistedMember", lambda *fields: PersistedMember(*fields[:3])), 14),  # a restart
+        ((snapshot, "PersistedMember", lambda binding, **rest: PersistedMember(**rest)), 14),  # a restart
         ((Membership, "revive", revive_without_binding), 4),  # a return by an ack
     ],
 )
