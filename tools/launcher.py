@@ -19,6 +19,8 @@ from gossip.lab.load.target import HOST, process_group
 BASELINE_VERSION: Final = "0.5.1"  # the reference for idle cost and speed
 DETECTION_BASELINE_VERSION: Final = "0.8.0"  # the reference for failure detection and memory
 BASELINE_COMMITS: Final = {BASELINE_VERSION: "22c545da", DETECTION_BASELINE_VERSION: "5e872c5a"}
+DISCOVERY_BASELINE_VERSION: Final = "0.9.0"  # the reference for the idle cost of a large cluster
+_COMMITS: Final = BASELINE_COMMITS | {DISCOVERY_BASELINE_VERSION: "1f04671e"}
 _ARCHIVES: Final = GOSSIPD_SCRIPT.parent / "tests/compat/released"
 
 
@@ -78,7 +80,7 @@ def unpack_baseline(directory: Path, version: str = BASELINE_VERSION) -> Path:
 
     Both versions are compiled to bytecode, which would otherwise count as CPU time of the first start.
     """
-    with tarfile.open(_ARCHIVES / f"gossipd-{BASELINE_COMMITS[version]}.tar.xz") as archive:
+    with tarfile.open(_ARCHIVES / f"gossipd-{_COMMITS[version]}.tar.xz") as archive:
         for member in archive:
             if member.isfile() and (content := archive.extractfile(member)) is not None:
                 path = directory / member.name

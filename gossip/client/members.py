@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
 from gossip.core.views.selection import (
     AVAILABLE,
     Availability,
-    DecodedRow,
     Policy,
     find_availability,
     read_certified_tags,
+    read_condition,
     read_policy,
 )
 
@@ -272,7 +272,7 @@ def member_from_row(row: Mapping[str, Any]) -> Member:
         unsteady_since=_age_to_timestamp(row.get("unsteady_s")),
         ill=row.get("ill") or "",
         failing=tuple(map(_read_check, row.get("failing", ()))),
-        availability=find_availability(DecodedRow(row)),
+        availability=find_availability(read_condition(row)),
         policy=read_policy(row),
         certified_tags=Tags(read_certified_tags(row)),
     )

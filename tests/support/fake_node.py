@@ -147,6 +147,7 @@ class FakeNodeApi:
             trust="verify",
             is_reachable=self.is_called,
             is_bootstrap=self.is_first,
+            policy=find_policy(self.members()),
         )
 
     def certificate_problem(self) -> str | None:

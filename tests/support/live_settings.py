@@ -31,6 +31,7 @@ OTHER_VALUES = {
     "node.join": ("10.0.1.9:5001",),
     "node.name": "web-1",
     "gossip.allow": ("10.0.0.0/8",),
+    "http.datacenter": "eu-west",
     "http.names": ("members.example.org",),
     "hooks.accept_from": ("10.0.0.0/24",),
     "log.levels": ("pull=debug",),

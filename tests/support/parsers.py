@@ -276,7 +276,7 @@ def _consul_query(data: bytes) -> None:
     """The parameters of a catalog request are refused in one line, or give a wait within Consul's limit."""
     try:
         parameters = consul_api._parse_parameters(
-            {"QUERY_STRING": data.decode("latin-1")}, ["tag", "passing"]
+            {"QUERY_STRING": data.decode("latin-1")}, ["tag", "passing"], "dc1"
         )
         consul_api._parse_question("health/service/NAME", "shop", parameters)
         assert consul_api._parse_index(parameters.get("index", [""])[0]) >= 0

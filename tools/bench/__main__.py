@@ -17,7 +17,7 @@ from time import monotonic
 from gossip.common.util import terminal
 from gossip.lab.load.target import TargetError
 from tools import doc_tables
-from tools.bench import events, fleet, idle, large_table, library, listener
+from tools.bench import discovery, events, fleet, idle, large_table, library, listener
 from tools.bench.rows import BenchRow, format_manual_table, format_table
 from tools.bench.servers import BenchError, compile_program
 
@@ -49,7 +49,8 @@ def _measure_all() -> list[BenchRow]:
         minimal = compile_program("minimal", directory)
         client = compile_program("client", directory)
         benchmarks: dict[str, Callable[[], Sequence[BenchRow]]] = {
-            "a large cluster, idle and with updates": fleet.measure,
+            "a large cluster, idle and with updates": lambda: fleet.measure(directory),
+            "service discovery": discovery.measure,
             "a large member table": large_table.measure,
             "listing many members": fleet.measure_stalls,
             "serving clients": lambda: listener.measure(minimal, directory),

@@ -10,7 +10,8 @@ from __future__ import annotations
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from random import Random
 from time import monotonic, process_time, sleep, time
@@ -19,62 +20,69 @@ import gevent
 from gevent import socket
 from gevent.server import StreamServer
 
-from gossip.client.subprocesses import gossipd_command
+from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
 from gossip.common.util.system import raise_open_files_limit
 from gossip.core.membership.table import MemberTable
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import ASK, MAX_REQUEST_BYTES, SAME, parse_pull
 from gossip.core.wire.record import RECORD_PREFIX, Record, parse_record
 from gossip.lab.load.target import HOST, free_ports, spawn_node, synthetic_members, synthetic_record
-from gossip.lab.load.usage import read_usage
+from gossip.lab.load.usage import read_cpu_s
 from gossip.server.net.server import open_listening_socket
+from tools.bench.idle import read_rss_mib
 from tools.bench.rows import (
     BenchRow,
     for_manual,
     format_core_share,
     format_ms,
+    row_with_baseline,
     row_with_limit,
-    row_without_target,
 )
-from tools.bench.servers import BenchError, run_helper_process, run_node
+from tools.bench.servers import BenchError, run_helper_process
+from tools.launcher import DISCOVERY_BASELINE_VERSION, unpack_baseline
 
 _MEMBERS = 1000
 _RECORDS_PER_S = 200
-_SETTLE_S = 10.0  # excludes start-up, the first round and the first snapshot
+_SETTLE_S = 10.0  # per node; excludes start-up, the first round and the first snapshot
 _CPU_BUSY_MAX = 0.1
+_IDLE_RATIO_MAX = 1.05
 
 
-def measure(for_s: float = 30.0) -> list[BenchRow]:
-    """Measure a node with many members while it is idle, and while it receives signed updates."""
+def measure(directory: Path, for_s: float = 60.0, pairs: int = 3) -> list[BenchRow]:
+    """Measure a node with many members while it receives signed updates, and idle beside a release."""
     subject = f"a node with {_MEMBERS:,} members"
-    busy, _ = _measure_node(_RECORDS_PER_S, for_s)
-    idle, rss_mib = _measure_node(0, for_s)
-    busy_label = f"CPU of {subject} that receives {_RECORDS_PER_S} updates per second"
+    release = f"in release {DISCOVERY_BASELINE_VERSION}"
+    baseline = unpack_baseline(directory / DISCOVERY_BASELINE_VERSION, DISCOVERY_BASELINE_VERSION)
+    busy, _ = _measure_nodes([GOSSIPD_SCRIPT], _RECORDS_PER_S, for_s / 2)
+    idle, rss_mib = _measure_nodes([GOSSIPD_SCRIPT, baseline] * pairs, 0, for_s)
     rows = [
-        row_without_target(f"idle CPU of {subject}", [idle], format_core_share),
-        row_without_target(f"idle memory (RSS) of {subject}", [rss_mib], "{:.3g} MiB".format),
-        row_with_limit(busy_label, [busy], _CPU_BUSY_MAX, format_core_share),
+        row_with_baseline(f"{label} of {subject}", both[::2], both[1::2], formatter, release, _IDLE_RATIO_MAX)
+        for label, both, formatter in (
+            ("idle CPU", idle, format_core_share),
+            ("idle memory (RSS)", rss_mib, "{:.3g} MiB".format),
+        )
     ]
+    busy_label = f"CPU of {subject} that receives {_RECORDS_PER_S} updates per second"
+    rows.append(row_with_limit(busy_label, busy, _CPU_BUSY_MAX, format_core_share))
     return [for_manual(row) for row in rows]
 
 
-def _measure_node(records_per_s: int, for_s: float) -> tuple[float, float]:
-    """Run a node among a synthetic fleet, and return its share of a core and its RSS in MiB."""
+def _measure_nodes(
+    programs: Sequence[Path], records_per_s: int, for_s: float
+) -> tuple[list[float], list[float]]:
+    """Run a node of each program among a synthetic fleet. Return their shares of a core, and RSS in MiB."""
     now = int(time())
     fleet = (sys.executable, "-m", "tools.bench.fleet", str(_MEMBERS), str(now), str(records_per_s))
-    with (
-        run_helper_process(*fleet),
-        run_node(_MEMBERS + 1, "gossip.interval_s=3.0", now=now, signed=True) as server,
-    ):
-        sleep(_SETTLE_S)
-        began = monotonic()
-        before = server.cpu_s
+    with run_helper_process(*fleet), ExitStack() as stack:
+        pids = []
+        for program in programs:
+            command = gossipd_command(program=program)
+            node = spawn_node(_MEMBERS + 1, 1, ["gossip.interval_s=3.0"], now, signed=True, command=command)
+            pids.append(stack.enter_context(node)[1])
+        sleep(_SETTLE_S * len(programs))
+        before = {pid: read_cpu_s(pid) for pid in pids}
         sleep(for_s)
-        share = (server.cpu_s - before) / (monotonic() - began)
-        usage = read_usage(server.pid)
-    if usage is None:
-        raise BenchError("the node exited before its memory was measured")
-    return share, usage.rss_bytes / 2**20
+        return [(read_cpu_s(pid) - before[pid]) / for_s for pid in pids], read_rss_mib(pids)
 
 
 # How long the event loop stalls while a client reads 10,000 members.
@@ -96,6 +104,8 @@ def patch():
     record_stalls(file)
     from gossip.core.membership.lifecycle import Membership
     Membership.restore_member = lambda self, *member: self.table.add(*member)  # no probe could confirm them
+    from gossip.core.views.completeness import Completeness
+    Completeness.find_awaited = lambda *_: None
 file = sys.argv.pop(1)
 sys.exit(main(sys.argv[1:], patch))
 """
@@ -184,8 +194,8 @@ _HEARTBEAT_S = 1.0
 class SyntheticFleet:
     """Synthetic members that share one table and answer requests like native peers."""
 
-    def __init__(self, members: list[Entry]) -> None:
-        first, *others = (synthetic_record(member) for member in members)
+    def __init__(self, members: list[Entry], records: Sequence[Record] = ()) -> None:
+        first, *others = records or map(synthetic_record, members)
         self._members = members
         self._table = MemberTable(first, render_min_s=1.0)
         self._records = {first.address.host: first}
@@ -225,12 +235,15 @@ class SyntheticFleet:
             gevent.sleep(max(0.0, due - monotonic()))
             if records_per_s:
                 member = rng.choice(self._members)._replace(state=rng.randint(0, 9))
-                record = synthetic_record(member, int(1000 * time()))
-                self._store_record(record)
-                self._send(record.line + b"\n")
+                self.publish(synthetic_record(member, int(1000 * time())))
             elif monotonic() >= heartbeat_due:
                 heartbeat_due = monotonic() + _HEARTBEAT_S / 2
                 self._send(b"\n")
+
+    def publish(self, record: Record) -> None:
+        """Store a member's new record, and send it on all streams."""
+        self._store_record(record)
+        self._send(record.line + b"\n")
 
     def _store_record(self, record: Record) -> None:
         """Make `record` the current record of its synthetic member."""
@@ -259,13 +272,16 @@ class SyntheticFleet:
                 for received in map(parse_record, [line for line in lines if line.startswith(RECORD_PREFIX)]):
                     if received is not None and received.address.host not in self._records:
                         self._put_member(received)
+        except ConnectionError:
+            pass  # the node has closed the stream with data unread
         finally:
             self._streams.discard(sock)
 
     def _send(self, data: bytes) -> None:
         """Send `data` on every open stream."""
         for sock in list(self._streams):
-            sock.sendall(data)
+            with suppress(ConnectionError):  # `_serve_stream` notices it too
+                sock.sendall(data)
 
 
 def main(members: int, now: int, records_per_s: int) -> None:

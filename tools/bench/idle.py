@@ -67,10 +67,10 @@ def measure(directory: Path, nodes: int = _NODES, for_s: float = 30.0) -> list[B
                 release,
                 _IDLE_CPU_RATIO_MAX,
             ),
-            row_with_limit("idle memory (RSS) of a node", _rss_mib(list(ours)), _RSS_MAX_MIB, mib),
+            row_with_limit("idle memory (RSS) of a node", read_rss_mib(list(ours)), _RSS_MAX_MIB, mib),
             row_with_limit(
                 "idle memory (RSS) of a node with a secret",
-                _rss_mib(list(secured)),
+                read_rss_mib(list(secured)),
                 _RSS_WITH_SECRET_MAX_MIB,
                 mib,
             ),
@@ -105,7 +105,7 @@ def _wait_until_listening(node: subprocess.Popen[bytes], log: Path) -> None:
     raise BenchError(f"the node at {log.stem} did not start")
 
 
-def _rss_mib(pids: Sequence[int]) -> list[float]:
+def read_rss_mib(pids: Sequence[int]) -> list[float]:
     """Return the RSS of each process in MiB. Raise BenchError if one has exited."""
     sizes = [usage.rss_bytes / 2**20 for usage in map(read_usage, pids) if usage is not None]
     if len(sizes) < len(pids):

@@ -20,12 +20,12 @@ from gossip.common.control.host_names import hostname_for_address, list_aliases
 from gossip.core.views.selection import (
     AVAILABLE,
     Availability,
-    DecodedRow,
     Policy,
     Query,
     find_availability,
     find_departure_left_s,
     read_certified_tags,
+    read_condition,
     read_policy,
 )
 from gossip.core.wire.address import Address
@@ -90,13 +90,13 @@ def members_from_view(view: Mapping[str, Any]) -> tuple[list[TemplateMember], li
 
 def list_departed(view: Mapping[str, Any]) -> list[TemplateMember]:
     """Return the members that left so recently that the selection rule may still return them."""
-    rows = _sort_rows(row for row in view["rows"] if find_departure_left_s(DecodedRow(row)))
+    rows = _sort_rows(row for row in view["rows"] if find_departure_left_s(read_condition(row)))
     return _members_from_rows(rows, find_view_policy(view))
 
 
 def find_view_lifetime_s(view: Mapping[str, Any]) -> float:
     """Return after how long a selection from this view may change without any update from the node."""
-    return min(filter(None, map(find_departure_left_s, map(DecodedRow, view["rows"]))), default=inf)
+    return min(filter(None, map(find_departure_left_s, map(read_condition, view["rows"]))), default=inf)
 
 
 def find_view_policy(view: Mapping[str, Any]) -> Policy:
@@ -138,7 +138,7 @@ def _members_from_rows(rows: Sequence[Mapping[str, Any]], policy: Policy) -> lis
                 is_starting=bool(row.get("starting")),
                 is_overdue=failing > len(row.get("excused", ())),
                 certified_tags=read_certified_tags(row),
-                availability=find_availability(DecodedRow(row)),
+                availability=find_availability(read_condition(row)),
                 policy=policy,
             )
         )

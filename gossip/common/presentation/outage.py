@@ -288,7 +288,8 @@ def filter_unresponsive(tombstones: Iterable[MemberView]) -> list[MemberView]:
 def is_probably_isolated(alive_count: int, tombstones: Iterable[MemberView]) -> bool:
     """Return whether at least `alive_count` members stopped responding within the same minute."""
     times = [view.tombstone_age_s or 0.0 for view in filter_unresponsive(tombstones)]
-    return sum(age_s < min(times) + _PARTITION_WINDOW_S for age_s in times) >= max(1, alive_count)
+    limit_s = min(times, default=0.0) + _PARTITION_WINDOW_S
+    return sum(age_s < limit_s for age_s in times) >= max(1, alive_count)
 
 
 def find_failure_domains(

@@ -18,7 +18,7 @@ from gossip.core.host import DisplacedHost, HostId
 from gossip.core.membership.tombstones import TombstoneStatus
 from gossip.core.views.history import HistoryEntry
 from gossip.core.views.provenance import ProvenanceEntry
-from gossip.core.views.selection import Availability, Policy, find_availability, read_services
+from gossip.core.views.selection import Availability, Condition, Policy, find_availability, read_services
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
@@ -94,7 +94,7 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     @cached_property
     def availability(self) -> Availability:
         """The member as the selection rule sees it."""
-        return find_availability(self)
+        return find_availability(Condition._make(getattr(self, name) for name in Condition._fields))
 
     @property
     def certified_tags(self) -> Mapping[str, str]:

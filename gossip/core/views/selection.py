@@ -5,21 +5,18 @@ remaining member into a `Tier`, and returns the best tier that is not empty, muc
 levels. Returning any tier but the first is *failing open*: a host that may not answer is better than no host.
 `services.py` applies the same function to the instances of a named service.
 
-A node selects among its `MemberView` values, and a client among their JSON rows, through `DecodedRow`. The
-library imports this module, so it must stay light.
+A node selects among its `MemberView` values, and a client among their JSON rows, through `read_condition`.
+The library imports this module, so it must stay light.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import parse_port
-
-if TYPE_CHECKING:
-    from gossip.core.views.models import MemberView
 
 DEPARTED_S: Final = 10.0  # how long a member that left may still be returned; enough to restart gossipd
 _ROLE_TAG: Final = "role"
@@ -266,35 +263,53 @@ class _Check(NamedTuple):
     affects: tuple[str, ...] | None
 
 
-class DecodedRow:
-    """The fields of a `MemberView` that decide its availability, decoded from a row of any version."""
+class Condition(NamedTuple):
+    """The fields of a `MemberView` that decide its availability."""
 
-    def __init__(self, row: Mapping[str, Any]) -> None:
-        self.status: str = row["status"]
-        self.blacklisted = row.get("blacklisted")
-        self.displaced = row.get("displaced")
-        self.unconfirmed = row.get("unconfirmed")
-        self.tombstone_age_s = row.get("gone_s")
-        self.unreachable_s = row.get("unreachable_s")
-        self.flapping_s = row.get("unsteady_s")
-        self.usable = row.get("usable", True)
-        # An older node states no policy, and its `keep_ill` shows only in `usable`.
-        self.unhealthy_reason = row.get("ill") if "discovery" in row or not self.usable else None
-        self.drained = row.get("drained")
-        self.failing = [_Check(each["name"], _scope(each.get("affects"))) for each in row.get("failing", ())]
-        self.starting = [
-            _Check(each["name"], _scope(each.get("affects"))) for each in row.get("starting", ())
-        ]
-        self.excused = row.get("excused", ())
-        self.more_failing = row.get("more_failing")
-        self.failed_scopes = [*map(_scope, row.get("failed_scopes", [None]))]
+    status: str
+    blacklisted: str | None
+    displaced: bool
+    unconfirmed: bool
+    tombstone_age_s: float | None
+    unreachable_s: float | None
+    flapping_s: float | None
+    usable: bool
+    unhealthy_reason: str | None
+    drained: str | None
+    failing: Sequence[_Check]
+    starting: Sequence[_Check]
+    excused: Sequence[str]
+    more_failing: int
+    failed_scopes: Sequence[tuple[str, ...] | None]
+
+
+def read_condition(row: Mapping[str, Any]) -> Condition:
+    """Decode a row of any version. An older node states no policy; its `keep_ill` shows only in `usable`."""
+    usable = row.get("usable", True)
+    return Condition(
+        status=row["status"],
+        blacklisted=row.get("blacklisted"),
+        displaced=row.get("displaced", False),
+        unconfirmed=row.get("unconfirmed", False),
+        tombstone_age_s=row.get("gone_s"),
+        unreachable_s=row.get("unreachable_s"),
+        flapping_s=row.get("unsteady_s"),
+        usable=usable,
+        unhealthy_reason=row.get("ill") if "discovery" in row or not usable else None,
+        drained=row.get("drained"),
+        failing=[_Check(each["name"], _scope(each.get("affects"))) for each in row.get("failing", ())],
+        starting=[_Check(each["name"], _scope(each.get("affects"))) for each in row.get("starting", ())],
+        excused=row.get("excused", ()),
+        more_failing=row.get("more_failing", 0),
+        failed_scopes=[*map(_scope, row.get("failed_scopes", [None]))],
+    )
 
 
 def _scope(affects: Iterable[str] | None) -> tuple[str, ...] | None:
     return None if affects is None else tuple(affects)
 
 
-def find_departure_left_s(view: MemberView | DecodedRow) -> float:
+def find_departure_left_s(view: Condition) -> float:
     """Return for how much longer a host belongs to `Tier.DEPARTED`, or 0 if it does not."""
     has_left = view.status == view.blacklisted == "left" and not view.displaced  # rather than being replaced
     if not has_left or view.drained is not None or view.starting or view.tombstone_age_s is None:
@@ -302,7 +317,7 @@ def find_departure_left_s(view: MemberView | DecodedRow) -> float:
     return max(0.0, DEPARTED_S - view.tombstone_age_s)
 
 
-def find_availability(view: MemberView | DecodedRow) -> Availability:
+def find_availability(view: Condition) -> Availability:
     """Return the availability of a member or tombstone."""
     if find_departure_left_s(view):
         failed = tuple(Impairment(Tier.UNHEALTHY, scope) for scope in view.failed_scopes or ())
@@ -316,7 +331,7 @@ def find_availability(view: MemberView | DecodedRow) -> Availability:
     return Availability(Tier.DEGRADED if is_unstable or not impairments else Tier.HEALTHY, impairments)
 
 
-def _find_impairments(view: MemberView | DecodedRow) -> Iterator[Impairment]:
+def _find_impairments(view: Condition) -> Iterator[Impairment]:
     """Yield the impairments that a live member reports. One without details affects the whole host."""
     failing = {check.name: check.affects for check in view.failing if check.name not in view.excused}
     starting = [check.affects for check in view.starting if check.name not in failing]

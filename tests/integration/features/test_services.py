@@ -191,3 +191,19 @@ def test_a_drain_warns_about_the_last_healthy_instance(other, fail_open, effect)
     site.world.node.drain("", site.world.now)
     wanted = [f"service shop has no other healthy instance, so {effect}"] if effect else []
     assert [each for each in list_drain_warnings(site.members()) if "shop" in each] == wanted
+
+
+@pytest.mark.parametrize(
+    ("tags", "why"),
+    [
+        ("role=Web http=80", "role=Web differs in case"),
+        ("role=web http=80x", "http=80x is not a port"),
+        ("role=db http=80x", None),
+        ("role=web http=80", None),
+        ("role=Web", None),
+    ],
+)
+def test_services_names_a_host_that_is_omitted_only_for_case_or_port(tags, why):
+    site = make_site("", sets=[f"tags.{each}" for each in tags.split()])
+    omitted = [line for line in run_command(site, "services").lines if "omitted" in line]
+    assert omitted == ([f"  {OWN} is omitted: {why}"] if why else [])

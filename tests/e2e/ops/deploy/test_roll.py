@@ -177,6 +177,9 @@ def test_broken_release_reaches_only_one_host(
     assert "--from must be one of web-1, web-2 and web-3, found web-9" in capfd.readouterr().err
     assert main(["roll", "web-1", "web-9", *roll[2:], "--dry-run", "--", "true"]) == 0
     assert capfd.readouterr().err == "no member matches web-9\n"
+    with pytest.raises(SystemExit):
+        main(["roll", "role=Web", *roll[2:], "--dry-run", "--", "true"])
+    assert "omitting web-1, which DNS would match: role=web differs in case" in capfd.readouterr().err
 
 
 @pytest.mark.parametrize(

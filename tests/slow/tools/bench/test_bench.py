@@ -12,7 +12,7 @@ import pytest
 from gossip.lab.load.target import HOST
 from tests.support.processes import ROOT
 from tools import doc_tables
-from tools.bench import events, fleet, idle, library, listener, tls
+from tools.bench import discovery, events, fleet, idle, library, listener, tls
 from tools.bench.__main__ import main
 from tools.bench.rows import BenchRow, for_manual, format_ms, format_table, row_with_limit
 from tools.bench.servers import (
@@ -96,10 +96,10 @@ def test_load_is_measured_beside_a_client_in_c(tmp_path: Path) -> None:
     assert row.ratio > 0 and not row.measured.startswith("0 ")
 
 
-def test_cpu_and_memory_are_measured_in_a_synthetic_fleet(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cpu_and_memory_are_measured_in_a_synthetic_fleet(monkeypatch, tmp_path) -> None:
     monkeypatch.setattr(fleet, "_SETTLE_S", 0)
     monkeypatch.setattr(fleet, "_MEMBERS", 50)
-    cpu, memory, busy = fleet.measure(for_s=1.5)  # an idle node wakes once a second
+    cpu, memory, busy = fleet.measure(tmp_path, for_s=1.5, pairs=1)  # an idle node wakes once a second
     assert busy.ratio > 0 and cpu.measured.endswith("% of a core")
     assert 5 < float(memory.measured.removesuffix(" MiB")) < 100
 
@@ -177,6 +177,11 @@ def test_shipping_is_measured_once_all_was_shipped(tmp_path: Path) -> None:
 def test_the_documented_table_can_be_written() -> None:
     text = (ROOT / "docs" / "PERFORMANCE.md").read_text()
     assert text.index("<!-- bench -->") < text.index("<!-- end of bench -->")
+
+
+def test_discovery_is_measured():
+    rows = discovery.measure(instances=3, rounds=1)
+    assert len(rows) == (10 if shutil.which("consul") else 8) and all(row.ratio > 0 for row in rows)
 
 
 def test_event_loop_stalls_are_measured(monkeypatch: pytest.MonkeyPatch) -> None:

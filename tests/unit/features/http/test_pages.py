@@ -191,12 +191,13 @@ def test_no_targets_are_listed_before_all_members_are_known() -> None:
     assert page.body == str(site.readiness.why_not_ready()).encode() + b"\n"
 
 
-def test_listing_a_thousand_targets_takes_few_calls_per_target() -> None:
+def test_an_unchanged_list_of_a_thousand_targets_takes_few_calls(monkeypatch) -> None:
     site = Site()
     tags = {"role": "api", "metrics": "9100", "zone": "eu"}
     sites_members(site, **{f"n{at}": tags for at in range(1000)})
+    monkeypatch.setattr(type(site.node), "directory", site.node.directory)
     assert len(site.get("/sd", "port_tag=metrics").body) > 200_000
-    assert count_calls(site.get, "/sd", "port_tag=metrics") < 40 * 1000
+    assert count_calls(site.get, "/sd", "port_tag=metrics") < 300
 
 
 def test_health_and_readiness_say_why_not() -> None:
@@ -236,10 +237,10 @@ def test_sd_can_keep_the_members_that_are_out_of_service(monkeypatch: pytest.Mon
     web = (FailingCheck("web", 9, "HTTP 503"),)
     out = {"unhealthy_reason": "a reason", "usable": False, "failing": web}
     members = [
-        MemberView("10.0.0.1:5001"),
-        MemberView("10.0.0.2:5001", starting=web, **out),
-        MemberView("10.0.0.3:5001", starting=web, excused=("web",), **out),
-        MemberView("10.0.0.4:5001", drained="", **out),
+        MemberView("10.0.0.1:5001", 0),
+        MemberView("10.0.0.2:5001", 0, starting=web, **out),
+        MemberView("10.0.0.3:5001", 0, starting=web, excused=("web",), **out),
+        MemberView("10.0.0.4:5001", 0, drained="", **out),
     ]
     site = Site()
     monkeypatch.setattr(site.node, "members", lambda: members)

@@ -303,6 +303,14 @@ def test_only_complete_managed_blocks_are_stripped(text: str, others: str) -> No
     assert strip_managed_blocks(text) == others
 
 
+def test_hosts_keeps_hosts_that_are_out_of_service_and_qualified_names():
+    out = {"usable": False, "ill": "a reason"}
+    rows = member(2, "db.eu.example.org") | out, member(3, "web") | out | {"drained": ""}
+    *_, database, web = sorted(Template("hosts", {}).render(picture(*rows), (), "").splitlines())
+    assert database.split()[:2] == ["10.0.0.2", "db.eu.example.org.node.gossip"]
+    assert web == "10.0.0.3 web.node.gossip"
+
+
 def test_hosts_keeps_the_other_lines_and_gives_nobody_another_name() -> None:
     hosts = Template("hosts", {})
     before = "127.0.0.1 localhost\n# a comment"
