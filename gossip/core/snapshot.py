@@ -49,7 +49,7 @@ class PersistedTombstone(Struct):
     tenure: Tenure = field(default_factory=Tenure)
 
 
-class PersistedMember(Struct, frozen=True):
+class PersistedMember(Struct, frozen=True, omit_defaults=True, gc=False):
     """A member's last entry and record, and how this node learned of the member."""
 
     entry: Entry
@@ -134,7 +134,7 @@ def _to_persisted_member(member: Member, membership: Membership) -> PersistedMem
         binding=member.binding,
         tenure=replace(member.tenure),
         is_suspect=member.state is MemberState.SUSPECT,
-        is_witness=member.is_saved_process or not (membership.restored or membership.in_doubt),
+        is_witness=not (membership.restored or membership.in_doubt) or member.is_saved_process,
     )
 
 
