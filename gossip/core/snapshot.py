@@ -49,7 +49,7 @@ class PersistedTombstone(Struct):
     tenure: Tenure = field(default_factory=Tenure)
 
 
-class PersistedMember(Struct, frozen=True, omit_defaults=True, gc=False):
+class PersistedMember(Struct, frozen=True, gc=False):
     """A member's last entry and record, and how this node learned of the member."""
 
     entry: Entry

@@ -108,7 +108,8 @@ class SnapshotStore:
         temporary = self.path.with_suffix(".tmp")
         temporary.unlink(missing_ok=True)  # another user may hold open a file that a crash left behind
         with replace_atomically(self.path, temporary, 0o600) as file:
-            file.writelines([header, b"\n", body, b"\n"])
+            for part in (header, b"\n", body, b"\n"):  # joining them would copy megabytes
+                file.write(part)
         directory_fd = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             os.fsync(directory_fd)

@@ -121,6 +121,8 @@ def measure_stalls() -> list[BenchRow]:
         command = (sys.executable, "-c", _INSTRUMENTED_NODE, str(path))
         readers = {f"`{line}`": lambda line=line: _run_command(control, line) for line in _COMMANDS}
         readers |= {page: lambda page=page: _fetch_page(http, page) for page in _PAGES}
+        # A new query each time, because the node keeps its answers.
+        readers["/sd"] = lambda: _fetch_page(http, f"/sd?absent{monotonic()}=")
         with spawn_node(_READ_MEMBERS, 1, settings, signed=True, command=command, control=control):
             rows = {
                 label: row_with_limit(
