@@ -23,7 +23,7 @@ from gossip.common.presentation.service_report import ServiceReport, report_serv
 from gossip.common.util.slices import enable_time_slicing, in_slices, yield_if_due
 from gossip.core.detection.flapping import STABLE_S
 from gossip.core.effects import Instant
-from gossip.core.host import HostId
+from gossip.core.host import HostId, address_of
 from gossip.core.settings import LiveSettings
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import DEPARTED_S, Query, Service, Tier
@@ -55,7 +55,7 @@ ALL_SERVICES: Final = (Index.SERVICE, "")
 class _Group(Struct):
     """The hosts of one topic. `revision` ignores the digit `state`, which few answers show."""
 
-    hosts: dict[HostId, MemberView] = {}
+    hosts: dict[str, MemberView] = {}  # by `_sort_key`
     revision: int = 0
     state_revision: int = 0
 
@@ -99,7 +99,8 @@ class Directory:
 
     def list_hosts(self, topic: Topic) -> list[MemberView]:
         """Return the hosts of a topic, by address."""
-        return sorted(self._find(topic).hosts.values(), key=_order)
+        hosts = self._find(topic).hosts
+        return [hosts[key] for key in sorted(hosts)]
 
     def list_values(self, index: Index | str) -> Iterable[str]:
         """Return the values that an index or a tag has."""
@@ -108,10 +109,11 @@ class Directory:
     def list_everyone(self) -> list[MemberView]:
         """Return all current and former members, this node first, with current ages for their conditions."""
         now = self._clock()
-        views = sorted(self._entries.values(), key=lambda view: (not view.is_own, _order(view)))
+        entries = in_slices([*self._entries.items()])
+        views = {"" if view.is_own else _sort_key(host): view for host, view in entries}
         return [
             view if view.usable and not view.tombstone_status else self._views.find(view.host_id, now) or view
-            for view in in_slices(views)
+            for view in in_slices(views[key] for key in sorted(views))
         ]
 
     def has_unique_name(self, view: MemberView) -> bool:
@@ -213,6 +215,7 @@ class Directory:
         if before is view or (is_same and before and view and before.state == view.state):
             return
         self.revision += 1
+        key = _sort_key(host)
         old_topics = self._list_topics(before)
         topics = self._list_topics(view)
         if view is None:
@@ -220,11 +223,11 @@ class Directory:
         else:
             self._entries[host] = view
             for index, value in topics:
-                self._groups[index].setdefault(value, _Group()).hosts[host] = view
+                self._groups[index].setdefault(value, _Group()).hosts[key] = view
         self._touch(old_topics | topics, only_state=is_same)
         for index, value in old_topics - topics:
             groups = self._groups[index]
-            del groups[value].hosts[host]
+            del groups[value].hosts[key]
             if not groups[value].hosts:
                 del groups[value]
             if not groups:
@@ -275,8 +278,10 @@ class Directory:
                 heappush(self._timers, (due_at, next(self._timer_ids), host))
 
 
-def _order(view: MemberView) -> tuple[object, ...]:
-    return view.entry.address.sort_key, view.displaced, view.name or ""
+def _sort_key(host: HostId) -> str:
+    """Return a unique key in the order of addresses. A sort cannot yield, and strings compare fastest."""
+    version, ip, port = address_of(host).sort_key
+    return f"{version}{ip:032x}{port:04x}{host}"
 
 
 def _list_names(view: MemberView | None) -> set[str]:

@@ -36,16 +36,20 @@ _CONSUL_RATIO_MAX = 0.2
 _ALONE = "for the service alone"
 
 
-def measure(instances: int = 100, rounds: int = 9) -> list[BenchRow]:
-    """Measure a service of this size among 50, and one of twice the size against Consul."""
-    rows = run_in_new_process(_compare_clusters, instances, rounds)
+def measure(instances: int = 100, rounds: int = 9, settle_s: float = 60.0) -> list[BenchRow]:
+    """Measure a service of this size among 50, and one of twice the size against Consul.
+
+    The tombstones are `settle_s` old. They all arise at once, and their first retries would count as the cost
+    of the answers.
+    """
+    rows = run_in_new_process(_compare_clusters, instances, rounds, settle_s)
     if shutil.which("consul") is None:
         terminal.print_note("bench: skipping the comparison with Consul, because `consul` is not on PATH")
         return rows
     return rows + run_in_new_process(_compare_with_consul, 2 * instances, rounds)
 
 
-def _compare_clusters(size: int, rounds: int) -> list[BenchRow]:
+def _compare_clusters(size: int, rounds: int, settle_s: float) -> list[BenchRow]:
     """Compare one service alone, among 49 others, and after the members of 20 others have left."""
     raise_open_files_limit()
     members = synthetic_members(72 * size, int(time()))
@@ -58,6 +62,7 @@ def _compare_clusters(size: int, rounds: int) -> list[BenchRow]:
         with run_gossipd(shrunk) as scaled_down:
             shrunk.leave(shrunk.members[size:])
             wait_until(lambda: scaled_down.count("/v1/catalog/nodes") == size + 1, "the members to leave")
+            gevent.sleep(settle_s)
             for kind, request in _REQUESTS.items():
                 baseline, *others = _measure_requests([alone, crowded, scaled_down], request, rounds)
                 for where, costs in zip((crowd, f"with {20 * size:,} tombstones"), others, strict=True):
