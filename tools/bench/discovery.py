@@ -2,13 +2,15 @@
 
 The cost of an answer should depend on its service, not on the rest of the cluster. So a node that knows only
 one service is compared with a node in a large cluster, and with one that has many tombstones. Each figure is
-the CPU time of the whole process, including its gossip and its snapshots. The servers take turns.
+the CPU time of the whole process, which for a drain includes a snapshot. The servers take turns.
 """
 
 from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Mapping, Sequence
+from itertools import pairwise
+from statistics import median
 from time import monotonic, time
 
 import gevent
@@ -36,20 +38,16 @@ _CONSUL_RATIO_MAX = 0.2
 _ALONE = "for the service alone"
 
 
-def measure(instances: int = 100, rounds: int = 9, settle_s: float = 60.0) -> list[BenchRow]:
-    """Measure a service of this size among 50, and one of twice the size against Consul.
-
-    The tombstones are `settle_s` old. They all arise at once, and their first retries would count as the cost
-    of the answers.
-    """
-    rows = run_in_new_process(_compare_clusters, instances, rounds, settle_s)
+def measure(instances: int = 100, rounds: int = 9) -> list[BenchRow]:
+    """Measure a service of this size among 50, and one of twice the size against Consul."""
+    rows = run_in_new_process(_compare_clusters, instances, rounds)
     if shutil.which("consul") is None:
         terminal.print_note("bench: skipping the comparison with Consul, because `consul` is not on PATH")
         return rows
     return rows + run_in_new_process(_compare_with_consul, 2 * instances, rounds)
 
 
-def _compare_clusters(size: int, rounds: int, settle_s: float) -> list[BenchRow]:
+def _compare_clusters(size: int, rounds: int) -> list[BenchRow]:
     """Compare one service alone, among 49 others, and after the members of 20 others have left."""
     raise_open_files_limit()
     members = synthetic_members(72 * size, int(time()))
@@ -62,7 +60,6 @@ def _compare_clusters(size: int, rounds: int, settle_s: float) -> list[BenchRow]
         with run_gossipd(shrunk) as scaled_down:
             shrunk.leave(shrunk.members[size:])
             wait_until(lambda: scaled_down.count("/v1/catalog/nodes") == size + 1, "the members to leave")
-            gevent.sleep(settle_s)
             for kind, request in _REQUESTS.items():
                 baseline, *others = _measure_requests([alone, crowded, scaled_down], request, rounds)
                 for where, costs in zip((crowd, f"with {20 * size:,} tombstones"), others, strict=True):
@@ -94,14 +91,18 @@ def _compare_with_consul(size: int, rounds: int) -> list[BenchRow]:
 def _measure_requests(
     servers: Sequence[DiscoveryServer], request: _Request, rounds: int
 ) -> list[list[float]]:
-    """Return each server's CPU seconds per request, for each round."""
+    """Return each server's CPU seconds for the median request of each round.
+
+    A mean would also count bursts of unrelated work, above all the retries of fresh tombstones.
+    """
     costs: dict[DiscoveryServer, list[float]] = {server: [] for server in servers}
     for server in [*servers] * rounds:
         request(server)
-        before = read_cpu_s(server.pid)
+        readings = [read_cpu_s(server.pid)]
         for _ in range(_BATCH):
             request(server)
-        costs[server].append((read_cpu_s(server.pid) - before) / _BATCH)
+            readings.append(read_cpu_s(server.pid))
+        costs[server].append(median(after - before for before, after in pairwise(readings)))
     return [*costs.values()]
 
 

@@ -180,7 +180,7 @@ def test_the_documented_table_can_be_written() -> None:
 
 
 def test_discovery_is_measured():
-    rows = discovery.measure(instances=3, rounds=1, settle_s=0)
+    rows = discovery.measure(instances=3, rounds=1)
     assert len(rows) == (10 if shutil.which("consul") else 8) and all(row.ratio > 0 for row in rows)
 
 
