@@ -119,7 +119,9 @@ def measure_stalls() -> list[BenchRow]:
         (http,) = free_ports(1)
         settings = (f"http.listen={HOST}:{http}", "streams.dialled=0")
         command = (sys.executable, "-c", _INSTRUMENTED_NODE, str(path))
-        readers = {f"`{line}`": lambda line=line: _run_command(control, line) for line in _COMMANDS}
+        readers: dict[str, Callable[..., None]] = {
+            f"`{line}`": lambda line=line: _run_command(control, line) for line in _COMMANDS
+        }
         readers |= {page: lambda page=page: _fetch_page(http, page) for page in _PAGES}
         # A new query each time, because the node keeps its answers.
         readers["/sd"] = lambda: _fetch_page(http, f"/sd?absent{monotonic()}=")
