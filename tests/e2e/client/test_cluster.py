@@ -122,13 +122,14 @@ def test_the_manuals_programs_see_each_other_and_detect_a_kill(tmp_path: Path) -
     started = [first]
     try:
         address = first.wait_for("is one of 1")
-        started += [Program(tmp_path, text, address) for text in (asynchronous, blocking)]
-        others = [program.wait_for("is one of") for program in started[1:]]
-        for other in others:
-            first.wait_for(f"MemberJoined(member=Member(address='{other}'")
+        for text in (asynchronous, blocking):
+            started.append(Program(tmp_path, text, address))
+            newest = started[-1].wait_for("is one of")
+            for program in started[:-1]:  # a node reports the death only of a member that it has verified
+                program.wait_for(f"MemberJoined(member=Member(address='{newest}'")
         started.pop().end()
         for program in started:
-            program.wait_for(f"MemberDead(member=Member(address='{others[1]}'")
+            program.wait_for(f"MemberDead(member=Member(address='{newest}'")
     finally:
         for program in started:
             program.end()
