@@ -382,6 +382,7 @@ class DnsServer:
         """Stop serving and disconnect all TCP clients."""
         self._udp.stop()
         self._tcp.stop()
+        gevent.sleep(0)  # a handler that is killed before it starts does not close its socket
         gevent.killall(list(self._clients))
 
     def _handle_datagram(self, query: bytes, sender: tuple[Any, ...]) -> None:
@@ -406,7 +407,7 @@ class DnsServer:
         if len(self._clients) >= _CLIENTS_MAX:
             oldest = next(iter(self._clients))
             del self._clients[oldest]
-            oldest.kill(block=False)
+            gevent.spawn(oldest.kill)  # not before it has started; see `close`
         greenlet = gevent.spawn(*args)
         self._clients[greenlet] = None
         greenlet.rawlink(lambda _: self._clients.pop(greenlet, None))

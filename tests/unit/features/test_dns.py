@@ -6,7 +6,7 @@ import shutil
 import struct
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import cached_property, partial
 from typing import Any
 
@@ -458,3 +458,14 @@ def test_unusable_members_are_omitted_unless_none_would_remain() -> None:
     zone = zone_of(SMALL[0], far, shaky)
     found = [[rr[0].to_text() for rr in ask(zone, f"{role}.role.gossip.").answer] for role in ("web", "db")]
     assert found == [["10.0.0.1"], ["10.0.0.5"]]
+
+
+@pytest.mark.parametrize("clients", [1, 70], ids=["closed", "evicted"])
+def test_a_connection_is_closed_even_if_its_handler_has_not_started(clients: int) -> None:
+    server = DnsServer(zone_of(), DnsSettings(listen=f":{free_ports(1)[0]}"))
+    with ExitStack() as opened:
+        pairs = [[*map(opened.enter_context, socket.socketpair())] for _ in range(clients)]
+        for accepted, _ in pairs:
+            server._tcp.do_handle(accepted, (HOST, 1))
+        server.close()
+        assert all(accepted.closed for accepted, _ in pairs)
