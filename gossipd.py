@@ -29,6 +29,8 @@ def run() -> int:
     """Run the program `gossipd`, and return its exit status."""
     # Blocked until the node can handle it; otherwise a reload would kill a node that is still starting.
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
+    # gevent needs this signal to notice that a child has ended, and the parent may have blocked it.
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGCHLD})
     preflight.open_standard_streams()
     if len(sys.argv) == 3 and sys.argv[1] == "--issue-certificate":  # see gossip/server/net/tls/issuer.py
         with preflight.explain_missing_package():

@@ -2,9 +2,10 @@
 
 The work needs `cryptography`, whose own copy of OpenSSL would add 12 MiB to a node for as long as it runs.
 
-The child is `gossipd.py --issue-certificate IP`, so it finds its packages as the node did. It reads the
-file's text on standard input, and writes a `Reply` in MessagePack; `issuer_child` is that side. After an
-upgrade, a running node starts the new version's child, so fields may be added to the reply but not changed.
+The child is `gossipd.py --issue-certificate IP`, with the node's `sys.path`; `issuer_child` is that side. It
+reads the file's text on standard input, and writes a `Reply` in MessagePack. A delimiter of the node's choice
+encloses the reply, because start-up code such as `sitecustomize` may print too. After an upgrade, a running
+node starts the new version's child, so fields may be added to the reply but not changed.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from gossip.server.net.tls.certificates import Pass
 
 Reply = Pass | str  # a string says what is wrong with the text
 
+DELIMITER_VARIABLE: Final = "GOSSIPD_REPLY_DELIMITER"
 _TIMEOUT_S: Final = 120.0  # the child needs a fraction of a second, but the host may be saturated
 _ERROR_MAX: Final = 300
 
@@ -45,12 +47,13 @@ def run_issuer(text: str, host: str) -> Pass:
     Raise ValueError if the text is malformed, and IssuerError if the child fails. Under gevent's monkey
     patches, only the calling greenlet blocks.
     """
+    delimiter = os.urandom(16).hex()
     try:
         child = subprocess.run(
             [sys.executable, *_interpreter_options(), str(ROOT / "gossipd.py"), "--issue-certificate", host],
             input=text.encode(errors="replace"),
             capture_output=True,
-            env=_environment_without_secrets(),
+            env={**_build_environment(), DELIMITER_VARIABLE: delimiter},
             timeout=_TIMEOUT_S,
             start_new_session=True,  # Ctrl-C in the node's shell is not meant for the child
             check=False,
@@ -66,8 +69,9 @@ def run_issuer(text: str, host: str) -> Pass:
         why = printable(last_line, _ERROR_MAX) or "no message"
         raise IssuerError(f"ended with exit status {child.returncode} ({why})")
     try:
-        reply: Reply = msgpack.decode(child.stdout, type=Reply)
-    except DecodeError:
+        _, encoded, _ = child.stdout.split(delimiter.encode())
+        reply: Reply = msgpack.decode(encoded, type=Reply)
+    except (DecodeError, ValueError):
         raise IssuerError("sent a reply that this node cannot read") from None
     if isinstance(reply, str):
         raise ValueError(reply)
@@ -75,15 +79,17 @@ def run_issuer(text: str, host: str) -> Pass:
 
 
 def _interpreter_options() -> list[str]:
-    """Return the options of this interpreter that limit where it finds packages, such as those of `-I`."""
-    options = {"-E": sys.flags.ignore_environment, "-s": sys.flags.no_user_site, "-S": sys.flags.no_site}
+    """Return the options of this interpreter that limit where it finds packages."""
+    options = {"-s": sys.flags.no_user_site, "-S": sys.flags.no_site}
     return [option for option, is_set in options.items() if is_set]
 
 
-def _environment_without_secrets() -> dict[str, str]:
-    """Return this process's environment without secrets and passes, which a container may be given there."""
-    return {
+def _build_environment() -> dict[str, str]:
+    """Return the child's environment. It lacks secrets and passes, which a container may be given there."""
+    ignored_prefix = "PYTHON" if sys.flags.ignore_environment else "PYTHONINSPECT"
+    inherited = {
         name: value
         for name, value in os.environ.items()
-        if SECRET_PREFIX not in value and PASS_PREFIX not in value
+        if not (name.startswith(ignored_prefix) or SECRET_PREFIX in value or PASS_PREFIX in value)
     }
+    return {**inherited, "PYTHONPATH": os.pathsep.join(map(str, sys.path))}

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import sys
 
 from msgspec import msgpack
 
 from gossip.common.config.secret_file import PASS_PREFIX, parse_secrets
-from gossip.server.net.tls.issuer import Reply
+from gossip.server.net.tls.issuer import DELIMITER_VARIABLE, Reply
 from gossip.server.net.tls.parsing import split_pass
 from gossip.server.net.tls.secret import issue_pass
 
@@ -21,5 +22,6 @@ def main(host: str) -> int:
         reply = split_pass(pem)
     except ValueError as error:
         reply = str(error)
-    sys.stdout.buffer.write(msgpack.encode(reply))
+    delimiter = os.environ.get(DELIMITER_VARIABLE, "").encode()  # a node of 0.9.0 sets none
+    sys.stdout.buffer.write(delimiter + msgpack.encode(reply) + delimiter)
     return 0

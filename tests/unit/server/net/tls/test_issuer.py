@@ -2,9 +2,13 @@
 
 import json
 import os
+import signal
+import subprocess
 
 import pytest
+from msgspec import msgpack
 
+from gossip import Cluster
 from gossip.common.config.errors import ConfigError
 from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.core.settings import TlsSettings
@@ -14,6 +18,7 @@ from gossip.server.net.tls import issuer
 from gossip.server.net.tls.parsing import split_pass
 from gossip.server.net.tls.secret import issue_pass
 from gossip.server.tls_setup import load_tls
+from tests.support.processes import GOSSIPD, free_ports
 from tests.support.tls import HOST, TlsParty
 
 
@@ -90,3 +95,31 @@ def test_a_start_without_a_child_fails_so_that_systemd_retries(settings, tmp_pat
     with pytest.raises(ConfigError, match=r"cannot start \(.*removed: ") as raised:
         load_tls(settings, Address(HOST, 5001), lambda _: None)
     assert raised.value.exit_status == 1
+
+
+def test_stray_output_and_pythoninspect_do_not_matter(tmp_path, monkeypatch):
+    (tmp_path / "sitecustomize.py").write_text(
+        "import atexit, os; os.write(1, b'hello'); print('buffered'); atexit.register(print, 'bye')\n"
+        "open(__file__ + '.ran', 'w').close()"
+    )
+    monkeypatch.syspath_prepend(tmp_path)  # only the node's `sys.path` leads there
+    monkeypatch.setenv("PYTHONINSPECT", "1")
+    text = issue_pass([HOST], [generate_secret()])
+    assert issuer.run_issuer(text, HOST) == split_pass(text)
+    assert (tmp_path / "sitecustomize.py.ran").exists()
+
+
+def test_a_running_node_of_0_9_0_can_read_the_reply():
+    text = issue_pass([HOST], [generate_secret()])
+    reply = subprocess.check_output([*GOSSIPD, "--issue-certificate", HOST], input=text.encode())
+    assert msgpack.decode(reply, type=issuer.Reply) == split_pass(text)
+
+
+def test_a_node_starts_from_a_thread_that_blocks_sigchld(settings):
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD})
+    try:
+        cluster = Cluster(listen=f"{HOST}:{free_ports(1)[0]}", name="app", secret=settings.secret[0])
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+    with cluster:
+        assert cluster.me.name == "app"
