@@ -158,7 +158,7 @@ def run_daemons(
         gc.freeze()  # later collections skip the objects created at start-up
         _warn_about_security(first, settings, log, file)
         sink_status = _start_log_shipping(first, settings, first_log, router)
-        _install_signal_handlers(daemons, router, on_stop_signal, has_terminal=has_terminal)
+        _install_signal_handlers(daemons, on_stop_signal, has_terminal=has_terminal)
         if has_prompt:
             stderr.drain()  # warnings come before the banner
             _run_prompt(first, banner(first, settings), settings, above_prompt, sink_status, narrate)
@@ -226,6 +226,7 @@ def _start_log_shipping(
     first.failing_sinks = sink_status.failing
     if router is not None:
         first.register(Feature(problems=LogLossWatch(router, sink_status.failing).list_problems))
+        first.config.before_reload = router.reopen  # logrotate may have moved the log files
         router.start_shipping(sink_status.emit)
     return sink_status
 
@@ -350,12 +351,11 @@ def _run_stdin_commands(first: Daemon) -> None:
 
 def _install_signal_handlers(
     daemons: Sequence[Daemon],
-    router: LogRouter | None,
     on_stop_signal: Callable[[], None],
     *,
     has_terminal: bool,
 ) -> None:
-    """Stop on SIGTERM. On SIGHUP, reopen the log files and reload, or stop if the terminal has gone.
+    """Stop on SIGTERM. On SIGHUP, reload, or stop if the terminal has gone.
 
     The handlers stay until the process ends, so that a second signal cannot interrupt the shutdown.
     """
@@ -365,8 +365,6 @@ def _install_signal_handlers(
         daemons[0].stop()
 
     def reload() -> None:
-        if router is not None:
-            router.reopen()  # logrotate may have moved the log files
         for daemon in daemons:
             if not daemon.stopping.is_set():
                 gevent.spawn(daemon.config.reload)

@@ -63,6 +63,7 @@ class ConfigReloader:
         self._lock = BoundedSemaphore()  # a reload can block, so changes could otherwise interleave
         self._reload_hooks: list[ReloadHook] = []
         self._reload_contexts: list[ReloadContext] = []
+        self.before_reload: Callable[[], None] = lambda: None  # runs even if the reload is refused
         self.check_change: Callable[[Settings], str | None] = lambda _: None  # returns why `change` must fail
 
     @property
@@ -129,6 +130,7 @@ class ConfigReloader:
 
     def reload(self) -> ConfigChange:
         """Read and apply the configuration again, undoing every `change`. Log and return the outcome."""
+        self.before_reload()
         with self._lock, ExitStack() as contexts:
             for context in self._reload_contexts:
                 contexts.enter_context(context())

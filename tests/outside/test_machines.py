@@ -148,6 +148,7 @@ def test_a_package_is_installed_set_up_reloaded_and_purged(machine: ContainerHos
     wait_until(lambda: "web-2" in machine.run("gossipd call members"), "the settings aren't taken")
     machine.run("echo '[nonsense]' >>/etc/gossipd/gossipd.toml")
     assert "failed" in machine.run("systemctl reload gossipd", status=1)
+    assert "nonsense" in machine.run("gossipd status", status=None)
     assert "web-2" in machine.run("gossipd call members")
 
     other = f"gossipd --no-shell --secret secret --listen {machine.ip}:5002 --join {machine.ip}"

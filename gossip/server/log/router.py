@@ -84,7 +84,7 @@ class LogRouter:
             shipper.start(emit)
 
     def reopen(self) -> None:
-        """Reopen all log files after external rotation. Call this on SIGHUP."""
+        """Reopen all log files after external rotation."""
         for writer in self._writers:
             writer.reopen()
 

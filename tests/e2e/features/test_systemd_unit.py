@@ -57,21 +57,24 @@ def test_exposure_score_is_low(tmp_path: Path) -> None:
     assert float(level) <= EXPOSURE_MAX
 
 
-def test_start_and_reload_check_the_same_command(tmp_path: Path) -> None:
-    (start,) = values("ExecStart")
-    check, hangup = values("ExecReload")
-    assert check.replace("--check-config ", "") == start
-    assert hangup == "/bin/kill -HUP $MAINPID"
-    (tmp_path / "gossipd.toml").write_text("[attention]\nchecks_per_round = 5\n")
-    words = [
-        word.replace("/etc/gossipd", str(tmp_path))
-        .replace("/var/lib/", f"{tmp_path}/")
-        .replace("/run/gossipd", "/tmp")
-        for word in shlex.split(check)[2:]
-    ]
-    done = launch.run([*GOSSIPD, *words])
-    assert (done.returncode, done.stderr) == (0, "")
-    assert "attention.checks_per_round = 5  # " in done.stdout
+def test_reload_asks_the_running_node_and_reopens_its_log(tmp_path: Path) -> None:
+    def read_arguments(key):
+        (line,) = values(key)
+        return shlex.split(re.sub("/(etc|var/lib|run)/gossipd", ".", line))[2:]
+
+    file, log = tmp_path / "gossipd.toml", tmp_path / "extra.log"
+    file.write_text(f'[log]\nsinks = ["stdout", "file:{log}"]\n')
+    reload = [*GOSSIPD, *read_arguments("ExecReload")]
+    with starting(tmp_path) as start:
+        node = start(HeadlessNode, free_ports(1)[0], *read_arguments("ExecStart"))
+        node.wait_event("control_opened")
+        assert launch.run(reload, cwd=tmp_path).returncode == 0
+        log.rename(tmp_path / "rotated.log")
+        file.write_text("[log]\nmisspelt = 1\n")
+        assert launch.run(reload, cwd=tmp_path).returncode == 1
+        assert "misspelt" in launch.run([*reload[:-1], "status"], cwd=tmp_path).stdout
+        assert node.stop() == 0
+    assert "reload_refused" in log.read_text()
 
 
 def test_it_is_restarted_unless_its_settings_are_wrong_and_has_time_to_stop() -> None:
