@@ -6,7 +6,7 @@ node cannot run with, and warns about the others.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -95,18 +95,30 @@ def _list_faults(
     has_own_ip: bool = True,
 ) -> list[str]:
     """Return a line for each fault. Skip the checks that depend on the placeholders in `unknown_keys`."""
-    faults = [*find_contradictions(settings, unknown_keys)]
-    if not any(key.startswith(_CERTIFICATE_SETTINGS) for key in unknown_keys):
-        has_own_ip = has_own_ip and "node.listen" not in unknown_keys
-        address = advertised_address(settings) if has_own_ip else _ANY_ADDRESS
-        try:
-            load_tls(
-                settings.tls, address, on_tls_event, check_binding=partial(find_binding_conflict, settings)
-            )
-        except ConfigError as error:
-            if has_own_ip or not isinstance(error, AddressNotCoveredError):
-                faults += error.problems
-    return [*faults, *find_start_faults(settings), *find_runtime_faults(settings)]
+    return [
+        *find_contradictions(settings, unknown_keys),
+        *find_tls_faults(
+            settings, unknown_keys if has_own_ip else [*unknown_keys, "node.listen"], on_tls_event
+        ),
+        *find_start_faults(settings),
+        *find_runtime_faults(settings),
+    ]
+
+
+def find_tls_faults(
+    settings: Settings, unknown_keys: Collection[str], on_event: Callable[[Event], None] = lambda event: None
+) -> Sequence[str]:
+    """Load the credentials as a start does, and return the faults that do not depend on `unknown_keys`."""
+    if any(key.startswith(_CERTIFICATE_SETTINGS) for key in unknown_keys):
+        return ()
+    has_own_ip = "node.listen" not in unknown_keys
+    address = advertised_address(settings) if has_own_ip else _ANY_ADDRESS
+    try:
+        load_tls(settings.tls, address, on_event, check_binding=partial(find_binding_conflict, settings))
+    except ConfigError as error:
+        if has_own_ip or not isinstance(error, AddressNotCoveredError):
+            return error.problems
+    return ()
 
 
 def _describe_values(settings: Settings, loaded: LoadedConfig | None) -> Iterator[str]:

@@ -51,9 +51,9 @@ def find_contradictions(settings: Settings, unknown_keys: Collection[str] = ()) 
             )
 
 
-def find_start_faults(settings: Settings) -> Iterator[str]:
-    """Yield a line for each path that prevents a start on this host."""
-    created = _list_own_directories(settings)
+def find_start_faults(settings: Settings, provided: Sequence[Path] = ()) -> Iterator[str]:
+    """Yield a line for each path that prevents a start here, once the `provided` directories exist."""
+    created = [*_list_own_directories(settings), *provided]
     file_problem = partial(_file_problem, created=created)
     if (file := settings.log.file) not in ("", "-"):
         yield from _check("log.file", file, file_problem)

@@ -53,3 +53,37 @@ def test_cluster_is_secured_and_its_secret_rotated_despite_a_host_failure() -> N
         wait_until(
             lambda: one.run("gossipd members").count(" healthy") == 3, lambda: one.run("gossipd members")
         )
+
+
+def test_repeating_an_install_after_a_rotation_leaves_the_cluster_intact() -> None:
+    with container_hosts(3) as site:
+        seed, web, db = site
+        service = """--set 'services.db={ tags = { role = "db" }, certified = true }'"""
+        site.run_as_operator("gossipd secret >secret")
+        commands = {}
+        for host, role in ((seed, "seed"), (web, "web"), (db, "db")):
+            site.run_as_operator(
+                f"gossipd pass {host.ip} --name {role}-1 --tag role={role} --secret secret >{role}.pass"
+            )
+            commands[role] = f"gossipd install --secret {role}.pass --join {seed.ip} {service} root@{host.ip}"
+            assert ("joined the cluster" in site.run_as_operator(commands[role])) is (host is not seed)
+        hosts = " ".join(f"root@{host.ip}" for host in site)
+        assert "are now invalid" in site.run_as_operator(f"gossipd secret --rotate secret {hosts}")
+
+        state = "cat /etc/gossipd/*; systemctl show --property=MainPID gossipd"
+        before = [host.run(state) for host in site]
+        for command in (commands["seed"], commands["web"], f"{commands['web']} --dry-run"):
+            said = site.run_as_operator(command, status=1)
+            assert "nothing was changed" in said and "joined" not in said
+        assert "does not exist" in web.run("gossipd install --set log.file=/no/such/log", status=2)
+        assert [host.run(state) for host in site] == before
+
+        site.run_as_operator(f"gossipd pass {web.ip} --name web-1 --tag role=db --secret secret >web.pass")
+        assert "joined the cluster" in site.run_as_operator(commands["web"])
+        wait_until(lambda: "web-1" in seed.run("gossipd services db"), "the new role")
+        assert "db-1" in seed.run("gossipd services db")
+        for host in site:
+            assert "member_blacklisted" not in host.run("journalctl --output=cat -u gossipd")
+
+        seed.run("systemctl stop gossipd")  # it has no other seed, so no peer can judge the pass
+        assert "already has a later secret" in site.run_as_operator(commands["seed"], status=1)

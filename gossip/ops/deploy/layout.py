@@ -11,6 +11,7 @@ SETTINGS_FILE: Final = f"{CONFIG_DIR}/gossipd.toml"
 SECRET_FILE: Final = f"{CONFIG_DIR}/cluster.secret"
 DATA_DIR: Final = "/var/lib/gossipd"
 LOG_DIR: Final = "/var/log/gossipd"
+SERVICE_DIRS: Final = (LOG_DIR, "/run/gossipd")  # systemd creates them at the start
 COPY_DIR: Final = "/opt/gossipd/lib"  # used if the service cannot read the program where it is
 LAUNCHER_FILE: Final = "/usr/local/bin/gossipd"
 UNIT_FILE: Final = "/etc/systemd/system/gossipd.service"

@@ -21,6 +21,7 @@ from gossip.common.config.lint import find_setting_warnings
 from gossip.common.util.program import MANUAL_DIR, ROOT, python_executable, render_systemd_unit
 from gossip.common.util.terminal import print_lines
 from gossip.ops.deploy import DeployError, layout, systemd_unit
+from gossip.ops.deploy.install_checks import check_installation
 from gossip.ops.deploy.layout import COPY_DIR
 from gossip.ops.deploy.program_files import dependency_files, program_fingerprint, source_files
 from gossip.ops.deploy.secret_passes import credential_for_local_host
@@ -63,9 +64,11 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     if TLS_MODE_BY_PHASE.get(args.close) == "require":
         systemd_unit.wait_for_tls_peers(_print_line)
     credential = _choose_credential(args, target)
-    text, settings, new_settings = prepare_settings(args, target, credential)
+    plan = prepare_settings(args, target, credential)
+    check_installation(plan, credential, args.secret, target)
+    settings = plan.settings
     location = choose_location(target)
-    wanted = layout.base_resources(text, credential)
+    wanted = layout.base_resources(plan.text, credential)
     shadowing: list[str] = []
     if not (target.is_superuser or target.is_live_system):  # only root can create the user
         del wanted[0]
@@ -91,7 +94,7 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
             target.apply(resource)
             _print_line(f"{'created' if is_new else 'changed'} {_describe_path(resource.path)}")
         if args.dry_run and resource.path == layout.SETTINGS_FILE:
-            print_lines(f"    {line}" for line in new_settings)
+            print_lines(f"    {line}" for line in plan.changes)
     if not (args.dry_run or location.is_copy):  # the service user cannot write bytecode there
         compileall.compile_dir(location.directory / "gossip", quiet=2)
     for warning in find_setting_warnings(settings):

@@ -28,7 +28,13 @@ from gossip.core.wire.binding import Binding, parse_binding
 from gossip.core.wire.record import check_tags_size
 from gossip.ops.deploy.host_list import hosts_from_args
 from gossip.ops.deploy.issued_bindings import EARLIER_PASS_NOTE, IssuedBindings
-from gossip.ops.deploy.secret_rotation import SecretRotation, load_secrets, matches_host, save_secrets
+from gossip.ops.deploy.secret_rotation import (
+    OLD_PASSES_NOTE,
+    SecretRotation,
+    load_secrets,
+    matches_host,
+    save_secrets,
+)
 from gossip.server.net.tls.secret import issue_pass as issue_node_certificate
 
 _STEPS: Final = {
@@ -77,6 +83,8 @@ def secret(argv: Sequence[str]) -> int:
     again = ", then run this command again" if step < 3 else " to complete the rotation"
     advice = f"Copy {abbreviate(args.next)} to all nodes and `reload` them{again}."
     print_lines([f"step {step} of 3: {_STEPS[step]}. {advice}"])
+    if step == 3:
+        print_lines([OLD_PASSES_NOTE])
     return 0
 
 

@@ -53,6 +53,7 @@ from gossip.server.net.tls.certificates import SecretName
 from gossip.server.net.tls.secret import identify_secret
 
 LOCALHOST: Final = "localhost"  # this host, reached without ssh
+OLD_PASSES_NOTE: Final = "Pass files from the old secret are now invalid; delete your copies."
 _OR_WITHOUT: Final = "or lock a host out with --without HOST"
 _BY_HAND: Final = "issue one with `gossipd pass ADDRESS` and install it with `gossipd install --secret`"
 _HALF_DONE: Final = "The rotation is incomplete and the old secret is still valid"
@@ -258,6 +259,8 @@ class SecretRotation:
             self._fleet.board.finish(
                 host.destination, host.problem or ("" if blocker else f"accepts only {new}")
             )
+        if not blocker:
+            print_lines([OLD_PASSES_NOTE])
         print_lines([blocker or "Rotation complete. The old secret is no longer accepted."])
         if self._was_complete and not blocker:
             print_lines([f"All hosts already had the new secret. To rotate {new} as well, run this again."])

@@ -13,18 +13,21 @@ import re
 import socket
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, Final
+from pathlib import Path
+from typing import Any, Final, NamedTuple
 
 import tomlkit
 from tomlkit.exceptions import TOMLKitError
 
-from gossip.common.addressing.own_address import detect_own_ip, wildcard_addresses
+from gossip.common.addressing.listen import ListenRule
+from gossip.common.addressing.own_address import detect_own_ip
 from gossip.common.config import secret_file
 from gossip.common.config.loader import (
     ConfigError,
+    advertised_address,
     flatten_tables,
     format_assignment,
-    load_settings,
+    load_config,
     merge_value,
     parse_setting,
     validate_setting,
@@ -32,12 +35,10 @@ from gossip.common.config.loader import (
 from gossip.common.config.setting_types import WILDCARD
 from gossip.common.config.variables import Expansion
 from gossip.common.util.formatting import abbreviate
-from gossip.common.util.program import SHIPPED_DIR
 from gossip.common.util.text_file import SECRET_MAX, SETTINGS_MAX, UnreadableError, read_text
 from gossip.common.util.toml_file import parse_toml
 from gossip.core.settings import Settings
 from gossip.core.text import split_key_value
-from gossip.core.wire.address import DEFAULT_PORT
 from gossip.ops.deploy import DeployError, layout, systemd_unit
 from gossip.ops.deploy.bootstrap import TRANSITION_COMMENT
 from gossip.ops.deploy.secret_passes import accepted_secrets, read_binding
@@ -45,20 +46,30 @@ from gossip.ops.deploy.target import InstallTarget
 
 # A running cluster is secured in two phases. This is the `tls.mode` for each value of `--close`.
 TLS_MODE_BY_PHASE: Final = {"both": "prefer", "tls": "require"}
+_INITIAL_FILE: Final = Path(__file__).with_name("initial.toml")  # users edit config/gossipd.toml
 # These go only into a new settings file.
 _INITIAL_SETTINGS: Final = ("http.listen=:5101", "log.leave_out=pull_finished", "notify.left_after_s=600")
 _PREFER: Final = re.compile(r"""^[^#\n]*\bmode["']?\s*=\s*(["'])prefer\1.*""", re.MULTILINE)
 
 
+class PlannedSettings(NamedTuple):
+    """The settings file that `install` is about to write."""
+
+    text: str
+    settings: Settings
+    changes: list[str]  # for the user
+    changes_tls: bool
+    unknown_keys: set[str]  # their values are not known until the service starts
+
+
 def prepare_settings(
     args: argparse.Namespace, target: InstallTarget, credential: str | None = None
-) -> tuple[str, Settings, list[str]]:
+) -> PlannedSettings:
     """Apply `args` to the target's settings file, or to the sample if it has none. Nothing is written.
 
     `credential` is the secret or pass that will be installed, if any.
 
-    Returns the new text, the Settings that it yields, and lines that describe the changes. Raises ConfigError
-    for invalid settings, and DeployError if a new secret would cut the running node off from its peers.
+    Raises ConfigError for invalid settings, and DeployError if a new secret would cut the running node off.
     """
     path = target.locate(layout.SETTINGS_FILE)
     is_new = not path.exists()
@@ -67,8 +78,7 @@ def prepare_settings(
     binding = read_binding(credential)
     has_explicit_mode = bool(args.close) or any(each.startswith("tls.mode") for each in args.set)
     try:
-        text = read_text(SHIPPED_DIR / path.name if is_new else path, SETTINGS_MAX)
-        text = text.replace("gossipd.py", "gossipd") if is_new else text
+        text = read_text(_INITIAL_FILE if is_new else path, SETTINGS_MAX)
         before = _parse_flat(text)
         initial = _initial_values(args, target, has_name=bool(binding.name)) if is_new else {}
         text = set_toml_values(text, {**initial, **_values_from_args(args, before)})
@@ -82,7 +92,13 @@ def prepare_settings(
     # The service may have variables that this process lacks, so such values cannot be checked here.
     expansions = {key: Expansion(key, value) for key, value in after.items()}
     known = {key: (layout.SETTINGS_FILE, each.value) for key, each in expansions.items() if not each.problems}
-    settings = load_settings(os.devnull, (), known)
+    chooser = ListenRule.find_addresses if target.is_live_system else None
+    loaded = load_config(os.devnull, (), known, choose_addresses=chooser)
+    settings = loaded.settings
+    unknown_keys = after.keys() - known.keys()
+    has_fixed_ip = after.get("node.listen") and loaded.listen_rule is None
+    if not (has_fixed_ip or (target.is_live_system and loaded.has_address)):
+        unknown_keys.add("node.listen")
     conflict = binding.explain_conflict(settings.node.name, settings.tags)
     if conflict and settings.tls.secret and not settings.tls.cert:
         raise ConfigError(
@@ -98,11 +114,13 @@ def prepare_settings(
     could_lose_peers = (was_unsecured and not has_explicit_mode) or is_other_cluster
     if target.is_live_system and args.secret and could_lose_peers:
         systemd_unit.require_no_live_peers(was_unsecured=was_unsecured)
-    changes = [format_assignment(key, value) for key, value in after.items() if value != before.get(key)]
+    changed = [key for key, value in after.items() if value != before.get(key)]
+    changes = [format_assignment(key, after[key]) for key in changed]
     if args.dry_run and target.is_live_system and not after.get("node.listen"):
-        address = settings.node.advertise or wildcard_addresses(str(DEFAULT_PORT), settings.node.join)[1]
+        address = advertised_address(settings)
         changes.append(f"the node detects its address at every start (currently {address})")
-    return text, settings, changes
+    changes_tls = any(key.startswith("tls.") for key in changed)
+    return PlannedSettings(text, settings, changes, changes_tls, unknown_keys)
 
 
 def _initial_values(

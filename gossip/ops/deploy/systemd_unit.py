@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import json
+import random
 import re
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from gossip.common.control.client import LIVE_STATUSES, ControlClient, run_json_command
 from gossip.common.control.sockets import SERVICE_SOCKET, SocketError, connect
 from gossip.common.presentation.outage_text import list_names
 from gossip.core.settings import Settings
 from gossip.core.text import printable
-from gossip.core.wire.address import split_host_port
+from gossip.core.wire.address import Address, split_host_port
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.layout import CONFIG_DIR, USER
 from gossip.ops.deploy.target import run_tool
@@ -93,6 +94,7 @@ def wait_ready(
 ) -> int | None:
     """Poll the node's /readyz until it succeeds, and return the number of other live members.
 
+    If there are any, one must accept a new connection: the list alone may date from before the change.
     Returns None at once if `http.listen` is not set. `on_progress` receives status lines. Raises DeployError
     if the service fails or is not ready within `_READY_TIMEOUT_S`.
     """
@@ -106,9 +108,11 @@ def wait_ready(
         if status == 200:
             listed = json.loads(_http_get(settings.http.listen, "/members")[1])
             own, *others = [member for member in listed if member["status"] in LIVE_STATUSES]
-            summary = "joined the cluster" if others else "is running, but has no peers yet"
-            on_progress(f"{own['name'] or own['address']} {summary}")
-            return len(others)
+            body = _why_not_accepted(others) if others else ""
+            if not body:
+                summary = "joined the cluster" if others else "is running, but has no peers yet"
+                on_progress(f"{own['name'] or own['address']} {summary}")
+                return len(others)
         if body != why:
             why = body
             on_progress(f"waiting: {why}" if why else "starting")
@@ -116,6 +120,21 @@ def wait_ready(
             raise DeployError(_last_journal_error() or "the service failed; see `journalctl -u gossipd`")
         time.sleep(_POLL_INTERVAL_S)
     raise DeployError(f"not ready: {why or _last_journal_error() or 'no response at http.listen'}")
+
+
+def _why_not_accepted(members: list[dict[str, Any]]) -> str:
+    """Make the service's node connect to one of its `members` now. Return why that failed, or ""."""
+    answered = [each["address"] for each in members if each["contact_s"] is not None]
+    if not answered:
+        return "no member has answered yet"
+    peer = random.choice(answered)
+    try:
+        with closing(ControlClient(connect(SERVICE_SOCKET))) as node:
+            result = run_json_command(node, f"pull {peer} --json", DeployError)
+    except SocketError as error:
+        return str(error)
+    failure = result["failure"] or result["against"]
+    return printable(f"{peer}: {failure}") if failure else ""
 
 
 def _http_get(listen: str, path: str) -> tuple[int, str]:
@@ -135,19 +154,20 @@ def _http_get(listen: str, path: str) -> tuple[int, str]:
 # Guards against partitioning the node from peers that lack its new secret.
 
 
-def require_no_live_peers(*, was_unsecured: bool) -> None:
-    """Raise DeployError if the service's node is running and has live peers, which a new secret would cut
-    off.
-
-    `was_unsecured` selects the advice in the message.
-    """
+def find_live_peers() -> dict[Address, str]:
+    """Return the live peers of the service's node, with their names; none if the node is not running."""
     try:
         with closing(ControlClient(connect(SERVICE_SOCKET))) as node:
             rows = run_json_command(node, "members --json", DeployError)
-    except SocketError:  # the node is not running
-        return
-    others = [row for row in rows if not row["is_own"]]
-    lost = [row["name"] or row["address"] for row in others if row["status"] in LIVE_STATUSES]
+    except SocketError:
+        return {}
+    live = [row for row in rows if not row["is_own"] and row["status"] in LIVE_STATUSES]
+    return {Address.parse(row["address"]): row["name"] or row["address"] for row in live}
+
+
+def require_no_live_peers(*, was_unsecured: bool) -> None:
+    """Raise DeployError if a new secret would cut off live peers. `was_unsecured` selects the advice."""
+    lost = [*find_live_peers().values()]
     if lost and was_unsecured:
         raise DeployError(
             "this cluster has no secret, so setting one on this node alone would disconnect it from "

@@ -61,7 +61,7 @@ class InstallTarget:
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise DeployError(_describe_file_error(path, error)) from None
+            raise DeployError(describe_file_error(path, error)) from None
 
     def exists(self, path: str) -> bool:
         """Return whether `path` exists or, if it is the service user's name, whether that user does."""
@@ -140,7 +140,7 @@ class InstallTarget:
             else:
                 self._write(resource)
         except OSError as error:
-            raise DeployError(_describe_file_error(resource.path, error)) from None
+            raise DeployError(describe_file_error(resource.path, error)) from None
 
     def _write(self, resource: Resource) -> None:
         """Create a directory and fix its ownership, or atomically replace a file or symlink.
@@ -230,7 +230,7 @@ class InstallTarget:
                     self.locate(MANUAL_INSTALL_DIR).rmdir()
         except OSError as error:
             if error.errno != errno.EBUSY:  # EBUSY is a mount point, which is now empty
-                raise DeployError(_describe_file_error(path, error)) from None
+                raise DeployError(describe_file_error(path, error)) from None
 
 
 def run_tool(*command: str) -> str:
@@ -249,7 +249,7 @@ def run_tool(*command: str) -> str:
     return result.stdout
 
 
-def _describe_file_error(path: str, error: OSError) -> str:
+def describe_file_error(path: str, error: OSError) -> str:
     """Format an OS error for the user, with advice where there is any."""
     if error.errno == errno.ENOSPC:
         return f"{path}: the disk is full"

@@ -61,3 +61,23 @@ def test_install_warns_about_a_command_that_needs_a_shell(tmp_path, capfd):
     options = ["--dry-run", "--root", str(tmp_path), "--listen", LISTEN, "--set", "checks.a=exec:a|b"]
     assert main(["install", *options]) == 0
     assert "write: exec:sh -c 'a|b'" in capfd.readouterr().out
+
+
+@pytest.mark.parametrize("dry_run", [[], ["--dry-run"]])
+@pytest.mark.parametrize(
+    ("host", "length", "options", "problem"),
+    [
+        ("10.0.0.8", None, [], "is for 10.0.0.8, not for 10.0.0.7"),
+        ("10.0.0.7", 500, [], "is not a complete pass"),
+        ("10.0.0.7", None, ["--set", f"http.listen={LISTEN}"], "uses this port too"),
+        ("10.0.0.7", None, ["--set", "log.leave_out=pul_finished"], "pul_finished"),
+    ],
+)
+def test_what_a_node_would_refuse_is_not_written(tmp_path, capfd, dry_run, host, length, options, problem):
+    root, file = tmp_path / "root", tmp_path / "host.pass"
+    root.mkdir()
+    file.write_text(issue_pass([host], [generate_secret()])[:length])
+    command = ["install", "--root", str(root), "--listen", LISTEN, "--secret", str(file)]
+    assert main([*command, *options, *dry_run]) == 2
+    assert problem in capfd.readouterr().err
+    assert not [*root.iterdir()]

@@ -21,11 +21,10 @@ from gossip.cli.main import main
 from gossip.common.config.loader import advertised_address, load_settings
 from gossip.common.config.secret_file import format_secrets, generate_secret, next_rotation_step
 from gossip.common.util.toml_file import parse_toml
-from gossip.ops.deploy import bootstrap, layout, program_files, settings_file
+from gossip.ops.deploy import bootstrap, layout, settings_file
 from gossip.ops.deploy import systemd_unit as service
 from gossip.ops.deploy.host_list import HostSpec, parse_host_list
 from gossip.ops.deploy.install_command import RemoteInstaller
-from gossip.ops.deploy.program_files import dependency_files
 from gossip.ops.deploy.secret_passes import HostPass
 from gossip.ops.deploy.settings_file import is_foreign_secret, set_toml_values
 from gossip.ops.deploy.ssh import HostFacts
@@ -33,7 +32,7 @@ from gossip.ops.deploy.target import InstallTarget
 from gossip.server.net.tls.secret import issue_pass
 from tests.support.processes import DEADLINE_S, HOST, ROOT, free_ports, settings
 
-SHIPPED = (ROOT / "config" / "gossipd.toml").read_text()
+SHIPPED = (ROOT / "gossip/ops/deploy/initial.toml").read_text()
 
 
 # Resources and service actions.
@@ -397,9 +396,6 @@ def test_hosts_get_the_program_and_seeds_although_one_is_down(
         (tmp_path / name).chmod(0o755)
     (tmp_path / "python3").symlink_to(os.path.realpath(sys.executable))
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    needed = ("msgspec", "tomlkit", "cryptography", "_cffi_backend")
-    few = {name: path for name, path in dependency_files().items() if name.startswith(needed)}
-    monkeypatch.setattr(program_files, "dependency_files", lambda: few)  # enough for a dry run
     asked: dict[str, tuple[str, set[str]]] = {}
 
     def args(there: HostSpec, facts: HostFacts, seeds: Sequence[str]) -> list[str]:
