@@ -48,6 +48,7 @@ from gossip.core.effects import (
 from gossip.core.events import RequestPurpose
 from gossip.core.host import HostId
 from gossip.core.liveness import LivenessExchange
+from gossip.core.membership import certifications
 from gossip.core.membership.descriptions import health_events
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
@@ -129,6 +130,7 @@ class Node:
         if saved is not None:
             self.start_events = restore_snapshot(self.membership, saved, now, self._local)
             self.membership.exclude_disallowed(now)
+            self.review_bindings((), now)
             if saved.address != address:
                 self._leave_line = self._local.sign_leave_record(saved.address).line + b"\n"
 
@@ -262,6 +264,7 @@ class Node:
         self.table.legacy.rotate()
         self.membership.queue_due_retries(now, self._requests)
         self.membership.queue_restored_probes(now, self._requests)
+        out.events += certifications.renew_or_end(self.membership, self._requests, self._rng, now.mono)
         self._requests.begin_round(now)
         if self._join_schedule.begin_round(now.mono):
             out.effects.append(ResolveJoinNames())
@@ -599,6 +602,10 @@ class Node:
         self._broadcaster.announce(out, now)
         out.events += self.membership.descriptions.compare(before, self.local_record, ev.FIRST_HAND)
         return self._finish(out, now)
+
+    def review_bindings(self, trusted: certifications.TrustedBindings, now: Instant) -> None:
+        """Let each member's binding end soon, unless it is in `trusted` or the member presents it again."""
+        certifications.mark_stale(self.membership, trusted, now.mono)
 
     def set_health_check_result(self, name: str, why: str | None, now: Instant) -> Output:
         """Store why a health check fails, or None if it passes, and announce any change."""

@@ -93,7 +93,9 @@ class Member(Struct):
     proved_at: float = -inf  # when its last proof of life arrived
     busy_until: float = -inf  # a suspicion that begins earlier may get a grace period
     weak_link_at: float = -inf  # when a proof of life last showed that this node's link to it is broken
-    binding: Binding | None = None  # of the certificate in its last reply; None if this node has seen none
+    binding: Binding | None = (
+        None  # of the certificate in its last reply; None if unseen or no longer trusted
+    )
 
     @property
     def is_saved_process(self) -> bool:

@@ -502,6 +502,7 @@ class ReplyHandler:
             merged.events += membership.change_state(peer, Evidence.CONTRADICTION, reply.now, details)
             merged.messages.append(encode_binding_report(peer, bindings.NO_DIGEST))
         if (tombstone := membership.tombstones.get(peer)) is not None:
+            membership.stale_bindings.pop(peer, None)
             tombstone.binding = binding
             tombstone.last_failure = reason
         self._close_reply(reply, out, answered=None, against=reason, detail=detail)
@@ -622,6 +623,7 @@ class ReplyHandler:
 
     def _store_binding(self, reply: _Reply, member: Member) -> None:
         """Store the binding of the reply's certificate. Notify the neighbours if it replaces another."""
+        self._membership.stale_bindings.pop(member.address, None)
         before = member.binding
         if reply.raw.binding == before:
             return

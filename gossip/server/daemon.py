@@ -113,6 +113,7 @@ class Daemon:
             self.config.add_reload_hook(partial(reload_tls, self.tls))
             self.config.check_change = lambda wanted: find_binding_conflict(wanted, self._binding)
             self.tls.on_binding_change = self._apply_binding
+            self.tls.on_trust_loss = lambda trusted: self._node.review_bindings(trusted, now())
         self.config.add_reload_hook(lambda _: self._problems.clear_hook_failures())
         snapshot, claim_events = claim or claim_data_directory(settings, lambda: self.tls)
         for event in claim_events:

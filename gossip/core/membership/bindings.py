@@ -36,7 +36,7 @@ def may_accept(record: Record | None, binding: Binding | None) -> bool:
 def may_accept_relayed(record: Record, known: Member | Tombstone, settings: Settings) -> bool:
     """Return whether a relayed record may replace that of `known` before the member has been probed.
 
-    A member from a snapshot may have a certificate that this node has not seen, so any value may be bound.
+    If this node has not seen the member's current certificate, any value may be bound.
     """
     if known.binding is None and known.record is not None and settings.tls.mode == "require":
         return (record.name, record.tags) == (known.record.name, known.record.tags)

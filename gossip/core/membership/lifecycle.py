@@ -102,6 +102,7 @@ class Membership:
         self.displaced = DisplacedHosts(settings, self.changes)
         self.restored: dict[Address, None] = {}  # the members that are RESTORED
         self.in_doubt: list[Tombstone] = []  # the MISSING hosts that await a witness, and some that did
+        self.stale_bindings: dict[Address, float] = {}  # with their deadlines; see `certifications.py`
         self.admissions = 1  # the number of the latest one; see `Tenure`
         # The last host at each address whose tombstone is gone. History and alerts outlast a tombstone.
         self.forgotten: dict[Address, HostIdentity] = {}

@@ -239,6 +239,8 @@ def _read_result(
         is_connecting = isinstance(connection, ReadOnlySocket) and not _is_connected(connection)
         is_connect_timeout = is_connecting and end is ReplyEnd.TIMEOUT
         return RequestFailure(str(end), reader.size, is_connect_timeout=is_connect_timeout)
+    if getattr(connection, "is_aborted", False):  # its certificate must not renew a binding
+        return RequestFailure(str(ReplyEnd.RESET), reader.size)
     certificate = getattr(connection, "certificate", None)  # only a `TlsConnection` has one
     reply = reader.to_reply(end, connect_s, None if certificate is None else certificate.binding)
     if reply.data.startswith(TLS_REQUIRED_LINE):

@@ -55,7 +55,7 @@ class TlsConnection:
         self._peeked = b""
         self._received = 0
         self._reads = 0
-        self._is_aborted = False
+        self.is_aborted = False
         self.has_peer_closed = False  # `decrypt` has seen the peer's close_notify
         self._deadline = inf
 
@@ -92,7 +92,7 @@ class TlsConnection:
 
     def abort(self) -> None:
         """Shut the connection down at once, because the peer's certificate is no longer accepted."""
-        self._is_aborted = True
+        self.is_aborted = True
         with suppress(OSError):  # already disconnected
             self.sock.shutdown(socket.SHUT_RDWR)
 
@@ -114,7 +114,7 @@ class TlsConnection:
                 raise self._fail(error) from None
             if self._received > received_max:
                 raise TlsError(TlsReason.HANDSHAKE, f"over {HANDSHAKE_BYTES_MAX} bytes without data")
-            if not self._fill() or self._is_aborted:
+            if not self._fill() or self.is_aborted:
                 raise ConnectionResetError("the connection closed without a TLS close_notify")
         data = self._peeked[:size]
         if not flags & socket.MSG_PEEK:
@@ -164,7 +164,7 @@ class TlsConnection:
         OpenSSL stops consuming input at the peer's close_notify. This sets `has_peer_closed`, and later bytes
         are discarded instead of buffered.
         """
-        if self._is_aborted:
+        if self.is_aborted:
             raise TlsError(TlsReason.REJECTED, "this node no longer accepts the peer's certificate")
         if self.has_peer_closed:
             return b""

@@ -24,8 +24,10 @@ from weakref import WeakSet
 
 from gevent import socket
 
+from gossip.common.util.slices import in_slices
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.events import Event
+from gossip.core.membership.certifications import TrustedBindings
 from gossip.core.settings import TlsSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
@@ -33,6 +35,7 @@ from gossip.server.net.connection import Connection
 from gossip.server.net.tls.certificate_hosts import CertificateHosts
 from gossip.server.net.tls.certificates import (
     Certificate,
+    LoadedCertificate,
     describe_invalid_dates,
     format_utc,
     is_for_any_address,
@@ -72,6 +75,7 @@ class TlsPolicy:
     `emit` logs an event, and `wall` returns the Unix time. With `allow_invalid_dates`, the node starts even
     if its certificate is outside its validity period, because a host may boot before its clock is set.
     `check_binding` vets each certificate that is loaded, and `on_binding_change` is called after a switch.
+    When a certificate with a binding is no longer trusted, `on_trust_loss` gets the bindings that still are.
     """
 
     def __init__(
@@ -85,6 +89,9 @@ class TlsPolicy:
         check_binding: BindingCheck = lambda _: None,
     ) -> None:
         self.on_binding_change: Callable[[Binding], object] = lambda _: None
+        self.on_trust_loss: Callable[[TrustedBindings], object] = lambda _: None
+        # The latest certificate with which each peer showed a binding, and the identity that accepted it.
+        self._bindings: dict[tuple[Address, Binding], tuple[LoadedCertificate, TlsIdentity]] = {}
         self._check_binding = check_binding
         self.settings = settings
         self._address = own
@@ -189,7 +196,11 @@ class TlsPolicy:
                 )  # finish the handshake, so that the peer logs no failure
             raise
         self._remember_tls_peer(peer)
-        return self._track_connection(connection)
+        self._track_connection(connection)
+        if binding := connection.certificate.binding:
+            proof = (connection.peer_certificate, connection.identity)
+            put_bounded(self._bindings, (peer, binding), proof, _TLS_PEERS_MAX)
+        return connection
 
     def _remember_tls_peer(self, peer: Address) -> None:
         """Mark `peer` as the most recent TLS peer, and evict the least recent one if the table is full."""
@@ -286,6 +297,23 @@ class TlsPolicy:
             self._connections.discard(connection)
             connection.abort()
 
+    def _review_bindings(self) -> None:
+        """Forget and report the bindings whose certificate has expired, is revoked or has lost its CA."""
+        now = datetime.fromtimestamp(self._wall(), UTC)
+        has_lost_any = False
+        for key in in_slices([*self._bindings]):
+            if key not in self._bindings:  # another greenlet has removed it
+                continue
+            cert, verifier = self._bindings[key]
+            is_trusted = verifier is self._identity or self._identity.still_trusts(cert, verifier)
+            if is_trusted and now < cert.parsed.not_after:
+                self._bindings[key] = (cert, self._identity)
+            else:
+                del self._bindings[key]
+                has_lost_any = True
+        if has_lost_any:
+            self.on_trust_loss(self._bindings)
+
     # This node's certificate.
 
     def certificate_start(self) -> float:
@@ -351,6 +379,7 @@ class TlsPolicy:
             self._emit(TlsCrlLoaded(crl.issuer, len(crl.serial_numbers), crl.next_update_text))
         self._warned_at = -inf
         self._warn_of_expiry()
+        self._review_bindings()
 
     # Expiry and renewal.
 
@@ -361,6 +390,7 @@ class TlsPolicy:
         block on DNS.
         """
         self._abort_untrusted()
+        self._review_bindings()
         now = self._wall()
         expiries = due_dates(self._identity, now)
         if not expiries or not self._files.poll():

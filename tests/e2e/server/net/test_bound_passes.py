@@ -191,3 +191,26 @@ def test_release_0_8_0_and_this_version_start_from_each_others_snapshot(tmp_path
         assert list_members(old)[peer.address]["tags"] == {"role": "web"}
         assert old.stop() == 0 and "snapshot_damaged" not in old.log()
         start(Node, ports[0], *options).wait_event("member_certified", member=peer.address)
+
+
+def test_a_rotation_ends_the_certified_role_only_of_a_host_without_a_new_pass(tmp_path: Path, issue) -> None:
+    ports = free_ports(3)
+    with starting(tmp_path) as start:
+        observer = start(Node, ports[0], "--secret", "secret", *LONG_TIMEOUTS)
+        kept, demoted = (
+            start(Node, port, *issue(file, "--tag", "role=db"), "--join", observer.address)
+            for port, file in zip(ports[1:], ("kept.pass", "demoted.pass"), strict=True)
+        )
+        for node in (kept, demoted):
+            observer.wait_event("member_certified", member=node.address)
+        for _ in range(3):
+            said = launch.run([*GOSSIPD, "secret", "--next", "secret"], cwd=tmp_path).stdout
+            issue("kept.pass", "--tag", "role=db")
+            kept.ask("reload")
+            observer.ask("reload")
+        assert "are now invalid" in said
+        observer.wait_event("member_certified", member=demoted.address, tags={})
+        assert [address for address, row in list_members(observer).items() if "certified" in row] == [
+            kept.address
+        ]
+        assert len(observer.events("member_certified", member=kept.address)) == 1

@@ -5,7 +5,9 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.core import events as ev
+from gossip.core.effects import Timer
 from gossip.core.snapshot import Snapshot
+from gossip.core.wire.address import Address
 from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.messages import SAME, encode_binding_report
 from gossip.core.wire.record import sign_record
@@ -130,7 +132,7 @@ def test_a_dead_member_that_returns_by_an_ack_keeps_its_binding(world, restarts)
     world.assert_withholds(world.describe("db"))
     world.fail(A, NO_CONNECTION)  # the retry
     world.receive(world.relay, world.ack(A))
-    assert world.accepted_records()[A] == world.first
+    assert world.accepted_records()[A] == world.first and certified_tags(world) == WEB.tags
     world.assert_withholds(world.describe("db", age_s=-1))
 
 
@@ -218,3 +220,85 @@ def test_a_node_follows_its_own_binding(world):
     world.node.set_tags({"role": "web", "pool": "", "free": ""}, world.now)
     world.node.set_binding(UNBOUND, world.now)
     assert world.node.local_record.tags == {}
+
+
+def test_a_relay_cannot_frame_a_member_with_a_record_under_its_own_key(world):
+    framed = world.describe("db", age_s=-5, secret=secret_of(B), started_at=WALL)
+    assert A in requested_peers(world.assert_withholds(framed).effects)
+    world.reply(A, world.describe("web", started_at=WALL), binding=WEB)
+    assert not world.blacklisted()
+
+
+def test_a_displaced_host_leaves_only_by_its_own_signature(world):
+    world.ask(world.describe("web", name="web-2", life=1), UNBOUND)
+    genuine = world.describe("web", leaving=True)
+    other_signature = world.first.line.rpartition(b" ")[2]
+    world.receive(world.relay, genuine.line.rpartition(b" ")[0] + b" " + other_signature)
+    (host,) = world.node.membership.displaced
+    assert host.has_died
+    world.receive(world.other, genuine)
+    assert not host.has_died
+
+
+def certified_tags(world):
+    views = world.node.views
+    return (views.member(A, world.now) or views.tombstone(A, world.now)).certified_tags
+
+
+def pass_rounds(world, count):
+    """Begin rounds in which A answers nothing, and return the changes of bindings."""
+    events = []
+    for _ in range(count):
+        world.mono += 3
+        events += events_of_type(world.node.handle_timer(Timer.ROUND, world.now), ev.MemberCertified)
+    return events
+
+
+@pytest.mark.parametrize("is_dead", [False, True])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_binding_ends_without_a_trusted_certificate(world, restarts, is_dead):
+    if is_dead:
+        world.lose(A, NO_CONNECTION)
+    if restarts:
+        world.restart()
+    else:
+        world.node.review_bindings({(A, DB)}, world.now)
+    assert not pass_rounds(world, 3) and certified_tags(world) == WEB.tags
+    world.node.review_bindings((), world.now)  # this does not move the deadline
+    assert pass_rounds(world, 1) == [ev.MemberCertified(A, "", {})]
+    assert certified_tags(world) == {}
+    world.restart()
+    assert certified_tags(world) == {}
+
+
+def test_a_binding_that_is_still_trusted_needs_no_reply(world):
+    world.node.review_bindings({(A, WEB)}, world.now)
+    assert not pass_rounds(world, 10) and certified_tags(world) == WEB.tags
+
+
+def test_a_member_whose_binding_has_ended_cannot_claim_another_role_through_a_relay(world):
+    world.node.review_bindings((), world.now)
+    assert pass_rounds(world, 4)
+    world.assert_withholds(world.describe("db"))
+    world.reply(A, world.first, binding=WEB)
+    assert certified_tags(world) == WEB.tags
+
+
+@pytest.mark.parametrize("count", [1, 20, 1000])
+def test_reachable_members_renew_their_bindings_without_a_gap(count):
+    role = Binding(tags={"role": "db"})
+
+    class Bound(NodeHarness):
+        def reply(self, peer, *payloads):
+            return Observer.reply(self, peer, *payloads, binding=role)
+
+    world = Bound(tls={"mode": "require"})
+    for number in range(count):
+        peer = Address(f"10.7.{number // 250}.{number % 250 + 1}", 5001)
+        world.node.connect(peer, world.now)
+        world.reply(peer, world.record(peer, tags=role.tags))
+    world.apply_output(world.node.handle_start(world.now))
+    world.node.review_bindings((), world.now)
+    world.run(60)
+    assert not [event for _, event in world.events if isinstance(event, ev.MemberCertified)]
+    assert [each.binding for each in world.node.table.members.values()] == [role] * count

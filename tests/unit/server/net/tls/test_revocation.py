@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from datetime import datetime, timedelta
+from ipaddress import ip_address
 from pathlib import Path
 from time import monotonic
 
@@ -19,7 +20,7 @@ from msgspec.structs import replace
 from gossip.common.config.loader import load_settings
 from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.core.settings import SettingDifference, Settings, StreamSettings, TlsSettings
-from gossip.core.wire.reply import RawReply, RequestFailure
+from gossip.core.wire.reply import RawReply, ReplyReader, RequestFailure
 from gossip.ops.doctor.command import examine
 from gossip.server.check_config import check_settings
 from gossip.server.net.client import connect
@@ -288,3 +289,57 @@ def test_check_config_and_doctor_report_an_expired_crl(ours: TlsSettings) -> Non
     assert found[0].message.endswith("revokes 2 certificates")
     assert "expired on" in found[1].message and "issue a new CRL" in found[1].remedy
     assert f"warning: {found[1].message}; {found[1].remedy}" in check_settings(settings)
+
+
+def write_bound_files(folder: Path, role: str, issuer: str, until: datetime) -> TlsSettings:
+    """Write a certificate with a URI name, which trustme cannot issue."""
+    settings = write_tls_files(folder / role, issuer=issuer)
+    plain = x509.load_pem_x509_certificate(Path(settings.cert).read_bytes())
+    names = [x509.IPAddress(ip_address(HOST)), x509.UniformResourceIdentifier(f"gossipd://tag/role={role}")]
+    bound = (
+        x509.CertificateBuilder(
+            plain.issuer, plain.subject, plain.public_key(), plain.serial_number, PAST, until
+        )
+        .add_extension(x509.SubjectAlternativeName(names), critical=False)
+        .sign(load_pem_private_key(named_ca(issuer).private_key_pem.bytes(), None), hashes.SHA256())
+    )
+    Path(settings.cert).write_bytes(bound.public_bytes(Encoding.PEM))
+    return settings
+
+
+@pytest.mark.parametrize("cause", ["revoked", "CA removed", "expired"])
+def test_only_the_binding_of_an_untrusted_certificate_is_lost(tmp_path, ours, cause) -> None:
+    tomorrow = NOW + timedelta(days=1)
+    lost = write_bound_files(tmp_path, "db", "Other", tomorrow)
+    kept = write_bound_files(tmp_path, "web", "Ours", FUTURE)
+    for settings in (ours, lost):
+        trust_also(settings, named_ca("Other"))
+    now = NOW
+    client = TlsParty(ours, wall=lambda: now.timestamp())
+    reports = []
+    client.tls.on_trust_loss = lambda trusted: reports.append([binding.tags for _, binding in trusted])
+    for settings in (lost, kept):
+        assert pull(client, TlsParty(settings)).binding
+    assert client.tls.reload(ours) is None and not reports
+    if cause == "revoked":
+        client.tls.reload(with_crl(ours, crl_of(serial_of(lost), ca=named_ca("Other"))))
+    elif cause == "CA removed":
+        Path(ours.ca).write_bytes(named_ca("Ours").cert_pem.bytes())
+        client.tls.reload(ours)
+    else:
+        now = tomorrow
+        client.check_expiry()
+    assert reports == [[{"role": "web"}]]
+
+
+def test_a_reply_does_not_count_if_its_certificate_is_revoked_meanwhile(tmp_path, ours, monkeypatch) -> None:
+    theirs = write_tls_files(tmp_path / "n2")
+    client = TlsParty(ours)
+    feed = ReplyReader.feed
+
+    def revoke_and_feed(reader, chunk):
+        client.tls.reload(with_crl(ours, crl_of(serial_of(theirs))))
+        return feed(reader, chunk)
+
+    monkeypatch.setattr(ReplyReader, "feed", revoke_and_feed)
+    assert pull(client, TlsParty(theirs)) == RequestFailure("reset", len(TABLE))
