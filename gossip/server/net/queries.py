@@ -15,6 +15,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 import gevent
+from gevent.util import wrap_errors
 
 from gossip.common.util.system import seconds_left
 from gossip.core.settings import PullSettings
@@ -66,7 +67,7 @@ def serve_query(connection: Connection, handler: Callable[[], bytes], timeout_s:
     If the client disconnects first, the handler is killed, so that a hook does not outlive its query.
     `timeout_s` limits only the sending, which may raise OSError.
     """
-    handling = gevent.spawn(_run_handler, handler)
+    handling = gevent.spawn(wrap_errors(QueryError, handler))
     disconnect = gevent.spawn(_wait_for_disconnect, connection)
     disconnect.link(lambda _: handling.kill(block=False))
     try:
@@ -77,14 +78,6 @@ def serve_query(connection: Connection, handler: Callable[[], bytes], timeout_s:
         connection.close()
     else:
         send_response(connection, result, timeout_s)
-
-
-def _run_handler(handler: Callable[[], bytes]) -> bytes | QueryError:
-    """Return the handler's answer, or the QueryError that it raised."""
-    try:
-        return handler()
-    except QueryError as error:
-        return error
 
 
 def _wait_for_disconnect(connection: Connection) -> None:

@@ -27,6 +27,7 @@ from typing import Any, Final
 
 import gevent
 from gevent import Greenlet, socket, ssl
+from gevent.util import wrap_errors
 
 from gossip.common.config.sinks import Sink
 from gossip.common.util.system import unacknowledged_bytes
@@ -149,7 +150,7 @@ class ConfirmedStream:
     def _open_witness(self) -> None:
         """Start to connect the witness, unless there is one or none is wanted."""
         if self._confirm_s and self._witness is None and monotonic() >= self._no_witness_until:
-            self._witness = gevent.spawn(_try_connect, self._sink)
+            self._witness = gevent.spawn(wrap_errors(OSError, connect), self._sink)
 
     def _is_witness_refused(self) -> bool:
         """Open the witness if necessary, and return whether the collector has promptly closed it."""
@@ -169,11 +170,3 @@ class ConfirmedStream:
             if isinstance(self._witness.value, socket.socket):
                 disconnect(self._witness.value)
             self._witness = None
-
-
-def _try_connect(sink: Sink) -> Any:
-    """Return a socket connected to `sink`, or the OSError, which gevent would print."""
-    try:
-        return connect(sink)
-    except OSError as error:
-        return error

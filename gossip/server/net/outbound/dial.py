@@ -18,6 +18,7 @@ from typing import Any, Final
 import gevent
 from gevent import Greenlet, socket, ssl
 from gevent.monkey import get_original
+from gevent.util import wrap_errors
 
 from gossip.common.util.exhaustion import exhausted_resource
 from gossip.common.util.system import try_setsockopt
@@ -53,7 +54,7 @@ def connect_to_any(addresses: Sequence[Any]) -> Any:
     try:
         while waiting or attempts:
             if waiting:
-                attempts.append(gevent.spawn(_attempt, waiting.popleft()))
+                attempts.append(gevent.spawn(wrap_errors(OSError, _attempt), waiting.popleft()))
             for finished in gevent.wait(attempts, _ATTEMPT_DELAY_S if waiting else None, count=1):
                 attempts.remove(finished)
                 outcome = finished.get()
@@ -80,17 +81,14 @@ def _alternate_families(addresses: Sequence[Any]) -> list[Any]:
 
 
 def _attempt(address: Any) -> Any:
-    """Return a socket connected to a `getaddrinfo` tuple, or the OSError, which gevent would print."""
+    """Return a socket connected to a `getaddrinfo` tuple. Raises OSError."""
     family, kind, protocol, _, socket_address = address
+    sock = socket.socket(family, kind, protocol)
     try:
-        sock = socket.socket(family, kind, protocol)
-        try:
-            sock.connect(socket_address)
-        except BaseException:  # including the kill after another attempt has won
-            sock.close()
-            raise
-    except OSError as error:
-        return error
+        sock.connect(socket_address)
+    except BaseException:  # including the kill after another attempt has won
+        sock.close()
+        raise
     try_setsockopt(
         sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1
     )  # a request's head and body are two writes
