@@ -9,7 +9,6 @@ from __future__ import annotations
 import fcntl
 import resource
 import select
-import struct
 import sys
 import termios
 from contextlib import suppress
@@ -66,11 +65,11 @@ def defer_handshake_ack(sock: Any) -> None:
 def unacknowledged_bytes(sock: Any) -> int:
     """Return how many sent bytes the peer's TCP has not acknowledged, or 0 if the system cannot tell."""
     with suppress(OSError):
-        return _unpack_int(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)))
+        return int.from_bytes(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
     with suppress(OSError):
-        return _unpack_int(sock.getsockopt(socket.SOL_SOCKET, _SO_NWRITE, 4))
+        return int.from_bytes(sock.getsockopt(socket.SOL_SOCKET, _SO_NWRITE, 4), sys.byteorder)
     with suppress(OSError):
-        return _unpack_int(fcntl.ioctl(sock.fileno(), _FIONWRITE, bytes(4)))
+        return int.from_bytes(fcntl.ioctl(sock.fileno(), _FIONWRITE, bytes(4)), sys.byteorder)
     return 0
 
 
@@ -82,12 +81,6 @@ def has_peer_closed(sock: Any) -> bool:
     poller = _native_poll()
     poller.register(sock.fileno(), _POLLRDHUP)
     return bool(poller.poll(0))
-
-
-def _unpack_int(data: bytes) -> int:
-    """Decode a native C int."""
-    number: int = struct.unpack("i", data)[0]
-    return number
 
 
 def raise_open_files_limit() -> int:
