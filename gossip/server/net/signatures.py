@@ -1,6 +1,6 @@
 """Ed25519 signatures from libsodium, behind the signing interface that the core expects.
 
-`passes_lenient_check` recognises the signatures that libsodium rejects but another library may accept.
+`Ed25519.is_disputed` recognises the signatures that libsodium rejects but another library may accept.
 RFC 8032 leaves room: libraries differ on points of small order, on non-canonical encodings of points, and on
 whether the verification equation is multiplied by the cofactor 8. The cofactored equation without any check
 of the points holds whenever one of those variants does. It is evaluated here with libsodium's group
@@ -70,32 +70,28 @@ class Ed25519:
         return _verify_cached(key, message, signature)
 
     def is_disputed(self, key: bytes, message: bytes, signature: bytes) -> bool:
-        return passes_lenient_check(key, message, signature)
+        """Return whether [8][S]B = [8]R + [8][k]A, in the notation of RFC 8032, and S is less than L.
 
-
-def passes_lenient_check(key: bytes, message: bytes, signature: bytes) -> bool:
-    """Return whether [8][S]B = [8]R + [8][k]A, in the notation of RFC 8032, and S is less than L.
-
-    The RFC leaves no room on the range of S. Without that limit, anyone could derive a passing signature from
-    a valid one.
-    """
-    if len(key) != _ELEMENT_BYTES or len(signature) != 2 * _ELEMENT_BYTES:
-        return False
-    commitment = signature[:_ELEMENT_BYTES]  # R
-    response = signature[_ELEMENT_BYTES:]  # S
-    if crypto_core_ed25519_scalar_reduce(response + _ZERO) != response:
-        return False
-    challenge = crypto_core_ed25519_scalar_reduce(sha512(commitment + key + message).digest())  # k
-    try:
-        # libsodium's multiplications refuse to take or return the identity.
-        left = _IDENTITY if response == _ZERO else crypto_scalarmult_ed25519_base_noclamp(response)
-        key_term = _multiply_by_cofactor(key)
-        if key_term != _IDENTITY:
-            key_term = crypto_scalarmult_ed25519_noclamp(challenge, key_term)
-        right = crypto_core_ed25519_add(_multiply_by_cofactor(commitment), key_term)
-        return _multiply_by_cofactor(left) == right
-    except CryptoError:  # R or A is not a point on the curve
-        return False
+        The RFC leaves no room on the range of S. Without that limit, anyone could derive a passing signature
+        from a valid one.
+        """
+        if len(key) != _ELEMENT_BYTES or len(signature) != 2 * _ELEMENT_BYTES:
+            return False
+        commitment = signature[:_ELEMENT_BYTES]  # R
+        response = signature[_ELEMENT_BYTES:]  # S
+        if crypto_core_ed25519_scalar_reduce(response + _ZERO) != response:
+            return False
+        challenge = crypto_core_ed25519_scalar_reduce(sha512(commitment + key + message).digest())  # k
+        try:
+            # libsodium's multiplications refuse to take or return the identity.
+            left = _IDENTITY if response == _ZERO else crypto_scalarmult_ed25519_base_noclamp(response)
+            key_term = _multiply_by_cofactor(key)
+            if key_term != _IDENTITY:
+                key_term = crypto_scalarmult_ed25519_noclamp(challenge, key_term)
+            right = crypto_core_ed25519_add(_multiply_by_cofactor(commitment), key_term)
+            return _multiply_by_cofactor(left) == right
+        except CryptoError:  # R or A is not a point on the curve
+            return False
 
 
 def _multiply_by_cofactor(point: bytes) -> bytes:
