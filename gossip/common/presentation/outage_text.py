@@ -1,7 +1,7 @@
 """Sentences about outages, shared by alerts, the web UI and the shell so that all three agree.
 
 Names, tags and check output are chosen by members and cannot be trusted. Every such string passes through
-the `escape` argument, with which a caller can also keep a chat from turning it into a link.
+`printable`, or the `escape` argument, with which a caller can also keep a chat from turning it into a link.
 """
 
 from __future__ import annotations
@@ -176,16 +176,12 @@ def _format_survivors(outage: Outage, escape: Escaper) -> tuple[str, bool]:
     return (names, False) if len(survivors) == 1 else (f"{len(survivors)} hosts ({names})", True)
 
 
-def format_affected(outage: Outage, escape: Escaper = printable) -> str:
+def format_affected(outage: Outage) -> str:
     """Summarise an outage for a title: its failure domains, then the affected hosts outside them."""
     placed = {view.host_id for there in outage.failure_domains.values() for view in there}
     rest = [view for view in outage.hosts if view.host_id not in placed]
-    return abbreviate_names(
-        [
-            *map(escape, outage.failure_domains),
-            *(format_host_name(view, escape, outage.ambiguous_names) for view in rest),
-        ]
-    )
+    names = [format_host_name(view, printable, outage.ambiguous_names) for view in rest]
+    return abbreviate_names([*map(printable, outage.failure_domains), *names])
 
 
 def abbreviate_names(names: Sequence[str]) -> str:
@@ -217,12 +213,12 @@ def _format_host_identity(view: MemberView, escape: Escaper) -> str:
     return f"{name} ({facts})" if facts else name
 
 
-def format_host_details(outage: Outage, escape: Escaper = printable) -> str:
+def format_host_details(outage: Outage) -> str:
     """Return a sentence with the role and address of a single affected host; "" for several."""
     if len(outage.hosts) > 1:
         return ""
     (view,) = outage.hosts
-    role = escape(view.tags.get("role", ""))
+    role = printable(view.tags.get("role", ""))
     if not view.name or view.name in outage.ambiguous_names:
         return role and f"Role: {role}."
     return f"Role: {role}. Address: {view.address}." if role else f"Address: {view.address}."
