@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from itertools import count
+from typing import TypeVar
 
 from gossip.core.effects import Instant
 
 EPOCH = 1_700_000_000.0  # Unix seconds at virtual time 0
+T = TypeVar("T")
 
 
 class Scheduler:
@@ -24,6 +26,15 @@ class Scheduler:
         number = next(self._order)
         heapq.heappush(self._heap, (max(when, self.now), number, callback))
         return number
+
+    def spawn(self, steps: Generator[float, None, T], done: Callable[[T], None]) -> None:
+        """Run a coroutine, which yields each virtual time to resume at, and pass its result to `done`."""
+        try:
+            until = next(steps)
+        except StopIteration as ended:
+            done(ended.value)
+        else:
+            self.call_at(until, lambda: self.spawn(steps, done))
 
     def run_until(self, when: float) -> None:
         """Run all callbacks that are due up to and including `when`, then set `now` to `when`."""

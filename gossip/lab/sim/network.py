@@ -114,43 +114,16 @@ PullOutcome = RawReply | RequestFailure
 PullCallback = Callable[[PullOutcome], None]
 
 
-def start_pull(
+def run_pull(
     scheduler: Scheduler,
     network: SimNetwork,
     client: Endpoint,
     request: SendRequest,
-    target: Endpoint | None,
-    done: PullCallback,
+    target: Endpoint | None,  # None if nothing listens at the address
     *,
-    is_connected: bool = False,
-) -> None:
-    """Start a pull from `target`, which is None if nothing listens at the address. Call `done` once.
-
-    `is_connected` means that the caller has already simulated the handshakes.
-    """
-    steps = _run_pull(scheduler, network, client, request, target, is_connected=is_connected)
-
-    def resume() -> None:
-        try:
-            until = next(steps)
-        except StopIteration as ended:
-            done(ended.value)
-        else:
-            scheduler.call_at(until, resume)
-
-    resume()
-
-
-def _run_pull(
-    scheduler: Scheduler,
-    network: SimNetwork,
-    client: Endpoint,
-    request: SendRequest,
-    target: Endpoint | None,
-    *,
-    is_connected: bool,
+    is_connected: bool = False,  # the caller has already simulated the handshakes
 ) -> Generator[float, None, PullOutcome]:
-    """Simulate one pull as a coroutine: yield each virtual time to resume at, and return the outcome."""
+    """Simulate one pull as a coroutine for `Scheduler.spawn`, and return the outcome."""
     now = scheduler.now
     deadline = scheduler.now + request.timeout_s
     server_address = target.address if target else request.peer

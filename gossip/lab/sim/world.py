@@ -28,7 +28,7 @@ from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.lab.sim.clock import NodeClock, Scheduler
 from gossip.lab.sim.cpu import CpuLimit, SharedCpus
 from gossip.lab.sim.handshakes import Handshakes
-from gossip.lab.sim.network import PullCallback, SimNetwork, start_pull
+from gossip.lab.sim.network import PullCallback, SimNetwork, run_pull
 from gossip.lab.sim.node import Endpoint, SimNode
 from gossip.lab.sim.scenario import Links
 from gossip.lab.sim.streams import SimulatedStreams
@@ -336,7 +336,7 @@ class SimulatedWorld(Scheduler):
         if target is None:
             self.pulls_outside[request.peer] += 1
         if self.handshakes is None or target is None:
-            start_pull(self, self.network, client, request, target, done)
+            self.spawn(run_pull(self, self.network, client, request, target), done)
             return lambda: None
         began = self.now
         deadline = began + request.timeout_s
@@ -354,7 +354,7 @@ class SimulatedWorld(Scheduler):
                 done(failure)
             else:
                 rest = replace(request, timeout_s=deadline - self.now)
-                start_pull(self, self.network, client, rest, target, finish, is_connected=True)
+                self.spawn(run_pull(self, self.network, client, rest, target, is_connected=True), finish)
 
         return self.handshakes.connect(client, target, deadline, pull, note_connection)
 
