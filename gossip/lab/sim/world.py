@@ -77,7 +77,6 @@ class SimulatedWorld(Scheduler):
         self._routes: dict[Address, SimNode] = {}
         self._guests: dict[Address, Endpoint] = {}
         self._observers: dict[type[Event] | None, list[EventObserver]] = {}
-        self._observer_cache: dict[type[Event], list[EventObserver]] = {}
         # Listeners, and when each is called:
         self.on_request: list[Callable[[SimNode, SendRequest], None]] = []  # a node starts a request
         self.on_announce: list[NodeCallback] = []  # a node has a new record, before any peer receives it
@@ -95,7 +94,6 @@ class SimulatedWorld(Scheduler):
         """Call `observer` with every event of these kinds, or of all kinds if none is given."""
         for kind in kinds or (None,):
             self._observers.setdefault(kind, []).append(observer)
-        self._observer_cache.clear()
 
     def live_nodes(self, exclude: Container[Address] = ()) -> list[SimNode]:
         """Return the running nodes, including frozen ones, except those in `exclude`."""
@@ -255,12 +253,7 @@ class SimulatedWorld(Scheduler):
         """Pass the events of a handler's output to the observers, then apply its effects."""
         self._report_new_record(sim_node)
         for event in out.events:
-            kind = type(event)
-            observers = self._observer_cache.get(kind)
-            if observers is None:
-                observers = [*self._observers.get(kind, ()), *self._observers.get(None, ())]
-                self._observer_cache[kind] = observers
-            for observer in observers:
+            for observer in self._observers.get(type(event), []) + self._observers.get(None, []):
                 observer(sim_node, event, self.now)
         for effect in out.effects:
             self._apply_effect(sim_node, effect)
