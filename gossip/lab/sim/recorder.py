@@ -21,11 +21,9 @@ from gossip.lab.sim.results import RunResult
 from gossip.lab.sim.scenario import Scenario
 from gossip.lab.sim.simulation import ProgressCallback, run_scenario
 from gossip.lab.sim.world import SimulatedWorld
-from gossip.server.log.catalogue import CATALOGUE
 from gossip.server.log.daemon_events import NodeStopped
 from gossip.server.log.logger import encode_line, format_timestamp
 
-_KINDS = {kind.event: kind for kind in CATALOGUE.values()}
 LineWriter = Callable[[bytes], object]
 PictureRow = tuple[
     str, int, int, str, str, Mapping[str, str]
@@ -72,12 +70,11 @@ class Recorder:
 
     def write_event(self, node: Address, event: Event, at: float, generation: int = 1) -> None:
         """Write the log line of an event at the virtual time `at`. `generation` goes into its id."""
-        kind = _KINDS[type(event)]
         self._line_counts[node] += 1
         line = {
             "ts": self._format_timestamp(at),
-            "level": kind.level,
-            "event": kind.name,
+            "level": event.level,
+            "event": event.log_name,
             "node": str(node),
             "id": f"{node}/{generation:x}/{self._line_counts[node]}",
         }
