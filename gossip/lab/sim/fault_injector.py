@@ -98,9 +98,9 @@ class FaultInjector:
                 self._apply_storms()
                 self._schedule(fault.for_rounds, partial(self._end_storm, fault))
             case Slow():
-                self._degrade_links(network.extra_s, fault.delay_s, fault, fault.for_rounds)
+                self._degrade_links(network.extra_s, fault.delay_s, fault)
             case Clog():
-                self._degrade_links(network.bytes_per_s, fault.bytes_per_s, fault, fault.for_rounds)
+                self._degrade_links(network.bytes_per_s, fault.bytes_per_s, fault)
             case Freeze():
                 for address in self._choose_targets(fault):
                     self._world.freeze(address, fault.for_s)
@@ -116,10 +116,8 @@ class FaultInjector:
         count = fault.count or round(fault.share * len(everyone))
         return self._rng.sample(everyone, min(count, len(everyone)))
 
-    def _degrade_links(
-        self, limits: dict[Address, Any], limit: float, fault: TargetedFault, for_rounds: float
-    ) -> None:
-        """Set `limits[address] = limit` for each target of the fault, for `for_rounds`."""
+    def _degrade_links(self, limits: dict[Address, Any], limit: float, fault: Slow | Clog) -> None:
+        """Set `limits[address] = limit` for each target of the fault, while the fault lasts."""
         targets = self._choose_targets(fault)
         limits |= dict.fromkeys(targets, limit)
 
@@ -127,7 +125,7 @@ class FaultInjector:
             for address in targets:
                 limits.pop(address, None)
 
-        self._schedule(for_rounds, end)
+        self._schedule(fault.for_rounds, end)
 
     def _stop(self, address: Address, fault: Stop) -> None:
         """Stop a live node. For a graceful leave, give it a moment to announce that first."""
