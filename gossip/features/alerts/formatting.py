@@ -128,10 +128,8 @@ def _host_problem(
     incident: Incident, view: MemberView, alert: PendingAlert, context: AlertContext
 ) -> HostProblem:
     """Convert one of `alert`'s incidents to the form in which `status` groups and describes problems."""
-    if alert.kind == "back":
-        return HostProblem(view, incident.since, incident.check, False)
-    if incident.is_departure:
-        return HostProblem(view, incident.since)
+    if alert.kind == "back" or incident.is_departure:
+        return HostProblem(view, incident.since, incident.check)
     history = [*context.history_of(incident.host)]
     flapping_since = outage.find_check_flapping_start(history, incident.check, context.wall)
     if incident.check:
