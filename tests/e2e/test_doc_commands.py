@@ -179,7 +179,7 @@ def test_a_lie_as_pygossips_nodes_believe_it(tmp_path: Path) -> None:
         assert not second.events("own_state_set")
 
 
-@needs("curl", "dig")
+@needs("dig")
 def test_service_discovery(tmp_path: Path) -> None:
     text = (ROOT / "docs" / "DISCOVERY.md").read_text("utf-8")
     follow_in(tmp_path, [step for step in typed_steps(text) if "/etc/" not in step.commands])
@@ -187,7 +187,7 @@ def test_service_discovery(tmp_path: Path) -> None:
 
 @needs("curl")
 def test_health_and_readiness(tmp_path: Path) -> None:
-    text = part("docs/METRICS.md", "Metrics and health")
+    text = part("docs/METRICS.md", "Metrics and health") + part("docs/METRICS.md", "Targets")
     text += part("docs/DEPLOYMENT.md", "Upgrades")
     follow_in(tmp_path, typed_steps(text))
 

@@ -11,7 +11,7 @@ from tests.support.polling import wait_until
 from tests.support.processes import ROOT
 
 
-@needs("make", "uptime", "curl", "prometheus", "promtool", "/usr/sbin/haproxy")
+@needs("make", "uptime", "curl", "/usr/sbin/haproxy")
 def test_its_commands_print_what_it_shows(tmp_path: Path) -> None:
     with reader(tmp_path) as somebody:
         for step in steps_of(ROOT / "docs" / "TUTORIAL.md"):

@@ -24,13 +24,13 @@ import pytest
 
 from gossip.common.control.client import open_client
 from tests.outside.programs import conda
+from tests.support.doc_samples import prometheus_samples
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, ROOT, HeadlessNode, Spawn, free_ports, settings
 
 MANUAL = (ROOT / "docs" / "CONSUL.md").read_text()
-NODE_TOML, TRAEFIK_YAML, PROMETHEUS_YAML = re.findall(
-    r"^```\w+\n(.*?)^```$", MANUAL, re.MULTILINE | re.DOTALL
-)
+NODE_TOML, TRAEFIK_YAML = re.findall(r"^```\w+\n(.*?)^```$", MANUAL, re.MULTILINE | re.DOTALL)
+(PROMETHEUS_YAML,) = prometheus_samples("Scraping a service through the catalog")
 CONSUL_TAGS = ["traefik.enable=true", "traefik.http.routers.shop.rule=Host(`shop.example.org`)"]
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 TRIALS = 9

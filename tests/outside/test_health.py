@@ -18,7 +18,7 @@ from tests.support.deploy.containers import ContainerHost, ContainerSite, contai
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, ROOT, HeadlessNode, Spawn, free_ports, settings
 
-MANUAL = (ROOT / "docs" / "HEALTH.md").read_text()
+MANUAL = (ROOT / "docs" / "DEPLOYMENT.md").read_text()
 # Listens at once, as many application servers do, but answers 503 until it has warmed up.
 SHOP = """
 import socket, time

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from tests.outside.programs import debian
+from tests.support.doc_samples import prometheus_samples
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, ROOT, HeadlessNode, Spawn, free_ports, settings
 
@@ -72,8 +73,7 @@ def test_the_stand_in_refuses_invalid_events(change: dict[str, str]) -> None:
 
 def write_configuration(directory: Path, pagerduty: str, metrics: int, alertmanager: int) -> None:
     """Write the samples with local addresses and shorter intervals."""
-    manual = (ROOT / "docs" / "ALERTS.md").read_text()
-    alerting, routing = re.findall(r"^```yaml\n(.*?)^```$", manual, re.MULTILINE | re.DOTALL)
+    alerting, routing = prometheus_samples("Alertmanager and PagerDuty")
     routing = routing.replace("https://events.pagerduty.com", pagerduty)
     assert f"url: {pagerduty}/" in routing
     routing = routing.replace("/etc/prometheus", str(directory))

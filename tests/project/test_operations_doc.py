@@ -37,7 +37,6 @@ PAGES = (
     "docs/TROUBLESHOOTING.md",
     "docs/CONFIGURATION.md",
     "docs/MIGRATING.md",
-    "docs/SITES.md",
 )
 TEXT = "\n".join((ROOT / page).read_text() for page in PAGES)
 DEPLOYMENT = (ROOT / "docs" / "DEPLOYMENT.md").read_text()

@@ -423,8 +423,10 @@ def test_links_lead_to_files_and_each_page_is_in_the_index() -> None:
             is_history = page.name == "CHANGELOG.md"
             assert is_history or (ROOT / path).exists(), f"{page.name} names {path}, which is not there"
     index = (ROOT / "README.md").read_text().partition("\n## Manual\n")[2]
+    internals = ROOT / "docs" / "internals" / "README.md"
+    index += internals.read_text().replace("](", "](docs/internals/")
     for page in pages:
-        assert f"({page.relative_to(ROOT)})" in index, f"{page.name}: add it to the index in README.md"
+        assert f"({page.relative_to(ROOT)})" in index, f"{page.name}: add it to the index in a README.md"
 
 
 def test_every_module_has_a_docstring() -> None:

@@ -12,6 +12,12 @@ def shipped(name: str) -> str:
     return (ROOT / "config" / "dns" / name).read_text()
 
 
+def prometheus_samples(heading: str) -> list[str]:
+    """Return the YAML blocks under a heading of METRICS.md."""
+    text = (ROOT / "docs" / "METRICS.md").read_text().partition(f"# {heading}\n")[2].partition("\n##")[0]
+    return re.findall(r"^```yaml\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+
+
 def sample(language: str, page: str = "DISCOVERY.md") -> str:
     """Return the one block of code in this language on a page."""
     text = (ROOT / "docs" / page).read_text()

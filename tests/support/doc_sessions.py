@@ -33,7 +33,7 @@ _NUMBER = re.compile(r"(?<![\w.:-])\d+(?:\.\d+)?\b(?![.:]\d)|…")
 _PORT = re.compile(r"(?<=:)\d{4,5}\b")
 _VARIES = re.compile(r"(\.\.\.|\d+:\d\d:\d\d|\b\d+m?s\b)|\s+")
 _RUNS_ONCE = re.compile(r"&$|^kill ", re.MULTILINE)
-_IN_BETWEEN = re.compile(rf"\[\d+\]|{_END}|ts=\S+ caller=")  # of bash about its jobs, and of Prometheus
+_IN_BETWEEN = re.compile(rf"\[\d+\]|{_END}")  # of bash about its jobs
 _REDRAWN = re.compile(r"\x1b\[(\d+)F\x1b\[J(\x1b\[F)?")  # in place of so many lines
 _AGAIN_S = 0.2
 

@@ -43,6 +43,8 @@ _RENAMED_PAGES: Final = {
     "PAGE": "WEB",
     "RUNNING": "CONFIGURATION",
     "SECRET": "SECURITY",
+    "SITES": "DEPLOYMENT",
+    "TERMS": "GLOSSARY",
     "TLS": "SECURITY",
 }
 
@@ -113,7 +115,7 @@ def read_bundled_file(name: str) -> str:
     name. Of several matches, the least deeply nested wins. Raises ValueError unless that leaves one file.
     """
     wanted = _LINK_AFFIXES.sub("", name)
-    wanted = _RENAMED_PAGES.get(wanted.removesuffix(".md"), wanted)
+    wanted = _RENAMED_PAGES.get(wanted.removeprefix("internals/").removesuffix(".md"), wanted)
     files = list_bundled_files()
     matches = [
         full

@@ -2,7 +2,7 @@
 
 Programs inherit the sandbox of the unit, so a check that passes by hand can fail in the service. A hint needs
 two pieces of evidence: /proc shows that the restriction is in force, and the command line or the output shows
-that the program ran into it. docs/HEALTH.md lists the overrides.
+that the program ran into it. docs/DEPLOYMENT.md lists the overrides.
 """
 
 from __future__ import annotations

@@ -185,6 +185,9 @@ def test_drain_and_undrain_work_without_call(spawn: Spawn, tmp_path: Path) -> No
         ("TLS", "SECURITY"),
         ("RUNNING", "CONFIGURATION"),
         ("PAGE", "WEB"),
+        ("SITES", "DEPLOYMENT"),
+        ("TERMS", "GLOSSARY"),
+        ("internals/TERMS", "GLOSSARY"),
         ("LABORATORY", "internals/SIMULATION"),
     ],
 )

@@ -19,7 +19,7 @@ from prometheus_client import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from gossip.features.http.metrics import EventMetrics, build_registry
-from tests.support.doc_samples import sample
+from tests.support.doc_samples import prometheus_samples
 from tests.support.fake_node import PEER, FakeNodeApi, tombstone_view
 from tests.support.metrics import FakeShipping, make_state_metrics
 from tests.support.polling import wait_until
@@ -69,8 +69,9 @@ def test_rules_and_dashboard_use_only_what_a_node_exposes() -> None:
 
 
 def test_all_samples_use_the_job_name_of_the_rules_and_keep_unhealthy_hosts() -> None:
-    pages = [path for path in (ROOT / "docs").rglob("*.md") if path.name != "CONSUL.md"]  # it scrapes an app
-    text = "".join(path.read_text() for path in (*FOLDER.glob("*.yml"), *pages))
+    text = "".join(path.read_text() for path in (*FOLDER.glob("*.yml"), *(ROOT / "docs").rglob("*.md")))
+    (of_an_application,) = prometheus_samples("Scraping a service through the catalog")
+    text = text.replace(of_an_application, "")
     assert set(re.findall(r"""job(?:_name: |=")(\w+)""", text)) == {"gossipd"}
     assert all("keep_ill=true" in url for url in re.findall(r"- url: \S+/sd\S*", text))
 
@@ -208,7 +209,7 @@ class Prometheus:
 def prometheus(folder: Path, *targets: int) -> Iterator[Prometheus]:
     """Run Prometheus with the bundled files, but with these targets and short intervals.
 
-    The first target provides service discovery, configured as in docs/DISCOVERY.md.
+    The first target provides service discovery, configured as in docs/METRICS.md.
     """
     shipped = (FOLDER / "prometheus.yml").read_text()
     listed = "".join(f"          - {HOST}:{port}\n" for port in targets)
@@ -216,7 +217,7 @@ def prometheus(folder: Path, *targets: int) -> Iterator[Prometheus]:
     config = config.replace("//127.0.0.1:5101", f"//{HOST}:{targets[0]}")
     config = config.replace("port_tag=metrics", "port_tag=none")  # the `metrics` tags here lead nowhere
     assert config.count("500ms") == 3 and listed in config
-    members = sample("yaml").partition("scrape_configs:\n")[2].replace("15s", "500ms")
+    members = prometheus_samples("Targets")[0].partition("scrape_configs:\n")[2].replace("15s", "500ms")
     members = members.replace("job_name: gossipd", "job_name: members")  # beside the bundled job
     assert "127.0.0.1:5101" in members and "500ms" in members
     config += members.replace("127.0.0.1:5101", f"{HOST}:{targets[0]}")
