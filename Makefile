@@ -19,8 +19,8 @@
 # make mutate  mutation tests of the code that decides what to trust and who is dead (long; ARGS=gossip/server/net/tls limits it)
 # make soak   ten minutes of mixed load on five nodes; fails on data loss, crashes or leaks (ARGS is passed on)
 # make docs   regenerate the reference pages in docs/ and config/events.schema.json
-# make bench  relative cost of the listener, core, library, log shipping and an idle node (four minutes; needs a C compiler)
-# make figures  check the protocol's performance targets in full-size simulations (some minutes; ARGS="--scale 0.1" is faster)
+# make bench  relative cost of the listener, core, library, log shipping and an idle node (eight minutes; needs a C compiler)
+# make figures  check the protocol's performance targets in full-size simulations (about an hour; ARGS="--scale 0.1" is faster)
 # make churn  simulate a week of autoscaling; fails unless memory, requests and the log level off (long; ARGS="--days 3 --per-day 200")
 # make scorecard  simulate every attack with several shares of liars; writes the worst results to docs/internals/ATTACKS.md (long; ARGS="--nodes 20")
 # make race   compare gossipd with kinship and Serf: real processes, default settings (45 minutes; ARGS="--nodes 20 --start 0" or "--only-mass-start")
