@@ -121,8 +121,21 @@ def part(page: str, heading: str) -> str:
     return re.split(r"^#+ ", text.partition(f"# {heading}\n")[2], maxsplit=1, flags=re.MULTILINE)[0]
 
 
+def test_the_config_file_of_the_readme(tmp_path: Path) -> None:
+    text = part("README.md", "Run a node from a config file")
+    (tmp_path / "lb.toml").write_text(text.partition("```toml")[2].partition("```")[0])
+    (start,) = re.findall(r"^    (python .*)", text, re.MULTILINE)
+    started = f"    $ {start} --config lb.toml --listen 127.0.0.1:5001 &\n"
+    follow_in(tmp_path, typed_steps(f"{started}    lb-1> members\n    ...\n    lb-1 ... role=lb\n"))
+
+
+@needs("socat")
+def test_log_shipping_in_the_readme(tmp_path: Path) -> None:
+    follow_in(tmp_path, typed_steps(part("README.md", "Ship JSON logs")))
+
+
 def test_the_cluster_of_the_readme(tmp_path: Path) -> None:
-    text = part("README.md", "Inspect a cluster in the shell")
+    text = part("README.md", "Inspect a cluster in the shell").partition("```")[0]
     starts = re.findall(r"^    (gossipd .*)", text, re.MULTILINE)
     (table,) = re.findall(r"(?:^    (?!gossipd ).*\n)+", text, re.MULTILINE)
     started = "".join(f"    $ {start} &\n" for start in starts)
