@@ -121,8 +121,21 @@ def part(page: str, heading: str) -> str:
     return re.split(r"^#+ ", text.partition(f"# {heading}\n")[2], maxsplit=1, flags=re.MULTILINE)[0]
 
 
+def test_the_config_file_of_the_readme(tmp_path: Path) -> None:
+    text = part("README.md", "Run a node from a config file")
+    (tmp_path / "lb.toml").write_text(text.partition("```toml")[2].partition("```")[0])
+    (start,) = re.findall(r"^    (python .*)", text, re.MULTILINE)
+    started = f"    $ {start} --config lb.toml --listen 127.0.0.1:5001 &\n"
+    follow_in(tmp_path, typed_steps(f"{started}    lb-1> members\n    ...\n    lb-1 ... role=lb\n"))
+
+
+@needs("socat")
+def test_log_shipping_in_the_readme(tmp_path: Path) -> None:
+    follow_in(tmp_path, typed_steps(part("README.md", "Ship JSON logs")))
+
+
 def test_the_cluster_of_the_readme(tmp_path: Path) -> None:
-    text = part("README.md", "Inspect a cluster in the shell")
+    text = part("README.md", "Inspect a cluster in the shell").partition("```")[0]
     starts = re.findall(r"^    (gossipd .*)", text, re.MULTILINE)
     (table,) = re.findall(r"(?:^    (?!gossipd ).*\n)+", text, re.MULTILINE)
     started = "".join(f"    $ {start} &\n" for start in starts)
@@ -179,7 +192,7 @@ def test_a_lie_as_pygossips_nodes_believe_it(tmp_path: Path) -> None:
         assert not second.events("own_state_set")
 
 
-@needs("curl", "dig")
+@needs("dig")
 def test_service_discovery(tmp_path: Path) -> None:
     text = (ROOT / "docs" / "DISCOVERY.md").read_text("utf-8")
     follow_in(tmp_path, [step for step in typed_steps(text) if "/etc/" not in step.commands])
@@ -187,7 +200,7 @@ def test_service_discovery(tmp_path: Path) -> None:
 
 @needs("curl")
 def test_health_and_readiness(tmp_path: Path) -> None:
-    text = part("docs/METRICS.md", "Metrics and health")
+    text = part("docs/METRICS.md", "Metrics and health") + part("docs/METRICS.md", "Targets")
     text += part("docs/DEPLOYMENT.md", "Upgrades")
     follow_in(tmp_path, typed_steps(text))
 
