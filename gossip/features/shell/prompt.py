@@ -27,6 +27,7 @@ from prompt_toolkit.auto_suggest import AutoSuggestFromHistory, ConditionalAutoS
 from prompt_toolkit.enums import EditingMode
 from prompt_toolkit.filters import Condition
 from prompt_toolkit.formatted_text import FormattedText, fragment_list_to_text, to_formatted_text
+from prompt_toolkit.layout.processors import AfterInput
 from prompt_toolkit.output import create_output
 from prompt_toolkit.shortcuts import CompleteStyle
 from prompt_toolkit.styles import Style
@@ -44,6 +45,7 @@ from gossip.features.shell.notice_queue import NoticeQueue, NoticeStream, add_ti
 from gossip.features.shell.remote import Shell
 from gossip.features.shell.watch import ESCAPE_TIMEOUT_S, WatchScreen
 from gossip.server.commands import as_text
+from gossip.server.commands.line_completion import hint_arguments
 from gossip.server.commands.registry import (
     CommandResult,
     ParsedLine,
@@ -127,6 +129,7 @@ class Prompt:
             complete_style=CompleteStyle.MULTI_COLUMN,
             reserve_space_for_menu=MENU_ROWS,
             auto_suggest=ConditionalAutoSuggest(AutoSuggestFromHistory(), ~searching),
+            input_processors=[AfterInput(self._hint, style="class:auto-suggestion")],
             enable_history_search=True,  # Up and Down find lines that begin like the typed text
             style=self._style,
             bottom_toolbar=lambda: f" {output.shorten_toolbar(shell.toolbar(), self._columns() - 1)}",
@@ -254,6 +257,12 @@ class Prompt:
             has_found = self._session.default_buffer.complete_state is not None
             text = _SEARCHING if has_found else _NOTHING_FOUND
         return FormattedText([("class:prompt", text)])
+
+    def _hint(self) -> str:
+        """Return the arguments to show after the open line, unless the history is proposing a line."""
+        buffer = self._session.default_buffer
+        is_recalling = self._search.is_on or (buffer.suggestion is not None and buffer.suggestion.text)
+        return "" if is_recalling or self._session.app.is_done else hint_arguments(buffer.text)
 
     def _run_commands(self) -> None:
         """Read, confirm and run lines until end of input, a command that ends the shell, or `close`."""

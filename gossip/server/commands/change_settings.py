@@ -31,7 +31,7 @@ _HOW_TO_ADD = {
 
 
 @command(
-    "set [KEY [VALUE]]",
+    "set [KEY] [VALUE]",
     "show settings, or change one until a reload",
     arity=ANY,  # a list may contain spaces
     completer=completion.complete_setting,

@@ -33,7 +33,7 @@ def terminal(history: Path) -> Iterator[PromptTerminal]:
 
 def test_tab_completes_a_command_and_an_address(terminal: PromptTerminal) -> None:
     terminal.type("jo\t")
-    terminal.wait_prompt("join")
+    terminal.wait_prompt("join ADDRESS")
     terminal.type("128\t")
     terminal.wait_prompt("join 128.84.213.13:5678")
     terminal.type(CTRL_C)

@@ -120,3 +120,15 @@ def test_a_trace_goes_on_until_ctrl_c(terminal: PromptTerminal) -> None:
     assert "128.84.213.43:9876 --> 7" not in terminal.lines()  # the trace already showed it
     terminal.type("4\r")
     terminal.wait_line("127.0.0.1:5001 --> 4")
+
+
+def test_expected_arguments_are_shown_until_the_line_is_entered(terminal: PromptTerminal) -> None:
+    terminal.type("state ")
+    terminal.wait_prompt("state 7")  # from the history
+    terminal.type(CTRL_C + "set ")
+    terminal.wait_prompt("set [KEY] [VALUE]")
+    terminal.type("p.inter" + TAB)
+    terminal.wait_prompt("set gossip.interval_s [VALUE]")
+    terminal.type("\r")
+    terminal.wait_prompt("")
+    assert "127.0.0.1:5001> set gossip.interval_s" in terminal.lines()

@@ -9,7 +9,7 @@ from gossip.core.wire.address import Address
 from gossip.features.shell.history import fuzzy_search
 from gossip.features.shell.keys import MENU_ROWS, menu_labels
 from gossip.server.commands.completion import Suggestion
-from gossip.server.commands.line_completion import complete_line
+from gossip.server.commands.line_completion import complete_line, hint_arguments
 from gossip.server.commands.registry import REGISTRY
 from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi, tombstone_view
 
@@ -86,6 +86,11 @@ def test_block_suggests_misbehaving_members_first(fake_node: FakeNodeApi) -> Non
         ("help mo", ["help more"]),
         ("explain 56", [f"explain {PEER}"]),
         (f"pull {PEER} --r", [f"pull {PEER} --raw", f"pull {PEER} --refused"]),
+        ("list", ["blacklist"]),
+        ("set p.INTER", ["set gossip.interval_s "]),
+        ("members --sort=trip", ["members --sort=round-trip"]),
+        ("explain 213", [f"explain {PEER}"]),
+        ("dra", ["drain "]),  # not undrain
         ("quit ", []),
         ("nosuch ", []),
         ("+1.2.3.4:5 ", []),
@@ -94,6 +99,33 @@ def test_block_suggests_misbehaving_members_first(fake_node: FakeNodeApi) -> Non
 )
 def test_completion(fake_node: FakeNodeApi, text: str, completed: list[str]) -> None:
     assert _texts(fake_node, text) == completed
+
+
+@pytest.mark.parametrize(
+    ("text", "hint"),
+    [
+        ("set", " [KEY] [VALUE]"),
+        ("set gossip.trust ", "[VALUE]"),
+        ("set gossip.trust=verify", ""),
+        ("ask --to web-1 ", "NAME [TEXT]"),
+        ("ask --t", " NAME [TEXT]"),
+        ("ask df --timeout ", "SECONDS"),
+        ("ask df -h /", ""),
+        ("block ", "ADDRESS"),
+        ("block 'web ", ""),
+        ("members ", "[NAME|KEY=VALUE ...]"),
+        ("members web", ""),
+        ("retire web", ""),
+        ("members | ", ""),
+        ("members # ", ""),
+        ("undrain ", ""),
+        ("quit ", ""),
+        ("nosuch ", ""),
+        ("", ""),
+    ],
+)
+def test_hint_shows_the_arguments_that_the_line_lacks(text: str, hint: str) -> None:
+    assert hint_arguments(text) == hint
 
 
 def test_empty_line_suggests_every_command_read_only_ones_first() -> None:
