@@ -32,7 +32,7 @@ import dns.rcode
 import dns.rdata
 import dns.rdataclass
 import gevent
-from dns.flags import AA, QR, RD, TC
+from dns.flags import AA, DO, QR, RD, TC
 from dns.rcode import Rcode
 from dns.rdatatype import RdataType
 from gevent import Greenlet, socket
@@ -260,12 +260,12 @@ class DnsZone:
         if len(query) < _HEADER_BYTES or query[2] & 0x80:  # a response: replying could start a loop
             return b""
         if query[2] & 0x78:  # an opcode other than QUERY
-            return _header_only_response(query, Rcode.NOTIMP)
+            return _encode_rejection(query, Rcode.NOTIMP)
         try:
             request = dns.message.from_wire(query[: QUERY_MAX + 1])
             (question,) = request.question
         except (dns.exception.DNSException, ValueError):
-            return _header_only_response(query, Rcode.FORMERR)
+            return _encode_rejection(query, Rcode.FORMERR)
         max_bytes = (
             _STREAM_MAX if max_bytes is None else min(max_bytes, max(request.payload, _PLAIN_DATAGRAM_MAX))
         )
@@ -313,8 +313,7 @@ def _encode_response(
     """
     (question,) = request.question
     question_bytes = (question.name.to_wire() or b"") + struct.pack("!HH", question.rdtype, question.rdclass)
-    edns = [b"\0" + struct.pack("!HHIH", RdataType.OPT, _DATAGRAM_MAX, rcode >> 4 << 24, 0)]
-    edns = edns if request.edns >= 0 else []
+    edns = [_encode_opt(rcode, request.ednsflags)] if request.edns >= 0 else []
     flags = QR | (request.flags & RD) | (rcode & 0xF)
     if rcode in (Rcode.NOERROR, Rcode.NXDOMAIN):
         flags |= AA
@@ -335,9 +334,33 @@ def _encode_response(
     )
 
 
-def _header_only_response(query: bytes, rcode: Rcode) -> bytes:
-    """Return an error response with no sections, for a query that was not parsed."""
-    return query[:2] + bytes((0x80 | (query[2] & 0x79), rcode)) + bytes(8)
+def _encode_rejection(query: bytes, rcode: Rcode) -> bytes:
+    """Encode the error for a query that was not parsed: a header, and OPT if the query has one (RFC 6891)."""
+    edns_flags = _find_edns_flags(query[:QUERY_MAX])
+    opt = b"" if edns_flags is None else _encode_opt(rcode, edns_flags)
+    return query[:2] + struct.pack("!BB4H", 0x80 | (query[2] & 0x79), rcode, 0, 0, 0, bool(opt)) + opt
+
+
+def _find_edns_flags(query: bytes) -> int | None:
+    """Return the flags of a query's OPT record, if any. Skips the records' data, which may be malformed."""
+    _, _, questions, *records = struct.unpack_from("!6H", query)
+    offset = _HEADER_BYTES
+    with suppress(dns.exception.DNSException, struct.error):
+        for _ in range(questions):
+            offset += dns.name.from_wire(query, offset)[1] + struct.calcsize("!HH")
+        for _ in range(sum(records)):
+            offset += dns.name.from_wire(query, offset)[1]
+            kind, _, flags, length = struct.unpack_from("!HHIH", query, offset)
+            if kind == RdataType.OPT:
+                return int(flags)
+            offset += struct.calcsize("!HHIH") + length
+    return None
+
+
+def _encode_opt(rcode: Rcode, query_flags: int) -> bytes:
+    """Encode an OPT record with the upper bits of `rcode`, and the query's DO bit (RFC 3225)."""
+    flags = (rcode >> 4 << 24) | (query_flags & DO)
+    return b"\0" + struct.pack("!HHIH", RdataType.OPT, _DATAGRAM_MAX, flags, 0)
 
 
 def _decode_label(label: bytes) -> str:

@@ -281,7 +281,21 @@ def test_oversized_query_is_not_parsed() -> None:
     tail = dns.edns.GenericOption(65_001, bytes(900))
     query = dns.message.make_query("web.role.gossip", "A", options=[tail])
     answer = zone_of().answer(query.to_wire(), 1232)
-    assert (len(answer), answer[3]) == (12, Rcode.FORMERR)
+    assert (len(answer), answer[3]) == (23, Rcode.FORMERR)  # a header and OPT
+
+
+@pytest.mark.parametrize(("edns", "flags"), [(-1, 0), (0, 0), (0, dns.flags.DO), (0, 0xFFFF)])
+@pytest.mark.parametrize("rcode", [Rcode.NOERROR, Rcode.FORMERR, Rcode.NOTIMP])
+def test_responses_echo_edns_and_the_do_bit(rcode: Rcode, edns: int, flags: int) -> None:
+    query = dns.message.make_query("web.role.gossip", "A")
+    query.use_edns(edns, flags)
+    if rcode == Rcode.FORMERR:
+        query.question = []
+    elif rcode == Rcode.NOTIMP:
+        query.set_opcode(dns.opcode.NOTIFY)
+        query.answer = ask(zone_of(), "twin.node.gossip").answer
+    answer = dns.message.from_wire(zone_of().answer(query.to_wire(), 1232))
+    assert (answer.rcode(), answer.edns, answer.ednsflags) == (rcode, edns, flags & dns.flags.DO)
 
 
 # The server.
