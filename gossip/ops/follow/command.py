@@ -41,7 +41,7 @@ from gossip.common.util.terminal import print_error, redirect_to_null
 from gossip.common.util.text_file import UnreadableError, read_verbatim
 from gossip.core.text import printable
 from gossip.ops.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE
-from gossip.ops.follow import FollowError
+from gossip.ops.follow import OUTPUT_MAX, FollowError
 from gossip.ops.follow.exec_command import ExecError, FollowCommand
 
 if TYPE_CHECKING:
@@ -55,7 +55,6 @@ _SHORTEST_READ_S = 0.001  # a timeout of 0 would make the socket non-blocking
 _DEBOUNCE_PERIODS_MAX = 10  # continuous updates delay a write by at most this many times `--wait-s`
 # A file that cannot be replaced for one of these reasons may still be writable in place.
 _IN_PLACE_ERRNOS = (errno.EBUSY, errno.EROFS, errno.EACCES, errno.EPERM)
-_OUTPUT_MAX = 64 << 20  # an ad-blocking hosts file has 6 MiB
 _EPILOG = """\
 Bundled templates: {}.
 
@@ -347,7 +346,7 @@ class Follower:
         path = self._args.path
         try:
             # Bytes that are not valid UTF-8 are preserved.
-            previous = None if path is None or not path.exists() else read_verbatim(path, _OUTPUT_MAX)
+            previous = None if path is None or not path.exists() else read_verbatim(path, OUTPUT_MAX)
             text = self._template.render(view, self._args.tag, previous or "")
             if text == previous:
                 return False

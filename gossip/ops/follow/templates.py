@@ -29,7 +29,7 @@ from gossip.common.util.typos import find_tag_typo
 from gossip.core.text import normalize_text, printable
 from gossip.core.views.selection import Policy, Query, Tier, select
 from gossip.core.wire.address import Address, parse_port
-from gossip.ops.follow import FollowError
+from gossip.ops.follow import OUTPUT_MAX, FollowError
 
 _SAFE_PUNCTUATION = frozenset("_.:/+,=-[]")  # besides letters and digits; [] are for IPv6 addresses
 _BEGIN = re.compile(r"^# gossipd: begin\r?\n", re.MULTILINE)
@@ -146,12 +146,15 @@ class Template:
             "dead": dead,
             "other_lines": SafeText(f"{others}\n" if others and not others.endswith("\n") else others),
         }
+        output = bytearray()
         try:
-            text = self._environment.get_template(self._path.name).render(context)
-            text.encode("utf-8", "surrogateescape")
+            for part in self._environment.get_template(self._path.name).generate(context):
+                output += part.encode("utf-8", "surrogateescape")
+                if len(output) > OUTPUT_MAX:
+                    raise ValueError(f"the output exceeds {OUTPUT_MAX >> 20} MiB")
         except _TEMPLATE_ERRORS as error:
             raise self._locate_error(error) from None
-        return text
+        return output.decode("utf-8", "surrogateescape")
 
     def _list_service(self, members: Iterable[TemplateMember], name: object) -> list[TemplateMember]:
         """Template filter `service`; see `list_service`."""

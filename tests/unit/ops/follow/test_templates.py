@@ -341,3 +341,10 @@ def test_ssh_config_matches_names_as_typed_and_has_no_jump_loop() -> None:
         "lan HostName 10.0.0.51",
         "node-10-0-0-52-5001 HostName 10.0.0.52 ProxyJump ada@lan:2222",
     ]
+
+
+def test_rendering_stops_when_the_output_exceeds_64_mib(render: Render) -> None:
+    full = "{% for _ in range(65536) %}" + "é" * 512 + "{% endfor %}"
+    assert len(render(full).encode()) == 64 << 20
+    with pytest.raises(TemplateError, match=r"t\.j2: the output exceeds 64 MiB"):
+        render(full + "x{{ never_reached }}")
