@@ -12,7 +12,9 @@ import os
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Final
+from urllib.parse import parse_qs, urlsplit
 
 import gevent
 
@@ -39,6 +41,7 @@ _VARIABLE_BYTES = 100_000  # Linux allows 131,071 with the name
 _TRUNCATED_HOSTS = 20  # hosts listed if the payload is too large for an environment variable
 _REASON_CHARS_MAX = 200  # of a program's last line of output
 _NTFY_PRIORITIES = {"lost": "urgent", "again": "high"}
+_NTFY_PRIORITY_PARAMETERS = frozenset(("x-priority", "priority", "prio", "p"))
 _BAD_REQUEST = (400, 413, 422)
 _REDIRECTS = (301, 307, 308)  # 302 and 303 usually lead to a page for humans
 _TOO_MANY_REQUESTS = 429
@@ -83,7 +86,8 @@ def send_alert(recipient: ReceiverSpec, compose: Callable[[], AlertMessage]) -> 
         return ""
     deadline = time.monotonic() + DELIVERY_TIMEOUT_S
     rejections = []
-    for encode in _FORMATS[recipient.kind]:
+    formats = [partial(_encode_ntfy, recipient.url)] if recipient.kind == "ntfy" else _FORMATS[recipient.kind]
+    for encode in formats:
         try:
             return _post(recipient, lambda encode=encode: encode(compose()), deadline)  # type: ignore[misc]
         except _FormatRejected as error:
@@ -110,10 +114,12 @@ def _run_receiver_program(program: Sequence[str], message: AlertMessage) -> None
         raise NotDelivered(": ".join(filter(None, (problem, _last_line(output, program)))))
 
 
-def _encode_ntfy(message: AlertMessage) -> Content:
+def _encode_ntfy(url: str, message: AlertMessage) -> Content:
     """Return the body and headers for ntfy, which displays the body verbatim."""
-    priority = _NTFY_PRIORITIES.get(str(message.fields.get("event")), "default")
-    return Content(message.text.encode(), {"Content-Type": "text/plain; charset=utf-8", "Priority": priority})
+    headers = {"Content-Type": "text/plain; charset=utf-8"}
+    if _NTFY_PRIORITY_PARAMETERS.isdisjoint(parse_qs(urlsplit(url).query)):  # ntfy would prefer the header
+        headers["Priority"] = _NTFY_PRIORITIES.get(str(message.fields.get("event")), "default")
+    return Content(message.text.encode(), headers)
 
 
 def _encode_json(fields: Mapping[str, object]) -> Content:
@@ -128,10 +134,9 @@ def _teams_card(message: AlertMessage) -> Mapping[str, object]:
     return {"text": message.text, "type": "message", "attachments": [attachment]}
 
 
-# The payload formats for each kind of receiver, in the order to try. The first suits most webhooks, but
+# The payload formats for each kind of webhook, in the order to try. The first suits most webhooks, but
 # Google Chat rejects unknown fields.
 _FORMATS: Final[Mapping[str, Sequence[Callable[[AlertMessage], Content]]]] = {
-    "ntfy": [_encode_ntfy],
     "json": [
         lambda message: _encode_json({"text": message.text, **message.fields}),
         lambda message: _encode_json({"text": message.text}),

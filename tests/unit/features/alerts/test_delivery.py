@@ -172,6 +172,16 @@ def test_webhooks_and_ntfy_get_a_format_that_they_accept(chat: str, monkeypatch:
     assert strict == {"text": TEXT.text}
 
 
+@pytest.mark.parametrize(
+    ("query", "header"),
+    [("priority=low", None), ("tags=a&p=2", None), ("title=p", "urgent"), ("prio=", "urgent")],
+)
+def test_a_priority_in_the_ntfy_url_replaces_the_header(chat: str, query: str, header: str | None) -> None:
+    post(f"ntfy+{chat}/topic?{query}")
+    ((path, _, headers),) = Chat.got
+    assert (path, headers.get("Priority")) == (f"/topic?{query}", header)
+
+
 def test_the_sender_learns_whether_the_alert_was_delivered(
     chat: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
