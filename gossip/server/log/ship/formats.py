@@ -81,7 +81,7 @@ def _loki_push(sink: Sink, lines: Sequence[bytes], is_early: bool) -> dict[str, 
     streams, and so do lines that are sent early.
     """
     given = (label.partition(":") for label in sink.option_values("label"))
-    labels = {name: value for name, _, value in given} or {"job": "gossipd"}
+    labels = {"job": "gossipd"} | {name: value for name, _, value in given}
     values: dict[tuple[str, str], list[tuple[str, str]]] = {}
     for line in lines:
         head = parse_event_header(line)

@@ -47,6 +47,12 @@ def test_loki_gets_nanoseconds_as_text_and_a_stream_for_each_node_and_level() ->
     assert json.loads(gzip.decompress(default))["streams"][0]["stream"] == {"job": "gossipd", "level": "info"}
 
 
+def test_a_loki_label_keeps_the_default_job() -> None:
+    body = encode_batch(parse_sink("loki+http://h/x?label=env:prod"), "h", [b'{"level":"info"}\n'])[0]
+    (stream,) = json.loads(gzip.decompress(body))["streams"]
+    assert stream["stream"] == {"job": "gossipd", "env": "prod", "level": "info"}
+
+
 def test_timestamps_are_exact_and_a_missing_one_is_zero() -> None:
     assert parse_timestamp_ns("2021-08-29T23:52:04.000007Z") == 1_630_281_124_000_007_000
     assert (
