@@ -42,12 +42,10 @@ def check_alerts(
     """Report missing senders of alerts in a running node's cluster, and what `check_receivers` finds."""
     if settings.notify.urls and has_peers and not others_notify:
         found = "no other member has notify.urls: no alert will be sent if this host fails"
-        yield Finding("note", "notify", found, "set notify.urls on a few other members too")
+        yield Finding("note", "notify", found)
     if has_checks and not (settings.notify.urls or others_notify):
         found = "no member has notify.urls: gossipd sends no alert when a health check fails"
-        yield Finding(
-            "note", "notify", found, "set notify.urls on a few members, unless Prometheus alerts you"
-        )
+        yield Finding("note", "notify", found)
     yield from check_receivers(settings.notify.urls, failing)
 
 

@@ -68,7 +68,6 @@ from gossip.server.problems.listing import LOSS_KINDS, find_host_problems
 from gossip.server.problems.remedies import (
     HIDDEN_SOURCE_REMEDY,
     LISTEN_REMEDY,
-    SECURE_CLUSTER_REMEDY,
     SET_CLOCK,
     find_join_remedy,
     find_refusal_remedy,
@@ -442,8 +441,8 @@ def _check_listen_address(settings: Settings, own: Address) -> Iterator[Finding]
         return
     with closing(sock):
         if own.is_loopback:
-            only = f"{own} is reachable only from this host"
-            yield Finding("note", "address", only, "to accept other hosts, set --listen to this host's IP")
+            only = f"{own} is reachable only from this host; --listen selects another address"
+            yield Finding("note", "address", only)
         elif str(own) == listen or _leads_to(own, sock):
             yield Finding("ok", "address", f"{own} reaches this host")
         else:
@@ -517,8 +516,7 @@ def _check_reachability(
         remedy = _diagnose_silence(own, reports or known[:_MEMBERS_NAMED])
         yield Finding("fail", "address", message, remedy)
     else:
-        remedy = f"start another node with --join {own}, then run doctor again"
-        yield Finding("note", "address", f"no peer is available to confirm that {own} is reachable", remedy)
+        yield Finding("note", "address", f"no peer is available to confirm that {own} is reachable")
 
 
 def _check_seeds(
@@ -547,8 +545,7 @@ def _check_seeds(
     elif answered:
         yield Finding("ok", "seeds", f"{', '.join(sorted(answered))} answered")
     elif not reported and (running is None or not running.members):
-        remedy = "pass --join with a member's address, unless this is the first node"
-        yield Finding("note", "seeds", "node.join lists no peer: this node waits for others to join", remedy)
+        yield Finding("note", "seeds", "node.join lists no peer: this node waits for others to join")
 
 
 def _check_cluster_name(settings: Settings, own: Address, reports: Sequence[PeerReport]) -> Iterator[Finding]:
@@ -565,10 +562,7 @@ def _check_cluster_name(settings: Settings, own: Address, reports: Sequence[Peer
     if cluster:
         yield Finding("ok", "cluster", cluster)
     elif not own.is_loopback and not settings.tls.secret:
-        do = "set the same node.cluster on all nodes"
-        yield Finding(
-            "note", "cluster", "this cluster has no name and can merge with any other unnamed cluster", do
-        )
+        yield Finding("note", "cluster", "without node.cluster, this cluster can merge with any unnamed one")
 
 
 def _check_clock(reports: Sequence[PeerReport]) -> Iterator[Finding]:
@@ -592,8 +586,7 @@ def _check_clock(reports: Sequence[PeerReport]) -> Iterator[Finding]:
         yield Finding("ok", "clock", found)
     else:
         now = strftime("%Y-%m-%d %H:%M", gmtime())
-        found = f"{now} UTC; no peer is available for comparison"
-        yield Finding("note", "clock", found, f"set the clock {SET_CLOCK}")
+        yield Finding("note", "clock", f"{now} UTC; no peer is available for comparison")
 
 
 def _secret_number(secret: str) -> int:
@@ -642,8 +635,8 @@ def _check_security(
         without_secret = running.in_plain_text[:_MEMBERS_NAMED] if running else ()
         yield report_problem(own_problems.describe_open_node(settings, without_secret))
     elif settings.tls.mode != "require":
-        found = "anyone who can reach this node can read its member list"
-        yield Finding("note", "tls", found, adapt_references(SECURE_CLUSTER_REMEDY))
+        found = "TLS is not required (see --secret): anyone who can reach this node can read its member list"
+        yield Finding("note", "tls", found)
 
 
 def _check_disk(settings: Settings) -> Iterator[Finding]:
@@ -652,8 +645,8 @@ def _check_disk(settings: Settings) -> Iterator[Finding]:
     if settings.node.data_dir:
         needed["node.data_dir"] = Path(settings.node.data_dir), _DATA_BYTES
     else:
-        do = "set node.data_dir to a directory"
-        yield Finding("note", "disk", "members, blocked nodes and this node's key are lost on restart", do)
+        found = "without node.data_dir, members, blocked nodes and this node's key are lost on restart"
+        yield Finding("note", "disk", found)
     if needs_spool(settings.log.sinks):
         needed["the spool"] = spool_directory(settings), settings.log.spool_max_bytes
     for what, (directory, needed_bytes) in needed.items():

@@ -14,7 +14,10 @@ _TOPICS_BY_REASON: Final = {"cluster_mismatch": "cluster", "not_allowed": "allow
 
 
 class Finding(NamedTuple):
-    """One result of a check: "ok", a "note", or something to fix ("fail"), with an optional remedy."""
+    """One result of a check: "ok", a "note", or something to fix ("fail").
+
+    Only a fault has a remedy. A note on a valid configuration has none, and names the setting instead.
+    """
 
     severity: Severity
     topic: str

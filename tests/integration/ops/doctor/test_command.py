@@ -43,7 +43,7 @@ def found(*sets: str) -> dict[str, Finding]:
     """Examine a node; return its findings by topic."""
     settings = load_settings(sets=[f"node.listen={free_addresses(1)[0]}", *sets])
     findings = list(examine(settings, None))
-    assert all(finding.remedy or finding.severity == "ok" for finding in findings)
+    assert all(finding.remedy or finding.severity != "fail" for finding in findings)
     return {finding.topic: finding for finding in findings}
 
 
@@ -60,7 +60,9 @@ def fake_peer(text: str) -> FakePeer:
 def test_a_default_node_is_healthy(capsys: Capture) -> None:
     assert main(["doctor", "--listen", str(free_addresses(1)[0])]) == 0
     notes = "address, seeds, clock, disk"
-    assert capsys.readouterr().out.endswith(f"\nno problems found, but see the notes on {notes}\n")
+    report = capsys.readouterr().out
+    assert "fix:" not in report
+    assert report.endswith(f"\nno problems found, but see the notes on {notes}\n")
 
 
 def test_the_summary_is_all_clear_only_without_notes_or_problems() -> None:
