@@ -13,7 +13,8 @@ let listedHosts = []; // the hosts that have a row in the table
 
 /** Return a host's address. In `host.address`, the name follows it if another host has taken the address. */
 export const addressOf = (host) => host.address.split("/")[0];
-const valueOf = (host, column) => (column === "address" ? addressOf(host) : String((FIELDS.includes(column) ? host[column] : host.tags[column]) ?? ""));
+const tagOf = ({ tags }, tag) => (Object.hasOwn(tags, tag) ? tags[tag] : ""); // a tag may be called `constructor`
+const valueOf = (host, column) => (column === "address" ? addressOf(host) : String((FIELDS.includes(column) ? host[column] : tagOf(host, column)) ?? ""));
 const searchText = ({ name, address, health_text: health, note, tags }) =>
   [name, address, health, note, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
 
@@ -28,7 +29,7 @@ function compareRows(a, b) {
 function columnsFor(hosts) {
   const used = groupBy(hosts.flatMap(({ tags }) => Object.keys(tags)), (tag) => tag);
   const tags = [...used.keys()].filter((tag) => !FIELDS.includes(tag));
-  const uniform = new Set(tags.filter((tag) => hosts.every((host) => host.tags[tag] === hosts[0].tags[tag])));
+  const uniform = new Set(tags.filter((tag) => hosts.every((host) => tagOf(host, tag) === tagOf(hosts[0], tag))));
   tags.sort((a, b) => uniform.has(a) - uniform.has(b) || used.get(b).length - used.get(a).length || compareNatural(a, b));
   const hasStates = new Set(hosts.map(({ state }) => state)).size > 1;
   return ["name", "health", ...tags.slice(0, TAGS), "address", ...(hasStates ? ["state"] : []), "note"];
@@ -72,7 +73,7 @@ export function updateRow(host, latest, now) {
   if (!rows.has(host.address)) rows.set(host.address, makeRow(host));
   const row = rows.get(host.address);
   const isNew = Boolean(latest) && now - latest.at < MINUTE;
-  const texts = { health: healthWithDuration(host, now), note: typeset(host.note || (isNew ? latest.what : "")) };
+  const texts = { __proto__: null, health: healthWithDuration(host, now), note: typeset(host.note || (isNew ? latest.what : "")) };
   const key = [texts.health, texts.note, isNew, view.open === host.address].join("\n");
   if (row.renderedHost === host && row.key === key) return row; // the common case, which must be fast for 1,000 rows
   Object.assign(row, { renderedHost: host, key });
@@ -112,7 +113,7 @@ export const refresh = (row) => listedHosts.forEach(row);
  */
 export function renderRows(hosts, row, renderDetails) {
   const chosen = hosts.filter((host) => view.terms.every((word) => searchText(host).includes(word))).sort(compareRows);
-  const groups = [...groupBy(chosen, ({ tags }) => (view.group && tags[view.group]) || "")];
+  const groups = [...groupBy(chosen, (host) => tagOf(host, view.group))];
   listedHosts = [];
   const wanted = groups.sort(([a, some], [b, others]) => some[0].rank - others[0].rank || compareNatural(a, b)).map(([value, members]) => {
     const some = visibleMembers(members, Math.ceil(ROWS / groups.length));

@@ -89,6 +89,9 @@ def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
     verdict["problems"] = [{"severity": "error", "message": text, "remedy": "run `it`"} for text in "AB"]
     if len(machines) == 2:
         machines[-1]["tags"] = {"role": "db"}
+    elif len(machines) == 4:
+        machines[0]["tags"] = {"__proto__": "a", "constructor": "b"}
+        machines[1:] = [each | {"tags": {}} for each in machines[1:]]
     seen = {"verdict": verdict, "machines": machines, "gone": [], "lines": [], "past": []}
     seen["services"] = [] if len(machines) == _MEMBERS else [_SERVICE]
     told = json.dumps(news | seen)
@@ -214,3 +217,10 @@ def test_a_displaced_host_shows_its_plain_address_and_opens(page: Page) -> None:
     expect(page.locator("tr.ill .address")).to_have_text("10.0.2.201:5001")
     page.click("tbody a:text('web-700')")
     expect(page.locator("tr.story")).to_contain_text("10.0.2.201:5001: role db")
+
+
+@pytest.mark.parametrize("page", [[1, 2, 3, 4]], indirect=True)
+def test_a_tag_may_be_named_like_a_property_of_every_object(page: Page) -> None:
+    expect(page.locator("td.tag")).to_have_text(["a", "b", *[""] * 6])
+    page.select_option("#group", "constructor", force=True)
+    expect(page.locator("tr.group")).to_contain_text(["constructor \N{EN DASH} ", "constructor b "])
