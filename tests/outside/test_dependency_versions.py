@@ -142,7 +142,7 @@ def test_the_shell_completes_commands_and_aligns_wide_characters(programs, tmp_p
     with closing(Terminal(tmp_path, command)) as terminal:
         terminal.wait_line("東京>")
         terminal.type("memb\t")
-        terminal.wait_line("東京> members")
+        terminal.wait_line(r"東京> members \[NAME.*")
         terminal.type("\r")
         terminal.wait_line(r"name  address +state.*")
         terminal.wait_line(rf"東京  {address} .*")

@@ -51,9 +51,9 @@ def _run_session(user: TerminalUser, peer: Node, liar: Node, silent: Peer) -> No
 def _explores_help(user: TerminalUser) -> None:
     screen = user.screen
     screen.type(TAB)
-    screen.wait_line(r" +members +(watch|status|history) .*")
+    screen.wait_line(r" +members +[a-z]+ .*")
     screen.type(TAB + TAB)  # the second command, and what it does
-    screen.wait_line(" +show a node's status, .*")
+    screen.wait_line(" +summarize this node .*")
     user.type(CTRL_C, "")
     user.run("help", "show:", r"  members \[.* +list members, including .*", "shell:")
     user.run(f"help mem{TAB}", r"  --suspect +only members .*", "example: members --tag role=web --alive")
@@ -61,7 +61,7 @@ def _explores_help(user: TerminalUser) -> None:
 
 
 def _joins(user: TerminalUser, peer: Node, liar: Node) -> None:
-    user.type(f"jo{TAB}", "join")
+    user.type(f"jo{TAB}", "join ADDRESS")
     user.screen.type(peer.address + ENTER)
     user.screen.wait_line(rf"{peer.address} --> 4: a member")
     user.screen.wait_line(
@@ -136,11 +136,11 @@ def _interrupts_a_join(user: TerminalUser, silent: Peer) -> None:
 
 def _resizes_and_watches(user: TerminalUser, peer: Node) -> None:
     screen, own = user.screen, user.own
-    user.type("members", "members")  # which the history does not go on
+    user.type("members", "members [NAME|KEY=VALUE ...]")  # which the history does not go on
     for rows, columns in ((24, 80), (12, 50), (ROWS, COLUMNS), (24, 80)):
         screen.resize(rows, columns)
         user.wait_for_row(-1, rf"^ {own} --> 3 \| 3 members( \| \S+)*")
-        user.type("", "members")
+        user.type("", "members [NAME|KEY=VALUE ...]")
     user.type(CTRL_C, "")
     screen.type("watch" + ENTER)
     user.wait_for_row(-1, "^s sort .* q quit$")

@@ -78,9 +78,9 @@ def capture_parser(argv: Sequence[str]) -> CommandLineParser:
 def render_page() -> str:
     """Return the text of docs/COMMANDS.md."""
     lines = [*render_title("Commands"), _INTRODUCTION, *_render_overview()]
-    for index, (group, commands) in enumerate(group_subcommands().items()):
+    for group, commands in group_subcommands().items():
         lines += [f"## {group.capitalize()}", ""]
-        if index == 0:
+        if group == "run a node":
             lines += _render_node_command()
         for name in (command.name for command in commands):
             if name in CLI_SUBCOMMANDS:

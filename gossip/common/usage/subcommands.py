@@ -37,42 +37,15 @@ class Subcommand(NamedTuple):
     ends_on_hangup: bool = False
 
 
-_RUN = "run a node"
 _INSPECT = "inspect"
+_RUN = "run a node"
 _DEPLOY = "deploy"
 _LEARN = "test and learn"
 _TABLE = (
-    Subcommand(
-        "attach",
-        _RUN,
-        "open a shell on a running node",
-        "gossip.ops.attach:run_attach",
-        Needs.GEVENT,
-        ends_on_hangup=True,
-    ),
-    Subcommand(
-        "call",
-        _RUN,
-        "run shell commands, also from standard input, on a running node",
-        "gossip.ops.call:run_call",
-        Needs.NOTHING,
-        ends_on_hangup=True,
-    ),
-    Subcommand("join", _RUN, "make a running node join a cluster"),
-    Subcommand("leave", _RUN, "leave the cluster gracefully and stop the node"),
-    Subcommand("reload", _RUN, "reload the settings of a running node"),
-    Subcommand("retire", _RUN, "make all nodes forget a former member"),
-    Subcommand("drain", _RUN, "take this host out of service for maintenance"),
-    Subcommand("undrain", _RUN, "return this host to service"),
-    Subcommand(
-        "follow",
-        _RUN,
-        "render the members into a file on every change",
-        "gossip.ops.follow.command:main",
-        Needs.NOTHING,
-        ends_on_hangup=True,
-    ),
-    Subcommand("members", _INSPECT, "list the members (likewise status, explain, history and more)"),
+    Subcommand("members", _INSPECT, "list the members, with their health and tags"),
+    Subcommand("status", _INSPECT, "summarize a node and any current problems"),
+    Subcommand("services", _INSPECT, "list the named services and their instances"),
+    Subcommand("checks", _INSPECT, "run this host's health checks now"),
     Subcommand(
         "watch",
         _INSPECT,
@@ -89,21 +62,41 @@ _TABLE = (
         _INSPECT,
         "describe the settings and their defaults",
         "gossip.cli.reference:print_settings",
-        Needs.NOTHING,
     ),
-    Subcommand(
-        "events",
-        _INSPECT,
-        "describe the events in the log",
-        "gossip.cli.reference:print_events",
-        Needs.NOTHING,
-    ),
+    Subcommand("events", _INSPECT, "describe the events in the log", "gossip.cli.reference:print_events"),
     Subcommand(
         "files",
         _INSPECT,
         "print a template, the systemd unit or a manual page",
         "gossip.cli.reference:print_files",
-        Needs.NOTHING,
+    ),
+    Subcommand(
+        "attach",
+        _RUN,
+        "open a shell on a running node",
+        "gossip.ops.attach:run_attach",
+        Needs.GEVENT,
+        ends_on_hangup=True,
+    ),
+    Subcommand(
+        "call",
+        _RUN,
+        "run shell commands, also from standard input, on a running node",
+        "gossip.ops.call:run_call",
+        ends_on_hangup=True,
+    ),
+    Subcommand("join", _RUN, "make a running node join a cluster"),
+    Subcommand("leave", _RUN, "leave the cluster gracefully and stop the node"),
+    Subcommand("reload", _RUN, "reload the settings of a running node"),
+    Subcommand("retire", _RUN, "make all nodes forget a former member"),
+    Subcommand("drain", _RUN, "take this host out of service for maintenance"),
+    Subcommand("undrain", _RUN, "return this host to service"),
+    Subcommand(
+        "follow",
+        _RUN,
+        "render the members into a file on every change",
+        "gossip.ops.follow.command:main",
+        ends_on_hangup=True,
     ),
     Subcommand(
         "install",

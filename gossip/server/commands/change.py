@@ -208,7 +208,7 @@ _adversary_command = partial(_change_command, risk="lie to all other members")
 
 @_adversary_command(
     "adversary [on|off|NAME]",
-    "show or set the adversarial strategy (for tests)",
+    "show or set the adversarial test strategy",
     arity=MAYBE_ONE,
     completer=completion.complete_strategy,
     help_lists_arguments=True,

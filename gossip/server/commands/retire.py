@@ -32,6 +32,7 @@ _TIMEOUT_S = 5.0
     "retire PATTERN|KEY=VALUE ...",
     "make all nodes forget the matching dead hosts",
     arity=ANY,
+    rare=True,
     completer=completion.complete_blacklisted_node,
     options=(
         CommandOption(

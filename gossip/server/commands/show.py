@@ -170,6 +170,57 @@ def _members(
 
 
 @command(
+    "status",
+    "summarize this node and any current problems",
+    options=(CommandOption("brief", "only the status line shown below the prompt"),),
+    example="status --json",
+)
+def _status(node: NodeApi, args: list[str], *, brief: bool = False, json: bool = False) -> CommandResult:
+    """Run `status`: summarise the node and list its problems or, if `brief`, show only the toolbar line."""
+    if brief and not json:
+        return CommandResult((as_text.format_toolbar(node.status(), is_ready=is_ready(node)),))
+    if json:
+        state = None if brief else read_alerting_state(node, time())
+        return CommandResult((as_json.encode_line(status_fields(node, state)),))
+    return CommandResult(tuple(format_status(node, read_alerting_state(node, time()))))
+
+
+@command(
+    "services [NAME ...]",
+    "list the named services and their instances",
+    arity=ANY,
+    completer=completion.complete_service,
+    example="services --json",
+)
+def _services(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
+    """Run `services`: show each service's instances, and why service discovery leaves any out."""
+    from gossip.server.commands.services import show_services
+
+    return show_services(node, args, json=json)
+
+
+@command("checks", "run this host's health checks now", progress="running the health checks")
+def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
+    """Run `checks`: run the local health checks now and show each result."""
+    results = node.run_health_checks()
+    if json:
+        return CommandResult((as_json.encode_line(dict(results)),))
+    checks = resolve_checks(node.config.current.checks, node.config.current.health)
+    rows = []
+    for name, why in results.items():
+        if why is not None:
+            verdict = f"fails: {add_scope(why, checks[name].affects if name in checks else None)}"
+        elif redirect := node.redirected_checks.get(name):
+            verdict = f"ok, but saw only a redirect ({redirect}); check its target instead"
+        else:
+            verdict = "ok"
+        rows.append((name, escape_text(verdict)))
+    return CommandResult(
+        tuple(align_columns(rows)) or ("this host has no health checks; define them under [checks]",)
+    )
+
+
+@command(
     "explain ADDRESS",
     "show a node's status, its cause and history",
     arity=ONE,
@@ -239,63 +290,6 @@ def _trace(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResu
 
 
 @command(
-    "status",
-    "summarize this node and any current problems",
-    options=(CommandOption("brief", "only the status line shown below the prompt"),),
-    example="status --json",
-)
-def _status(node: NodeApi, args: list[str], *, brief: bool = False, json: bool = False) -> CommandResult:
-    """Run `status`: summarise the node and list its problems or, if `brief`, show only the toolbar line."""
-    if brief and not json:
-        return CommandResult((as_text.format_toolbar(node.status(), is_ready=is_ready(node)),))
-    if json:
-        state = None if brief else read_alerting_state(node, time())
-        return CommandResult((as_json.encode_line(status_fields(node, state)),))
-    return CommandResult(tuple(format_status(node, read_alerting_state(node, time()))))
-
-
-@command(
-    "checks",
-    "run this host's health checks and show the results",
-    rare=True,
-    progress="running the health checks",
-)
-def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
-    """Run `checks`: run the local health checks now and show each result."""
-    results = node.run_health_checks()
-    if json:
-        return CommandResult((as_json.encode_line(dict(results)),))
-    checks = resolve_checks(node.config.current.checks, node.config.current.health)
-    rows = []
-    for name, why in results.items():
-        if why is not None:
-            verdict = f"fails: {add_scope(why, checks[name].affects if name in checks else None)}"
-        elif redirect := node.redirected_checks.get(name):
-            verdict = f"ok, but saw only a redirect ({redirect}); check its target instead"
-        else:
-            verdict = "ok"
-        rows.append((name, escape_text(verdict)))
-    return CommandResult(
-        tuple(align_columns(rows)) or ("this host has no health checks; define them under [checks]",)
-    )
-
-
-@command(
-    "services [NAME ...]",
-    "list the named services and their instances",
-    arity=ANY,
-    completer=completion.complete_service,
-    rare=True,
-    example="services --json",
-)
-def _services(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
-    """Run `services`: show each service's instances, and why service discovery leaves any out."""
-    from gossip.server.commands.services import show_services
-
-    return show_services(node, args, json=json)
-
-
-@command(
     "watch [NAME|KEY=VALUE]",
     "show a live, full-screen view of the cluster",
     arity=MAYBE_ONE,
@@ -315,6 +309,7 @@ def _watch(node: NodeApi, args: list[str]) -> CommandResult:
         CommandOption("sort", "smallest, most recent or soonest first", "KEY", tuple(_BLACKLIST_KEYS)),
         _REVERSE,
     ),
+    rare=True,
     example="blacklist --sort retry",
 )
 def _blacklist(

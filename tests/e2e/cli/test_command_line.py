@@ -147,11 +147,12 @@ def test_help_exits_successfully(tmp_path: Path, args: list[str]) -> None:
 
 def test_help_groups_all_subcommands_and_shows_examples(tmp_path: Path) -> None:
     blocks = dict(re.findall(r"^(\w[\w ]*):\n((?:  .*\n)+)", _run(tmp_path, "--help").stdout, re.MULTILINE))
-    groups = ["run a node", "inspect", "deploy", "test and learn"]
+    groups = ["inspect", "run a node", "deploy", "test and learn"]
     assert list(blocks) == [*groups, "options", "examples"]
     listed = [line.split()[0] for group in groups for line in blocks[group].splitlines()]
-    shell_commands = ["join", "leave", "reload", "retire", "drain", "undrain", "members", "watch"]
-    assert sorted(listed) == sorted([*CLI_SUBCOMMANDS, *shell_commands])
+    shell_commands = ["join", "leave", "reload", "retire", "drain", "undrain", "watch"]
+    assert listed[:4] == ["members", "status", "services", "checks"]
+    assert sorted(listed[4:]) == sorted([*CLI_SUBCOMMANDS, *shell_commands])
     assert "gossipd.py demo\n" in blocks["examples"]
     assert re.search(r"  -c, --config FILE\s", blocks["options"])
 

@@ -388,7 +388,7 @@ def test_attached_shell_behaves_like_the_local_shell(
         one.wait_line(rf" {node.address} --> 3 \| 1 member")
     assert shell.seen[0] == f"attached to {node.address}; Ctrl-D detaches, stop shuts the node down"
     shell.type("mem\t --so\tag\t")
-    shell.wait(lambda: shell.prompt() == "members --sort age")
+    shell.wait(lambda: shell.prompt() == "members --sort age [NAME|KEY=VALUE ...]")
     shell.type(CTRL_C)
     shell.wait(lambda: shell.prompt() == "")
     # A change in one shell appears as a notice in the other.

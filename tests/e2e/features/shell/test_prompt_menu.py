@@ -69,7 +69,7 @@ def test_cancelled_search_restores_the_typed_text(terminal: PromptTerminal) -> N
 
 def test_tab_shows_a_menu_in_columns_with_descriptions(terminal: PromptTerminal) -> None:
     terminal.type("mem" + UP)  # what began as what is typed
-    terminal.wait_prompt("members --sort age")
+    terminal.wait_prompt("members --sort age [NAME|KEY=VALUE ...]")
     terminal.type(CTRL_C + TAB)
     terminal.wait(lambda: any(len(line.split()) > 2 and "members" in line for line in terminal.lines()))
     terminal.type(TAB)  # the first one, with its meaning

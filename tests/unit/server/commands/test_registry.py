@@ -89,7 +89,7 @@ def fake_node() -> FakeNodeApi:
         (
             "help adversary",
             (
-                "adversary [on|off|NAME]  show or set the adversarial strategy (for tests)",
+                "adversary [on|off|NAME]  show or set the adversarial test strategy",
                 "  --json   one line of JSON, for scripts",
                 "  on       same as rubbish",
                 "  off      be honest",
@@ -326,6 +326,7 @@ def test_help_lists_every_command_once_on_two_pages_that_fit_a_small_terminal(fa
     ]
     usages = [line.strip().split("  ")[0] for line in lines if line.startswith("  ")]
     assert sorted(usages) == sorted({found.usage for found in REGISTRY.values()})
+    assert [usage.split()[0] for usage in usages[:4]] == ["members", "status", "services", "checks"]
     assert usages[-5:] == ["!", "?", "+IP:PORT", "0 .. 9", "Y, N"]
 
 
