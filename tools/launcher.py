@@ -5,6 +5,7 @@ A single node with a large synthetic table comes from the load tester's `spawn_n
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import tarfile
@@ -47,7 +48,7 @@ def node_command(
     program: Path = GOSSIPD_SCRIPT,
 ) -> list[str]:
     """Return the command line of a gossipd node. `control` is the path of its control socket, if any."""
-    arguments = ["--listen", address, "--set", f"control.socket={control}"]
+    arguments = ["--config", os.devnull, "--listen", address, "--set", f"control.socket={control}"]
     if seed:
         arguments += ["--join", seed]
     if not shell:

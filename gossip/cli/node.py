@@ -52,10 +52,13 @@ IP PORT STATE does the same with Pygossip's arguments."""
 
 _EPILOG = """\
 examples:
+  gossipd.py members --tag role=web
+  gossipd.py status
+  gossipd.py services
+  gossipd.py checks
   gossipd.py demo
   gossipd.py --listen :5001 --name web-1 --tag role=web --join 10.0.0.7
   gossipd.py -c /etc/gossipd/gossipd.toml --no-shell
-  gossipd.py members --tag role=web
   gossipd.py drain kernel upgrade
   gossipd.py roll role=web -- sudo systemctl restart app
 
@@ -150,7 +153,7 @@ def parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--log-file", metavar="PATH", help=LOG_FILE_HELP)
     add("--check-config", action="store_true", help="validate settings and files without starting the node")
     add("--version", action=_PrintVersion, nargs=0, help="print the version")
-    add_common_options(parser)
+    add_common_options(parser, default_file="config/gossipd.toml")
     if argv and argv[0][:1].isalpha() and not (is_legacy_invocation(argv) or is_settings_path(argv[0])):
         _reject_unknown_command(parser, argv)
     args = parser.parse_args(argv)
@@ -246,12 +249,12 @@ def _reject_unknown_command(parser: CommandLineParser, argv: Sequence[str]) -> N
         parser.error(f"no such command: {word}{suggestion and f'; {did_you_mean(suggestion)}'}")
 
 
-def add_common_options(parser: argparse.ArgumentParser) -> None:
+def add_common_options(parser: argparse.ArgumentParser, default_file: str = "none") -> None:
     """Add the options that a node and the demo share: `--secret`, `--config` and `--set`."""
     add = parser.add_argument
     secret = "the cluster secret or a pass; only nodes with the same secret can join or read the traffic"
     add("--secret", metavar="FILE", action="append", help=secret)
-    config = "a settings file, or a directory of *.toml files; repeatable (default config/gossipd.toml)"
+    config = f"a settings file, or a directory of *.toml files; repeatable (default {default_file})"
     add("-c", "--config", metavar="FILE", action="append", help=config)
     override = "override a setting; repeatable"
     add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help=override)
@@ -260,12 +263,14 @@ def add_common_options(parser: argparse.ArgumentParser) -> None:
 def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Settings, ConfigSource]:
     """Return the settings for parsed node arguments, and the source that reloads them. Raises ConfigError.
 
-    With `may_wait`, block until the interface or network in `node.listen` has an address.
+    With `may_wait`, block until each interface or network to listen on has an address. An empty
+    `args.config` is set to the default file, except for a node that the library starts.
     """
     from gossip.common.addressing.listen import ListenRule
     from gossip.common.config.loader import (
         AddressChooser,
         PartialConfigError,
+        default_file_path,
         flatten_tables,
         load_reloadable_settings,
     )
@@ -273,6 +278,8 @@ def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Se
     options: dict[str, tuple[str, object]] = {}
     if args.from_python is not None:
         options |= flatten_tables(json.loads(args.from_python), program.FROM_PYTHON_OPTION)
+    elif not args.config:
+        args.config = [default_file_path()]
     if args.seed:
         host, port, state = args.seed
         options["node.listen"] = ("IP PORT", f"[{host}]:{port}" if ":" in host else f"{host}:{port}")

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Sequence
 
+from gossip.common.config.files import ConfigPaths, as_path_list
+from gossip.common.config.loader import get_setting_value, is_default_file_edited
 from gossip.common.util.program import program_command
 from gossip.core.settings import Settings
+from gossip.core.text import printable
 from gossip.core.wire.address import Address, is_loopback
 from gossip.server.daemon import Daemon
 from gossip.server.net.server import parse_listen_address
 
 
-def startup_banner(daemon: Daemon, settings: Settings) -> Sequence[str]:
-    """Return the lines shown above the shell's first prompt."""
+def startup_banner(daemon: Daemon, settings: Settings, paths: ConfigPaths) -> Sequence[str]:
+    """Return the lines shown above the shell's first prompt. `paths` are the files that the node read."""
     address = daemon.address
     known_as = f", known as {address}" if settings.node.advertise else ""
     lines = [f"gossipd listens on {settings.node.listen}{known_as}, state {daemon.status().own.state}"]
+    lines.append(f"settings from {printable(', '.join(as_path_list(paths)))}")
     lines.append(describe_exposure(settings))
     if settings.node.join:
         lines.append(f"joining {', '.join(settings.node.join)}")
@@ -46,11 +51,24 @@ def describe_exposure(settings: Settings) -> str:
 
 def join_command(program: str, address: Address, settings: Settings) -> str:
     """Return a command line that starts a second node and joins it to the node at `address`."""
-    host = f"[{address.host}]" if address.is_ipv6 else address.host
-    second = f"{host}:{address.port % 65_535 + 1}" if address.is_loopback else "ITS_IP:5001"
-    cluster_options = f" --set node.cluster={settings.node.cluster}" if settings.node.cluster else ""
-    cluster_options += "".join(f" --secret {shlex.quote(path)}" for path in settings.tls.secret)
-    return f"{program} --listen {second} --join {address}{cluster_options}"
+    servers = filter(None, [settings.http.listen, settings.dns.listen])
+    taken = {parse_listen_address(listen)[1] for listen in servers}
+    port = address.port
+    while port == address.port or port in taken:
+        port = port % 65_535 + 1
+    second = str(Address(address.host, port)) if address.is_loopback else "ITS_IP:5001"
+    words = ["--listen", second, "--join", str(address)]
+    if is_default_file_edited():  # two nodes cannot share its name and ports
+        words += ["-c", os.devnull]
+    shared = ["node.cluster"]
+    if settings.tls.cert and address.is_loopback:  # another host needs its own certificate
+        shared += ["tls.mode", "tls.cert", "tls.key", "tls.ca"]
+    for key in shared:
+        if value := get_setting_value(settings, key):
+            words += ["--set", f"{key}={value}"]
+    for path in settings.tls.secret:
+        words += ["--secret", path]
+    return f"{program} {shlex.join(words)}"
 
 
 def web_ui_url(settings: Settings) -> str:

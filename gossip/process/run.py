@@ -89,7 +89,7 @@ def run_node(
     status = run_daemons(
         settings,
         build,
-        startup_banner,
+        partial(startup_banner, paths=file),
         file=file,
         shell=shell,
         until_eof=until_eof,

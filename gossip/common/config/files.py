@@ -12,7 +12,7 @@ from gossip.common.util.paths import expand_path
 from gossip.common.util.text_file import UnreadableError
 from gossip.core.text import describe_error, printable
 
-# The files and directories of `--config`. None or an empty sequence is the default file.
+# The files and directories of `--config`. None or an empty sequence is no file.
 ConfigPaths = str | Path | Sequence[str] | None
 Warn = Callable[[str], None]
 
@@ -20,7 +20,7 @@ _MISNAMED: Final = re.compile(r".*\.(?:toml|toml\.txt|tml|conf|cfg|ini|ya?ml|jso
 
 
 def as_path_list(paths: ConfigPaths) -> list[str]:
-    """Return `paths` as a list, which is empty for the default file."""
+    """Return `paths` as a list."""
     return [str(paths)] if isinstance(paths, str | Path) else list(paths or ())
 
 

@@ -163,6 +163,21 @@ class PartialConfigError(ConfigError):
         self.invalid_keys = invalid_keys
 
 
+def default_file_path() -> str:
+    """Return the file that a daemon reads without `--config`, relative to the working directory if inside."""
+    with suppress(ValueError, OSError):  # it is elsewhere, or the working directory was deleted
+        return str(DEFAULT_FILE.relative_to(Path.cwd()))
+    return str(DEFAULT_FILE)
+
+
+def is_default_file_edited() -> bool:
+    """Return whether the default file changes any setting, or is invalid."""
+    merged = _MergedValues()
+    with suppress(ConfigError):  # `merged` has the errors
+        _add_files(merged, [str(DEFAULT_FILE)], None)
+    return bool(merged.errors) or with_values(Settings(), merged.values.items()) != Settings()
+
+
 def load_settings(
     file: ConfigPaths = None,
     sets: Sequence[str] = (),
@@ -182,7 +197,7 @@ def load_config(
 ) -> LoadedConfig:
     """Load and validate all settings; later sources override earlier ones. Raises ConfigError.
 
-    `paths` are files and directories, by default the shipped gossipd.toml. `sets` holds `section.name=value`
+    `paths` are files and directories; without any, no file is read. `sets` holds `section.name=value`
     strings. `options` maps keys to `(origin, value)`. If no source sets `tls.secret`, the environment may.
     For a reload, `earlier` is the previous result.
 
@@ -525,24 +540,20 @@ def _absolute_path(path: str) -> str:
 
 
 def _add_files(merged: _MergedValues, paths: Sequence[str], earlier: LoadedConfig | None) -> set[str]:
-    """Add the files that `paths` name, or else the default file. Return those that set nothing.
+    """Add the files that `paths` name. Return those that set nothing.
 
     Raises ConfigError if the files cannot be listed; `merged` collects all other errors.
     """
     try:
-        files = list_config_files(paths, merged.warnings.append) if paths else [str(DEFAULT_FILE)]
+        files = list_config_files(paths, merged.warnings.append) if paths else []
     except UnreadableError as error:
         raise ConfigError(str(error)) from None
-    if earlier is not None and not files:  # as with an empty file, the defaults would replace every setting
+    if earlier is not None and paths and not files:  # the defaults would replace every setting
         directories = " or ".join(map(printable, paths))
         raise ConfigError(f"found no *.toml file in {directories}; to use only the defaults, add a file")
     blank_files = set()
     for file in files:
-        name = file
-        if not paths:
-            with suppress(ValueError, OSError):  # it is elsewhere, or the working directory was deleted
-                name = str(DEFAULT_FILE.relative_to(Path.cwd()))
-        origin = printable(name) or '""'
+        origin = printable(file) or '""'
         try:
             options = flatten_tables(_read_file(file, earlier), origin)
             if len(options) > _FILE_SETTINGS_MAX:

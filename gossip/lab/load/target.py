@@ -129,6 +129,7 @@ def spawn_node(
         address = Address(HOST, *free_ports(1))
         _write_snapshot(directory, address, members, int(time()) if now is None else now, signed=signed)
         arguments = ["--no-shell", "--listen", str(address), "--log-file", str(directory / "events.jsonl")]
+        arguments += ["--config", os.devnull]  # the default file belongs to the user's daemon
         for setting in (
             *_load_test_settings(directory, members, clients),
             f"control.socket={control}",

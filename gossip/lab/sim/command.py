@@ -171,7 +171,7 @@ def _build_parser() -> argparse.ArgumentParser:
         "--trials", metavar="N", type=bounded_int(1, 1_000_000), default=1, help="how many runs, one per seed"
     )
     workers.add_arguments(parser)
-    config = "read settings from a file or directory, not config/gossipd.toml; repeatable"
+    config = "read settings from a file or directory; repeatable"
     add("-c", "--config", metavar="FILE", action="append", help=config)
     add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help="one setting; repeatable")
     add("--json", action="store_true", help="print the summary as one JSON object")

@@ -11,7 +11,6 @@ from pathlib import Path
 
 from gossip.common.config.files import ConfigPaths, as_path_list, list_config_files
 from gossip.common.config.loader import (
-    DEFAULT_FILE,
     ConfigError,
     advertised_address,
     flatten_tables,
@@ -89,7 +88,7 @@ def _is_world_searchable(directory: Path) -> bool:
 def _settings_files_with_secrets(paths: ConfigPaths) -> Iterator[tuple[str, str]]:
     """Yield `(setting, path)` once for each settings file that itself contains a credential."""
     with suppress(UnreadableError):  # a file has changed since it was loaded
-        for file in list_config_files(as_path_list(paths) or [str(DEFAULT_FILE)], lambda _: None):
+        for file in list_config_files(as_path_list(paths), lambda _: None):
             if os.path.isfile(expand_path(file)):  # a pipe cannot be read twice
                 values = flatten_tables(read_toml(file), file)
                 if key := next((key for key, (_, value) in values.items() if _holds_secret(key, value)), ""):
