@@ -42,7 +42,7 @@ def main(argv: Sequence[str]) -> int:
     if args.liars and not (args.attack or any(each.startswith("adversary.strategy=") for each in args.set)):
         options["adversary.strategy"] = ("--liars", "forge")  # no node accepts the default, garbage
     settings, reload_settings = load_reloadable_settings(args.config, args.set, options)
-    if not reload_settings.loaded.has_address or WILDCARD.match(settings.node.listen):
+    if reload_settings.loaded.awaited_keys or WILDCARD.match(settings.node.listen):
         parser.error("the demo needs one address that this host has now, such as --listen 127.0.0.1:5001")
     warnings += reload_settings.loaded.warnings
     with queue_standard_error() as stderr:

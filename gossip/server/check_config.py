@@ -49,8 +49,9 @@ def check_settings(
     """
     own = advertised_address(settings)
     tls_events: list[Event] = []
-    is_waiting = loaded is not None and not loaded.has_address
-    if faults := _list_faults(settings, ["node.listen"] if is_waiting else [], tls_events.append):
+    awaited_keys = loaded.awaited_keys if loaded is not None else ()
+    is_waiting = "node.listen" in awaited_keys
+    if faults := _list_faults(settings, awaited_keys, tls_events.append):
         raise ConfigError(*faults)
     headline = "OK: a node that has no address yet" if is_waiting else f"OK: a node known as {own}"
     problems = find_security_problems(settings, find_exposed_keys(settings, file), tls_events)
@@ -115,9 +116,10 @@ def _describe_values(settings: Settings, loaded: LoadedConfig | None) -> Iterato
     values = {each.setting: each.value for each in diff_settings(Settings(), settings)}
     if values.pop("log.fields", None):
         values |= {f"log.fields.{name}": value for name, value in settings.log.fields.items()}
-    if loaded is not None and loaded.listen_rule is not None:
-        rule = loaded.listen_rule
-        values["node.listen"] = f"{rule} (now {settings.node.listen})" if loaded.has_address else str(rule)
+    if loaded is not None:
+        for key, rule in loaded.listen_rules.items():
+            now = "" if key in loaded.awaited_keys else f" (now {get_setting_value(settings, key)})"
+            values[key] = f"{rule}{now}"
     for key, origin in origins.items():
         if len(origin.sources) > 1 and key not in values:
             values[key] = "" if key.startswith("log.fields.") else get_setting_value(settings, key)

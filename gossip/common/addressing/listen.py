@@ -127,3 +127,9 @@ def parse_listen_rule(listen: str, advertise: str = "") -> ListenRule | None:
     if port is None:
         raise ValueError("expected a port from 1 to 65535, without leading zeros")
     return ListenRule(selector, port, advertise)
+
+
+def parse_server_rule(listen: str) -> ListenRule | None:
+    """Like `parse_listen_rule`, for HTTP and DNS. They have no default port, and `:port` means loopback."""
+    found = _SELECTOR_AND_PORT.fullmatch(listen)
+    return parse_listen_rule(listen) if found and (found[1] or found[2]) and found[3] else None

@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple, get_origin, get_type_hints
 
 from msgspec.structs import replace
 
-from gossip.common.addressing.listen import Addresses, ListenRule, parse_listen_rule
+from gossip.common.addressing.listen import Addresses, ListenRule, parse_listen_rule, parse_server_rule
 from gossip.common.config.checks import redact_check
 from gossip.common.config.errors import PROBLEMS_MAX, list_messages
 from gossip.common.config.errors import ConfigError as ConfigError
@@ -138,16 +138,16 @@ class LoadedConfig(NamedTuple):
     """Valid settings, and how they came about.
 
     origins: by key, for each setting that was given or derived; for a table, by `key.name`.
-    listen_rule: how the node's IP was chosen, or None if `node.listen` gives it.
-    has_address: False if the rule matches no IP yet; `node.listen` is then loopback, as a placeholder.
+    listen_rules: by key, how the IP was chosen for each listen address that does not give one.
+    awaited_keys: the keys whose rule matches no IP yet; their value is loopback, as a placeholder.
     blank_files: the absolute paths of the files that set nothing.
     """
 
     settings: Settings
     origins: Mapping[str, Origin]
     warnings: Sequence[str]
-    listen_rule: ListenRule | None
-    has_address: bool
+    listen_rules: Mapping[str, ListenRule]
+    awaited_keys: Collection[str]
     blank_files: frozenset[str]
 
 
@@ -222,28 +222,44 @@ def load_config(
             merged.derive("tls.mode", "require", f"implied by {_SECRET}")
         if "node.listen" not in merged.values and choose_addresses is not None:
             merged.derive("node.listen", f":{DEFAULT_PORT}", f"implied by {_SECRET}")
+    rules = _parse_listen_rules(merged.values)
+    awaited_keys = _apply_listen_rules(merged, rules, choose_addresses or ListenRule.find_addresses)
     settings = with_values(Settings(), merged.values.items())
-    node = settings.node
-    rule = parse_listen_rule(node.listen, node.advertise)
-    addresses = None
-    if rule is not None:
+    if errors := [*merged.errors, *_describe_conflicts(settings, merged.where, merged.invalid_keys)]:
+        raise PartialConfigError(errors, settings, {*merged.invalid_keys, *awaited_keys})
+    warnings = [*dict.fromkeys(merged.warnings)]
+    return LoadedConfig(settings, merged.origins, warnings, rules, awaited_keys, frozenset(blank_files))
+
+
+def _parse_listen_rules(values: Mapping[str, str]) -> dict[str, ListenRule]:
+    """Return the rule of each listen address that leaves the choice of the IP to the node."""
+    rules = {
+        "node.listen": parse_listen_rule(values.get("node.listen", ""), values.get("node.advertise", "")),
+        "http.listen": parse_server_rule(values.get("http.listen", "")),
+        "dns.listen": parse_server_rule(values.get("dns.listen", "")),
+    }
+    return {key: rule for key, rule in rules.items() if rule is not None}
+
+
+def _apply_listen_rules(
+    merged: _MergedValues, rules: Mapping[str, ListenRule], choose: AddressChooser
+) -> list[str]:
+    """Replace each rule in `merged` with an `ip:port`. Return the keys of those that match no IP yet."""
+    awaited_keys = []
+    for key, rule in rules.items():
         if merged.errors:  # report them without waiting for the network or a name server
             addresses = rule.find_addresses(())
         else:
-            choose = choose_addresses or ListenRule.find_addresses
-            addresses = choose(rule, node.join, merged.warnings.append)
-        listen, advertise = addresses or (f"127.0.0.1:{rule.port}", node.advertise)
-        settings = with_values(settings, [("node.listen", listen), ("node.advertise", advertise)])
-        merged.origins.setdefault("node.advertise", Origin(("detected",)))
+            addresses = choose(rule, merged.values.get("node.join", ()), merged.warnings.append)
         if addresses is None:
-            merged.warnings.append(f"node.listen: {rule.describe_wait()}; a node waits for it at the start")
-    if errors := [*merged.errors, *_describe_conflicts(settings, merged.where, merged.invalid_keys)]:
-        is_address_unknown = rule is not None and addresses is None
-        unknown = {*merged.invalid_keys, *(["node.listen"] if is_address_unknown else [])}
-        raise PartialConfigError(errors, settings, unknown)
-    warnings = [*dict.fromkeys(merged.warnings)]
-    has_address = rule is None or addresses is not None
-    return LoadedConfig(settings, merged.origins, warnings, rule, has_address, frozenset(blank_files))
+            addresses = Addresses(f"127.0.0.1:{rule.port}", rule.advertise)
+            awaited_keys.append(key)
+            merged.warnings.append(f"{key}: {rule.describe_wait()}; a node waits for it at the start")
+        merged.values[key] = addresses.listen
+        if key == "node.listen":
+            merged.values["node.advertise"] = addresses.advertise
+            merged.origins.setdefault("node.advertise", Origin(("detected",)))
+    return awaited_keys
 
 
 class _MergedValues:
@@ -331,9 +347,10 @@ def merge_value(earlier: object, later: object) -> object:
 class ConfigSource:
     """The files and arguments of a node. Calling it loads them again, and returns the settings.
 
-    `loaded` is the latest result, and `listen_rule` is the rule of the first. A reload opens files by their
-    absolute paths, so it follows a changed symlink and is not affected by a changed working directory. It
-    keeps the addresses chosen at the start, unless the rule has changed. Loading raises ConfigError.
+    `loaded` is the latest result, and `listen_rule` is the rule of `node.listen` in the first. A reload
+    opens files by their absolute paths, so it follows a changed symlink and is not affected by a changed
+    working directory. It keeps each address chosen at the start, unless its rule has changed. Loading
+    raises ConfigError.
     """
 
     def __init__(
@@ -344,9 +361,12 @@ class ConfigSource:
         choose_addresses: AddressChooser | None = None,
     ) -> None:
         self.loaded = load_config(paths, sets, options, choose_addresses=choose_addresses)
-        self.listen_rule = self.loaded.listen_rule
-        node = self.loaded.settings.node
-        self._addresses = Addresses(node.listen, node.advertise)
+        self.listen_rule = self.loaded.listen_rules.get("node.listen")
+        settings = self.loaded.settings
+        self._addresses = {
+            rule: Addresses(get_setting_value(settings, key), settings.node.advertise)
+            for key, rule in self.loaded.listen_rules.items()
+        }
         self._paths = [_absolute_path(path) for path in as_path_list(paths)]
         self._sets = sets
         self._options = options
@@ -359,7 +379,7 @@ class ConfigSource:
         return self.loaded.settings
 
     def _keep_addresses(self, rule: ListenRule, seeds: Sequence[str], warn: Warn) -> Addresses | None:
-        return self._addresses if rule == self.listen_rule else rule.find_addresses(seeds, warn)
+        return self._addresses.get(rule) or rule.find_addresses(seeds, warn)
 
 
 def load_reloadable_settings(

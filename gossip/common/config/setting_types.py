@@ -19,7 +19,7 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, get_args, get_ori
 
 from msgspec import Struct
 
-from gossip.common.addressing.listen import normalize_listen, parse_listen_rule
+from gossip.common.addressing.listen import normalize_listen, parse_listen_rule, parse_server_rule
 from gossip.common.config.checks import parse_check
 from gossip.common.config.errors import ItemErrors
 from gossip.common.config.hooks import parse_hook
@@ -414,7 +414,7 @@ _STAR_HOST: Final = re.compile(r"^\*(?=:)")
 _HOST: Final = re.compile(r"[A-Za-z0-9._-]{1,253}", re.ASCII)
 _HOST_IS_IPV4: Final = re.compile(r"[0-9.]+", re.ASCII)
 _MEMBER_EXPECTED: Final = "expected host:port, such as node7.example.org:5001, 10.0.0.7:5001 or [::1]:5001"
-_SERVER_ALLOWED: Final = '"", :port for loopback, or ip:port'
+_SERVER_ALLOWED: Final = '"", :port for loopback, interface:port, network:port or ip:port'
 
 
 def _check_address(text: str, allowed: str = "ip:port") -> None:
@@ -443,9 +443,10 @@ def _normalize_server(text: str) -> str:
 
 
 def _check_server(text: str) -> None:
-    """Raise ValueError unless `text` is `:port` or `ip:port`; the IP may be a wildcard."""
-    full = f"127.0.0.1{text}" if text.startswith(":") else WILDCARD.sub("127.0.0.1:", text)
-    _check_address(full, _SERVER_ALLOWED)
+    """Raise ValueError unless `text` is a valid `http.listen` or `dns.listen`; an IP may be a wildcard."""
+    if parse_server_rule(text) is None:
+        full = f"127.0.0.1{text}" if text.startswith(":") else WILDCARD.sub("127.0.0.1:", text)
+        _check_address(full, _SERVER_ALLOWED)
 
 
 def _check_dns(text: str) -> None:
