@@ -31,6 +31,9 @@ _REFERENCE: Final = re.compile(
     re.ASCII,
 )
 _UNBRACED: Final = re.compile(r"(?<!\$)\$(?P<name>[A-Za-z_]\w{0,99})", re.ASCII)
+# Traefik's tags hold the password hashes of htpasswd, and references to the groups of a regular expression.
+_PASSWORD_HASH: Final = re.compile(r"\$(?:apr1|[156]|2[abxy])\$[\w$./=]+")
+_GROUP_REFERENCE: Final = re.compile(r"\$\{[0-9]+\}")
 _HOME_IN_PATH: Final = re.compile(r"(?<![^\s,;:=/])\$HOME(?![^/])")  # `util.paths` expands it
 _PLAIN_TEXT_SETTINGS: Final = ("tags.", "services.", "node.name", "log.fields")
 _SECRET_NAME: Final = re.compile(
@@ -76,6 +79,7 @@ def _find_unbraced(key: str, text: str) -> Iterator[str]:
 
     In a URL, an unset name is replaced by `NAME`, because it may be part of a password.
     """
+    text = _PASSWORD_HASH.sub("", text)
     if not key.startswith(_PLAIN_TEXT_SETTINGS):
         text = _HOME_IN_PATH.sub("~", text)
     for found in _UNBRACED.finditer(text):
@@ -200,7 +204,7 @@ class Expansion:
         """Yield what replaces one match of `_REFERENCE`, and record any problem with it."""
         name = found["name"]
         if name is None:
-            if found[0] == "${":
+            if found[0] == "${" and not _GROUP_REFERENCE.match(found.string, found.start()):
                 self.problems.append(
                     "expected ${NAME} or ${NAME:-default} or ${NAME:?message}; for a literal ${, write $${"
                 )
