@@ -1,7 +1,7 @@
 """The life cycle of a gossipd process: open the log, start nodes and features, run the shell, shut down.
 
-A process normally runs one node; the demo runs several. The first node owns the shell and the features, and
-the process ends when any node stops.
+A process normally runs one node; the demo runs several. Each node runs its health checks, and the first
+owns the shell and the other features. The process ends when any node stops.
 """
 
 from __future__ import annotations
@@ -140,8 +140,9 @@ def run_daemons(
             first = daemons[0]
             opened.enter_context(first.supervisor.reporting_crashes())
             opened.callback(_shut_down, started)  # in case a later step fails
-            opened.callback(first.features.close)
-            wiring.open_checks(first, settings)
+            for daemon in daemons:
+                opened.callback(daemon.features.close)
+                wiring.open_checks(daemon, daemon.config.current)
             _start_daemons(daemons, started)
             first_log = log.bind(str(first.address))
             first.register(Feature(on_settings=lambda changed: log.apply_settings(changed.log)))

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
-from gossip.core.text import describe_error
+from gossip.core.text import describe_error, printable
 from gossip.core.wire.address import Address
 
 
@@ -109,12 +109,11 @@ def translate_directory_errors(
 
     BlockingIOError, which means that the directory is locked, is reported with `in_use_message`.
     """
+    where = f'{setting} = "{printable(directory)}"'
     try:
         yield
     except BlockingIOError:
-        raise error_type(f"{setting} = {directory!r}: {in_use_message}") from None
+        raise error_type(f"{where}: {in_use_message}") from None
     except (OSError, RuntimeError, ValueError) as error:  # RuntimeError: there is no such ~user
         expected = "expected a directory that this user can write to"
-        raise error_type(
-            f"{setting} = {directory!r}: cannot be used ({describe_error(error)}); {expected}"
-        ) from None
+        raise error_type(f"{where}: cannot be used ({describe_error(error)}); {expected}") from None

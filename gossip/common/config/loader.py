@@ -685,7 +685,7 @@ def _read_option(key: str, origin: str, given: object) -> _RawValue:
     is_python = origin == FROM_PYTHON_OPTION
     where = f"{origin}: {format_assignment(key, value)}"
     if is_python:
-        text = str(value) if isinstance(value, bool) else format_value(value)
+        text = format_value(value) if isinstance(value, str) else abbreviate(repr(value))
         where = format_python_argument(key, "" if key.startswith(_PRIVATE_PREFIX) else text)
     if key in _SECTIONS:
         raise ConfigError(f"{where}: expected {'a dict' if is_python else f'a section, as [{key}]'}")

@@ -2,6 +2,7 @@
 
 Each node listens on its own port and joins the first node, which has the shell and the web UI. By default the
 nodes pose as named hosts in racks, which the user can kill or partition, and the first node sends alerts.
+Each host runs and checks a `DemoApplication`. The web servers among them form the service `shop`.
 
 With `--liars`, the nodes have no names and the last ones attack. `LieMonitor` then reports above the prompt
 how much of the honest nodes' state is true, and which liars were caught.
@@ -20,7 +21,7 @@ import gevent
 from gevent.event import Event as Flag
 from msgspec.structs import replace
 
-from gossip.common.config.loader import ConfigError, SettingsLoader, with_values
+from gossip.common.config.loader import ConfigError, SettingsLoader, format_assignment, with_values
 from gossip.common.util.program import program_command
 from gossip.common.util.progress import ProgressLine
 from gossip.core import events as ev
@@ -28,18 +29,20 @@ from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.adversary.controller import find_unmet_requirement
 from gossip.core.settings import Settings
 from gossip.core.text import format_count
-from gossip.core.wire.address import Address, AddressError
+from gossip.core.wire.address import Address, AddressError, is_loopback
 from gossip.features.web.site import WebSite
+from gossip.lab.demo.application import DemoApplication
 from gossip.lab.demo.controls import DemoControls
 from gossip.lab.demo.lie_monitor import LieMonitor, report_lies_forever
 from gossip.lab.demo.node import DemoNode
 from gossip.lab.demo.site import DemoSite, register_demo_commands
 from gossip.process.banner import join_command, web_ui_url
 from gossip.process.run import PrintLine, run_daemons
-from gossip.server.check_config import prepare_start
+from gossip.server.check_config import StartFaultsError, prepare_start
 from gossip.server.daemon import Daemon
 from gossip.server.log.logger import EventLog
 from gossip.server.net.server import open_listening_socket, parse_listen_address
+from gossip.server.start_error import listen_error
 
 MAX_DEMO_NODES = 200
 _WEB_HOST = "127.0.0.1"
@@ -61,10 +64,10 @@ def run_demo(
     None, states change only while the ring view is open. Raise ConfigError if the addresses are unusable or
     the attack is not permitted.
     """
-    demo = _Demo(settings, reread, nodes, liars, change_every_s)
     refused = find_unmet_requirement(settings, settings.adversary.strategy) if liars else None
     if refused:
         raise ConfigError(f"demo --liars {liars}: expected {refused}")
+    demo = _Demo(settings, reread, nodes, liars, change_every_s)
     return run_daemons(
         demo.node_settings[0],
         demo.build,
@@ -87,15 +90,14 @@ class _Demo:
         self._nodes = nodes
         self._liars = liars
         self._change_every_s = change_every_s
+        self._applications = _start_applications(settings.node.listen, nodes)
         self._free_ports = _choose_free_ports(settings, nodes)
         self.node_settings = self._derive_node_settings(settings)
         self._cluster: list[DemoNode] = []
         self._site: WebSite | None = None
         self._token = token_urlsafe(9)
         host = parse_listen_address(self.node_settings[0].http.listen)[0]
-        self._allow_controls = Address(
-            host, 1
-        ).is_loopback  # a web UI that other hosts can reach is read-only
+        self._allow_controls = is_loopback(host)  # a web UI that other hosts can reach is read-only
 
     @cached_property
     def _controls(self) -> DemoControls:
@@ -103,7 +105,9 @@ class _Demo:
 
     def _derive_node_settings(self, given: Settings) -> list[Settings]:
         node_settings = _build_node_settings(with_values(given, self._free_ports), self._nodes)
-        return node_settings if self._liars else _assign_names_and_tags(node_settings)
+        if not self._liars:
+            node_settings = _assign_names_and_tags(node_settings)
+        return _add_shop(node_settings, self._applications)
 
     def _reread_node_settings(self, index: int) -> Settings:
         return self._derive_node_settings(self._reread())[index]
@@ -118,7 +122,9 @@ class _Demo:
         for i, own in enumerate(self.node_settings):
             starting.draw(f"starting node {i + 1} of {self._nodes} …\r")  # the next output overwrites it
             reread_own = partial(self._reread_node_settings, i)
-            cluster.append(DemoNode(own, log.bind(own.node.listen), reread=reread_own))
+            node = DemoNode(own, log.bind(own.node.listen), reread=reread_own)
+            node.application = self._applications[i]
+            cluster.append(node)
         if self._change_every_s != 0 and self._nodes > 1:
             every_s = self._change_every_s or _RING_CHANGE_EVERY_S
             gevent.spawn(
@@ -156,7 +162,7 @@ class _Demo:
             strategy = self._settings.adversary.strategy
             lines.append(f"liars (attacking once the cluster has formed): {names}")
             lines.append(f"attack: {strategy}: {STRATEGIES[strategy].summary}")
-        lines.append("this is the first node's shell: try members, watch or help; Ctrl-D stops the demo")
+        lines.append("first node's shell: try members, services, checks or help; Ctrl-D stops the demo")
         if not self._liars:
             lines.append(f"ring view (gossip and attacks):  {ring}")
         lines.append(f"from another terminal:  {program_command()} members")
@@ -170,6 +176,14 @@ class _Demo:
         else:
             self._site = WebSite(self._cluster, invitation)
         return self._site
+
+
+def _start_applications(listen: str, nodes: int) -> list[DemoApplication]:
+    """Start an application for each node, on the IP of `listen`. Raise StartFaultsError."""
+    try:
+        return [DemoApplication(parse_listen_address(listen)[0]) for _ in range(nodes)]
+    except OSError as error:
+        raise StartFaultsError(str(listen_error("node.listen", listen, error))) from None
 
 
 def _choose_free_ports(settings: Settings, nodes: int) -> list[tuple[str, str]]:
@@ -199,14 +213,16 @@ def _build_node_settings(settings: Settings, nodes: int) -> list[Settings]:
         first = Address.parse(settings.node.listen)
         addresses = [str(Address.parse(str(first._replace(port=first.port + i)))) for i in range(nodes)]
     except AddressError as error:
-        where = f"node.listen = {settings.node.listen!r}"
+        where = format_assignment("node.listen", settings.node.listen)
         needs = f"the demo needs an ip:port with {nodes - 1} more ports above it"
         raise ConfigError(f"{where}: {needs}: {error}") from None
+    accept_from = settings.hooks.accept_from or (first.host,)  # so that the nodes honour `retire`
+    settings = with_values(settings, [("hooks.accept_from", accept_from), ("adversary.on", False)])
     node_settings = []
     for i, address in enumerate(addresses):
         join = (addresses[0],) if i else ()
         node = replace(settings.node, listen=address, advertise="", state=(i + 1) % 10, join=join)
-        node_settings.append(replace(settings, node=node, adversary=replace(settings.adversary, on=False)))
+        node_settings.append(replace(settings, node=node))
     return node_settings
 
 
@@ -219,6 +235,21 @@ def _assign_names_and_tags(node_settings: Sequence[Settings]) -> list[Settings]:
         notify = replace(own.notify, urls=() if named else own.notify.urls or (_ALERT_RECEIVER,))
         named.append(replace(own, node=node, notify=notify, tags={"role": role, "rack": rack, **own.tags}))
     return named
+
+
+def _add_shop(node_settings: Sequence[Settings], applications: Sequence[DemoApplication]) -> list[Settings]:
+    """Add each application's port and health check, and the service: the web servers, or else all nodes."""
+    has_web_servers = any(own.tags.get("role") == "web" for own in node_settings)
+    shop = {"tags": {"role": "web"} if has_web_servers else {}, "port_tag": ("http",)}
+    return [
+        replace(
+            own,
+            tags={"http": str(application.address.port), **own.tags},
+            checks={"app": f"http://{application.address}/health", **own.checks},
+            services={"shop": shop, **own.services},
+        )
+        for own, application in zip(node_settings, applications, strict=True)
+    ]
 
 
 def _start_liars(daemons: Sequence[Daemon], liars: int, settings: Settings) -> None:

@@ -13,8 +13,6 @@ from gossip.core.wire.address import Address
 from gossip.lab.demo.node import DemoNode
 
 _MESSAGES_MAX = 20
-_CRASHED = "refuses connections"  # what a real health check would report
-
 
 ActionParams = Mapping[str, str]
 
@@ -68,6 +66,7 @@ class DemoControls:
             "nodes": [
                 {
                     "name": node.display_name,
+                    "port": node.address.port,
                     "runs": node.is_up,
                     "fails": node.own_view.unhealthy_reason is not None,
                 }
@@ -117,6 +116,7 @@ class DemoControls:
         if node is self._first:
             raise ValueError(f"{node.display_name} runs the shell and the web UI; kill another host")
         self._killed.add(node.address)
+        node.application.is_failing = True
         node.driver.halt()
 
     def _revive(self, params: ActionParams) -> None:
@@ -131,10 +131,8 @@ class DemoControls:
         self._killed.discard(node.address)
 
     def _set_check_failing(self, params: ActionParams) -> None:
-        """Fail the health check named after a node's role if `on` is "yes", or clear it."""
-        node = self._find_running_node(params)
-        check = node.own_view.tags.get("role", "service")
-        node.set_check_result(check, _CRASHED if params.get("on") == "yes" else None)
+        """Break a node's application if `on` is "yes", or repair it."""
+        self._find_running_node(params).set_application_failing(params.get("on") == "yes")
 
     def _set_attack(self, params: ActionParams) -> None:
         """Start the attack in the parameter `strategy` on a node, or stop it if that is empty."""

@@ -13,6 +13,7 @@ from gossip.core.effects import Output, SendRequest
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, RequestFailure
+from gossip.lab.demo.application import DemoApplication
 from gossip.server.daemon import Daemon
 from gossip.server.driver.driver import Driver
 from gossip.server.driver.transport import Transport
@@ -77,6 +78,7 @@ class DemoNode(Daemon):
     transport_class = _PartitionedTransport
     driver: _FaultyDriver
     transport: _PartitionedTransport
+    application: DemoApplication
 
     @property
     def own_view(self) -> MemberView:
@@ -90,9 +92,16 @@ class DemoNode(Daemon):
         """The node's name, or its address if it has none."""
         return self.own_view.name or str(self.address)
 
+    def set_application_failing(self, is_failing: bool) -> None:
+        """Break or repair the application, and announce the checks' results at once."""
+        self.application.is_failing = is_failing
+        for name, failure in self.run_health_checks().items():
+            self.set_check_result(name, failure)
+
     def revive(self) -> None:
         """Restart a halted node afresh, and publish its state. Raise OSError if it cannot listen."""
         before = self.own_view.entry
+        self.application.is_failing = False
         self.driver = cast(_FaultyDriver, self._create_driver(self.address, snapshot=None))
         self._start_driver()
         own = self.own_view.entry

@@ -24,6 +24,7 @@ from gossip.server.commands.registry import (
     Command,
     CommandError,
     CommandResult,
+    UsageError,
     register_command,
 )
 
@@ -135,13 +136,24 @@ def _run_command(
     `key` is "node" or "rack", `parameters` are the action's other parameters, and `confirmation` is the
     template for the reply.
     """
-    target = args[0] if key == "rack" else str(resolve_node(console, args[0]))
+    target = args[0] if key == "rack" else _resolve_demo_node(stage, console, args[0])
     try:
         stage.act(action, {key: target, **parameters})
     except ValueError as error:
         raise CommandError(escape_text(str(error))) from None
     subject = f"rack {args[0]}" if key == "rack" else args[0]
     return CommandResult((f"{subject} {confirmation.format(args[0])}",))
+
+
+def _resolve_demo_node(stage: FaultControls, console: NodeApi, text: str) -> str:
+    """Resolve `text` as `resolve_node` does, but also find a host that the cluster has retired."""
+    try:
+        return str(resolve_node(console, text))
+    except UsageError:
+        names = [each["name"] for each in stage.props()["nodes"] if text in (each["name"], str(each["port"]))]
+        if len(names) != 1:
+            raise
+        return str(names[0])
 
 
 def _complete_target(

@@ -32,6 +32,7 @@ LOSS_KINDS: Final = ("member_dead", "partitioned")  # critical if the node has l
 _NAME_CONFLICTS_MAX: Final = 10
 # These remedies are templates for `_format_remedy`, because the program's name is not known at import time.
 _CHECK_REMEDY: Final = "repair the service or its check; `{program} checks` on the host reruns it"
+_PEER_CHECK_REMEDY: Final = "repair the service or its check, which the host reruns periodically"
 _OUTAGES: Final[Mapping[OutageKind, tuple[str, str]]] = {
     OutageKind.DEAD: ("member_dead", "check the host, its network and its gossipd"),
     OutageKind.STOPPED: ("member_dead", "look in the host's log for the cause, and start gossipd"),
@@ -42,7 +43,7 @@ _OUTAGES: Final[Mapping[OutageKind, tuple[str, str]]] = {
     ),
     OutageKind.FLAPPING: ("member_flapping", "look for a crash loop, a faulty link or overload"),
     OutageKind.BANNED: ("member_banned", "find out which program runs at that address"),
-    OutageKind.UNHEALTHY: ("member_unhealthy", _CHECK_REMEDY),
+    OutageKind.UNHEALTHY: ("member_unhealthy", _PEER_CHECK_REMEDY),
     OutageKind.ABSENT: ("member_absent", "start the host or its gossipd"),
 }
 # The conditions of other hosts that are not outages.
@@ -155,6 +156,7 @@ def _describe_outage(outage: Outage, own: MemberView) -> Problem:
     summary = outage_text.format_outage(outage)
     if outage.check and any(view.is_own for view in outage.hosts):
         kind = "check_failing"
+        remedy = _format_remedy(_CHECK_REMEDY)
         if own.host_id not in outage.scopes:  # otherwise the sentence gives the scope
             summary += " This host is out of service."
     reasons = {view.blacklisted or "" for view in outage.hosts}

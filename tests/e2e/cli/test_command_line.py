@@ -98,7 +98,7 @@ REFUSED = {
         "or adversary.allow_remote = true"
     ),
     "demo --listen 127.0.0.1:65532": (
-        "node.listen = '127.0.0.1:65532': the demo needs an ip:port with 4 more ports above it: "
+        'node.listen = "127.0.0.1:65532": the demo needs an ip:port with 4 more ports above it: '
         "the port is a whole number from 1 to 65535, without leading zeros"
     ),
 }

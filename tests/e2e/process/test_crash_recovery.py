@@ -313,7 +313,7 @@ def test_second_process_on_the_same_directory_and_address_is_refused(spawn: Spaw
     assert twin.wait_exit() == 1
     assert (twin.stdout, twin.stderr) == (
         "",
-        f"gossipd: node.data_dir = '{tmp_path / 'data'}': in use by another process for {one.address}; "
+        f'gossipd: node.data_dir = "{tmp_path}/data": in use by another process for {one.address}; '
         "stop it, or choose another directory or address\n",
     )
     wait_until(lambda: answers(second), "an answer")

@@ -407,7 +407,7 @@ def test_dig_reads_every_kind_of_answer() -> None:
 @pytest.mark.parametrize(
     ("given_", "expected"),
     [
-        ("dns.listen=here", 'expected "", :port for loopback, or ip:port'),
+        ("dns.listen=here", 'expected "", :port for loopback, interface:port, network:port or ip:port'),
         ("dns.domain=", "expected a domain of at most 100 characters, such as gossip or prod.example.org"),
         ("dns.domain=a..b", "expected a domain of at most 100 characters"),
         ("dns.domain=" + "a" * 64, "expected a domain of at most 100 characters"),

@@ -9,6 +9,8 @@ import shlex
 import shutil
 import signal
 import socket
+import subprocess
+import sys
 import termios
 from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
@@ -21,6 +23,7 @@ import pytest
 from gevent.event import Event as Flag
 
 from gossip.common.config.loader import load_settings
+from gossip.common.util.program import ROOT
 from gossip.core.events import Event, MemberBlacklisted, OwnStateSet, StrikeGiven
 from gossip.core.wire.address import Address
 from gossip.lab.demo import command as demo_module
@@ -80,15 +83,15 @@ def test_a_demo_shows_a_cluster_that_gossips(terminal: Open) -> None:
     assert kill == "kill a host in the web UI or here:  kill web-1"
     assert rest[:2] == [
         f"5 nodes on {own} to {demo.ports[-1]}; every 0.5 s a random node changes state",
-        "this is the first node's shell: try members, watch or help; Ctrl-D stops the demo",
+        "first node's shell: try members, services, checks or help; Ctrl-D stops the demo",
     ]
     assert rest[2] == f"ring view (gossip and attacks):  {see[9:].replace('?machines', '')}"
     assert re.fullmatch(r"from another terminal:  python3? \S*gossipd\.py members", rest[3])
     shell.wait_line(_toolbar(own))
     shell.type("members\r")
     for name, address in zip(("web-1", "web-2", "db-1", "db-2"), others, strict=True):
-        shell.wait_line(rf"{name}  +{address}  \d  +healthy +rack=[bc] role=\w+")
-    shell.wait_line(rf"lb-1  +{own}  1  +healthy +rack=a role=lb")
+        shell.wait_line(rf"{name}  +{address}  \d  +healthy +http=\d+ rack=[bc] role=\w+")
+    shell.wait_line(rf"lb-1  +{own}  1  +healthy +http=\d+ rack=a role=lb")
 
     _wait_for_notifications(shell, others)
 
@@ -116,6 +119,55 @@ def _wait_for_notifications(shell: Terminal, others: Sequence[str]) -> None:
     )
     shell.type(CTRL_C)
     shell.wait(lambda: shell.prompt() == "")
+
+
+def test_a_demo_has_a_service_with_real_checks(terminal: Open) -> None:
+    shell = Demo(terminal).terminal
+    shell.wait_line(_toolbar(r"\S+"))
+    shell.type("services\r")
+    shell.wait_line(r"shop.*2 of 2.*")
+    shell.type("fail lb-1\rchecks\r")
+    shell.wait_line(r"app +fails: .*503.*")
+    shell.type("repair lb-1\rchecks\r")
+    shell.wait_line(r"app +ok")
+
+
+def test_a_retired_host_can_be_revived(terminal: Open) -> None:
+    demo = Demo(terminal)
+    shell = demo.terminal
+    shell.wait_line(_toolbar(demo.addresses[0]))
+    shell.type("kill web-1\r")
+    shell.wait_line(_toolbar(demo.addresses[0], members=4))
+    shell.type("retire web-1\rrevive web-1\r")
+    shell.wait_line("web-1 restarted")
+    assert "accept_from" not in "".join(shell.seen)
+
+
+def test_the_default_file_affects_only_the_daemon(terminal: Open, tmp_path: Path) -> None:
+    for name in ("gossip", "config"):
+        shutil.copytree(ROOT / name, tmp_path / name)
+    program = (sys.executable, str(shutil.copy(ROOT / "gossipd.py", tmp_path)))
+    first, http, second, demo = (f"{HOST}:{port}" for port in free_ports(4))
+    (tmp_path / "secret").write_bytes(subprocess.check_output([*program, "secret"]))
+    (tmp_path / "config/gossipd.toml").write_text(
+        f'node = {{ name = "db-7", cluster = "c", listen = "{first}", data_dir = "data" }}\n'
+        f'http.listen = "{http}"\ntls.secret = "secret"'
+    )
+    shell = terminal(sys.executable, "gossipd.py")
+    shell.wait_line("settings from config/gossipd.toml")
+    shell.wait_line("help lists the commands.*")
+    options = f"--listen {second} --join {first} -c /dev/null --set node.cluster=c --secret secret"
+    assert options.replace(" ", "") in "".join(shell.seen).replace(" ", "")  # the line may wrap
+    terminal(*program, *options.split())
+    shell.wait_line(AT + f"{second} has joined with state 0")
+
+    other = terminal(*program, "demo", "--nodes", "1", "--listen", demo)
+    other.wait(lambda: other.prompt() == "")
+    other.type("members\r")
+    other.wait_line(rf"lb-1 +{demo} .*")
+    script = "import gossip\nwith gossip.Cluster() as cluster: assert cluster.me.name != 'db-7'"
+    subprocess.run([sys.executable, "-c", script], cwd=tmp_path, check=True)
+    subprocess.run([*program, "load", "--spawn", "--clients", "2", "--pulls", "10"], check=True)
 
 
 def test_a_demo_takes_the_next_free_ports(monkeypatch: pytest.MonkeyPatch) -> None:

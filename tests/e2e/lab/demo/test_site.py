@@ -108,8 +108,8 @@ def test_the_buttons_partition_a_rack_and_fail_a_service(visitor: Visitor) -> No
     visitor.click("heal rack b")
     visitor.reads("#headline", "All 5 hosts are healthy")
     visitor.click("Fail a check on db-2")
-    visitor.reads("#headline", "Health check db has been failing on db-2 since")
-    visitor.reads("#detail", "Refuses connections")
+    visitor.reads("#headline", "Health check app has been failing on db-2 since")
+    visitor.reads("#detail", "503")
     visitor.click("repair db-2")
     visitor.reads("#headline", "All 5 hosts are healthy")
 

@@ -32,7 +32,7 @@ def file(tmp_path: Path) -> Path:
 
 
 def test_the_shipped_file_is_short_and_has_only_defaults() -> None:
-    assert load_settings() == Settings()
+    assert load_settings(DEFAULT_FILE) == Settings()
     assert len(DEFAULT_FILE.read_text("utf-8").splitlines()) <= 30
 
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.common.config.loader import ConfigError, flatten_tables, load_settings
+from gossip.common.config.loader import ConfigError, default_file_path, flatten_tables, load_settings
 from gossip.common.util.program import FROM_PYTHON_OPTION
 from gossip.core.adversary.attacks import STRATEGIES
 from tests.support.config_helpers import KEYS, declared_range, error_of
@@ -151,9 +151,9 @@ def test_default_file_is_shown_relative_to_the_working_directory(
     bad.parent.mkdir(parents=True)
     bad.write_text("[gossip]\ninterval_s = 0\n")
     monkeypatch.setattr("gossip.common.config.loader.DEFAULT_FILE", bad)
-    assert error_of().startswith(f"{bad}: gossip.interval_s = 0: ")
+    assert error_of(default_file_path()).startswith(f"{bad}: gossip.interval_s = 0: ")
     monkeypatch.chdir(repo)
-    assert error_of().startswith("config/gossipd.toml: gossip.interval_s = 0: ")
+    assert error_of(default_file_path()).startswith("config/gossipd.toml: gossip.interval_s = 0: ")
 
 
 @pytest.mark.parametrize("path", ["/nowhere/at\nall.toml", "", "nul\0.toml"])

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from gossip.cli.main import main
+from gossip.common.addressing.listen import ListenRule
 from gossip.common.config.loader import ConfigError, ConfigSource, load_config, load_settings
 from gossip.core.redaction import format_setting
 from gossip.server.problems.security import find_exposed_keys
@@ -90,6 +91,8 @@ def test_a_relative_path_means_the_same_in_a_file_and_on_the_command_line() -> N
         ("${UNSET:-${ZONE}}", "b", ""),
         ("$${ZONE} pa$word $1 $$ $", "${ZONE} pa$word $1 $$ $", ""),
         ("a-$ZONE", "a-$ZONE", "$ZONE is left as it is; for a variable, write ${ZONE}"),
+        ("u:$apr1$H6usk.$IGX,v:$2y$05$ABC /${1}", "u:$apr1$H6usk.$IGX,v:$2y$05$ABC /${1}", ""),
+        ("$zone$1", "$zone$1", "write ${zone}"),
         ("a$UNSET", "a$UNSET", "write ${UNSET}"),
         ("$HOME/a", "$HOME/a", "write ${HOME}"),
         ("${UNSET}", "${UNSET}", "UNSET is not set"),
@@ -299,3 +302,34 @@ def test_a_pipe_in_a_directory_is_refused_without_being_opened():
     write("d/10.toml", "")
     os.mkfifo("d/20.toml")
     assert error_of("d") == "d/20.toml: expected a regular file, not a pipe, socket or device"
+
+
+@pytest.mark.parametrize("key", ["http.listen", "dns.listen"])
+@pytest.mark.parametrize(
+    ("value", "shown"),
+    [
+        ("127.0.0.0/8:5101", "= 127.0.0.0/8:5101 (now 127.0.0.1:5101)"),
+        (f"{socket.if_indextoname(1)}:5101", "(now 127.0.0.1:5101)"),
+        ("2001:db8::/32:5101", "this host has no address in 2001:db8::/32; a node waits"),
+        (":5101", "= :5101  #"),
+        ("*:5101", "= 0.0.0.0:5101  #"),
+    ],
+)
+def test_a_server_listens_on_a_network_or_an_interface(
+    key: str, value: str, shown: str, capsys: Capture
+) -> None:
+    assert main(["--check-config", "--set", f"{key}={value}"]) == 0
+    assert shown in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("value", ["eth0", "10.0.0.0/16"])
+def test_a_server_has_no_default_port(value: str) -> None:
+    assert "interface:port, network:port" in error_of(sets=[f"http.listen={value}"])
+
+
+def test_a_reload_keeps_the_address_of_a_server(monkeypatch: pytest.MonkeyPatch) -> None:
+    ips = ["10.0.0.7"]
+    monkeypatch.setattr(ListenRule, "matching_ips", lambda rule: ips)
+    source = ConfigSource([], ["http.listen=wg0:5101"], {}, ListenRule.find_addresses)
+    ips.clear()
+    assert source().http.listen == "10.0.0.7:5101"

@@ -341,7 +341,8 @@ def test_a_node_that_joins_lists_all_members_or_none(start: StartDaemon) -> None
 )
 def test_invalid_listen_address_is_rejected_in_one_line(listen: str, expected: str) -> None:
     message = error_of(sets=[f"http.listen={listen}"])
-    assert message == f'--set http.listen={listen}: expected "", :port for loopback, or ip:port{expected}'
+    allowed = '"", :port for loopback, interface:port, network:port or ip:port'
+    assert message == f"--set http.listen={listen}: expected {allowed}{expected}"
 
 
 @pytest.mark.parametrize("listen", ["", ":5101", "127.0.0.1:5101", "[::1]:5101", "0.0.0.0:5101", "[::]:5101"])
