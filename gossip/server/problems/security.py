@@ -52,7 +52,7 @@ def is_open_to_all(settings: Settings) -> bool:
     return not (is_restricted or advertised_address(settings).is_loopback)
 
 
-def find_exposed_keys(settings: Settings, file: ConfigPaths = None) -> Iterator[KeyExposed]:
+def find_exposed_keys(settings: Settings, file: ConfigPaths = DEFAULT_FILE) -> Iterator[KeyExposed]:
     """Yield an event for each key or secret file that every local user can read.
 
     A settings file counts too if a URL or command in it contains a credential. Keys in `node.data_dir`
@@ -89,7 +89,7 @@ def _is_world_searchable(directory: Path) -> bool:
 def _settings_files_with_secrets(paths: ConfigPaths) -> Iterator[tuple[str, str]]:
     """Yield `(setting, path)` once for each settings file that itself contains a credential."""
     with suppress(UnreadableError):  # a file has changed since it was loaded
-        for file in list_config_files(as_path_list(paths) or [str(DEFAULT_FILE)], lambda _: None):
+        for file in list_config_files(as_path_list(paths), lambda _: None):
             if os.path.isfile(expand_path(file)):  # a pipe cannot be read twice
                 values = flatten_tables(read_toml(file), file)
                 if key := next((key for key, (_, value) in values.items() if _holds_secret(key, value)), ""):
