@@ -16,7 +16,7 @@ import gevent
 from gossip.common.config.loader import advertised_address
 from gossip.common.config.sinks import Sink, parse_sink, sink_display_names
 from gossip.core.settings import LogSettings, Settings
-from gossip.core.text import describe_error
+from gossip.core.text import describe_error, printable
 from gossip.server.log.daemon_events import ShippingFailed, ShippingResumed
 from gossip.server.log.local_format import LineFormat, choose_line_format
 from gossip.server.log.sink_levels import VERBOSE_MARK, is_wanted
@@ -142,7 +142,7 @@ def open_log_router(
         prompt_sink = _ReformattingSink(above_prompt, choose_line_format(log.format))
         routes.append(_Route(prompt_sink, find_terminal_levels(log) or {""}))
     if (log.file or not sinks) and not (above_prompt is not None and is_on_terminal(log.file)):
-        with _translate_open_errors(f"log.file = {log.file!r}"):
+        with _translate_open_errors(f'log.file = "{printable(log.file)}"'):
             writer = open_log_writer(
                 log.file,
                 no_shell=no_shell,
@@ -187,7 +187,7 @@ def open_log_router(
 
 def _open_local_sink(sink: Sink, log: LogSettings) -> LogWriter:
     """Open a `file:`, `stdout` or `stderr` sink. Raises LogOpenError."""
-    with _translate_open_errors(f"log.sinks: {sink.name!r}"):
+    with _translate_open_errors(f'log.sinks: "{printable(sink.name)}"'):
         if sink.kind == "file":
             return open_file_writer(sink.target, log.buffer_max_events, rotation=log)
         return open_standard_stream(sink.kind, log.buffer_max_events, log.format)

@@ -155,11 +155,11 @@ def test_empty_host_gets_everything_a_service_needs(
     assert [line.replace("would create", "created") for line in planned if line[0] != " "] == made
     assert {line.strip() for line in planned if line[0] == " "} == {
         'node.name = "web-7"',
-        "node.join = ['10.0.0.5:5001']",
+        'node.join = ["10.0.0.5:5001"]',
         'tags.role = "web"',
         'tls.secret = "/etc/gossipd/cluster.secret"',
         'http.listen = ":5101"',
-        "log.leave_out = ['pull_finished']",
+        'log.leave_out = ["pull_finished"]',
         "notify.left_after_s = 600.0",
         'log.level = "debug"',
     }

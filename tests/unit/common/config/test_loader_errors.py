@@ -38,11 +38,11 @@ def file(tmp_path: Path) -> Path:
         ("[adversary]\non = 1", "adversary.on = 1: expected true or false"),
         (
             '[log]\nlevels = ["pul=debug"]',
-            "log.levels = ['pul=debug']: \"pul=debug\": unknown module, expected one of pull, streams, ",
+            'log.levels = ["pul=debug"]: "pul=debug": unknown module, expected one of pull, streams, ',
         ),
         (
             '[log]\nlevels = ["own=info", "pull=loud"]',
-            "log.levels = ['own=info', 'pull=loud']: \"pull=loud\": unknown level, expected one of debug",
+            'log.levels = ["own=info", "pull=loud"]: "pull=loud": unknown level, expected one of debug',
         ),
         ('[log]\nlevels = ["pull"]', '"pull": expected MODULE=LEVEL, such as pull=warning'),
         (
@@ -50,11 +50,11 @@ def file(tmp_path: Path) -> Path:
             '"own=error": expected each module once; "own=info" is the same',
         ),
         ("[log]\nfile = 3", "log.file = 3: expected a quoted string"),
-        ("[log]\nfile = 2024-01-01", "log.file = datetime.date(2024, 1, 1): expected a quoted string"),
+        ("[log]\nfile = 2024-01-01", "log.file = 2024-01-01: expected a quoted string"),
         ('[node]\njoin = [""]', '"": expected host:port'),
         ('[gossip]\nallow = ""', 'gossip.allow = "": "": expected a network'),
         ('[gossip]\nallow = "none"', '"none": expected a network, such as 10.0.0.0/8'),
-        ('[node]\njoin = ["a:1", 2]', "node.join = ['a:1', 2]: expected a list of strings"),
+        ('[node]\njoin = ["a:1", 2]', 'node.join = ["a:1", 2]: expected a list of strings'),
         ('[gossip]\ntrust = "no"', 'gossip.trust = "no": expected "verify" or "hearsay"'),
         ("[gossip.trust]", 'gossip.trust = {}: expected "verify" or "hearsay"'),
         ("[gossip]\nintervall_s = 1", "gossip.intervall_s: unknown setting; did you mean gossip.interval_s?"),
@@ -76,12 +76,12 @@ def file(tmp_path: Path) -> Path:
             "[attention]\nsuspicion_rounds = 2",
             "attention.suspicion_rounds: no longer supported; remove it and see [suspicion]",
         ),
-        ("[tags]\nzone = 2026-12-18", "tags.zone = datetime.date(2026, 12, 18): expected a quoted string"),
-        ("[tags]\nzone = ['a', 'b']", "tags.zone = ['a', 'b']: expected a quoted string"),
+        ("[tags]\nzone = 2026-12-18", "tags.zone = 2026-12-18: expected a quoted string"),
+        ("[tags]\nzone = ['a', 'b']", 'tags.zone = ["a", "b"]: expected a quoted string'),
         ('[node]\ndata_dir = "yes"', "expected a path; for a file with that name, write ./yes"),
         ('[log]\nfile = "stderr"', 'expected "", "-" or a path; for standard error, log.sinks = ["stderr"]'),
-        ("[tags]\njoin = ['a:1']", "tags.join = ['a:1']: expected a quoted string; did you mean node.join?"),
-        ("[tags]\na.b = 'c'", "tags.a = {'b': 'c'}: expected a quoted string"),
+        ("[tags]\njoin = ['a:1']", 'tags.join = ["a:1"]: expected a quoted string; did you mean node.join?'),
+        ("[tags]\na.b = 'c'", 'tags.a = { b = "c" }: expected a quoted string'),
         ('tags = "db"', 'tags = "db": expected a section, as [tags]'),
         ('[tags]\n"" = "x"', "tags.: unknown setting; expected the name of a tag, such as tags.role"),
         ('[tags]\na = "' + "x" * 511 + '"', "expected at most 512 bytes for all tags, not 513"),
@@ -236,7 +236,7 @@ def test_mistake_in_an_option() -> None:
     message = error_of(node__listen=("IP", "some.where"))
     assert message.startswith('IP: node.listen = "some.where": expected ip:port, such as')
     message = error_of(node__join=("--join", ["a:1", "b\n2"]))
-    assert message.startswith("--join: node.join = ['a:1', 'b\\n2']: \"2\": expected host:port")
+    assert message.startswith('--join: node.join = ["a:1", "b\\n2"]: "2": expected host:port')
     message = error_of(node__state=("--state", "x"))
     assert message == '--state: node.state = "x": expected a whole number from 0 to 9'
 

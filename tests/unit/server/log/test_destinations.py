@@ -182,7 +182,7 @@ def test_a_file_that_may_not_be_moved_grows_and_no_event_is_lost(tmp_path: Path)
 
 def test_an_unopenable_path_is_a_one_line_error(tmp_path: Path) -> None:
     for path in (tmp_path, tmp_path / "no" / "log"):
-        with pytest.raises(LogOpenError, match=f"log.sinks: 'file:{path}': cannot be opened"):
+        with pytest.raises(LogOpenError, match=f'log.sinks: "file:{path}": cannot be opened'):
             open_log_router(with_sinks(f"file:{path}"), no_shell=True, at_terminal=False, above_prompt=None)
 
 
