@@ -13,7 +13,7 @@ import signal
 import sys
 from collections.abc import Sequence
 
-from gossip.common.config.loader import load_settings
+from gossip.common.config.loader import default_file_path, load_settings
 from gossip.common.control.client import ControlClient, open_client
 from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import SocketError
@@ -76,7 +76,7 @@ def _open_shell(target: str | None, only: str = "") -> int:
     from gossip.features.shell.prompt import Prompt
     from gossip.features.shell.remote import RemoteShell
 
-    defaults = load_settings().shell
+    defaults = load_settings(default_file_path()).shell
     try:
         with progress_note(lambda: f"waiting for {target or 'the node'} to respond"):
             client = open_client(target)

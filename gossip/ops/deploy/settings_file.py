@@ -96,8 +96,8 @@ def prepare_settings(
     loaded = load_config(os.devnull, (), known, choose_addresses=chooser)
     settings = loaded.settings
     unknown_keys = after.keys() - known.keys()
-    has_fixed_ip = after.get("node.listen") and loaded.listen_rule is None
-    if not (has_fixed_ip or (target.is_live_system and loaded.has_address)):
+    unknown_keys.update(loaded.awaited_keys if target.is_live_system else loaded.listen_rules)
+    if not (target.is_live_system or after.get("node.listen")):
         unknown_keys.add("node.listen")
     conflict = binding.explain_conflict(settings.node.name, settings.tags)
     if conflict and settings.tls.secret and not settings.tls.cert:

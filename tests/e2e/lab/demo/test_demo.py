@@ -146,14 +146,15 @@ def test_a_retired_host_can_be_revived(terminal: Open) -> None:
 def test_the_default_file_affects_only_the_daemon(terminal: Open, tmp_path: Path) -> None:
     for name in ("gossip", "config"):
         shutil.copytree(ROOT / name, tmp_path / name)
-    program = (sys.executable, str(shutil.copy(ROOT / "gossipd.py", tmp_path)))
+    shutil.copy(ROOT / "gossipd.py", tmp_path)
+    program = ("sh", "-c", 'cd "$0" && exec "$@"', str(tmp_path), sys.executable, "gossipd.py")
     first, http, second, demo = (f"{HOST}:{port}" for port in free_ports(4))
     (tmp_path / "secret").write_bytes(subprocess.check_output([*program, "secret"]))
     (tmp_path / "config/gossipd.toml").write_text(
         f'node = {{ name = "db-7", cluster = "c", listen = "{first}", data_dir = "data" }}\n'
         f'http.listen = "{http}"\ntls.secret = "secret"'
     )
-    shell = terminal(sys.executable, "gossipd.py")
+    shell = terminal(*program)
     shell.wait_line("settings from config/gossipd.toml")
     shell.wait_line("help lists the commands.*")
     options = f"--listen {second} --join {first} -c /dev/null --set node.cluster=c --secret secret"
