@@ -130,7 +130,6 @@ class Node:
         if saved is not None:
             self.start_events = restore_snapshot(self.membership, saved, now, self._local)
             self.membership.exclude_disallowed(now)
-            self.review_bindings((), now)
             if saved.address != address:
                 self._leave_line = self._local.sign_leave_record(saved.address).line + b"\n"
 
@@ -264,7 +263,7 @@ class Node:
         self.table.legacy.rotate()
         self.membership.queue_due_retries(now, self._requests)
         self.membership.queue_restored_probes(now, self._requests)
-        out.events += certifications.renew_or_end(self.membership, self._requests, self._rng, now.mono)
+        out.events += certifications.begin_round(self.membership, self._requests, self._rng, now.mono)
         self._requests.begin_round(now)
         if self._join_schedule.begin_round(now.mono):
             out.effects.append(ResolveJoinNames())
@@ -604,7 +603,7 @@ class Node:
         return self._finish(out, now)
 
     def review_bindings(self, trusted: certifications.TrustedBindings, now: Instant) -> None:
-        """Let each member's binding end soon, unless it is in `trusted` or the member presents it again."""
+        """Let a member's binding expire soon, unless it is in `trusted` or the member presents it again."""
         certifications.mark_stale(self.membership, trusted, now.mono)
 
     def set_health_check_result(self, name: str, why: str | None, now: Instant) -> Output:

@@ -93,9 +93,8 @@ class Member(Struct):
     proved_at: float = -inf  # when its last proof of life arrived
     busy_until: float = -inf  # a suspicion that begins earlier may get a grace period
     weak_link_at: float = -inf  # when a proof of life last showed that this node's link to it is broken
-    binding: Binding | None = (
-        None  # of the certificate in its last reply; None if unseen or no longer trusted
-    )
+    binding: Binding | None = None  # of the certificate in its last reply; None if this node has seen none
+    is_binding_expired: bool = False  # it still restricts records, but certifies nothing
 
     @property
     def is_saved_process(self) -> bool:
@@ -138,7 +137,8 @@ class Tombstone(Struct):
     # Events describe a rejoin relative to this record, and a leave record is passed on to peers. It is None
     # after a restart, and for a blocked node.
     record_at_removal: Record | None = None
-    binding: Binding | None = None  # these three as in `Member`
+    binding: Binding | None = None  # these four as in `Member`
+    is_binding_expired: bool = False
     tenure: Tenure = field(default_factory=Tenure)
     contacted_at: float | None = None
 

@@ -504,6 +504,7 @@ class ReplyHandler:
         if (tombstone := membership.tombstones.get(peer)) is not None:
             membership.stale_bindings.pop(peer, None)
             tombstone.binding = binding
+            tombstone.is_binding_expired = False
             tombstone.last_failure = reason
         self._close_reply(reply, out, answered=None, against=reason, detail=detail)
 
@@ -625,13 +626,13 @@ class ReplyHandler:
         """Store the binding of the reply's certificate. Notify the neighbours if it replaces another."""
         self._membership.stale_bindings.pop(member.address, None)
         before = member.binding
-        if reply.raw.binding == before:
+        if reply.raw.binding == before and not member.is_binding_expired:
             return
         self._table.set_binding(member, reply.raw.binding)
         binding = reply.raw.binding or UNBOUND
         if binding or before:
             reply.merged.events.append(ev.MemberCertified(member.address, binding.name, dict(binding.tags)))
-            if before is not None:
+            if before not in (None, reply.raw.binding):
                 reply.merged.messages.append(encode_binding_report(member.address, binding.digest))
 
     def _measure(self, member: Member, reply: _Reply) -> None:

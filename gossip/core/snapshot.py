@@ -18,6 +18,7 @@ from gossip.core import legacy
 from gossip.core.effects import Instant
 from gossip.core.events import Event
 from gossip.core.host import HostIdentity
+from gossip.core.membership import certifications
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import Identity, LocalNode
 from gossip.core.membership.tombstones import STATUS_BY_STATE
@@ -47,6 +48,7 @@ class PersistedTombstone(Struct):
     is_missing: bool = False
     has_witness: bool = True
     tenure: Tenure = field(default_factory=Tenure)
+    is_binding_expired: bool = False
 
 
 class PersistedMember(Struct, frozen=True, gc=False):
@@ -59,6 +61,7 @@ class PersistedMember(Struct, frozen=True, gc=False):
     tenure: Tenure = field(default_factory=Tenure)
     is_suspect: bool = False
     is_witness: bool = True
+    is_binding_expired: bool = False
 
 
 class _PersistedHealth(Struct, frozen=True, array_like=True):
@@ -132,6 +135,7 @@ def _to_persisted_member(member: Member, membership: Membership) -> PersistedMem
         record=_to_persisted_record(member.record),
         source=member.source,
         binding=member.binding,
+        is_binding_expired=member.is_binding_expired,
         tenure=replace(member.tenure),
         is_suspect=member.state is MemberState.SUSPECT,
         is_witness=not (membership.restored or membership.in_doubt) or member.is_saved_process,
@@ -151,6 +155,7 @@ def _to_persisted_tombstone(tombstone: Tombstone, to_wall: float) -> PersistedTo
         record=_to_persisted_record(tombstone.record),
         successor=tombstone.successor,
         binding=tombstone.binding,
+        is_binding_expired=tombstone.is_binding_expired,
         is_missing=tombstone.state is MemberState.MISSING,
         has_witness=tombstone.has_witness,
         tenure=replace(tombstone.tenure),
@@ -175,6 +180,7 @@ def _from_persisted_tombstone(persisted: PersistedTombstone, max_delay_s: float,
         retries=persisted.retries,
         successor=persisted.successor,
         binding=persisted.binding,
+        is_binding_expired=persisted.is_binding_expired,
         has_witness=persisted.has_witness,
         tenure=replace(persisted.tenure),
     )
@@ -240,12 +246,14 @@ def restore_snapshot(
         if address not in tombstones and (address != own.address or (record and record.key != own.key)):
             restored = membership.restore_member(member.entry, record, member.source)
             restored.binding = member.binding
+            restored.is_binding_expired = member.is_binding_expired
             restored.tenure = replace(member.tenure)
             restored.is_listed = member.is_suspect
             restored.saved_start = record.started_at if record and member.is_witness else None
             if record is not None:
                 # Register the name; any conflict was reported before.
                 membership.descriptions.report_name_conflict(record)
+    certifications.mark_stale(membership, trusted=(), now=now.mono)
     former = [*membership.iter_latest_tombstones()]
     tenures = [each.tenure for each in former] + [each.tenure for each in snapshot.members]
     membership.admissions = max([1, *(each.replied for each in tenures)])

@@ -38,9 +38,15 @@ def may_accept_relayed(record: Record, known: Member | Tombstone, settings: Sett
 
     If this node has not seen the member's current certificate, any value may be bound.
     """
-    if known.binding is None and known.record is not None and settings.tls.mode == "require":
+    is_unknown = known.binding is None or known.is_binding_expired
+    if is_unknown and known.record is not None and settings.tls.mode == "require":
         return (record.name, record.tags) == (known.record.name, known.record.tags)
     return may_accept(record, known.binding)
+
+
+def find_certified(known: Member | Tombstone) -> Binding | None:
+    """Return the binding that certifies values in a host's record now, if there is one."""
+    return known.binding if known.record and not known.is_binding_expired else None
 
 
 def is_unconfirmed(probe: PendingProbe, member: Member) -> bool:

@@ -186,6 +186,7 @@ class Membership:
         if not isinstance(before, Tombstone):
             return self.descriptions.compare(None, record, ev.FIRST_HAND)
         member.binding = before.binding
+        member.is_binding_expired = before.is_binding_expired
         self._retry_lost_together(before, now)
         events = self.descriptions.compare(before.record_at_removal or before.record, record, ev.FIRST_HAND)
         return events + self._count_flap(member.address, now) if before.is_flap else events
@@ -774,6 +775,7 @@ def _has_left_no_trace(host: Member | Tombstone) -> bool:
 def _copy_host_facts(before: Member | Tombstone, tombstone: Tombstone) -> None:
     """Keep what is known about a host, whatever its state, in its new tombstone."""
     tombstone.binding = before.binding
+    tombstone.is_binding_expired = before.is_binding_expired
     tombstone.tenure = before.tenure
     tombstone.contacted_at = before.contacted_at
     if isinstance(before, Tombstone):

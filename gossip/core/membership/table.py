@@ -141,6 +141,7 @@ class MemberTable:
     def set_binding(self, member: Member, binding: Binding | None) -> None:
         """Set a member's binding."""
         member.binding = binding
+        member.is_binding_expired = False
         self.changes.mark(member.address)
 
     def remove(self, address: Address) -> None:

@@ -15,7 +15,7 @@ from msgspec import UNSET
 from gossip.core.effects import Instant
 from gossip.core.events import ADDRESS_TAKEN
 from gossip.core.host import DisplacedHost, HostId, address_of
-from gossip.core.membership.bindings import CONTRADICTS_CERTIFICATE
+from gossip.core.membership.bindings import CONTRADICTS_CERTIFICATE, find_certified
 from gossip.core.membership.tombstones import STATUS_BY_STATE
 from gossip.core.peers import Tombstone
 from gossip.core.states import MemberState
@@ -205,7 +205,7 @@ class NodeViews:
             flapping_s=_elapsed_s(flapping_since, now),
             usable=unreachable_since is None and flapping_since is None and is_healthy and not is_restored,
             unconfirmed=is_restored,
-            certified=(member.record and member.binding) or UNSET,
+            certified=find_certified(member) or UNSET,
             **_record_fields(member.record),
         )
 
@@ -269,7 +269,7 @@ class NodeViews:
             now,
             tombstone.entry.timestamp,
             name=named.name or None if named else None,
-            certified=(tombstone.record and tombstone.binding) or UNSET,
+            certified=find_certified(tombstone) or UNSET,
             tags=tombstone.record.tags if tombstone.record else {},
             flapping_s=_elapsed_s(flapping_since, now),
             drained=None if health is None else health.drained,  # a drained host's death raises no alert

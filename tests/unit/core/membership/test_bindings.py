@@ -302,3 +302,17 @@ def test_reachable_members_renew_their_bindings_without_a_gap(count):
     world.run(60)
     assert not [event for _, event in world.events if isinstance(event, ev.MemberCertified)]
     assert [each.binding for each in world.node.table.members.values()] == [role] * count
+
+
+@pytest.mark.parametrize("mode", ["require", "prefer"])
+def test_an_expired_binding_restricts_records_after_a_death_and_an_ack(world, mode):
+    settings = world.settings
+    world.node.apply_settings(replace(settings, tls=replace(settings.tls, mode=mode)), world.now)
+    world.node.review_bindings((), world.now)
+    assert pass_rounds(world, 4)
+    world.lose(A, NO_CONNECTION)
+    world.assert_withholds(world.describe("db"))
+    world.fail(A, NO_CONNECTION)  # the retry
+    world.receive(world.relay, world.ack(A))
+    assert world.accepted_records()[A] == world.first and certified_tags(world) == {}
+    world.assert_withholds(world.describe("db", age_s=-1))
