@@ -15,7 +15,8 @@ from gevent.pool import Group
 
 from gossip.common.config.loader import ConfigError, advertised_address, with_values
 from gossip.core.settings import LiveSettings, Settings
-from gossip.core.wire.reply import RequestFailure
+from gossip.core.wire.address import Address
+from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.ops.deploy import DeployError, layout, systemd_unit
 from gossip.ops.deploy.secret_passes import is_from_earlier_secret
 from gossip.ops.deploy.settings_file import PlannedSettings, read_installed_credential
@@ -32,6 +33,8 @@ from gossip.server.tls_setup import load_tls
 _PEERS_MAX: Final = 8  # live members to try, besides the seeds
 _REFUSALS: Final = {*TlsReason} - {TlsReason.NAME_UNANSWERED, TlsReason.NO_ANSWER, TlsReason.HANDSHAKE}
 _ADVICE: Final = "nothing was changed. Use the cluster's current secret, or a new pass or certificate"
+
+_Results = dict[Address, RawReply | RequestFailure]
 
 
 def check_installation(
@@ -61,15 +64,8 @@ def check_installation(
             raise ConfigError(*faults)
         if is_on_host and can_load:
             installed = read_installed_credential(target)
-            is_changed = credential not in (None, installed) or plan.changes_tls
-            if (
-                is_changed
-                and not _is_accepted(settings, unknown)
-                and is_from_earlier_secret(credential, installed)
-            ):
-                raise DeployError(
-                    f"this host already has a later secret; {_ADVICE}, or delete {layout.SECRET_FILE} first"
-                )
+            if credential not in (None, installed) or plan.changes_tls:
+                _require_acceptance(_try_peers(settings, unknown), credential, installed)
 
 
 @contextmanager
@@ -86,13 +82,10 @@ def _stage(settings: Settings, credential: str | None) -> Iterator[Settings]:
         raise DeployError(describe_file_error("a temporary file", error)) from None
 
 
-def _is_accepted(settings: Settings, unknown: Collection[str]) -> bool:
-    """Connect to the seeds and some live members with the new credential. Return whether one accepted it.
-
-    Raises DeployError if none accepted it and one refused it.
-    """
+def _try_peers(settings: Settings, unknown: Collection[str]) -> _Results:
+    """Connect to the seeds and some live members with the new credential, unless a setting is unknown."""
     if any(key.startswith(("tls.", "node.listen", "node.advertise")) for key in unknown):
-        return False
+        return {}
     own = advertised_address(settings)
     seeds = narrow_own_name(resolve_all(settings.node.join), own).values()
     peers = {peer for found in seeds if not isinstance(found, str) for peer in found}
@@ -100,12 +93,17 @@ def _is_accepted(settings: Settings, unknown: Collection[str]) -> bool:
     peers.discard(own)
     source_ip = choose_source_ip(parse_listen_address(settings.node.listen)[0], own)
     transport = Transport(LiveSettings(settings), source_ip, load_tls(settings.tls, own, lambda _: None))
-    refusal = ""
-    for peer, result in zip(peers, Group().map(transport.fetch_table, peers), strict=True):
-        if not isinstance(result, RequestFailure):
-            return True
-        if result.reason in _REFUSALS:
-            refusal = f"the new credential does not work with {peer} ({result.detail}); {_ADVICE}"
-    if refusal:
-        raise DeployError(refusal)
-    return False
+    return dict(zip(peers, Group().map(transport.fetch_table, peers), strict=True))
+
+
+def _require_acceptance(results: _Results, credential: str | None, installed: str | None) -> None:
+    """Unless a peer accepted `credential`, raise DeployError if one refused it or `installed` is newer."""
+    if any(isinstance(result, RawReply) for result in results.values()):
+        return
+    for peer, result in results.items():
+        if isinstance(result, RequestFailure) and result.reason in _REFUSALS:
+            raise DeployError(f"the new credential does not work with {peer} ({result.detail}); {_ADVICE}")
+    if is_from_earlier_secret(credential, installed):
+        raise DeployError(
+            f"this host already has a later secret; {_ADVICE}, or delete {layout.SECRET_FILE} first"
+        )
