@@ -220,13 +220,8 @@ def list_interface_ips() -> list[tuple[str, str]]:
     ]
 
 
-def wildcard_addresses(port: str, peers: Sequence[str] = (), ip: str = "") -> tuple[str, str]:
-    """Return `(listen, advertise)` for listening on all interfaces at `port`.
-
-    The advertised IP is `ip`, or else `detect_own_ip(peers)`. If that is 127.0.0.1, both addresses are
-    loopback.
-    """
-    ip = ip or detect_own_ip(peers)
+def wildcard_addresses(port: str, ip: str) -> tuple[str, str]:
+    """Return `(listen, advertise)` for all interfaces at `port`. If `ip` is 127.0.0.1, both are loopback."""
     if ip == LOOPBACK:
         return f"{ip}:{port}", f"{ip}:{port}"
     return (f"[::]:{port}", f"[{ip}]:{port}") if ":" in ip else (f"0.0.0.0:{port}", f"{ip}:{port}")

@@ -145,7 +145,7 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
         other = "" if needs_pulls else ", or give --duration-s"
         raise ValueError(f"no client in --mix {args.mix!r} completes pulls: add honest=1{other}")
     target = _validate_target(args)
-    secret = "" if args.against else args.secret or next(iter(load_settings(os.devnull).tls.secret), "")
+    secret = "" if args.against else args.secret or next(iter(load_settings().tls.secret), "")
     own_settings = [f"tls.secret={json.dumps(secret)}"] if secret and target is None else []
     return LoadOptions(
         target=target,

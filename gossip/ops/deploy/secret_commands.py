@@ -105,7 +105,7 @@ def issue_pass(argv: Sequence[str]) -> int:
     args = parser.parse_args(argv)
     binding = _build_binding(args.name, args.tag)
     hosts = [_parse_host(text) for text in args.hosts]
-    path = args.secret or next(iter(load_settings(os.devnull).tls.secret), "")
+    path = args.secret or next(iter(load_settings().tls.secret), "")
     if not path:
         parser.error("expected --secret FILE with the cluster secret")
     _print_privately(issue_node_certificate(hosts, load_secrets(path), binding=binding))

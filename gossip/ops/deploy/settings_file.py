@@ -93,7 +93,7 @@ def prepare_settings(
     expansions = {key: Expansion(key, value) for key, value in after.items()}
     known = {key: (layout.SETTINGS_FILE, each.value) for key, each in expansions.items() if not each.problems}
     chooser = ListenRule.find_addresses if target.is_live_system else None
-    loaded = load_config(os.devnull, (), known, choose_addresses=chooser)
+    loaded = load_config(options=known, choose_addresses=chooser)
     settings = loaded.settings
     unknown_keys = after.keys() - known.keys()
     unknown_keys.update(loaded.awaited_keys if target.is_live_system else loaded.listen_rules)

@@ -246,7 +246,7 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
     )
     # The environment of this process may name a secret, and that of the node another one, or none.
     tls = [("tls.secret", tuple(values.get("tls.secret", ()))), ("tls.mode", values.get("tls.mode", "off"))]
-    return with_values(load_settings(os.devnull, (), options), tls), running
+    return with_values(load_settings(options=options), tls), running
 
 
 def _belongs_to_other_user(pid: int) -> bool:

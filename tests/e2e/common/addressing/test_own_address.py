@@ -14,8 +14,8 @@ from tests.support.hosts.network import find_skip_reason
 from tests.support.processes import ROOT
 
 LOOK = """
-from gossip.common.addressing.own_address import is_offline, wildcard_addresses
-print(*wildcard_addresses("5001"), is_offline())
+from gossip.common.addressing.own_address import detect_own_ip, is_offline, wildcard_addresses
+print(*wildcard_addresses("5001", detect_own_ip()), is_offline())
 """
 LAN = "ip link add lan0 type bridge; ip addr add 10.77.0.7/24 dev lan0; ip link set lan0 up"
 
