@@ -58,6 +58,7 @@ def _wait_for_status(lan: HostNetwork, what: str, observers: Sequence[Host], mem
 
 def mass_start(lan: HostNetwork, size: int, within_s: float) -> list[Measurement]:
     """Many nodes start in quick succession, enough to overload the test host."""
+    limit_s = 60
     hosts = lan.add_lightweight(size)
     began, busy_s = time.monotonic(), _busy_s()
     with _raised_priority():
@@ -65,7 +66,7 @@ def mass_start(lan: HostNetwork, size: int, within_s: float) -> list[Measurement
             time.sleep(max(0.0, began + nth * within_s / size - time.monotonic()))
             host.run(hosts[0])
     took_s, last = time.monotonic() - began, time.time()
-    while not lan.all_agree() and time.time() < last + 70:
+    while not lan.all_agree() and time.time() < last + _TIMEOUT_FACTOR * limit_s:
         time.sleep(1)
     used = [usage.cpu_s for host in hosts if host.node and (usage := read_usage(host.node.pid))]
     others = (_busy_s() - busy_s - sum(used)) / (time.monotonic() - began)
@@ -79,7 +80,10 @@ def mass_start(lan: HostNetwork, size: int, within_s: float) -> list[Measurement
             limit=0,
         ),
         Measurement(
-            "convergence after the last start", lan.observations.converged_at(lan.running()) - last, " s", 60
+            "convergence after the last start",
+            lan.observations.converged_at(lan.running()) - last,
+            " s",
+            limit_s,
         ),
         Measurement("CPU of a node", sum(used) / size, " s"),
         Measurement("cores that other programs kept busy", others),
