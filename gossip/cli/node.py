@@ -178,12 +178,12 @@ def parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
     return args
 
 
-def _settings_from_argv(argv: Sequence[str]) -> Settings:
-    """Return the settings that a node started with these arguments would have. Raises ConfigError."""
+def _load_planned(argv: Sequence[str]) -> tuple[Settings, Sequence[str]]:
+    """Return the settings and settings files of a node with these arguments. Raises ConfigError."""
     args = parse_node_arguments(argv)
     settings, source = _load_node_settings(args, may_wait=False)
     print_warnings([*args.warnings, *source.loaded.warnings])
-    return settings
+    return settings, args.config
 
 
 def run_node(args: argparse.Namespace) -> int:
@@ -319,7 +319,7 @@ def run_doctor(argv: Sequence[str]) -> int:
     words = [word for word in argv if word != "--json"]
     if len(words) == 1 and words[0].endswith(".toml") and not words[0].startswith("-"):  # not a node's name
         argv = [f"--config={word}" if word in words else word for word in argv]
-    return doctor.main(argv, _settings_from_argv)
+    return doctor.main(argv, _load_planned)
 
 
 def run_notify(argv: Sequence[str]) -> int:
@@ -327,4 +327,4 @@ def run_notify(argv: Sequence[str]) -> int:
     with defer_interrupt():
         from gossip.ops import notify
 
-    return notify.main(argv, _settings_from_argv)
+    return notify.main(argv, lambda options: _load_planned(options)[0])

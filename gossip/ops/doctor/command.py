@@ -23,6 +23,7 @@ import gevent
 import msgspec
 from gevent import socket
 
+from gossip.common.config.files import ConfigPaths
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.loader import ConfigError, advertised_address, load_settings, with_values
 from gossip.common.config.sinks import needs_spool
@@ -138,10 +139,10 @@ class PeerReport(NamedTuple):
     address: str = ""  # of a peer that replied
 
 
-def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings]) -> int:
+def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], tuple[Settings, ConfigPaths]]) -> int:
     """Run `doctor`; return 1 if a finding needs fixing, otherwise 0.
 
-    `load_planned` turns a node's command-line options into settings.
+    `load_planned` turns a node's command-line options into its settings and their files.
     """
     parser = CommandLineParser(
         prog="gossipd.py doctor",
@@ -160,13 +161,14 @@ def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings])
         args.socket = options[0]
         options = []
     with progress_note(lambda: "contacting members and the seeds in node.join"):
-        settings, running, stopped = _find_node(parser, args.socket, load_planned(options), options)
+        planned, files = (Settings(), None) if args.socket else load_planned(options)
+        settings, running, stopped = _find_node(parser, args.socket, planned, options)
         findings = [each.finding for each in stopped]
         if stopped and running is None and not options:  # the default settings say nothing about that node
             own = stopped[0].name
         else:
             own = str(advertised_address(settings))
-            findings += examine(settings, running)
+            findings += examine(settings, running, files if running is None else None)
     if args.json:
         listed = [finding.to_json() for finding in findings]
         print_lines([json.dumps({"node": own, "runs": running is not None, "findings": listed})])
@@ -258,14 +260,17 @@ def _belongs_to_other_user(pid: int) -> bool:
     return False
 
 
-def examine(settings: Settings, running: RunningNodeStatus | None) -> Iterator[Finding]:
+def examine(
+    settings: Settings, running: RunningNodeStatus | None, files: ConfigPaths = None
+) -> Iterator[Finding]:
     """Yield a running node's problems, then the findings of all tests. `running` is None for a planned node.
 
     If a planned node's settings are invalid, that is the only finding. A test that passes is not reported if
-    the node has a problem of the same topic that needs fixing.
+    the node has a problem of the same topic that needs fixing. `files` hold a planned node's settings; a
+    running node checks its own.
     """
     problems = [] if running is None else _list_problems(advertised_address(settings), running)
-    tested = [*_run_tests(settings, running, problems)]
+    tested = [*_run_tests(settings, running, problems, files)]
     retested = {_RETESTED_KINDS.get((each.topic, each.severity)) for each in tested}
     known = [report_problem(each) for each in problems if each.kind not in retested]
     yield from known
@@ -289,7 +294,7 @@ def _list_problems(own: Address, running: RunningNodeStatus) -> Sequence[Problem
 
 
 def _run_tests(
-    settings: Settings, running: RunningNodeStatus | None, problems: Sequence[Problem]
+    settings: Settings, running: RunningNodeStatus | None, problems: Sequence[Problem], files: ConfigPaths
 ) -> Iterator[Finding]:
     """Run the doctor's own tests, except for those that would only repeat one of the node's `problems`."""
     own = advertised_address(settings)
@@ -327,7 +332,8 @@ def _run_tests(
         yield from _check_clock(reports)
     yield from _check_secrets(certificates, running)
     yield from _check_security(settings, own, certificates, running)
-    predicted = _predict_problems(settings, certificates, running)  # `_check_security` covers open_to_all
+    predicted = _predict_problems(settings, files, certificates, running)
+    # `_check_security` covers open_to_all.
     yield from (report_problem(each) for each in predicted if each.kind not in {*kinds, "open_to_all"})
     if running is not None:
         yield from confirm_checks_pass(running.checks, problems)
@@ -348,13 +354,13 @@ def _run_tests(
 
 
 def _predict_problems(
-    settings: Settings, certificates: Sequence[Event], running: RunningNodeStatus | None
+    settings: Settings, files: ConfigPaths, certificates: Sequence[Event], running: RunningNodeStatus | None
 ) -> Iterator[Problem]:
     """Yield the problems that a node would list if it started with these settings and today's files."""
     # A running node does not reveal its health checks, so it reports the warnings itself.
     warnings = find_setting_warnings(settings) if running is None else running.setting_warnings
     yield from starmap(own_problems.describe_setting_warning, enumerate(warnings, 1))
-    yield from find_security_problems(settings, find_exposed_keys(settings), certificates)
+    yield from find_security_problems(settings, find_exposed_keys(settings, files), certificates)
     if settings.adversary.on:
         yield own_problems.describe_adversary(settings.adversary.strategy)
 

@@ -10,13 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from gossip.common.config.files import ConfigPaths, as_path_list, list_config_files
-from gossip.common.config.loader import (
-    DEFAULT_FILE,
-    ConfigError,
-    advertised_address,
-    flatten_tables,
-    validate_setting,
-)
+from gossip.common.config.loader import ConfigError, advertised_address, flatten_tables, validate_setting
 from gossip.common.config.setting_types import CHECKS_PREFIX
 from gossip.common.config.sinks import parse_sink
 from gossip.common.config.variables import has_reference
@@ -52,7 +46,7 @@ def is_open_to_all(settings: Settings) -> bool:
     return not (is_restricted or advertised_address(settings).is_loopback)
 
 
-def find_exposed_keys(settings: Settings, file: ConfigPaths = DEFAULT_FILE) -> Iterator[KeyExposed]:
+def find_exposed_keys(settings: Settings, file: ConfigPaths = None) -> Iterator[KeyExposed]:
     """Yield an event for each key or secret file that every local user can read.
 
     A settings file counts too if a URL or command in it contains a credential. Keys in `node.data_dir`
