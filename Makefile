@@ -28,7 +28,7 @@
 # make outside  test against real systemd, ssh, alert receivers, collectors and web servers (as root; CI runs ARGS="-m 'not long'")
 # make hosts-install  install a cluster on twelve empty hosts over ssh (as root, some minutes; downloads Debian once)
 # make outages  run each outage twenty times and report the alerts (half an hour; ARGS="--times 3 --only rack")
-# make hosts  inject network faults between hosts with separate networks (half an hour; ARGS="--hosts 12 --only partition")
+# make hosts  inject network faults between hosts with separate networks (45 minutes; ARGS="--hosts 12 --only partition")
 # make clean  delete the virtual environments, caches and results
 
 PYTHON ?= python3
