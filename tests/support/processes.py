@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 import signal
 import socket
 import struct
@@ -63,6 +64,13 @@ def free_ports(count: int) -> list[int]:
             for port in ports:
                 stack.enter_context(socket.socket()).bind((HOST, port))
             return [*ports]
+
+
+def copy_program(directory: Path) -> None:
+    """Copy gossipd and its sample settings into `directory`, so that a test can edit them."""
+    for name in ("gossip", "config"):
+        shutil.copytree(ROOT / name, directory / name)
+    shutil.copy(ROOT / "gossipd.py", directory)
 
 
 def environment(home: Path) -> dict[str, str]:

@@ -23,7 +23,6 @@ import pytest
 from gevent.event import Event as Flag
 
 from gossip.common.config.loader import load_settings
-from gossip.common.util.program import ROOT
 from gossip.core.events import Event, MemberBlacklisted, OwnStateSet, StrikeGiven
 from gossip.core.wire.address import Address
 from gossip.lab.demo import command as demo_module
@@ -33,7 +32,7 @@ from gossip.server.net.server import open_listening_socket
 from tests.support.daemons import StartDaemon
 from tests.support.peers import free_addresses
 from tests.support.polling import wait_until
-from tests.support.processes import GOSSIPD, HOST, QUICK, Peer, answers, free_ports
+from tests.support.processes import GOSSIPD, HOST, QUICK, Peer, answers, copy_program, free_ports
 from tests.support.terminal.emulator import Terminal
 
 CTRL_C, CTRL_D = "\x03", "\x04"
@@ -144,9 +143,7 @@ def test_a_retired_host_can_be_revived(terminal: Open) -> None:
 
 
 def test_the_default_file_affects_only_the_daemon(terminal: Open, tmp_path: Path) -> None:
-    for name in ("gossip", "config"):
-        shutil.copytree(ROOT / name, tmp_path / name)
-    shutil.copy(ROOT / "gossipd.py", tmp_path)
+    copy_program(tmp_path)
     program = ("sh", "-c", 'cd "$0" && exec "$@"', str(tmp_path), sys.executable, "gossipd.py")
     first, http, second, demo = (f"{HOST}:{port}" for port in free_ports(4))
     (tmp_path / "secret").write_bytes(subprocess.check_output([*program, "secret"]))

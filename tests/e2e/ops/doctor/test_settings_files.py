@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -10,9 +9,8 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from gossip.common.util.program import ROOT
 from tests.support.polling import wait_until
-from tests.support.processes import HOST, free_ports
+from tests.support.processes import HOST, copy_program, free_ports
 
 PROGRAM = (sys.executable, "gossipd.py")
 WITH_CREDENTIAL = 'notify.urls = ["http://127.0.0.1:9/services/B0123KEY4567"]'
@@ -23,9 +21,7 @@ def clone():
     """Yield a copy of the program with two world-readable settings files that contain a credential."""
     with TemporaryDirectory() as directory:
         root = Path(directory).resolve()
-        for name in ("gossip", "config"):
-            shutil.copytree(ROOT / name, root / name)
-        shutil.copy(ROOT / "gossipd.py", root)
+        copy_program(root)
         for file in (root / "config/gossipd.toml", root / "other.toml"):
             file.write_text(WITH_CREDENTIAL)
             file.chmod(0o644)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -16,7 +15,7 @@ from gossip.lab.load.compare import ROUNDS, MetricComparison, checkout_version
 from gossip.lab.load.measure import run_load
 from gossip.lab.load.options import parse_options
 from gossip.lab.load.target import TargetError
-from tests.support.processes import DEADLINE_S, ROOT
+from tests.support.processes import DEADLINE_S, ROOT, copy_program
 
 
 def difference(rng: Random, change: float) -> MetricComparison:
@@ -36,9 +35,7 @@ def test_a_ten_percent_change_is_significant_and_noise_is_not() -> None:
 def test_a_slower_listener_is_detected_by_its_cpu_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    shutil.copytree(ROOT / "gossip", tmp_path / "gossip")
-    shutil.copy(ROOT / "gossipd.py", tmp_path)
-    (tmp_path / "config").symlink_to(ROOT / "config")
+    copy_program(tmp_path)
     listener = tmp_path / "gossip/server/net" / "listener.py"
     before, accepted, after = listener.read_text().partition("            self._accepted += 1\n")
     assert accepted
