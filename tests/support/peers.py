@@ -154,7 +154,7 @@ def reset(conn: socket.socket) -> None:
 
 
 def free_addresses(count: int, host: str = "127.0.0.1") -> list[Address]:
-    """Find addresses to listen on."""
+    """Find addresses to listen on, in ascending order, which is also the order of a node's answers."""
     found: list[Address] = []
     while len(found) < count:
         (port,) = reserve_ports()
@@ -165,7 +165,7 @@ def free_addresses(count: int, host: str = "127.0.0.1") -> list[Address]:
                 assert error.errno == errno.EADDRINUSE
                 continue
         found.append(Address(host, port))
-    return found
+    return sorted(found, key=lambda address: address.port)
 
 
 def connect_client(address: Address, first: bytes = b"", receive_buffer: int | None = None) -> socket.socket:

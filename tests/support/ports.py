@@ -19,7 +19,10 @@ _next = random.choice(_PORTS)  # a test may start a process that has the same on
 
 
 def reserve_ports(count: int = 1) -> range:
-    """Return the next `count` consecutive ports. Does not check whether they are free."""
+    """Return the next `count` consecutive ports. Does not check whether they are free.
+
+    The range wraps around, so a later call may return lower ports.
+    """
     global _next
     first = _next if _next + count <= _PORTS.stop else _PORTS.start
     _next = first + max(count, _APART)
