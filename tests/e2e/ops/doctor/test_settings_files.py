@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 
+from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, copy_program, free_ports
 
@@ -19,7 +19,7 @@ WITH_CREDENTIAL = 'notify.urls = ["http://127.0.0.1:9/services/B0123KEY4567"]'
 @pytest.fixture
 def clone():
     """Yield a copy of the program with two world-readable settings files that contain a credential."""
-    with TemporaryDirectory() as directory:
+    with TemporaryDirectory() as directory:  # other users cannot enter `tmp_path`
         root = Path(directory).resolve()
         copy_program(root)
         for file in (root / "config/gossipd.toml", root / "other.toml"):
@@ -30,9 +30,7 @@ def clone():
 
 
 def run_doctor(clone, *args):
-    return subprocess.run(
-        [*PROGRAM, "doctor", *args], cwd=clone, capture_output=True, text=True, check=False
-    ).stdout
+    return launch.run([*PROGRAM, "doctor", *args], cwd=clone).stdout
 
 
 @pytest.mark.parametrize(
@@ -51,7 +49,7 @@ def test_the_default_file_does_not_matter_to_another_running_node(clone, default
     (clone / "other.toml").write_text(
         f'node.listen = "{HOST}:{free_ports(1)[0]}"\ncontrol.socket = "{control}"'
     )
-    with subprocess.Popen([*PROGRAM, "other.toml", "--no-shell"], cwd=clone) as node:
+    with launch.start([*PROGRAM, "other.toml", "--no-shell"], cwd=clone) as node:
         try:
             wait_until(control.exists, "the control socket")
             report = run_doctor(clone, str(control))
