@@ -58,7 +58,7 @@ def _wait_for_status(lan: HostNetwork, what: str, observers: Sequence[Host], mem
 
 def mass_start(lan: HostNetwork, size: int, within_s: float) -> list[Measurement]:
     """Many nodes start in quick succession, enough to overload the test host."""
-    limit_s = 60
+    limit_s, count_after_s = 60, 70
     hosts = lan.add_lightweight(size)
     began, busy_s = time.monotonic(), _busy_s()
     with _raised_priority():
@@ -66,19 +66,16 @@ def mass_start(lan: HostNetwork, size: int, within_s: float) -> list[Measurement
             time.sleep(max(0.0, began + nth * within_s / size - time.monotonic()))
             host.run(hosts[0])
     took_s, last = time.monotonic() - began, time.time()
-    while not lan.all_agree() and time.time() < last + _TIMEOUT_FACTOR * limit_s:
-        time.sleep(1)
+    poll(lan.all_agree, count_after_s)
+    unconverged = sum(1 for _ in lan.observations.describe_disagreements(lan.running()))
+    poll(lan.all_agree, _TIMEOUT_FACTOR * limit_s - count_after_s)
     used = [usage.cpu_s for host in hosts if host.node and (usage := read_usage(host.node.pid))]
     others = (_busy_s() - busy_s - sum(used)) / (time.monotonic() - began)
     return [
         Measurement("time to start all nodes", took_s, " s"),
         Measurement("false deaths", lan.observations.count("dead"), limit=0),
         Measurement("suspicions", lan.observations.count("suspect")),
-        Measurement(
-            "pairs of nodes that have not converged",
-            sum(1 for _ in lan.observations.describe_disagreements(lan.running())),
-            limit=0,
-        ),
+        Measurement(f"pairs of nodes that have not converged after {count_after_s} s", unconverged, limit=0),
         Measurement(
             "convergence after the last start",
             lan.observations.converged_at(lan.running()) - last,
