@@ -273,25 +273,28 @@ def test_ctrl_c_ends_the_wait_for_an_answer(spawn: Spawn, silent: Peer, tmp_path
     assert asking.returncode == 130
 
 
+def _progress_pattern(target: str) -> str:
+    return re.escape(f"waiting for {target} to respond; press Ctrl-C to stop waiting")
+
+
 def test_slow_command_prints_a_progress_note_at_a_terminal(
     spawn: Spawn, terminal: Callable[..., Terminal], silent: Peer, tmp_path: Path
 ) -> None:
     node = _ready(spawn(HeadlessNode, free_ports(1)[0], *settings(pull__pull_timeout_s=3)))
-    called = re.escape(f"waiting for {silent.address} to respond; press Ctrl-C to stop waiting")
-    call = terminal("call", "join", str(silent.address), "--socket", node.address)
-    call.wait_line(called)
+    call = terminal("call", "join", silent.address, "--socket", node.address)
+    call.wait_line(_progress_pattern(silent.address))
     call.wait_exit()
-    # Otherwise, the shell could get the result of a retry, before it has waited for long.
-    assert _call(tmp_path, "unblock", str(silent.address), "--socket", node.address)[0] == 0
-    shell = terminal("attach", node.address)
-    shell.wait(lambda: shell.prompt() == "")
-    shell.type(f"+{silent.address} # at a prompt\r")
-    shell.wait_line(rf"..:..:.. {called}")
+    # A join shares any open request to its address, and a retry of the first peer may be about to time out.
+    with closing(Peer(silent=True)) as second:
+        shell = terminal("attach", node.address)
+        shell.wait(lambda: shell.prompt() == "")
+        shell.type(f"+{second.address} # at a prompt\r")
+        shell.wait_line(f"..:..:.. {_progress_pattern(second.address)}")
     with socket.socket(socket.AF_UNIX) as hangs:
         hangs.bind(str(tmp_path / "s"))
         hangs.listen()
         waits = terminal("attach", str(tmp_path / "s"))
-        waits.wait_line(re.escape(f"waiting for {tmp_path}/s to respond; press Ctrl-C to stop waiting"))
+        waits.wait_line(_progress_pattern(f"{tmp_path}/s"))
 
 
 def test_blocked_trace_output_does_not_stall_the_node() -> None:
