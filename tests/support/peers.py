@@ -165,7 +165,7 @@ def free_addresses(count: int, host: str = "127.0.0.1") -> list[Address]:
                 assert error.errno == errno.EADDRINUSE
                 continue
         found.append(Address(host, port))
-    return sorted(found, key=lambda address: address.port)
+    return sorted(found)
 
 
 def connect_client(address: Address, first: bytes = b"", receive_buffer: int | None = None) -> socket.socket:
