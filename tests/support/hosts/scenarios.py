@@ -34,7 +34,9 @@ class Measurement(NamedTuple):
         return f"{self.what}: {self.text()}"
 
     def text(self) -> str:
-        return f"{self.value:.3g}{self.unit}" if self.value < inf else "timed out"
+        """Format the value with three significant digits, such as `1.91 s` or `5,820`."""
+        rounded = float(f"{self.value:.3g}")
+        return f"{rounded:,g}{self.unit}" if self.value < inf else "timed out"
 
 
 HostScenario = Callable[..., Sequence[Measurement]]
