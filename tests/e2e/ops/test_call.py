@@ -94,8 +94,10 @@ def test_call_runs_commands_on_a_running_node(spawn: Spawn, tmp_path: Path) -> N
     assert [(row["address"], row["state"]) for row in json.loads(out)] == [(node.address, 7)]
     refused = "10.9.9.9:1 is not on the blacklist\n"
     assert _call(tmp_path, "unblock 10.9.9.9:1", *at) == (1, "", refused)
-    status, out, err = _call(tmp_path, "join", f"127.0.0.1:{free_ports(1)[0]}", "--json", *at)
+    unreachable = f"127.0.0.1:{free_ports(1)[0]}"
+    status, out, err = _call(tmp_path, "join", unreachable, "--json", *at)
     assert (status, json.loads(out)["failure"], err) == (1, "refused", "")
+    assert _call(tmp_path, "unblock", unreachable, *at) == (0, f"{unreachable} is off the blacklist\n", "")
     empty = _call(tmp_path, "set", "adversary.victim", "", *at)  # such as a script's variable without a value
     assert (empty[0], empty[1], "expected ip:port" in empty[2]) == (2, "", True)
     assert _call(tmp_path, "tags", "rack=a  b", *at) == (0, "rack='a  b'\n", "")
