@@ -5,20 +5,19 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import permutations
-from math import inf
 from typing import NamedTuple
 
 from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.host import HostId
 from gossip.core.snapshot import Snapshot
-from gossip.core.views.models import MemberReport, MemberView
+from gossip.core.views.models import MemberView
 from gossip.core.views.selection import Policy, Query, select
-from gossip.features.alerts.incidents import Incident, IncidentTracker
-from gossip.features.alerts.recorder import IncidentRecorder
-from gossip.lab.sim.invariants import InvariantViolation
+from gossip.features.alerts.incidents import Incident
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.world import SimulatedWorld
+from tools.search.host_outputs import RUN_TAG, Consumer, Outputs, Report
+from tools.search.host_sequences import ReportSequence, Run, require
 
 QUIET_S = 40  # after this long without a step, all nodes know the truth
 
@@ -30,6 +29,7 @@ class Host:
     label: str
     name: str
     has_data: bool
+    startup_s: float  # until its health check passes; 0 if it has none
     process: Process = field(init=False)  # the latest
     was_drained: bool = False
     stops: int = 0
@@ -47,14 +47,8 @@ class Disk(NamedTuple):
     seen_together: Collection[tuple[Host, Host]] = ()
 
 
-def require(condition: object, violation: str) -> None:
-    """Raise InvariantViolation unless `condition` is true."""
-    if not condition:
-        raise InvariantViolation(violation)
-
-
-class Process:
-    """One run of a host's node, with the incidents that its notifier would have."""
+class Process(Run):
+    """One run of a host's node, with its consumers. It appends itself to `processes`."""
 
     def __init__(
         self,
@@ -63,42 +57,40 @@ class Process:
         host: Host,
         disk: Disk | None,
         by_key: Mapping[bytes, Host],
+        processes: list[Process],
     ) -> None:
+        super().__init__(len(processes), sim_node)
+        processes.append(self)
+        self._processes = processes
         self._world = world
         self._by_key = by_key
-        self.sim_node = sim_node
         self.node = sim_node.node
-        self.address = sim_node.address
         self.host = host
         self.disk = self.first_disk = disk if host.has_data else None
-        self.stopped_at = inf
-        self.has_left = self.is_retired = False
+        self.is_retired = False
         self._seen = set(disk.seen if disk else ())  # the processes that it has listed while they ran
         self._seen_together = set(disk.seen_together if disk else ())  # namesakes
-        self._listed: set[Process] = set()  # a second ago
-        self._incidents = IncidentTracker()
+        self._listed_since: dict[Process, float] = {}
+        self._sequences = {consumer: ReportSequence(world, self) for consumer in Consumer}
+        self._outputs = Outputs(sim_node, lambda: self.now, self._handle_report)
+        self._incidents = self._outputs.incidents
         saved = dict(disk.incidents if disk else ())
         self._incidents.restore(saved, self.now)
         self._subjects = dict(zip(self._incidents, saved.values(), strict=True))
-        self._recorder = IncidentRecorder(self, lambda: [self._incidents], startup_ends=0.0)
+
+    def __str__(self) -> str:
+        return f"{self.host}, run {self.number}"
 
     @property
     def now(self) -> Instant:
         return self._world.read_clock(self.sim_node)
 
     @property
-    def is_running(self) -> bool:
-        return self.stopped_at == inf
-
-    @property
     def is_drained(self) -> bool:
-        return self.node.health_failure is not None
+        return self.node.health_failure is not None and self.node.health_failure.drained is not None
 
     def members(self) -> Sequence[MemberView]:
         return self.node.views.members(self.now)
-
-    def explain(self, host: HostId) -> MemberReport:
-        return self.node.views.explain(host, self.now)
 
     def identify(self, host: HostId) -> Host | None:
         """Return the host whose key one of this node's rows has."""
@@ -108,22 +100,34 @@ class Process:
     # What the node has seen.
 
     def handle_event(self, event: ev.Event) -> None:
-        """Update the incidents, and note the process for which each new one was opened."""
-        if self._recorder.handle_event(event, self.now):
-            for incident in self._incidents:
-                if incident not in self._subjects and (host := self.identify(incident.host)):
-                    self._subjects[incident] = host.process
+        self._outputs.handle_event(event)
 
-    def observe(self, running: Collection[Process]) -> None:
-        """Note which of the `running` processes this node lists, and save its data. Call this each second."""
-        self._recorder.reconcile(self.now)
-        table = self.node.table
-        listed = {each for each in running if each.node.local_record.line in table.lines}
-        self._seen |= listed
-        pairs = permutations((each.host for each in listed & self._listed), 2)
+    def _handle_report(self, report: Report) -> None:
+        """Check a consumer's output, and note the process for which each new incident was opened."""
+        subject = self._processes[int(report.run)]
+        self._sequences[report.consumer].append(report, subject)
+        if report.consumer is Consumer.ALERTS:
+            for incident in self._incidents:
+                self._subjects.setdefault(incident, subject.host.process)
+
+    def observe(self, running: Collection[Process], probe_s: float) -> None:
+        """Note which of the `running` processes this node lists, and save its data. Call this each second.
+
+        The node needs `probe_s` to find out that a member is alive beside a new namesake.
+        """
+        self._outputs.tick()
+        now = self._world.now
+        listed = [each for each in running if each.node.local_record.line in self.node.table.lines]
+        self._seen.update(listed)
+        self._listed_since = {each: self._listed_since.get(each, now) for each in listed}
+        pairs = permutations((each.host for each in listed if self._listed_since[each] <= now - probe_s), 2)
         self._seen_together |= {(one, other) for one, other in pairs if one.name == other.name}
-        self._listed = listed
-        if self.host.has_data and self.sim_node.snapshot is not None and not self.sim_node.save_due:
+        if not self.sim_node.save_due:
+            self.save()
+
+    def save(self) -> None:
+        """Put the node's latest snapshot on its disk, if it has one."""
+        if self.host.has_data and self.sim_node.snapshot is not None:
             subjects = [self._subjects[each] for each in self._incidents]
             incidents = [*zip(self._incidents.snapshot(self.now), subjects, strict=True)]
             self.disk = Disk(self.sim_node.snapshot, incidents, {*self._seen}, {*self._seen_together})
@@ -138,8 +142,8 @@ class Process:
 
     # Checks.
 
-    def check_always(self, running: Collection[Process]) -> None:
-        """Check what must hold at every moment."""
+    def check_always(self, expected: Collection[Process]) -> None:
+        """Check what must hold at every moment. A complete answer must have the `expected` processes."""
         for incident, subject in self._subjects.items():
             is_over = subject.has_left or subject.is_running or subject is not subject.host.process
             is_closed = (
@@ -148,14 +152,11 @@ class Process:
             )
             if is_closed and not is_over and self._can_tell_apart(subject.host):
                 require(False, f"on {self.host}, another host closed the incident of {subject.host}")
-        live = {self.identify(row.host_id) for row in self.members() if not row.unconfirmed}
-        for host in filter(None, live):
-            has_run = host.process.stopped_at >= self.sim_node.up_since
-            require(has_run, f"discovery returns {host}, which stopped before {self.host} started")
         if self.node.views.find_awaited(self.now.mono) is None:
-            for each in running:
-                is_new = each.sim_node.up_since > self._world.now - QUIET_S
-                require(is_new or each.host in live, f"{self.host} answers without {each.host}")
+            listed = self._sequences[Consumer.DISCOVERY].listed
+            for each in expected:
+                if listed.get(each.address) is not each:
+                    require(False, f"{self.host} answers without {each.host}")
 
     def _mono(self, at: float) -> float:
         return self.now.mono + at - self._world.now
@@ -170,6 +171,31 @@ class Process:
                 require(host not in alerted, f"{host} runs, but has an open incident on {self.host}")
             elif last in self._seen and not (last.has_left or last.is_retired or host.was_drained):
                 require(host in alerted, f"{host} has crashed, but has no open incident on {self.host}")
+
+    def check_departures(self) -> None:
+        """Check after a quiet period that a host which left is not dead, and is expected back."""
+        views = self.node.views
+        absent = {row.host_id for row in views.iter_absent(self.now)}
+        for row in views.tombstones(self.now):
+            last = self._processes[int(row.tags[RUN_TAG])]
+            if not last.has_left or last is not last.host.process or row.unconfirmed:
+                continue
+            if row.status == "dead" and not row.displaced:
+                is_known = self._sequences[Consumer.ALERTS].is_leave_known_nearby(last)
+                require(not is_known, f"a leave is not a death: {last} stays dead on {self}")
+            elif row.status == "left" and not last.is_drained and self._can_tell_apart(last.host):
+                require(row.host_id in absent, f"{last} has left, but is not absent on {self}")
+
+    def check_programs(self, running: Collection[Process]) -> None:
+        """Check after a quiet period that the library and the hooks have reported every change."""
+        wrong = {*self._sequences[Consumer.LIBRARY].listed.values()} ^ {*running}
+        require(not wrong, f"the library on {self} is wrong about {sorted(map(str, wrong))}")
+        if self.node.views.status().is_partitioned:
+            return
+        for run in self._sequences[Consumer.HOOKS].listed.values():
+            row = self.node.views.find(run.address, self.now)
+            is_deferred = row is not None and (row.flapping_s is not None or row.unconfirmed)
+            require(run.is_running or is_deferred, f"no hook on {self} has reported the end of {run}")
 
     def check_answer(self, running: Collection[Process]) -> None:
         """Compare discovery's answer with the truth, after a quiet period."""

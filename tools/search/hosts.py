@@ -1,9 +1,11 @@
-"""Search for hidden deaths and wrong answers around restarts: `python -m tools.search --only hosts`.
+"""Search for false histories and wrong answers around restarts: `python -m tools.search --only hosts`.
 
 A cluster begins with 1 to 8 hosts. Some share a name, and some have no data directory. Hosts start and stop
-at a few addresses, so most launches reuse one. One, several or all of them restart, in any order. Every node
-records incidents as a notifier does. The search knows which host is which, and checks what users see:
+at a few addresses, so most launches reuse one. One, several or all of them restart, in any order. In some
+clusters, replies are slower than streams. Every node runs its real consumers (`host_outputs.py`). The search
+knows which host is which, and checks what users see:
 
+- Each join, death and leave that a node reports is true, and is reported once (`host_sequences.py`).
 - A host that crashed has an open incident on every node that remembers it, until it returns or is retired.
 - No incident stays open for a running host, which inherits no key, drain or flapping from another.
 - Discovery answers within its time limit, and then with exactly the hosts that should be in service.
@@ -19,21 +21,41 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from gossip.core import events as ev
+from gossip.core.effects import SendRequest
 from gossip.core.origin import Origin, find_copy_evidence
 from gossip.core.settings import NodeSettings, Settings
 from gossip.core.snapshot import origin_of, snapshot_for_copy
 from gossip.core.wire.address import Address
 from gossip.lab.sim.invariants import InvariantViolation
-from gossip.lab.sim.node import SimNode
+from gossip.lab.sim.network import PullCallback, PullOutcome, block_between
+from gossip.lab.sim.node import Endpoint, SimNode
 from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.world import SimulatedWorld
-from tools.search.host_checks import QUIET_S, Disk, Host, Process, require
+from tools.search.host_checks import QUIET_S, Disk, Host, Process
+from tools.search.host_outputs import RUN_TAG
+from tools.search.host_sequences import list_neighbours, require
 from tools.search.shrink import remove_steps
 
 _SHARED_NAME = "ubuntu"
 _STEPS = 25
 _PAUSES_S = (1, 2, 4, 12, 45, 45)
 _MAX_SHRINK_RUNS = 40
+_GREETING_S = 0.05  # until both ends know that a stream is open
+_RECHECK_S = 75  # until a node has tried a repaired link again
+
+
+class _World(SimulatedWorld):
+    """A world in which the result of a request takes up to `reply_delay_s` longer than lines on a stream."""
+
+    def __init__(self, seed: int, reply_delay_s: float) -> None:
+        super().__init__(seed)
+        self._draw_delay_s = partial(Random(f"{seed} replies").uniform, 0, reply_delay_s)
+
+    def send_request(self, client: Endpoint, request: SendRequest, done: PullCallback) -> Callable[[], None]:
+        def deliver_later(result: PullOutcome) -> None:
+            self.call_at(self.now + self._draw_delay_s(), partial(done, result))
+
+        return super().send_request(client, request, deliver_later)
 
 
 class _Fleet:
@@ -42,12 +64,14 @@ class _Fleet:
     def __init__(self, seed: int) -> None:
         rng = Random(f"{seed} hosts")
         size = rng.randint(1, 8)
-        self._world = SimulatedWorld(seed)
+        self._world = _World(seed, reply_delay_s=rng.choice((0.0, 0.3)))
         self._world.observe(self._record_event)
         self._pool = [make_node_address(number) for number in range(1, size + 3)]
         self._hosts: list[Host] = []
         self._by_key: dict[bytes, Host] = {}
+        self._processes: list[Process] = []
         self._running: dict[Address, Process] = {}
+        self._has_broken_link = False  # or one that the nodes may not have tried since its repair
         for address in self._pool[:size]:
             self._start(self._add_host(rng, rng.choice((_SHARED_NAME, "", ""))), address, None)
 
@@ -121,16 +145,66 @@ class _Fleet:
                 self._stop(process, rng)
                 self._start(process.host, process.address, process.first_disk)
 
+    def blink(self, rng: Random) -> None:
+        """Start a new or stopped host, and stop it within a second."""
+        count = len(self._processes)
+        rng.choice((self.launch, self.revive))(rng)
+        for process in self._processes[count:]:
+            self._world.run_until(self._world.now + rng.random() ** 2)
+            self._stop(process, rng, rng.choice(("leave", "leave", "crash")))
+
+    def reboot(self, rng: Random) -> None:
+        """Stop a host, and start it again before, at or after the verdict."""
+        for process in self._draw_running(rng, 1):
+            self._reboot(process, rng)
+
+    def restart_site(self, rng: Random) -> None:
+        """Let all hosts leave one by one, and start most of them again, often in reverse order."""
+        stopped = self._draw_running(rng, len(self._running))
+        for process in stopped:
+            self._stop(process, rng, "leave")
+            self.run_for(1)
+        for process in rng.choice((stopped[::-1], rng.sample(stopped, len(stopped)))):
+            if rng.random() < 0.7:
+                self._start(process.host, process.address, process.disk)
+                self.run_for(rng.choice((0, 1, 4)))
+
+    def break_link(self, rng: Random) -> None:
+        """Break a link for a while. Meanwhile one end may get a namesake, and then stops or reboots."""
+        if len(self._running) < 3:  # without a relay, each end is rightly dead to the other
+            return
+        self.run_for(QUIET_S)
+        near, far = rng.sample([*self._running.values()][1:], 2)  # both can still reach the seed
+        self._has_broken_link = True
+        self._world.network.filters.append(block_between({near.address}, {far.address}))
+        self._world.streams.watch_for_silence()
+        self.run_for(rng.choice((1, 15)))
+        if far.host.name == _SHARED_NAME and (address := self._draw_free_address(rng)) is not None:
+            self._start(self._add_host(rng, _SHARED_NAME), address, None)
+            self.run_for(15)
+        if far.disk is not None and rng.random() < 0.5:  # a new key could not be verified
+            self._reboot(far, rng)
+        else:
+            self._stop(far, rng)
+        self.run_for(20)
+        self._world.network.heal(self._world.now)
+        self.run_for(_RECHECK_S if far.host.process.is_running else 0)
+        self._has_broken_link = False
+
     def run_for(self, seconds: int) -> None:
         """Let time pass, and raise InvariantViolation as soon as a check fails."""
+        running = self._running.values()
         for elapsed_s in range(1, seconds + 1):
             self._world.run_until(self._world.now + 1)
-            for process in self._running.values():
-                process.observe(self._running.values())
-                process.check_always(self._running.values())
-                if elapsed_s == QUIET_S:
+            settled = [each for each in running if each.sim_node.up_since <= self._world.now - QUIET_S]
+            for process in running:
+                process.observe(running, probe_s=10 if self._has_broken_link else 1)
+                process.check_always(() if self._has_broken_link else settled)
+                if elapsed_s == QUIET_S and not self._has_broken_link:
                     process.check_alerts(self._hosts)
-                    process.check_answer(self._running.values())
+                    process.check_departures()
+                    process.check_programs(running)
+                    process.check_answer(running)
 
     # Hosts.
 
@@ -147,7 +221,9 @@ class _Fleet:
 
     def _add_host(self, rng: Random, name: str = "") -> Host:
         label = f"host-{len(self._hosts)}"
-        self._hosts.append(Host(label, name or label, has_data=rng.random() < 0.75))
+        self._hosts.append(
+            Host(label, name or label, has_data=rng.random() < 0.75, startup_s=rng.choice((0, 0, 0.2, 3)))
+        )
         return self._hosts[-1]
 
     def _claim(self, disk: Disk, host: Host, address: Address) -> Disk:
@@ -165,19 +241,39 @@ class _Fleet:
         disk = None if found is None else self._claim(found, host, address)
         seeds = tuple(map(str, self._running))[:1]
         node = NodeSettings(listen=str(address), name=host.name, join=seeds, cluster="shop", data_dir="data")
-        sim_node = self._world.add_node(Settings(node=node), address, None if disk is None else disk.snapshot)
-        self._running[address] = host.process = Process(self._world, sim_node, host, disk, self._by_key)
+        settings = Settings(node=node, tags={RUN_TAG: str(len(self._processes))})
+        sim_node = self._world.add_node(settings, address, None if disk is None else disk.snapshot)
+        host.process = Process(self._world, sim_node, host, disk, self._by_key, self._processes)
+        self._running[address] = host.process
+        if host.startup_s:
+            self._set_starting_checks(host.process, {"web": ""})
+            passes_at = self._world.now + host.startup_s
+            self._world.call_at(passes_at, partial(self._set_starting_checks, host.process, {}))
         owner = self._by_key.setdefault(sim_node.node.local_record.key, host)
         require(owner is host, f"{host} has the key of another host")
         require(host.was_drained or not host.process.is_drained, f"{host} has inherited a drain")
 
-    def _stop(self, process: Process, rng: Random) -> None:
-        how = rng.choice(("leave", "crash", "power"))
+    def _set_starting_checks(self, process: Process, starting: dict[str, str]) -> None:
+        if process.is_running:
+            self._world.apply_output(
+                process.sim_node, process.node.set_starting_checks(starting, process.now)
+            )
+
+    def _reboot(self, process: Process, rng: Random) -> None:
+        self._stop(process, rng)
+        self.run_for(rng.choice((1, 2, 5, 6, 7, 20)))
+        self._world.run_until(self._world.now + rng.random())
+        self._start(process.host, process.address, process.disk)
+
+    def _stop(self, process: Process, rng: Random, how: str = "") -> None:
+        how = how or rng.choice(("leave", "crash", "power"))
         process.stopped_at = self._world.now
         process.has_left = how == "leave"
         process.host.stops += 1
         if process.has_left:
+            process.leave_sent_to = list_neighbours(self._world, process.sim_node, _GREETING_S)
             self._world.stop(process.address)
+            process.save()
         else:
             self._world.kill(process.address, silent=how == "power")
         del self._running[process.address]
@@ -198,6 +294,12 @@ _KINDS = (
     _Fleet.drain,
     _Fleet.retire,
     _Fleet.rollback,
+    _Fleet.launch,
+    _Fleet.blink,
+    _Fleet.blink,
+    _Fleet.reboot,
+    _Fleet.restart_site,
+    _Fleet.break_link,
 )
 
 
