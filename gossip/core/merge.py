@@ -83,7 +83,7 @@ class RecordMerger:
             if current.key != record.key:
                 merged.events.append(ev.KeyChanged(member.address))
                 self._hearsay.throttle_key_changes(member.address, now)
-            elif current.supersedes(record) and may_accept(current, member.binding):
+            elif current.supersedes(record) and may_accept(current, member.certification.binding):
                 return False  # it lost its latest incarnation; its next pull from here will correct that
         if (entry, record) == (member.entry, current):
             return False

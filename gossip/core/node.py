@@ -48,7 +48,7 @@ from gossip.core.effects import (
 from gossip.core.events import RequestPurpose
 from gossip.core.host import HostId
 from gossip.core.liveness import LivenessExchange
-from gossip.core.membership import certifications
+from gossip.core.membership.certifications import BindingRenewals, TrustedBindings
 from gossip.core.membership.descriptions import health_events
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
@@ -125,10 +125,12 @@ class Node:
         self.table = self.membership.table
         self._lag = self.membership.detector.lag
         self._hearsay = HearsayVerifier(live, self.membership, self._local, rng)
+        self._renewals = BindingRenewals(self.membership, rng)
         self._leave_line = b""  # a leave record for the former address, if the node has moved
         self.start_events: list[ev.Event] = []  # about a saved host whose address this node has taken
         if saved is not None:
             self.start_events = restore_snapshot(self.membership, saved, now, self._local)
+            self._renewals.mark_stale(trusted=(), now=now.mono)
             self.membership.exclude_disallowed(now)
             if saved.address != address:
                 self._leave_line = self._local.sign_leave_record(saved.address).line + b"\n"
@@ -263,7 +265,7 @@ class Node:
         self.table.legacy.rotate()
         self.membership.queue_due_retries(now, self._requests)
         self.membership.queue_restored_probes(now, self._requests)
-        out.events += certifications.begin_round(self.membership, self._requests, self._rng, now.mono)
+        self._renewals.begin_round(self._requests, now.mono)
         self._requests.begin_round(now)
         if self._join_schedule.begin_round(now.mono):
             out.effects.append(ResolveJoinNames())
@@ -602,9 +604,9 @@ class Node:
         out.events += self.membership.descriptions.compare(before, self.local_record, ev.FIRST_HAND)
         return self._finish(out, now)
 
-    def review_bindings(self, trusted: certifications.TrustedBindings, now: Instant) -> None:
+    def review_bindings(self, trusted: TrustedBindings, now: Instant) -> None:
         """Let a member's binding expire soon, unless it is in `trusted` or the member presents it again."""
-        certifications.mark_stale(self.membership, trusted, now.mono)
+        self._renewals.mark_stale(trusted, now.mono)
 
     def set_health_check_result(self, name: str, why: str | None, now: Instant) -> Output:
         """Store why a health check fails, or None if it passes, and announce any change."""
@@ -742,6 +744,7 @@ class Node:
         is_available = self.membership.detector.is_available
         self._dial(self._streams.choose_peers_to_dial(self.table, now.mono, is_available), out, now)
         self._broadcaster.flush(out, now)
+        self._renewals.update_deadlines(out, now.mono)
         restored = len(self.membership.restored)
         is_probing = restored or self._requests or self.membership.probe_queue
         is_in_sync = self.anti_entropy.has_read_table and not is_probing
@@ -755,6 +758,7 @@ class Node:
             self._streams.next_due(),
             self._broadcaster.limiter.next_due(),
             self._liveness.next_due(),
+            self._renewals.next_due(),
         )
         if due < self._wake_at:
             self._wake_at = max(due, now.mono + _MIN_WAKE_DELAY_S)

@@ -6,6 +6,7 @@ another of the three groups, the object is replaced, and its facts go with it. T
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from math import inf
 
 from msgspec import Struct, field
@@ -70,6 +71,31 @@ class Tenure(Struct, array_like=True):
     replied: int = 1  # the latest admission before its last reply
 
 
+class Trust(Enum):
+    """Whether the certificate that showed a binding still counts (`membership/certifications.py`)."""
+
+    TRUSTED = auto()
+    STALE = auto()  # the host has not been asked for a new one yet, so there is no deadline
+    ASKED = auto()
+    EXPIRED = auto()  # the binding certifies nothing, but still restricts records
+
+
+class Certification(Struct, frozen=True):
+    """The binding of the certificate in a host's last reply, and this node's trust in that certificate."""
+
+    binding: Binding | None = None  # None if this node has seen no certificate
+    trust: Trust = Trust.TRUSTED
+    expires_at: float = inf  # finite exactly while ASKED
+
+    @property
+    def is_trusted(self) -> bool:
+        return self.trust is Trust.TRUSTED
+
+    @property
+    def is_expired(self) -> bool:
+        return self.trust is Trust.EXPIRED
+
+
 class Member(Struct):
     """A verified node in the member table."""
 
@@ -93,8 +119,7 @@ class Member(Struct):
     proved_at: float = -inf  # when its last proof of life arrived
     busy_until: float = -inf  # a suspicion that begins earlier may get a grace period
     weak_link_at: float = -inf  # when a proof of life last showed that this node's link to it is broken
-    binding: Binding | None = None  # of the certificate in its last reply; None if this node has seen none
-    is_binding_expired: bool = False  # it still restricts records, but certifies nothing
+    certification: Certification = Certification()
 
     @property
     def is_saved_process(self) -> bool:
@@ -137,8 +162,7 @@ class Tombstone(Struct):
     # Events describe a rejoin relative to this record, and a leave record is passed on to peers. It is None
     # after a restart, and for a blocked node.
     record_at_removal: Record | None = None
-    binding: Binding | None = None  # these four as in `Member`
-    is_binding_expired: bool = False
+    certification: Certification = Certification()  # these three as in `Member`
     tenure: Tenure = field(default_factory=Tenure)
     contacted_at: float | None = None
 

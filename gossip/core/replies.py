@@ -41,7 +41,7 @@ from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.membership.tombstones import LEFT
 from gossip.core.merge import Merged, RecordMerger
-from gossip.core.peers import Member
+from gossip.core.peers import Certification, Member
 from gossip.core.settings import LiveSettings
 from gossip.core.states import TOMBSTONES, Evidence, MemberState
 from gossip.core.views.convergence import ConvergenceTracker
@@ -502,9 +502,7 @@ class ReplyHandler:
             merged.events += membership.change_state(peer, Evidence.CONTRADICTION, reply.now, details)
             merged.messages.append(encode_binding_report(peer, bindings.NO_DIGEST))
         if (tombstone := membership.tombstones.get(peer)) is not None:
-            membership.stale_bindings.pop(peer, None)
-            tombstone.binding = binding
-            tombstone.is_binding_expired = False
+            tombstone.certification = Certification(binding)
             tombstone.last_failure = reason
         self._close_reply(reply, out, answered=None, against=reason, detail=detail)
 
@@ -624,13 +622,10 @@ class ReplyHandler:
 
     def _store_binding(self, reply: _Reply, member: Member) -> None:
         """Store the binding of the reply's certificate. Notify the neighbours if it replaces another."""
-        self._membership.stale_bindings.pop(member.address, None)
-        before = member.binding
-        if reply.raw.binding == before and not member.is_binding_expired:
-            return
-        self._table.set_binding(member, reply.raw.binding)
+        before = member.certification.binding
+        has_changed = self._table.set_binding(member, reply.raw.binding)
         binding = reply.raw.binding or UNBOUND
-        if binding or before:
+        if has_changed and (binding or before):
             reply.merged.events.append(ev.MemberCertified(member.address, binding.name, dict(binding.tags)))
             if before not in (None, reply.raw.binding):
                 reply.merged.messages.append(encode_binding_report(member.address, binding.digest))

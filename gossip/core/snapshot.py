@@ -18,12 +18,11 @@ from gossip.core import legacy
 from gossip.core.effects import Instant
 from gossip.core.events import Event
 from gossip.core.host import HostIdentity
-from gossip.core.membership import certifications
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import Identity, LocalNode
 from gossip.core.membership.tombstones import STATUS_BY_STATE
 from gossip.core.origin import Origin
-from gossip.core.peers import Member, Tenure, Tombstone
+from gossip.core.peers import Certification, Member, Tenure, Tombstone, Trust
 from gossip.core.states import MemberState
 from gossip.core.user_messages import UserMessages
 from gossip.core.views.history import HistoryEntry
@@ -134,8 +133,8 @@ def _to_persisted_member(member: Member, membership: Membership) -> PersistedMem
         entry=member.entry,
         record=_to_persisted_record(member.record),
         source=member.source,
-        binding=member.binding,
-        is_binding_expired=member.is_binding_expired,
+        binding=member.certification.binding,
+        is_binding_expired=member.certification.is_expired,
         tenure=replace(member.tenure),
         is_suspect=member.state is MemberState.SUSPECT,
         is_witness=not (membership.restored or membership.in_doubt) or member.is_saved_process,
@@ -154,8 +153,8 @@ def _to_persisted_tombstone(tombstone: Tombstone, to_wall: float) -> PersistedTo
         entry=tombstone.entry,
         record=_to_persisted_record(tombstone.record),
         successor=tombstone.successor,
-        binding=tombstone.binding,
-        is_binding_expired=tombstone.is_binding_expired,
+        binding=tombstone.certification.binding,
+        is_binding_expired=tombstone.certification.is_expired,
         is_missing=tombstone.state is MemberState.MISSING,
         has_witness=tombstone.has_witness,
         tenure=replace(tombstone.tenure),
@@ -179,11 +178,14 @@ def _from_persisted_tombstone(persisted: PersistedTombstone, max_delay_s: float,
         retry_at=retry_at,
         retries=persisted.retries,
         successor=persisted.successor,
-        binding=persisted.binding,
-        is_binding_expired=persisted.is_binding_expired,
+        certification=_read_certification(persisted),
         has_witness=persisted.has_witness,
         tenure=replace(persisted.tenure),
     )
+
+
+def _read_certification(persisted: PersistedMember | PersistedTombstone) -> Certification:
+    return Certification(persisted.binding, Trust.EXPIRED if persisted.is_binding_expired else Trust.TRUSTED)
 
 
 def _read_state(persisted: PersistedTombstone) -> MemberState:
@@ -245,15 +247,13 @@ def restore_snapshot(
         record = _from_persisted_record(member.record) if is_same_cluster else None
         if address not in tombstones and (address != own.address or (record and record.key != own.key)):
             restored = membership.restore_member(member.entry, record, member.source)
-            restored.binding = member.binding
-            restored.is_binding_expired = member.is_binding_expired
+            restored.certification = _read_certification(member)
             restored.tenure = replace(member.tenure)
             restored.is_listed = member.is_suspect
             restored.saved_start = record.started_at if record and member.is_witness else None
             if record is not None:
                 # Register the name; any conflict was reported before.
                 membership.descriptions.report_name_conflict(record)
-    certifications.mark_stale(membership, trusted=(), now=now.mono)
     former = [*membership.iter_latest_tombstones()]
     tenures = [each.tenure for each in former] + [each.tenure for each in snapshot.members]
     membership.admissions = max([1, *(each.replied for each in tenures)])

@@ -38,22 +38,21 @@ def may_accept_relayed(record: Record, known: Member | Tombstone, settings: Sett
 
     If this node has not seen the member's current certificate, any value may be bound.
     """
-    is_unknown = known.binding is None or known.is_binding_expired
+    is_unknown = known.certification.binding is None or known.certification.is_expired
     if is_unknown and known.record is not None and settings.tls.mode == "require":
         return (record.name, record.tags) == (known.record.name, known.record.tags)
-    return may_accept(record, known.binding)
+    return may_accept(record, known.certification.binding)
 
 
 def find_certified(known: Member | Tombstone) -> Binding | None:
     """Return the binding that certifies values in a host's record now, if there is one."""
-    return known.binding if known.record and not known.is_binding_expired else None
+    return known.certification.binding if known.record and not known.certification.is_expired else None
 
 
 def is_unconfirmed(probe: PendingProbe, member: Member) -> bool:
     """Return whether `probe` reports a binding other than the one that the member has presented."""
-    return bool(probe.binding_digest) and (
-        member.binding is None or probe.binding_digest != member.binding.digest
-    )
+    binding = member.certification.binding
+    return bool(probe.binding_digest) and (binding is None or probe.binding_digest != binding.digest)
 
 
 def find_withheld_records(record: Record, probes: Sequence[PendingProbe]) -> Iterator[Record]:

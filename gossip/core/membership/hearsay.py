@@ -183,7 +183,7 @@ class HearsayVerifier:
             is_not_hearsay = any(probe.source is None for probe in probes)
             is_listed = any(probe.is_listed for probe in probes)
             return is_not_hearsay or membership.candidates.may_probe(subject, mono, is_listed=is_listed)
-        if member.state is MemberState.RESTORED or subject in membership.stale_bindings:
+        if member.state is MemberState.RESTORED or not member.certification.is_trusted:
             return True
         for probe in probes:
             record = probe.record

@@ -102,7 +102,6 @@ class Membership:
         self.displaced = DisplacedHosts(settings, self.changes)
         self.restored: dict[Address, None] = {}  # the members that are RESTORED
         self.in_doubt: list[Tombstone] = []  # the MISSING hosts that await a witness, and some that did
-        self.stale_bindings: dict[Address, float] = {}  # with their deadlines; see `certifications.py`
         self.admissions = 1  # the number of the latest one; see `Tenure`
         # The last host at each address whose tombstone is gone. History and alerts outlast a tombstone.
         self.forgotten: dict[Address, HostIdentity] = {}
@@ -185,8 +184,7 @@ class Membership:
         self._begin_tenure(member, before, now)
         if not isinstance(before, Tombstone):
             return self.descriptions.compare(None, record, ev.FIRST_HAND)
-        member.binding = before.binding
-        member.is_binding_expired = before.is_binding_expired
+        member.certification = before.certification
         self._retry_lost_together(before, now)
         events = self.descriptions.compare(before.record_at_removal or before.record, record, ev.FIRST_HAND)
         return events + self._count_flap(member.address, now) if before.is_flap else events
@@ -774,8 +772,7 @@ def _has_left_no_trace(host: Member | Tombstone) -> bool:
 
 def _copy_host_facts(before: Member | Tombstone, tombstone: Tombstone) -> None:
     """Keep what is known about a host, whatever its state, in its new tombstone."""
-    tombstone.binding = before.binding
-    tombstone.is_binding_expired = before.is_binding_expired
+    tombstone.certification = before.certification
     tombstone.tenure = before.tenure
     tombstone.contacted_at = before.contacted_at
     if isinstance(before, Tombstone):

@@ -16,7 +16,7 @@ from hashlib import blake2b
 
 from gossip.core.legacy import LegacyTable
 from gossip.core.membership.changes import Changes
-from gossip.core.peers import Member
+from gossip.core.peers import Certification, Member
 from gossip.core.states import MemberState, PeerProtocol
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
@@ -138,11 +138,13 @@ class MemberTable:
         else:
             self._native_peers.pop(member.address, None)
 
-    def set_binding(self, member: Member, binding: Binding | None) -> None:
-        """Set a member's binding."""
-        member.binding = binding
-        member.is_binding_expired = False
-        self.changes.mark(member.address)
+    def set_binding(self, member: Member, binding: Binding | None) -> bool:
+        """Trust the binding that a member has just presented. Return whether it is new or had expired."""
+        has_changed = binding != member.certification.binding or member.certification.is_expired
+        member.certification = Certification(binding)
+        if has_changed:
+            self.changes.mark(member.address)
+        return has_changed
 
     def remove(self, address: Address) -> None:
         """Remove the member at `address`, which must be in the table."""

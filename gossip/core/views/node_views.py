@@ -263,7 +263,8 @@ class NodeViews:
         if tombstone.entry is None:
             return MemberView(str(address), **fields)
         health = tombstone.record.health_failure if tombstone.record else None
-        named = tombstone.record or tombstone.binding  # a banned member may never have had a valid record
+        # A banned member may never have had a valid record.
+        named = tombstone.record or tombstone.certification.binding
         return _build_view(
             tombstone.entry,
             now,

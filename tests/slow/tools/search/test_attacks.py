@@ -14,6 +14,7 @@ from gossip.core.detection.refutation import Refutations
 from gossip.core.effects import Output
 from gossip.core.events import MemberBlacklisted, QueryReceived, UserEventReceived
 from gossip.core.membership.lifecycle import Membership
+from gossip.core.peers import Certification
 from gossip.core.settings import Settings
 from gossip.core.snapshot import PersistedMember
 from gossip.core.wire.address import Address
@@ -74,7 +75,7 @@ def test_floods_and_withheld_refutations_are_caught(monkeypatch, kind, flaw, vio
 
 
 def revive_without_binding(membership, record, *args, revive=Membership.revive):
-    membership.tombstones.get(record.address).binding = None
+    membership.tombstones.get(record.address).certification = Certification()
     return revive(membership, record, *args)
 
 

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from gossip.core import events as ev
 from gossip.core.effects import Timer
+from gossip.core.peers import Certification
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import UNBOUND, Binding
@@ -263,12 +264,23 @@ def test_a_binding_ends_without_a_trusted_certificate(world, restarts, is_dead):
         world.restart()
     else:
         world.node.review_bindings({(A, DB)}, world.now)
-    assert not pass_rounds(world, 3) and certified_tags(world) == WEB.tags
+    rounds = 3 if is_dead else 4  # a member's deadline starts with its probe, in the first round
+    assert not pass_rounds(world, rounds) and certified_tags(world) == WEB.tags
     world.node.review_bindings((), world.now)  # this does not move the deadline
     assert pass_rounds(world, 1) == [ev.MemberCertified(A, "", {})]
     assert certified_tags(world) == {}
     world.restart()
     assert certified_tags(world) == {}
+
+
+def test_a_binding_expires_ten_seconds_after_its_probe_however_late_the_round_is(world):
+    world.node.review_bindings((), world.now)
+    world.mono += 600
+    assert A in requested_peers(world.node.handle_timer(Timer.ROUND, world.now).effects)
+    for wait_s, tags in ((9, WEB.tags), (2, {})):
+        world.mono += wait_s
+        world.node.handle_timer(Timer.WAKE, world.now)
+        assert certified_tags(world) == tags
 
 
 def test_a_binding_that_is_still_trusted_needs_no_reply(world):
@@ -278,30 +290,30 @@ def test_a_binding_that_is_still_trusted_needs_no_reply(world):
 
 def test_a_member_whose_binding_has_ended_cannot_claim_another_role_through_a_relay(world):
     world.node.review_bindings((), world.now)
-    assert pass_rounds(world, 4)
+    assert pass_rounds(world, 5)
     world.assert_withholds(world.describe("db"))
     world.reply(A, world.first, binding=WEB)
     assert certified_tags(world) == WEB.tags
 
 
-@pytest.mark.parametrize("count", [1, 20, 1000])
-def test_reachable_members_renew_their_bindings_without_a_gap(count):
+@pytest.mark.parametrize(("count", "interval_s"), [(1, 3), (20, 3), (1000, 3), (20, 30), (20, 3600)])
+def test_reachable_members_renew_their_bindings_without_a_gap(count, interval_s):
     role = Binding(tags={"role": "db"})
 
     class Bound(NodeHarness):
         def reply(self, peer, *payloads):
             return Observer.reply(self, peer, *payloads, binding=role)
 
-    world = Bound(tls={"mode": "require"})
+    world = Bound(tls={"mode": "require"}, gossip={"interval_s": interval_s})
     for number in range(count):
         peer = Address(f"10.7.{number // 250}.{number % 250 + 1}", 5001)
         world.node.connect(peer, world.now)
         world.reply(peer, world.record(peer, tags=role.tags))
     world.apply_output(world.node.handle_start(world.now))
     world.node.review_bindings((), world.now)
-    world.run(60)
+    world.run(60 + interval_s)
     assert not [event for _, event in world.events if isinstance(event, ev.MemberCertified)]
-    assert [each.binding for each in world.node.table.members.values()] == [role] * count
+    assert [each.certification for each in world.node.table.members.values()] == [Certification(role)] * count
 
 
 @pytest.mark.parametrize("mode", ["require", "prefer"])
@@ -309,7 +321,7 @@ def test_an_expired_binding_restricts_records_after_a_death_and_an_ack(world, mo
     settings = world.settings
     world.node.apply_settings(replace(settings, tls=replace(settings.tls, mode=mode)), world.now)
     world.node.review_bindings((), world.now)
-    assert pass_rounds(world, 4)
+    assert pass_rounds(world, 5)
     world.lose(A, NO_CONNECTION)
     world.assert_withholds(world.describe("db"))
     world.fail(A, NO_CONNECTION)  # the retry
