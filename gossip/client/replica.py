@@ -28,7 +28,6 @@ from gossip.client.snapshot import MemberSnapshot
 from gossip.common.control.client import LIVE_STATUSES, ControlMessage
 
 _LEFT_STATUSES = ("left", "blocked", "unknown")
-_REPLACEMENTS = {"key_changed": "restarted", "member_displaced": "address_taken"}  # by the node's event
 
 
 class Replica:
@@ -102,8 +101,7 @@ class Replica:
                 self._rows_since_request[row["address"]] = row
             if not self.is_frozen:
                 changes: dict[str, Member | None] = {}
-                replaced_as = _REPLACEMENTS.get(event["event"], "") if event is not None else ""
-                self._publish(changes, [*self._diff_row(row, changes, replaced_as)])
+                self._publish(changes, [*self._diff_row(row, changes, event["event"] if event else "")])
         if event is not None and event["event"] == "user_event_heard":
             self.emit(UserEvent(event["name"], event["text"], event["sender"]))
 
@@ -115,12 +113,11 @@ class Replica:
             self._publish({self.address: now}, [MemberUpdated(now, before)])
 
     def _diff_row(
-        self, row: ControlMessage, changes: dict[str, Member | None], replaced_as: str = ""
+        self, row: ControlMessage, changes: dict[str, Member | None], event: str = ""
     ) -> Iterator[Event]:
         """Compare a row with the snapshot: yield the resulting events, and add the update to `changes`.
 
-        If another process now has the address, `replaced_as` is the reason for the MemberDead that precedes
-        its MemberJoined.
+        `event` names the node's event that came with the row.
         """
         address = row["address"]
         before = self.snapshot.members.get(address)
@@ -137,18 +134,24 @@ class Replica:
         now = member_from_row(row)
         if before is None or _compared_fields(before) != _compared_fields(now):
             changes[address] = now
-        if before is not None and (replaced_as or self._has_restarted(before, now)):
-            yield MemberDead(replace(before, health="dead"), replaced_as or "restarted")
+        if before is not None and (reason := self._explain_new_process(before, now, event)):
+            yield MemberDead(replace(before, health="dead"), reason)
             before = None
         if before is None:
             yield MemberJoined(now)
         elif _event_fields(before) != _event_fields(now):
             yield MemberUpdated(now, before)
 
-    def _has_restarted(self, before: Member, now: Member) -> bool:
-        """Return whether a peer's start time has changed, which reveals a restart with the same key."""
-        is_known = bool(before.started and now.started) and now.address != self.address
-        return is_known and before.started != now.started
+    def _explain_new_process(self, before: Member, now: Member, event: str) -> str:
+        """Return the reason for a MemberDead if another process has a peer's address now, or else "".
+
+        A new key counts only without start times. An earlier event may have brought the same row already, and
+        a running node also changes its key when its clock is corrected.
+        """
+        if event == "member_displaced":
+            return "address_taken"
+        is_new = before.started != now.started if before.started and now.started else event == "key_changed"
+        return "restarted" if is_new and now.address != self.address else ""
 
     # Output to subscribers.
 

@@ -36,6 +36,11 @@ def is_same_host(known: Record | HostIdentity, other: Record | None) -> bool:
     return known.key == other.key or (known.name or known.address) == (other.name or other.address)
 
 
+def has_restarted(known: Record | None, record: Record | None) -> bool:
+    """Return whether a host's `record` is of a later process than `known`. Start times are whole seconds."""
+    return bool(known and record and known.started_at and known.started_at < (record.started_at or 0))
+
+
 class DisplacedHost(NamedTuple):
     """A former member whose address now belongs to another host. `name` is "" if it had none."""
 

@@ -50,8 +50,14 @@ class LivenessExchange:
 
         An accusation counts on any stream, because a busy seed has had no time to verify its clients. The
         refutation goes first, so that the ack finds no suspicion left.
+
+        A peer that suspects a node which has left has missed the leave record, and gets it as the answer.
         """
-        if parse_suspect(line) == self._table.local_record.address:
+        suspect = parse_suspect(line)
+        if suspect is not None and stream.is_authenticated:
+            for record in self._membership.find_leave_records(suspect):
+                out.effects.append(SendLines(stream_id, record.line + b"\n"))
+        if suspect == self._table.local_record.address:
             refutation = self._refutations.answer_accusation(line, stream.peer, now)
             if refutation is not None:
                 self._broadcaster.broadcast(out, refutation)

@@ -19,6 +19,7 @@ from msgspec import Struct
 from gossip.core import events as ev
 from gossip.core.dissemination.streams import Stream
 from gossip.core.effects import Instant
+from gossip.core.host import has_restarted
 from gossip.core.legacy import RefutationLimit
 from gossip.core.membership.bindings import may_accept, may_accept_relayed
 from gossip.core.membership.descriptions import record_name
@@ -43,6 +44,7 @@ class Merged(Struct):
     events: list[ev.Event] = []
     records: list[Record] = []  # accepted records, to broadcast
     messages: list[bytes] = []  # new user events and `#binding` lines, to broadcast
+    leave_records: list[Record] = []  # all that a stream has delivered, verified or not
     has_forgery: bool = False  # a signature was invalid, and not merely disputed; later lines are skipped
     is_round_pull: bool = False  # the lines are from the member that this node picked for its round
 
@@ -87,15 +89,11 @@ class RecordMerger:
                 return False  # it lost its latest incarnation; its next pull from here will correct that
         if (entry, record) == (member.entry, current):
             return False
-        merged.events += self._update_member(member, entry, record, None)
+        merged.events += self._update_member(member, entry, record, None, now)
         return True
 
-    def handle_inbound_contact(self, client: Address, now: Instant, key: bytes = b"") -> list[ev.Event]:
-        """Queue a probe of a node that opened a stream from its own IP, unless it is banned.
-
-        A lost member whose hello was signed with its trusted `key` rejoins immediately. The caller must have
-        verified that signature.
-        """
+    def handle_inbound_contact(self, client: Address, now: Instant) -> list[ev.Event]:
+        """Queue a probe of a node that opened a stream from its own IP, unless it is banned."""
         membership = self._membership
         tombstone = membership.tombstones.get(client)
         if tombstone is None:
@@ -104,23 +102,37 @@ class RecordMerger:
             if client in self._table:  # it stays a member, while another node may have its address
                 return [ev.CandidateDiscovered(client, "caller")]
             return membership.handle_report(client, "caller", now)
-        if tombstone.is_lost and tombstone.record is not None and tombstone.record.key == key:
-            return membership.revive(tombstone.record, Evidence.HELLO, now)
         if not tombstone.is_banned:
             membership.queue_probe(PendingProbe(client, None, ProbeReason.RETRY, now.mono))
         return []
+
+    def _revive_client(self, stream: Stream, lines: Sequence[bytes], now: Instant) -> list[ev.Event]:
+        """Revive a lost member that has just dialled this node, once `lines` have its accepted record.
+
+        The hello proves that some process has the member's key, but does not describe that process. After a
+        crash, the stored record would bring back the former tags and health, and then look like a restart.
+        """
+        lost = self._membership.tombstones.get(stream.peer)
+        if lost is None or lost.record is None or not lost.is_lost or lost.record.key != stream.key:
+            return []
+        is_fresh = stream.opened_at >= max(lost.since, now.mono - self._settings.current.pull.pull_timeout_s)
+        if not is_fresh or lost.record.line not in lines:
+            return []
+        return self._membership.revive(lost.record, Evidence.HELLO, now)
 
     # Relayed lines.
 
     def merge_reply_lines(self, peer: Address, decoded: DecodedReply, merged: Merged, now: Instant) -> None:
         """Merge the lines of a reply that are about other nodes, and strike the peer for a forgery."""
-        seen = set()  # an honest peer sends one record per member, and a leave record of its predecessor
+        seen = set()  # an honest peer sends one record per member, and the leave records of its predecessors
         for line in decoded.messages:
             record = parse_record(line)
             if record is None:
                 self._merge_event_or_suspicion(line, peer, merged, now)
-            elif record.address != peer and (record.address, record.is_leaving) not in seen:
-                seen.add((record.address, record.is_leaving))
+                continue
+            slot = record.address, record.key if record.is_leaving else b""
+            if (record.address != peer or record.is_leaving) and slot not in seen:
+                seen.add(slot)
                 self._merge_record(record, peer, merged, now)
         for entry in decoded.entries:
             if entry.address == self._table.local_record.address:
@@ -138,20 +150,23 @@ class RecordMerger:
         Suspicions, `#binding` lines and records with unknown keys cause probes, so they count only on
         outbound streams. Otherwise an attacker could dial every node and aim them all at one address.
         """
-        newest: dict[tuple[Address, bytes], Record] = {}  # older records are not worth verifying
+        # Older records are not worth verifying. But without its leave record, a restart looks like a crash.
+        newest: dict[tuple[Address, bytes, bool], Record] = {}
         for line in lines:
             if line.startswith(RECORD_PREFIX):
-                record = parse_record(line)
-                if record is not None and (
-                    stream.is_outbound or self._membership.is_trusted_key(record.address, record.key)
-                ):
-                    before = newest.get((record.address, record.key))
-                    if before is None or record.supersedes(before):
-                        newest[record.address, record.key] = record
+                if (record := parse_record(line)) is None:
+                    continue
+                if record.is_leaving:
+                    merged.leave_records.append(record)
+                if stream.is_outbound or self._membership.is_trusted_key(record.address, record.key):
+                    slot = record.address, record.key, record.is_leaving
+                    before = newest.pop(slot, record)
+                    newest[slot] = before if before.supersedes(record) else record
             elif line.startswith(EVENT_PREFIX) or stream.is_outbound:
                 self._merge_event_or_suspicion(line, stream.peer, merged, now)
         for record in newest.values():
             self._merge_record(record, stream.peer, merged, now)
+        merged.events += self._revive_client(stream, lines, now)
 
     def merge_relayed_record(self, record: Record, source: Address, merged: Merged, now: Instant) -> None:
         """Merge an unverified record about another node that `source` delivered.
@@ -180,7 +195,7 @@ class RecordMerger:
                 if record.is_leaving:
                     merged.events += self._membership.handle_leave_record(record, now)
                 else:
-                    merged.events += self._update_member(member, record.entry, record, source)
+                    merged.events += self._update_member(member, record.entry, record, source, now)
             case known if not record.is_leaving:
                 # An unknown node, or a member that may have a new key. Only a probe can confirm either.
                 reason = ProbeReason.CANDIDATE if known is None else ProbeReason.HINT
@@ -201,7 +216,7 @@ class RecordMerger:
         is_foreign_loopback = record.address.is_loopback and not source.is_loopback
         if merged.has_forgery or is_foreign_loopback:
             return
-        if record.address != own.address:
+        if record.address != own.address or self._membership.displaced.find_leaver(record):
             self.merge_relayed_record(record, source, merged, now)
         elif record.key == own.key and record.supersedes(own) and self._local.verify(record.line, record.key):
             # This node has lost its latest incarnation, as happens when the data directory is restored from a
@@ -212,7 +227,7 @@ class RecordMerger:
         self, record: Record, tombstone: Tombstone, source: Address, merged: Merged, now: Instant
     ) -> None:
         """Update a tombstone with a newer record, and queue a retry. A record alone never revives a node."""
-        if tombstone.is_banned or (record.is_leaving and tombstone.state is MemberState.LEFT):
+        if tombstone.is_banned or (record.is_leaving and tombstone.record and tombstone.record.is_leaving):
             return
         if tombstone.record is not None and tombstone.record.key == record.key:
             if not record.supersedes(tombstone.record):
@@ -221,8 +236,12 @@ class RecordMerger:
                 return
             if not self._vet(record, tombstone, source, merged, now):
                 return
-            merged.records.append(record)
-            if record.is_leaving:  # it has moved to another address
+            if record.is_leaving and tombstone.state is MemberState.LEFT:
+                # It was back only briefly. Leave records have no rate limit, so this one is not forwarded.
+                tombstone.record_at_removal = record
+            else:
+                merged.records.append(record)
+            if record.is_leaving and tombstone.has_died:
                 merged.events += self._membership.handle_leave_record(record, now)
                 return
             tombstone.record = record
@@ -235,7 +254,8 @@ class RecordMerger:
         self, record: Record, tombstone: Tombstone, source: Address, merged: Merged, now: Instant
     ) -> None:
         """Follow up on a former member that `source` takes for a member, and so may be able to reach."""
-        merged.events += self._membership.change_state(record.address, Evidence.LISTED, now)
+        if merged.is_round_pull:  # on a stream, the record may announce a return, or precede an ack
+            merged.events += self._membership.change_state(record.address, Evidence.LISTED, now)
         if not tombstone.is_lost:  # it has left and returned, and this node's retry after that failed
             if merged.is_round_pull:
                 self._hearsay.queue_probe(record, source, ProbeReason.RETRY, now, tombstone.early_retry_from)
@@ -259,7 +279,7 @@ class RecordMerger:
                     )
             case Member() as member if entry.supersedes(member.entry):
                 if self._settings.current.gossip.trust == "hearsay":
-                    return self._update_member(member, entry, None, source)
+                    return self._update_member(member, entry, None, source, now)
                 if member.protocol is PeerProtocol.LEGACY:
                     return self._hearsay.queue_probe(entry, source, ProbeReason.HINT, now)
         return []
@@ -337,13 +357,15 @@ class RecordMerger:
         return False
 
     def _update_member(
-        self, member: Member, entry: Entry, record: Record | None, via: Address | None
+        self, member: Member, entry: Entry, record: Record | None, via: Address | None, now: Instant
     ) -> list[ev.Event]:
         """Store a member's accepted entry and record. `via` is the relaying peer, or None if first-hand."""
         previous_entry = member.entry
         previous_record = member.record
         self._table.update(member, entry, record)
         member.via = via
+        if has_restarted(previous_record, record):  # the probes that have failed were of the former process
+            self._membership.detector.restart_suspicion(member.address, now.mono, probe_at=now.mono)
         source = member.update_source
         events: list[ev.Event] = []
         if previous_entry.state != entry.state:

@@ -302,6 +302,8 @@ class Node:
         self._self_check.observe_traffic(now.mono)
         merged = Merged()
         self._merger.merge_stream_lines(stream, new_lines, merged, now)
+        for record in merged.leave_records:
+            self._requests.hold_leave_record(record, stream.peer)
         self._convergence.observe_events(merged.events, now)
         for record in merged.records:
             self._convergence.observe_line(stream.peer, record.line, now)
@@ -490,8 +492,8 @@ class Node:
                 out.events += self._merger.handle_inbound_contact(hello.client, now)
             return self._finish(out, now)
         client = hello.client
-        member = self.table.get(client)
-        is_authenticated = member is not None and member.record is not None and member.record.key == hello.key
+        has_room = client in self.table or self.membership.admission_problem(client) is None
+        is_authenticated = has_room and self.membership.ack_key(client) == hello.key
         stream = Stream(
             client,
             host,
@@ -509,10 +511,8 @@ class Node:
             self._liveness.ask_new_neighbour(stream_id, out, now)
         if not self.membership.detector.is_reachable(client):  # the link may have recovered
             self.membership.schedule_probe(client, now)
-        if not is_authenticated:
-            out.events += self._merger.handle_inbound_contact(client, now, hello.key)
-            if member is None and client in self.table:  # the hello revived a lost member
-                self._streams.authenticate(client, hello.key)
+        if not is_authenticated or client not in self.table:
+            out.events += self._merger.handle_inbound_contact(client, now)
         return self._finish(out, now)
 
     def handle_outbound_stream(self, stream_id: int, peer: Address, now: Instant) -> Output:

@@ -68,7 +68,7 @@ class Tenure(Struct, array_like=True):
     """
 
     admitted: int = 1
-    replied: int = 1  # the latest admission before its last reply
+    replied: int = 1  # the latest admission before its last reply or proof of life
 
 
 class Trust(Enum):
@@ -122,6 +122,11 @@ class Member(Struct):
     certification: Certification = Certification()
 
     @property
+    def alive_at(self) -> float:
+        """When its last reply or proof of life arrived."""
+        return max(self.contacted_at or -inf, self.proved_at)
+
+    @property
     def is_saved_process(self) -> bool:
         """Whether the member has not restarted since the snapshot, as far as this node knows."""
         return bool(self.record and self.saved_start and self.saved_start == self.record.started_at)
@@ -160,11 +165,17 @@ class Tombstone(Struct):
     indirect_probe_from: float = -inf
     last_probe_at: float = inf  # when the last failed retry began; an ack needs a nonce drawn since then
     # Events describe a rejoin relative to this record, and a leave record is passed on to peers. It is None
-    # after a restart, and for a blocked node.
+    # for a blocked node. A restart keeps only the leave records that are signed for the present cluster name.
     record_at_removal: Record | None = None
     certification: Certification = Certification()  # these three as in `Member`
     tenure: Tenure = field(default_factory=Tenure)
-    contacted_at: float | None = None
+    alive_at: float = -inf
+
+    @property
+    def leave_record(self) -> Record | None:
+        """The record that proves to a peer that the node has left, if there is one."""
+        record = self.record_at_removal
+        return record if record is not None and record.is_leaving else None
 
     @property
     def is_banned(self) -> bool:

@@ -283,6 +283,8 @@ class ReplyHandler:
         if record is None and member is not None and member.line in decoded.seen:
             record = member.record  # a native peer's record line was truncated or dropped
 
+        if record is not None and self._has_left_since(record, reply.request):
+            return self._check_binding(reply, record) or Obsolete()
         if self._may_be_reused(reply, record):
             # A probe stops reading after the record, and the replies to `#ask` and `#pull` omit members.
             if reply.raw.end is ReplyEnd.ENOUGH or (reply.request.payload and record is not None):
@@ -317,6 +319,12 @@ class ReplyHandler:
         state = self._membership.state_of(peer)
         expects_tombstone = request.purpose.is_operator_requested or request.purpose is RequestPurpose.RETRY
         return state is MemberState.BLOCKED or (state in TOMBSTONES and not expects_tombstone)
+
+    def _has_left_since(self, record: Record, request: OpenRequest) -> bool:
+        """Return whether the process that replied with `record` has left while the reply was on its way."""
+        tombstone = self._membership.tombstones.get(record.address)
+        leave = tombstone.leave_record if tombstone and tombstone.since >= request.began else None
+        return leave is not None and leave.key == record.key and leave.supersedes(record)
 
     def _is_from_another_node(self, reply: _Reply, record_line: bytes | None) -> bool:
         """Return whether another node sent the reply, as happens behind a port forwarder or after a failover.
@@ -395,16 +403,17 @@ class ReplyHandler:
         member = self._table.get(peer)
         is_new = member is None
         if member is not None:
-            reply.merged.events += self._membership.handle_probe_success(member, now)
             self._store_binding(reply, member)
         if entry is not None:
             self._store_own_description(reply, entry, record, out)
+        if member is not None:  # only now, or a new process would confirm the former one's record
+            reply.merged.events += self._membership.handle_probe_success(member, now)
+        if entry is not None:
             self._check_claims(reply, entry, record)
         self._merge_relayed_lines(reply, is_accepted=peer in self._table)
         self._observe_convergence(reply)
 
         member = self._table.get(peer)  # a strike may have banned it
-        key = member.record.key if member is not None and member.record is not None else None
         if member is not None:
             self._measure(member, reply)
             if is_new:
@@ -413,6 +422,9 @@ class ReplyHandler:
                 reply.merged.events += self._anti_entropy.handle_reply(
                     peer, reply.request, reply.decoded, now
                 )
+        for source, leave in reply.request.leave_records.items():
+            self._merger.merge_relayed_record(leave, source, reply.merged, now)
+        key = current.key if (current := self._table.record_of(peer)) else None
         if key is not None:
             self._streams.authenticate(peer, key)
             self._streams.handle_reply(peer, now.mono)
@@ -513,6 +525,8 @@ class ReplyHandler:
         reply.merged.events += self._membership.handle_probe_failure(
             reply.peer, reason, reply.now, reply.request.probes
         )
+        if record is not None and record.is_leaving:  # it may count as dead
+            self._merger.merge_relayed_record(record, reply.peer, reply.merged, reply.now)
         self._check_claims(reply, entry, record)
         self._merge_relayed_lines(reply, is_accepted=False)
         self._observe_convergence(reply)

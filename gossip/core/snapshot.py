@@ -226,7 +226,7 @@ def restore_snapshot(
     this node has taken.
 
     A retry that fell due while the node was down is due now. No retry is delayed by more than its maximum
-    back-off, since the clock may have been wrong. Only the first record's signature is verified; if it is
+    back-off, since the clock may have been wrong. Only the first member's signature is verified; if it is
     invalid, the members are restored without their records.
     """
     own = local_node.record
@@ -255,6 +255,9 @@ def restore_snapshot(
                 # Register the name; any conflict was reported before.
                 membership.descriptions.report_name_conflict(record)
     former = [*membership.iter_latest_tombstones()]
+    for tombstone in former:
+        if (last := tombstone.record) and last.is_leaving and local_node.verify(last.line, last.key):
+            tombstone.record_at_removal = last
     tenures = [each.tenure for each in former] + [each.tenure for each in snapshot.members]
     membership.admissions = max([1, *(each.replied for each in tenures)])
     membership.in_doubt = [*filter(membership.is_in_doubt, former)]

@@ -502,7 +502,9 @@ def _revive_by_record() -> AbstractContextManager[Any]:
         merger: RecordMerger, record: Record, source: Address, merged: Merged, now: Instant
     ) -> None:
         merge(merger, record, source, merged, now)
-        merged.events += merger.handle_inbound_contact(record.address, now, record.key)  # as after a hello
+        membership = merger._membership  # noqa: SLF001
+        if membership.has_tombstone(record.address) and membership.ack_key(record.address) == record.key:
+            merged.events += membership.revive(record, Evidence.HELLO, now)
 
     return patch.object(RecordMerger, "merge_relayed_record", merge_and_revive)
 

@@ -136,9 +136,14 @@ class Process(Run):
         self._seen_together = {pair for pair in self._seen_together if retired not in pair}
 
     def _can_tell_apart(self, host: Host) -> bool:
-        """Return whether this node has seen a host beside each of its namesakes. Others may replace it."""
-        namesakes = {each for each in self._by_key.values() if each.name == host.name}
-        return self._seen_together.issuperset(permutations(namesakes, 2))
+        """Return whether this node has seen a host beside each of its namesakes. Others may replace it.
+
+        Displaced hosts are stored by address and name, so namesakes must not have had the same address.
+        """
+        places = {(each.host, each.address) for each in self._processes if each.host.name == host.name}
+        namesakes = {namesake for namesake, _ in places}
+        has_shared_address = len({address for _, address in places}) < len(places)
+        return not has_shared_address and self._seen_together.issuperset(permutations(namesakes, 2))
 
     # Checks.
 
@@ -178,7 +183,8 @@ class Process(Run):
         absent = {row.host_id for row in views.iter_absent(self.now)}
         for row in views.tombstones(self.now):
             last = self._processes[int(row.tags[RUN_TAG])]
-            if not last.has_left or last is not last.host.process or row.unconfirmed:
+            is_latest = last is last.host.process and last.address == row.entry.address
+            if not last.has_left or not is_latest or row.unconfirmed:
                 continue
             if row.status == "dead" and not row.displaced:
                 is_known = self._sequences[Consumer.ALERTS].is_leave_known_nearby(last)

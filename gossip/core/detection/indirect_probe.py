@@ -12,7 +12,7 @@ A node plays three roles:
   suspicion, and sends it on each stream that opens in that time.
 - A *relay* remembers who asked, and passes their nonces to the target: on a stream if it has one, and
   otherwise in a direct probe. It relays only acks received from the target itself, so an ack travels at most
-  two hops.
+  two hops. The target's record precedes the ack.
 - The *target* signs an ack for the nonces that it receives.
 
 The same line also accuses the target (`FailureDetector.handle_accusation`). The two have separate limits:
@@ -300,10 +300,13 @@ class IndirectProbes:
         matches_own = challenge is not None and self._matches(ack, challenge, now)
         if not (matches_own or waiting) or not self._verify(ack):
             return
+        # The prober may have missed a restart, and would take the ack as proof for the former process.
+        target = self._membership.members.get(ack.address)
+        record = b"" if target is None else target.gossip_line + b"\n"
         for stream_id in waiting:
             del relays[stream_id]
             if self._streams.is_open(stream_id):
-                out.effects.append(SendLines(stream_id, line + b"\n"))
+                out.effects.append(SendLines(stream_id, record + line + b"\n"))
         if waiting and not relays:
             del self._relays[ack.address]
         elif waiting:  # not all nonces fitted into the line

@@ -48,6 +48,7 @@ class JoinSchedule:
         self._settings = settings
         self.apply_settings()
         self._membership = membership
+        self._started_at = now.mono
         self._answered = len(membership.table) > 0
         self._schedule_lookup(self._interval_s, now.mono)
 
@@ -146,8 +147,11 @@ class JoinSchedule:
     def _has_left_since_start(self, seed: Address) -> bool:
         """Return whether the seed has left since this node started, so that its silence is expected."""
         tombstone = self._membership.tombstones.get(seed)
-        record = tombstone.record_at_removal if tombstone is not None else None
-        return record is not None and record.is_leaving
+        return (
+            tombstone is not None
+            and tombstone.leave_record is not None
+            and tombstone.since >= self._started_at
+        )
 
     def _back_off(self, seed: Address, mono: float) -> None:
         """Double the time for which a seed that seems busy is left alone."""

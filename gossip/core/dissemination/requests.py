@@ -27,9 +27,11 @@ from gossip.core.peers import Tombstone
 from gossip.core.settings import LiveSettings
 from gossip.core.states import PeerProtocol
 from gossip.core.wire.address import Address
+from gossip.core.wire.record import Record
 from gossip.core.wire.reply import RequestFailure
 
 _LONG_RETRY_EVERY = 3
+_MAX_HELD_LEAVE_RECORDS = 16  # per request
 
 # Returns a `#pull` line to send in place of the queued probes of a peer, or None.
 PullBuilder = Callable[[Address, list[PendingProbe], Instant], bytes | None]
@@ -52,6 +54,7 @@ class OpenRequest(Struct):
     is_liveness_probe: bool = False
     repeat_at: float | None = None
     in_doubt: Sequence[Tombstone] = ()  # the hosts for which the peer is asked as a witness
+    leave_records: dict[Address, Record] = {}  # unverified ones that have overtaken the reply, by their relay
 
 
 class RequestScheduler:
@@ -150,6 +153,16 @@ class RequestScheduler:
         elif answered is None:
             self._membership.detector.repeat_probe(peer, now.mono)
         return request
+
+    def hold_leave_record(self, record: Record, source: Address) -> None:
+        """Keep a leave record until the open request to its node ends, if there is such a request.
+
+        A short job may answer its first probe, and leave before the reply arrives here. Its key is not trusted
+        until then. If the record were dropped, the job would be admitted, and later be found dead.
+        """
+        request = self._open.get(record.address)
+        if request is not None and len(request.leave_records) < _MAX_HELD_LEAVE_RECORDS:
+            request.leave_records[source] = record
 
     def cancel_liveness_probe(self, peer: Address, out: Output) -> None:
         """Ask the interpreter to give up the probe of a member whose suspicion is settled, but no recheck."""

@@ -56,6 +56,7 @@ _RETRIES_PER_SECOND = 100
 _HEALING_S = 5.0
 _MAX_NAMESAKES = 8  # a name that more members share identifies no host
 _MAX_FORGOTTEN = 500
+_RECENTLY_DISPLACED = 64  # hosts
 
 
 class Details(Struct, frozen=True):
@@ -308,6 +309,11 @@ class Membership:
             for address in namesakes:
                 self.schedule_probe(address, now)
 
+    def _extend_tenure(self, member: Member) -> None:
+        if member.tenure.replied < self.admissions and self._find_namesakes(member):
+            self.changes.mark(member.address)  # the snapshot must show that they ran at the same time
+        member.tenure.replied = self.admissions
+
     def _find_namesakes(self, member: Member) -> list[Address]:
         """Return the other nodes with a member's name, but only one more than `_MAX_NAMESAKES`."""
         name = record_name(member.record)
@@ -401,9 +407,7 @@ class Membership:
         """Clear any suspicion of a member that has replied, and record the time of contact."""
         self.detector.clear_suspicion(member)
         member.contacted_at = now.mono
-        if member.tenure.replied < self.admissions and self._find_namesakes(member):
-            self.changes.mark(member.address)  # the snapshot must show that they ran at the same time
-        member.tenure.replied = self.admissions
+        self._extend_tenure(member)
         return self.change_state(member.address, Evidence.REPLY, now)
 
     def handle_probe_failure(
@@ -460,6 +464,7 @@ class Membership:
     ) -> list[ev.Event]:
         """Apply a verified and fresh ack or refutation that `source` delivered."""
         flapping = self._count_refutation(member, now) if proof is Evidence.REFUTATION else []
+        self._extend_tenure(member)
         evidence = self.detector.handle_proof_of_life(member, proof, now.mono)
         self.table.set_protocol(member, PeerProtocol.NATIVE)  # no other program has taken its port
         return self.change_state(member.address, evidence, now, Details(relay=source)) + flapping
@@ -675,12 +680,16 @@ class Membership:
         return merge(*latest, key=lambda tombstone: tombstone.since, reverse=True)
 
     def latest_leave_records(self, limit: int) -> list[Record]:
-        """Return up to `limit` leave records, latest first.
+        """Return up to `limit` leave records, latest first."""
+        records = (tombstone.leave_record for tombstone in self.iter_latest_tombstones())
+        return list(islice(filter(None, records), limit))
 
-        Records from the snapshot are left out, because they may be signed for a former cluster name.
-        """
-        records = (tombstone.record_at_removal for tombstone in self.iter_latest_tombstones())
-        return list(islice((record for record in records if record and record.is_leaving), limit))
+    def find_leave_records(self, address: Address) -> list[Record]:
+        """Return the leave records of the host at an address, and of those that have lost it recently."""
+        former = [self.tombstones.get(address), *islice(reversed(self.displaced), _RECENTLY_DISPLACED)]
+        return [
+            each.leave_record for each in former if each and each.address == address and each.leave_record
+        ]
 
     def last_record_of(self, host: HostId) -> Record | None:
         """Return the last accepted record of a member, a former member or this node, or None."""
@@ -774,7 +783,7 @@ def _copy_host_facts(before: Member | Tombstone, tombstone: Tombstone) -> None:
     """Keep what is known about a host, whatever its state, in its new tombstone."""
     tombstone.certification = before.certification
     tombstone.tenure = before.tenure
-    tombstone.contacted_at = before.contacted_at
+    tombstone.alive_at = before.alive_at
     if isinstance(before, Tombstone):
         tombstone.successor = before.successor
 

@@ -1,8 +1,9 @@
 """Tell a host that has returned or was replaced from another host that merely shares its name or key.
 
-Two nodes are different hosts if the older one replied after the newer one was admitted. No clock decides
-that: admissions are numbered, and each reply notes the latest number (`Tenure`). A successor continues the
-tenure of its predecessor, so it cannot also replace a host that ran beside that predecessor.
+Two nodes are different hosts if the older one replied, or gave any proof of life, after the newer one was
+admitted. No clock decides that: admissions are numbered, and each proof notes the latest number (`Tenure`). A
+successor continues the tenure of its predecessor, so it cannot also replace a host that ran beside that
+predecessor.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ def may_succeed(member: Member, earlier: Member | Tombstone) -> bool:
     if earlier.tenure.replied >= member.tenure.admitted or earlier.record is None or member.record is None:
         return False
     started_by = inf if member.uptime is None else member.uptime.started_at + (member.last_rtt_s or 0.0)
-    return is_same_host(earlier.record, member.record) and (earlier.contacted_at or -inf) < started_by
+    return is_same_host(earlier.record, member.record) and earlier.alive_at < started_by
 
 
 def claim_predecessors(member: Member, others: Iterable[Member | Tombstone]) -> Iterator[Tombstone]:

@@ -65,10 +65,10 @@ def format_traced_event(
 def is_published_event(event: events.Event) -> bool:
     """Return whether programs that follow the node receive this event.
 
-    They receive refreshes, key changes, and every event above debug level except the outcomes of pulls.
+    They receive refreshes, key changes, confirmations, and all events above debug level but those of pulls.
     """
     is_pull = isinstance(event, events.PullFinished | events.PullFailed)
-    return isinstance(event, events.EntryRefreshed | events.KeyChanged) or (
+    return isinstance(event, events.EntryRefreshed | events.KeyChanged | events.MemberConfirmed) or (
         event.level != "debug" and not is_pull
     )
 

@@ -411,6 +411,12 @@ class NodeHarness:
         first = self.hello(caller, life)
         return stream_id, self.node.handle_inbound_stream(stream_id, host or caller.host, first, self.now)
 
+    def dial_back(self, lost: Address) -> tuple[int, Output]:
+        """Let a lost member dial this node and send its last record. Return the stream and both outputs."""
+        stream_id, hello = self.open_inbound(lost)
+        out = self.receive(stream_id, self.node.membership.tombstones.get(lost).record)
+        return stream_id, Output(hello.effects + out.effects, hello.events + out.events)
+
     def receive(self, stream: int, *payloads: Payload) -> Output:
         """Deliver these lines on a stream."""
         return self.node.handle_stream_lines(stream, [line_of(each) for each in payloads], self.now)

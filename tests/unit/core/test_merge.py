@@ -327,7 +327,7 @@ def test_a_lost_member_rejoins_by_hello_with_its_key() -> None:
     world.admit(A, B)
     for peer in B, A:
         world.lose(peer)
-    stream, out = world.open_inbound(A)
+    stream, out = world.dial_back(A)
     assert [type(event) for event in events_of_type(out, ev.MemberRejoined)] == [ev.MemberRejoined]
     assert requests_by_peer(out)[A].purpose == RequestPurpose.PROBE
     assert set(world.accepted_records()) == {A}

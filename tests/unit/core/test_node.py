@@ -114,7 +114,7 @@ def test_a_member_that_comes_or_is_back_is_pulled_as_soon_as_any_other(was_lost:
         while A not in pulled:
             if len(pulled) == 5:  # half of the permutation is left
                 if was_lost:
-                    world.open_inbound(A)
+                    world.dial_back(A)
                     world.reply(A, SAME)
                 else:
                     world.admit(A)

@@ -60,7 +60,7 @@ class Subject:
         self.world.reply(A, self.world.record(A, name="web"), self.world.uptime())
 
     def hello(self):
-        self.world.open_inbound(A)
+        self.world.dial_back(A)
 
     def ack(self):
         if self.state is MemberState.LEFT:  # it has restarted

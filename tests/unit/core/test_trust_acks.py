@@ -137,7 +137,7 @@ def test_an_ack_for_a_peers_nonce_is_relayed_but_clears_no_suspicion_here():
     fail_a_probe(world, relay)
     world.receive(relay, encode_suspect(A, [b"17"]))
     ack = world.ack(A, nonces=[b"17"])
-    assert sent_lines(world.receive(to_a, ack)) == {relay: [ack]}
+    assert sent_lines(world.receive(to_a, ack)) == {relay: [world.node.table.record_of(A).line, ack]}
     assert status_of_a(world) == "suspect"
 
 
@@ -147,7 +147,7 @@ def test_a_forged_ack_is_not_relayed_and_does_not_use_up_the_request():
     world.receive(relay, encode_suspect(A, [b"17"]))
     assert sent_lines(world.receive(to_a, world.ack(A, life=1, nonces=[b"17"]))) == {}
     ack = world.ack(A, nonces=[b"17"])
-    assert sent_lines(world.receive(to_a, ack)) == {relay: [ack]}
+    assert sent_lines(world.receive(to_a, ack)) == {relay: [world.node.table.record_of(A).line, ack]}
 
 
 def test_a_nonce_outlasts_a_round_while_its_member_is_suspect():

@@ -98,9 +98,9 @@ def test_an_invalid_hello_that_names_the_right_key_revives_nobody(fault):
         "time": world.hello(A, age_s=100),
         "server": world.hello(A, server=B),
     }
-    dial(world, hellos[fault])
+    world.receive(dial(world, hellos[fault])[0], world.node.membership.last_record_of(A))
     assert A in world.blacklisted()
-    stream, _ = dial(world, world.hello(A))
+    stream, _ = world.dial_back(A)
     assert A in world.accepted_records()
     assert world.node.is_stream_authenticated(stream)
 
@@ -109,7 +109,7 @@ def test_a_hello_does_not_revive_a_member_into_a_full_table():
     world = quiet_node(gossip={"max_members": 1})
     world.lose(A)
     world.admit(B)
-    stream, _ = dial(world, world.hello(A))
+    stream, _ = world.dial_back(A)
     assert list(world.accepted_records()) == [B]
     assert not world.node.is_stream_authenticated(stream)
 

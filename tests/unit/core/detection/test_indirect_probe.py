@@ -78,9 +78,10 @@ def test_a_relay_probes_once_for_all_and_returns_each_ack_to_its_prober() -> Non
         sent_lines(world.receive(to_c, world.ack(A, nonces=nonces))) == {}
     )  # it has come through a third node
     early = world.ack(A, nonces=[b"1"])
-    assert sent_lines(world.receive(to_a, early)) == {to_b: [early], to_d: [early]}
+    record = world.node.table.record_of(A).line
+    assert sent_lines(world.receive(to_a, early)) == {to_b: [record, early], to_d: [record, early]}
     late = world.ack(A, nonces=[b"2", b"1"])
-    assert sent_lines(world.receive(to_a, late)) == {to_c: [late]}
+    assert sent_lines(world.receive(to_a, late)) == {to_c: [record, late]}
     assert sent_lines(world.receive(to_a, late)) == {}  # nobody wants it twice
 
 
@@ -238,5 +239,5 @@ def test_a_relay_sends_a_held_back_nonce_without_being_asked_again(ahead: int) -
         assert not acks
         (probe,) = sent_lines(world.wake_after(0.25))[to_a]
         acks += sent_lines(world.receive(to_a, world.ack(A, nonces=parse_nonces(probe)))).get(from_b, [])
-    assert len(acks) == 1
+    assert [line.split()[0] for line in acks] == [b"#word", b"#alive"]
     assert sent_lines(world.wake_after(0.25)) == {}
