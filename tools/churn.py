@@ -28,6 +28,7 @@ from gossip.common.usage.arguments import CommandLineParser, bounded_int
 from gossip.common.util.terminal import print_lines
 from gossip.core import events as ev
 from gossip.core.effects import SendRequest
+from gossip.core.membership.feed import HostChange
 from gossip.core.settings import Settings
 from gossip.core.views.history import History
 from gossip.core.wire.address import Address
@@ -110,6 +111,7 @@ class ChurnSimulation:
         for number in range(workload.stable):
             self._stable.append(self._add_member("db", is_observer=number < workload.observers))
         self._observer = world.nodes[self._stable[0]]
+        self._observer.node.follow_hosts(world.read_clock(self._observer))
         membership = self._observer.node.membership
         self._history = History(self._observer.address, membership.last_record_of, EPOCH)
         self._meter = _LogMeter()
@@ -208,7 +210,8 @@ class ChurnSimulation:
 
     def _handle_event(self, sim_node: SimNode, event: ev.Event, now: float) -> None:
         if sim_node is self._observer:
-            self._log.emit(event)
+            if not isinstance(event, HostChange):
+                self._log.emit(event)
             self._history.handle_event(event, EPOCH + now)
 
     def _handle_removal(self, sim_node: SimNode, event: ev.Event, now: float) -> None:

@@ -6,8 +6,8 @@ its key when it is renamed or moved, and its name when it loses its data. Withou
 remains, so two nameless nodes at one address are the same host. Nodes that ran at the same time are different
 hosts, whatever they share (`membership/succession.py`).
 
-`Membership` applies this rule when a node replies first-hand. Everything else follows its events, and refers
-to a host by a `HostId`: the address while the host holds it, and a `DisplacedHost` afterwards.
+`membership/hosts.py` applies this rule when a node replies first-hand. Everything else follows its feed, and
+refers to a host by a `HostId`: the address while the host holds it, and a `DisplacedHost` afterwards.
 """
 
 from __future__ import annotations

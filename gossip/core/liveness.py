@@ -55,7 +55,7 @@ class LivenessExchange:
         """
         suspect = parse_suspect(line)
         if suspect is not None and stream.is_authenticated:
-            for record in self._membership.find_leave_records(suspect):
+            for record in self._membership.hosts.find_leave_records(suspect):
                 out.effects.append(SendLines(stream_id, record.line + b"\n"))
         if suspect == self._table.local_record.address:
             refutation = self._refutations.answer_accusation(line, stream.peer, now)

@@ -29,7 +29,7 @@ from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.peers import Member, Tombstone
 from gossip.core.settings import LiveSettings
-from gossip.core.states import Evidence, MemberState, PeerProtocol
+from gossip.core.states import Cause, Evidence, MemberState, PeerProtocol
 from gossip.core.user_messages import EVENT_PREFIX, UserMessage, UserMessages
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
@@ -178,10 +178,10 @@ class RecordMerger:
         may_be_ahead = record.address in self._table and self._settings.current.gossip.trust == "verify"
         if self.is_from_future(record, now) and not may_be_ahead:
             return
-        if (leaver := self._membership.displaced.find_leaver(record)) is not None:
+        if (leaver := self._membership.hosts.displaced.find_leaver(record)) is not None:
             if self._vet(record, leaver, source, merged, now):
                 merged.records.append(record)
-                merged.events += self._membership.displaced.handle_leave_record(record)
+                merged.events += self._membership.hosts.displaced.handle_leave_record(record, now)
             return
         match self._membership.lookup(record.address):
             case Tombstone() as tombstone:
@@ -216,7 +216,7 @@ class RecordMerger:
         is_foreign_loopback = record.address.is_loopback and not source.is_loopback
         if merged.has_forgery or is_foreign_loopback:
             return
-        if record.address != own.address or self._membership.displaced.find_leaver(record):
+        if record.address != own.address or self._membership.hosts.displaced.find_leaver(record):
             self.merge_relayed_record(record, source, merged, now)
         elif record.key == own.key and record.supersedes(own) and self._local.verify(record.line, record.key):
             # This node has lost its latest incarnation, as happens when the data directory is restored from a
@@ -362,12 +362,15 @@ class RecordMerger:
         """Store a member's accepted entry and record. `via` is the relaying peer, or None if first-hand."""
         previous_entry = member.entry
         previous_record = member.record
+        feed = self._membership.hosts.feed
+        view = feed.read(member.address, now)
         self._table.update(member, entry, record)
         member.via = via
-        if has_restarted(previous_record, record):  # the probes that have failed were of the former process
+        cause = Cause.RESTARTED if has_restarted(previous_record, record) else Cause.UPDATED
+        if cause is Cause.RESTARTED:  # the probes that have failed were of the former process
             self._membership.detector.restart_suspicion(member.address, now.mono, probe_at=now.mono)
         source = member.update_source
-        events: list[ev.Event] = []
+        events = feed.publish(member.address, cause, view, now)
         if previous_entry.state != entry.state:
             events.append(
                 ev.StateChanged(

@@ -58,7 +58,7 @@ from gossip.core.redaction import redact_setting
 from gossip.core.replies import ReplyHandler
 from gossip.core.settings import LiveSettings, Settings, diff_settings
 from gossip.core.snapshot import Snapshot, restore_snapshot, take_snapshot
-from gossip.core.states import Evidence
+from gossip.core.states import Cause, Evidence
 from gossip.core.user_messages import (
     INTERNAL_NAME_PREFIX,
     QUERY_PREFIX,
@@ -194,6 +194,15 @@ class Node:
     @property
     def local_record(self) -> Record:
         return self.table.local_record
+
+    def follow_hosts(self, now: Instant) -> None:
+        """Add `HostChange` values to the events of all handlers. Call this once, before `handle_start`."""
+        feed = self.membership.hosts.feed
+        feed.find_view = self.views.find
+        for event in self.start_events.copy():  # they are older than the views
+            if isinstance(event, ev.MemberDisplaced | ev.MemberBlacklisted):
+                cause = Cause.DISPLACED if isinstance(event, ev.MemberDisplaced) else Cause.DIED
+                self.start_events += feed.publish(event.host, cause, None, now, ev.ADDRESS_TAKEN)
 
     def is_stream_authenticated(self, stream_id: int) -> bool:
         """Return whether an open stream's peer is authenticated. If not, little should be read from it."""

@@ -210,9 +210,28 @@ class Tombstone(Struct):
         )
         return self.is_lost or has_restarted
 
+    def inherit(self, before: Member | Tombstone) -> None:
+        """Keep what was known about the host, whatever its state."""
+        self.certification = before.certification
+        self.tenure = before.tenure
+        self.alive_at = before.alive_at
+        if isinstance(before, Tombstone):
+            self.successor = before.successor
+
     def novelty_of(self, reason: str) -> Novelty:
         """Return "routine" if the previous retry failed for the same reason, and otherwise "known"."""
         return "routine" if reason == self.last_failure else "known"
 
 
 Peer = Candidate | Member | Tombstone
+
+
+class Details(Struct, frozen=True):
+    """The particulars of a piece of evidence, for the new state and its event."""
+
+    reason: str = ""  # why a request failed
+    source: str = ""  # how the node was discovered
+    relay: Address | None = None  # the peer that delivered a proof of life
+    entry: Entry | None = None  # the node's own entry and record, if the evidence includes them
+    record: Record | None = None
+    former_host: str | None = None  # as in `MemberAdded`

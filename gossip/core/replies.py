@@ -36,12 +36,12 @@ from gossip.core.membership.address_reuse import (
 )
 from gossip.core.membership.failure_novelty import FailureNovelty
 from gossip.core.membership.hearsay import HearsayVerifier
-from gossip.core.membership.lifecycle import Details, Membership
+from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.membership.tombstones import LEFT
 from gossip.core.merge import Merged, RecordMerger
-from gossip.core.peers import Certification, Member
+from gossip.core.peers import Certification, Details, Member
 from gossip.core.settings import LiveSettings
 from gossip.core.states import TOMBSTONES, Evidence, MemberState
 from gossip.core.views.convergence import ConvergenceTracker
@@ -293,7 +293,7 @@ class ReplyHandler:
             if lists_only_unknown_nodes(self._membership, peer, decoded.seen, rules):
                 return Invalid(ADDRESS_REUSED)
         is_leaving = record is not None and record.is_leaving
-        if is_leaving and (member is None or self._membership.is_other_host(peer, record)):
+        if is_leaving and (member is None or self._membership.hosts.is_other_host(peer, record)):
             return NotAdmitted(LEFT, entry, record)
         if member is None and (problem := self._membership.admission_problem(peer)):
             return NotAdmitted(problem, entry, record)
@@ -397,8 +397,8 @@ class ReplyHandler:
         has_new_key = self._has_new_key(peer, record)
         dials_on_return = record is not None and self._dials_on_return(reply, has_new_key=has_new_key)
         joins_another_group = self._joins_another_group(reply)
-        if entry is not None and self._membership.is_other_host(peer, record):
-            reply.merged.events += self._membership.displace(peer, record, now)
+        if entry is not None and self._membership.hosts.is_other_host(peer, record):
+            reply.merged.events += self._membership.hosts.displace(peer, record, now)
             self._hearsay.throttle_key_changes(peer, now)
         member = self._table.get(peer)
         is_new = member is None
@@ -417,7 +417,7 @@ class ReplyHandler:
         if member is not None:
             self._measure(member, reply)
             if is_new:
-                self._membership.link_predecessors(member, now)
+                reply.merged.events += self._membership.hosts.link_predecessors(member, now)
             if reply.raw.end not in TRUNCATING_ENDS and reply.raw.end is not ReplyEnd.ENOUGH:
                 reply.merged.events += self._anti_entropy.handle_reply(
                     peer, reply.request, reply.decoded, now
@@ -498,8 +498,8 @@ class ReplyHandler:
         reason = bindings.CONTRADICTS_CERTIFICATE
         detail = f"its record contradicts its certificate, which binds {binding}"
         certified = record._replace(name=binding.name) if binding and binding.name else record
-        if membership.is_other_host(peer, certified):  # the ban must not erase the former host
-            merged.events += membership.displace(peer, certified, reply.now)
+        if membership.hosts.is_other_host(peer, certified):  # the ban must not erase the former host
+            merged.events += membership.hosts.displace(peer, certified, reply.now)
         if membership.state_of(peer) is MemberState.BANNED:
             merged.events += membership.handle_probe_failure(peer, reason, reply.now)
         else:
@@ -622,9 +622,8 @@ class ReplyHandler:
         if member is None:
             sources = (probe.learned_from for probe in reply.request.probes)
             source = next(filter(None, sources), str(reply.request.purpose))
-            former_host = self._membership.find_former_host(peer, record)
-            details = Details(source=source, entry=entry, record=record, former_host=former_host)
-            reply.merged.events += self._membership.change_state(peer, Evidence.REPLY, reply.now, details)
+            details = Details(source=source, entry=entry, record=record)
+            reply.merged.events += self._membership.hosts.admit(peer, details, reply.now)
             self._store_binding(reply, self._table.members[peer])
             self._hearsay.handle_admission(peer, reply.now)
         elif not self._merger.merge_first_hand(member, entry, record, reply.merged, reply.now):

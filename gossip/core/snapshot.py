@@ -25,7 +25,7 @@ from gossip.core.origin import Origin
 from gossip.core.peers import Certification, Member, Tenure, Tombstone, Trust
 from gossip.core.states import MemberState
 from gossip.core.user_messages import UserMessages
-from gossip.core.views.history import HistoryEntry
+from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
@@ -115,19 +115,20 @@ def take_snapshot(
 ) -> Snapshot:
     """Return the core's state as a `Snapshot`. The caller adds history, alerts and the host's traits."""
     to_wall = now.wall - now.mono
+    is_settled = not (membership.restored or membership.hosts.list_in_doubt())
     return Snapshot(
         address=local_node.record.address,
         identity=local_node.identity,
-        members=tuple(_to_persisted_member(each, membership) for each in membership.members.values()),
+        members=tuple(_to_persisted_member(each, is_settled) for each in membership.members.values()),
         tombstones=tuple(_to_persisted_tombstone(each, to_wall) for each in membership.tombstones),
         messages=tuple(messages.lines),
         origin=Origin(name=local_node.record.name),
-        displaced=tuple(_to_persisted_tombstone(each, to_wall) for each in membership.displaced),
-        forgotten=tuple(membership.forgotten.values()),
+        displaced=tuple(_to_persisted_tombstone(each, to_wall) for each in membership.hosts.displaced),
+        forgotten=membership.hosts.list_forgotten(),
     )
 
 
-def _to_persisted_member(member: Member, membership: Membership) -> PersistedMember:
+def _to_persisted_member(member: Member, is_settled: bool) -> PersistedMember:
     """Return a member as it is stored. A new process is no witness for hosts that are still unsettled."""
     return PersistedMember(
         entry=member.entry,
@@ -137,7 +138,7 @@ def _to_persisted_member(member: Member, membership: Membership) -> PersistedMem
         is_binding_expired=member.certification.is_expired,
         tenure=replace(member.tenure),
         is_suspect=member.state is MemberState.SUSPECT,
-        is_witness=not (membership.restored or membership.in_doubt) or member.is_saved_process,
+        is_witness=is_settled or member.is_saved_process,
     )
 
 
@@ -239,7 +240,7 @@ def restore_snapshot(
             membership.tombstones.add(_from_persisted_tombstone(persisted, max_delay_s, now))
     for persisted in snapshot.displaced:
         if persisted.record is not None:
-            membership.displaced.add(_from_persisted_tombstone(persisted, 0.0, now))
+            membership.hosts.displaced.add(_from_persisted_tombstone(persisted, 0.0, now))
     # Records signed for a former cluster name would look forged to peers.
     first = next((member.record for member in snapshot.members if member.record is not None), None)
     is_same_cluster = first is not None and local_node.verify(first.line, first.key)
@@ -254,27 +255,25 @@ def restore_snapshot(
             if record is not None:
                 # Register the name; any conflict was reported before.
                 membership.descriptions.report_name_conflict(record)
-    former = [*membership.iter_latest_tombstones()]
-    for tombstone in former:
+    for tombstone in membership.hosts.iter_latest_tombstones():
         if (last := tombstone.record) and last.is_leaving and local_node.verify(last.line, last.key):
             tombstone.record_at_removal = last
-    tenures = [each.tenure for each in former] + [each.tenure for each in snapshot.members]
-    membership.admissions = max([1, *(each.replied for each in tenures)])
-    membership.in_doubt = [*filter(membership.is_in_doubt, former)]
-    membership.forgotten = {each.address: each for each in snapshot.forgotten or ()}
+    membership.hosts.resume()
+    for identity in snapshot.forgotten or ():
+        membership.hosts.forget(identity)
     if snapshot.forgotten is None:
         _identify_hosts_by_name(membership, snapshot)
-    return membership.displace(own.address, own, now) if membership.lookup(own.address) else []
+    return membership.hosts.displace(own.address, own, now) if membership.lookup(own.address) else []
 
 
 def _identify_hosts_by_name(membership: Membership, snapshot: Snapshot) -> None:
     """Derive what 0.9.0 did not store: forgotten hosts, and the successors of those that left."""
     for entry in snapshot.history:
         if entry.name and entry.displaced_as is None and membership.last_record_of(entry.member) is None:
-            membership.forgotten[entry.member] = HostIdentity(entry.member, entry.name, b"")
+            membership.hosts.forget(HostIdentity(entry.member, entry.name, b""))
     live = [membership.table.local_record, *(each.record for each in membership.members.values())]
     later = {each.name or each.key: each.address for each in live if each}
-    for tombstone in membership.iter_latest_tombstones():
+    for tombstone in membership.hosts.iter_latest_tombstones():
         if record := tombstone.record:
             if tombstone.state is MemberState.LEFT:
                 tombstone.successor = later.get(record.name or record.key)

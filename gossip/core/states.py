@@ -70,7 +70,7 @@ class Evidence(StrEnum):
 
     REPORT = auto()  # a peer lists the address, or an unknown node dials this one
     REPLY = auto()  # it answers a request; to be admitted, with its own record or entry
-    HELLO = auto()  # it dials this node, and signs the hello with its trusted key
+    HELLO = auto()  # it dials this node, signs the hello with its trusted key, and sends its record
     ACK = auto()  # it signs a fresh nonce with its trusted key; any peer may relay the ack
     REFUTATION = auto()  # it floods a signed uptime that is provably recent (`detection/refutation.py`)
     REPEATED_PROOF = auto()  # after an ack or a refutation, the recheck fails too, and another follows
@@ -89,6 +89,26 @@ class Evidence(StrEnum):
     RETIRE = auto()
     NOT_ALLOWED = auto()  # `gossip.allow` no longer includes it
     EXPIRY = auto()  # nothing has happened for long enough, or newer addresses need the room
+
+
+class Cause(StrEnum):
+    """What has happened to a host, in the feed of changes (`membership/feed.py`)."""
+
+    JOINED = auto()
+    RETURNED = auto()  # it had a tombstone
+    UPDATED = auto()  # its process has announced something new
+    RESTARTED = auto()  # another process of it runs, and the former one was not seen to end
+    SUSPECTED = auto()
+    ANSWERED = auto()  # a suspect or a member from the snapshot has proved to be alive
+    DIED = auto()  # or it was banned
+    WENT_MISSING = auto()  # DIED follows, unless it was retired while this node was off
+    LEFT = auto()  # this may correct an earlier DIED
+    REPLACED = auto()  # a former member has got a successor
+    DISPLACED = auto()  # it has lost its address, and has a new `HostId`; DIED follows if it counted as alive
+    BLOCKED = auto()
+    EXCLUDED = auto()  # by `gossip.allow`
+    RETIRED = auto()  # or unblocked
+    EXPIRED = auto()
 
 
 UNKNOWN = MemberState.UNKNOWN
@@ -112,15 +132,17 @@ DIED = frozenset({DEAD, MISSING, REPLACED})
 TOMBSTONES = DIED | {FAILED, LEFT, BANNED, BLOCKED}
 _UNLISTED = CANDIDATES | {UNKNOWN}
 _RETRIED = TOMBSTONES - {BLOCKED}
+_UNBLOCKED = _UNLISTED | MEMBERS | _RETRIED
 
 
 class Transition(NamedTuple):
-    """In any state of `before`, `evidence` leads to the state `after`, and emits `event`."""
+    """In any state of `before`, `evidence` leads to `after`, emits `event`, and publishes `cause`."""
 
     before: Set[MemberState]
     evidence: Evidence
     after: MemberState
     event: Callable[..., ev.Event] | None
+    cause: Cause | None = None  # None if no host changes, or `membership/hosts.py` publishes the change
 
 
 TRANSITIONS = (
@@ -129,39 +151,38 @@ TRANSITIONS = (
     Transition({REJECTED}, Evidence.REPORT, REJECTED, ev.CandidateDiscovered),  # a newer record is probed
     Transition({UNKNOWN, CANDIDATE}, Evidence.PROBE_FAILURE, REJECTED, ev.CandidateRefused),
     Transition(CANDIDATES, Evidence.EXPIRY, UNKNOWN, None),
-    Transition(_UNLISTED, Evidence.REPLY, ALIVE, ev.MemberAdded),
+    Transition(_UNLISTED, Evidence.REPLY, ALIVE, ev.MemberAdded, Cause.JOINED),
     Transition(_UNLISTED, Evidence.CONNECT_FAILURE, FAILED, ev.MemberBlacklisted),
     # After a restart.
-    Transition({RESTORED}, Evidence.REPLY, ALIVE, ev.MemberConfirmed),
-    Transition({RESTORED}, Evidence.ACK, ALIVE, ev.MemberConfirmed),
-    Transition({RESTORED}, Evidence.PROBE_FAILURE, RESTORED, ev.MemberSuspected),
-    Transition({RESTORED}, Evidence.NO_TRACE, MISSING, ev.MemberMissing),
-    Transition({MISSING}, Evidence.LISTED, DEAD, ev.MemberBlacklisted),
+    Transition({RESTORED}, Evidence.REPLY, ALIVE, ev.MemberConfirmed, Cause.ANSWERED),
+    Transition({RESTORED}, Evidence.ACK, ALIVE, ev.MemberConfirmed, Cause.ANSWERED),
+    Transition({RESTORED}, Evidence.PROBE_FAILURE, RESTORED, ev.MemberSuspected, Cause.SUSPECTED),
+    Transition({RESTORED}, Evidence.NO_TRACE, MISSING, ev.MemberMissing, Cause.WENT_MISSING),
+    Transition({MISSING}, Evidence.LISTED, DEAD, ev.MemberBlacklisted, Cause.DIED),
     # Failure detection.
-    Transition({ALIVE, SUSPECT}, Evidence.PROBE_FAILURE, SUSPECT, ev.MemberSuspected),
-    Transition({SUSPECT, UNREACHABLE}, Evidence.REPLY, ALIVE, ev.SuspicionCleared),
-    Transition({SUSPECT}, Evidence.ACK, ALIVE, ev.SuspicionCleared),
-    Transition({SUSPECT}, Evidence.REFUTATION, ALIVE, ev.SuspicionCleared),
-    Transition({ALIVE, SUSPECT}, Evidence.REPEATED_PROOF, UNREACHABLE, ev.MemberUnreachable),
+    Transition({ALIVE, SUSPECT}, Evidence.PROBE_FAILURE, SUSPECT, ev.MemberSuspected, Cause.SUSPECTED),
+    Transition({SUSPECT, UNREACHABLE}, Evidence.REPLY, ALIVE, ev.SuspicionCleared, Cause.ANSWERED),
+    Transition({SUSPECT}, Evidence.ACK, ALIVE, ev.SuspicionCleared, Cause.ANSWERED),
+    Transition({SUSPECT}, Evidence.REFUTATION, ALIVE, ev.SuspicionCleared, Cause.ANSWERED),
+    Transition({ALIVE, SUSPECT}, Evidence.REPEATED_PROOF, UNREACHABLE, ev.MemberUnreachable, Cause.ANSWERED),
     # Removal.
-    Transition(MEMBERS, Evidence.SUSPICION_TIMEOUT, DEAD, ev.MemberBlacklisted),
-    Transition(MEMBERS | DIED, Evidence.LEAVE_RECORD, LEFT, ev.MemberBlacklisted),
-    Transition(MEMBERS, Evidence.STRIKES, BANNED, ev.MemberBlacklisted),
-    Transition(
-        _UNLISTED | MEMBERS | _RETRIED - {BANNED}, Evidence.CONTRADICTION, BANNED, ev.MemberBlacklisted
-    ),
+    Transition(MEMBERS, Evidence.SUSPICION_TIMEOUT, DEAD, ev.MemberBlacklisted, Cause.DIED),
+    Transition(MEMBERS | DIED, Evidence.LEAVE_RECORD, LEFT, ev.MemberBlacklisted, Cause.LEFT),
+    Transition(MEMBERS, Evidence.STRIKES, BANNED, ev.MemberBlacklisted, Cause.DIED),
+    Transition(_UNBLOCKED - {BANNED}, Evidence.CONTRADICTION, BANNED, ev.MemberBlacklisted, Cause.DIED),
     Transition(MEMBERS | DIED | {LEFT, BANNED}, Evidence.ADDRESS_TAKEN, UNKNOWN, ev.MemberDisplaced),
     # Tombstones.
-    Transition(_RETRIED, Evidence.REPLY, ALIVE, ev.MemberRejoined),
-    Transition(DIED, Evidence.HELLO, ALIVE, ev.MemberRejoined),
-    Transition(DIED | {LEFT}, Evidence.ACK, ALIVE, ev.MemberRejoined),  # LEFT: after a newer record
+    Transition(_RETRIED, Evidence.REPLY, ALIVE, ev.MemberRejoined, Cause.RETURNED),
+    Transition(DIED, Evidence.HELLO, ALIVE, ev.MemberRejoined, Cause.RETURNED),
+    # LEFT only after a newer record.
+    Transition(DIED | {LEFT}, Evidence.ACK, ALIVE, ev.MemberRejoined, Cause.RETURNED),
     Transition({DEAD, MISSING}, Evidence.HOST_RETURNED, REPLACED, None),
-    Transition(_RETRIED, Evidence.EXPIRY, UNKNOWN, ev.MemberForgotten),
+    Transition(_RETRIED, Evidence.EXPIRY, UNKNOWN, ev.MemberForgotten, Cause.EXPIRED),
     # The operator.
-    Transition(_UNLISTED | MEMBERS | _RETRIED, Evidence.BLOCK, BLOCKED, ev.MemberBlocked),
-    Transition(TOMBSTONES, Evidence.UNBLOCK, CANDIDATE, ev.MemberUnblocked),
-    Transition(TOMBSTONES, Evidence.RETIRE, UNKNOWN, ev.MemberUnblocked),
-    Transition(MEMBERS | _RETRIED, Evidence.NOT_ALLOWED, UNKNOWN, ev.MemberExcluded),
+    Transition(_UNBLOCKED, Evidence.BLOCK, BLOCKED, ev.MemberBlocked, Cause.BLOCKED),
+    Transition(TOMBSTONES, Evidence.UNBLOCK, CANDIDATE, ev.MemberUnblocked, Cause.RETIRED),
+    Transition(TOMBSTONES, Evidence.RETIRE, UNKNOWN, ev.MemberUnblocked, Cause.RETIRED),
+    Transition(MEMBERS | _RETRIED, Evidence.NOT_ALLOWED, UNKNOWN, ev.MemberExcluded, Cause.EXCLUDED),
 )
 _BY_CAUSE = {(state, each.evidence): each for each in TRANSITIONS for state in each.before}
 

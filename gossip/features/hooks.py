@@ -3,9 +3,9 @@
 The interface is that of Serf's event handlers; docs/HOOKS.md describes it. Each hook has a bounded queue and
 runs one program at a time.
 
-Membership hooks fire when a member differs from what was last reported, so several core events about one
-change run a hook once. A death is deferred while this node is partitioned or the member is flapping, because
-it may be false or brief. Health hooks work in the same way.
+Membership hooks follow the feed of host changes (`core/membership/feed.py`), and fire when a host differs
+from what was last reported. A death is deferred while this node is partitioned or the member is flapping,
+because it may be false or brief. Health hooks work in the same way.
 
 Handlers identify members by name, as Serf's do, or by IP. So when a host departs while a live member has its
 name or its address, the join of that member is reported afterwards, if necessary again.
@@ -25,6 +25,7 @@ import gevent
 from gevent import Timeout
 from gevent.event import AsyncResult
 from gevent.queue import Queue
+from msgspec import Struct
 
 from gossip.common.config.hooks import HEALTH_EVENTS, MEMBER_EVENTS, parse_hook
 from gossip.common.util.child_process import SpawnResourceError, run_program
@@ -33,8 +34,9 @@ from gossip.common.util.password_redaction import redact_passwords
 from gossip.common.util.terminal import make_encodable
 from gossip.core import events as ev
 from gossip.core.host import DisplacedHost, HostId
-from gossip.core.membership.tombstones import LEFT
+from gossip.core.membership.feed import HostChange
 from gossip.core.settings import LiveSettings
+from gossip.core.states import Cause
 from gossip.core.text import printable
 from gossip.core.user_messages import MAX_ANSWER_BYTES
 from gossip.core.views.models import MemberView, classify_health
@@ -81,6 +83,14 @@ def _read_health(member: MemberView) -> _Health:
     if status == "drained" or member.more_failing or any(check.affects is None for check in checks):
         return _Health(status, names, None)
     return _Health(status, names, tuple(sorted({each for check in checks for each in check.affects or ()})))
+
+
+class _Reported(Struct):
+    """What the hooks have received about a host."""
+
+    view: MemberView
+    health: _Health = _Health()
+    has_departed: bool = False
 
 
 class _HookEvent(NamedTuple):
@@ -179,25 +189,18 @@ class Hooks:
         self._settings = settings
         self._own = own
         self._find_member = find_member
-        self._members: dict[Address, MemberView] = {}  # as last reported
-        self._by_name: dict[str, list[Address]] = {}  # an index of `_members`
-        self._tombstones = {view.host_id: view for view in tombstones}
-        # No hook runs for these tombstones, unless the host turns out to be dead.
-        self._missing = {host for host, view in self._tombstones.items() if view.unconfirmed}
+        self._reported: dict[HostId, _Reported] = {}
+        self._by_name: dict[str | None, dict[HostId, None]] = {}  # an index; the latest report comes last
+        self._deferred: dict[HostId, HostChange[MemberView]] = {}  # deaths
         for view in members:
-            self._put_member(view)
-        # The members that were last reported as not healthy, including those that have departed since.
-        self._problems: dict[HostId, _Health] = {
-            address: health
-            for address, view in self._members.items()
-            if (health := _read_health(view)) != _Health()
-        }
+            self._store(view.host_id, _Reported(view, _read_health(view)))
+        for view in tombstones:
+            if not view.unconfirmed:
+                self._store(view.host_id, _Reported(view, has_departed=True))
         self._runners = [
             _HookRunner(text, settings, emit, on_exhaustion) for text in settings.current.hooks.run
         ]
         self._is_partitioned = False
-        self._flapping: set[HostId] = set()
-        self._deferred_deaths: dict[Address, str] = {}  # the reason for each deferred death
         self._ltime = 0
 
     def close(self) -> None:
@@ -206,62 +209,29 @@ class Hooks:
             gevent.killall([runner.greenlet for runner in self._runners], timeout=_KILL_TIMEOUT_S)
 
     def handle_event(self, event: ev.Event) -> None:
-        """Queue the hooks that a core event triggers. Never blocks."""
+        """Queue the hooks that a host change or another event triggers. Never blocks."""
         match event:
+            case HostChange():
+                self._handle_change(event)
             case ev.UserEventReceived(sender, name, text):
                 self._dispatch_message("user", sender, name, text)
-            case ev.MemberDisplaced(address) if address != self._own:
-                self._displace(event.host)
-                if event.unconfirmed:
-                    self._missing.add(event.host)
-            case ev.DisplacedHostSettled(outcome="expired") if event.host in self._tombstones:
-                self._report_departure("member-reap", event.host)
-                self._forget(event.host)
-            case ev.DisplacedHostSettled(outcome="retired"):
-                self._forget(event.host)
-            case ev.MemberBlacklisted(reason=reason) if reason == ev.ADDRESS_TAKEN or (
-                event.host in self._missing and reason != LEFT
-            ):
-                self._missing.discard(event.host)
-                self._report_departure("member-failed", event.host, event.reason)
-            case ev.MemberBlacklisted(address, reason):
-                departure = "member-leave" if reason == LEFT else "member-failed"
-                self._deferred_deaths.pop(address, None)
-                if departure == "member-failed" and (self._is_partitioned or address in self._flapping):
-                    self._deferred_deaths[address] = reason
-                else:
-                    self._report_change(address, departure, reason)
             case ev.PartitionDetected():
                 self._is_partitioned = True
             case ev.PartitionHealed():
                 self._is_partitioned = False
-                for address in self._deferred_deaths.keys() - self._flapping:
-                    self._report_deferred_death(address)
-            case ev.MemberFlapping(address):
-                self._flapping.add(address)
+                for host, death in [*self._deferred.items()]:
+                    if death.after is None or death.after.flapping_s is None:
+                        self._report_deferred_death(host)
+            case ev.MemberStable(address) if member := self._find_member(address):
+                self._report_member(member)
             case ev.MemberStable(address):
-                self._flapping.discard(address)
-                self._report_change(address, "member-failed", self._deferred_deaths.pop(address, ""))
-            case ev.MemberBlocked(address):
-                self._report_change(address, "member-leave", "blocked")
-            case ev.MemberExcluded(address):
-                self._report_change(address, "member-leave", "not_allowed")
-                self._forget(address)
-            case ev.MemberForgotten(address):
                 self._report_deferred_death(address)
-                if address in self._tombstones:
-                    self._report_departure("member-reap", address)
-                self._forget(address)
-            case ev.MemberUnblocked(address):
-                self._report_deferred_death(address)
-                self._forget(address)
-            case ev.MemberUnhealthy(address) | ev.MemberHealthy(address):
-                if address not in self._flapping:
-                    self._report_health(address)
-            case ev.MemberAdded() | ev.MemberRejoined() | ev.MemberDescribed() | ev.StateChanged():
-                if event.member not in self._flapping:
-                    self._deferred_deaths.pop(event.member, None)
-                    self._report_change(event.member)
+            case ev.MemberDescribed(self._own) if own := self._find_member(self._own):
+                self._report_member(own)
+            case ev.MemberUnhealthy(self._own) | ev.MemberHealthy(self._own) if own := self._find_member(
+                self._own
+            ):
+                self._report_health(own)
 
     def answer_query(self, sender: Address, name: str, text: str) -> bytes:
         """Run the hooks for a query, and return the first non-empty output of a successful one, or else b"".
@@ -289,110 +259,110 @@ class Hooks:
             raise QueryError(problems[0])
         return b""
 
-    def _displace(self, host: DisplacedHost) -> None:
-        """Keep what was reported about a host apart from the next host at its address."""
-        address = host.address
-        self._flapping.discard(address)
-        view = self._pop_member(address) if address in self._members else self._tombstones.pop(address, None)
-        if view is not None:
-            self._tombstones[host] = view
-        if address in self._problems:
-            self._problems[host] = self._problems.pop(address)
-        if address in self._deferred_deaths:
-            self._report_departure("member-failed", host, self._deferred_deaths.pop(address))
+    def _handle_change(self, change: HostChange[MemberView]) -> None:
+        host = change.host
+        is_flapping = change.before is not None and change.before.flapping_s is not None
+        if (displaced := change.displaced_host) and displaced.address != self._own:
+            if reported := self._forget(displaced.address):
+                self._store(host, reported)
+            if death := self._deferred.pop(displaced.address, None):
+                self._report_departure("member-failed", host, death.reason)
+        match change.cause, change.after:
+            case Cause.JOINED | Cause.RETURNED | Cause.UPDATED | Cause.RESTARTED, MemberView() as member:
+                if not is_flapping:
+                    self._report_member(member)
+            case Cause.DIED, MemberView(status="dead" | "left") as dead if (
+                change.before is None or host not in self._reported
+            ):
+                self._store(host, _Reported(dead))  # it was missing or displaced when this node started
+                self._report_departure("member-failed", host, change.reason)
+            case Cause.DIED, MemberView(displaced=False) if self._is_partitioned or is_flapping:
+                self._deferred[host] = change
+            case Cause.DIED, _:
+                self._report_departure("member-failed", host, change.reason)
+            case Cause.LEFT | Cause.BLOCKED, MemberView(displaced=False):
+                self._report_departure("member-leave", host, change.reason)
+            case Cause.EXCLUDED, _:
+                self._report_departure("member-leave", host, "not_allowed")
+        if change.after is None:
+            self._report_deferred_death(host)
+            if change.cause is Cause.EXPIRED:
+                self._report_departure("member-reap", host)
+            self._forget(host)
 
-    def _report_deferred_death(self, address: Address) -> None:
-        """Run the hooks for a death that was deferred during a partition or flapping, if there is one."""
-        if address in self._deferred_deaths:
-            self._report_change(address, "member-failed", self._deferred_deaths.pop(address))
+    def _report_deferred_death(self, host: HostId) -> None:
+        if host in self._deferred:
+            self._report_departure("member-failed", host, self._deferred[host].reason)
 
-    def _report_change(self, address: Address, departure: str = "", reason: str = "") -> None:
-        """Compare a member with what was last reported, and queue the hooks for a join, update or departure.
+    def _report_member(
+        self, member: MemberView, after: Sequence[AsyncResult[_HookResult]] | None = None
+    ) -> None:
+        """Queue the hooks for a live member's join or update, if that is news, and then for its health.
 
-        `departure` is the hook event to use if the member has gone. Without it, a departure is not reported
-        yet.
+        `after` forces a join, which waits for those results.
         """
-        before = self._members.get(address)
-        current = self._find_member(address)
-        if current is None and (before is None or not departure):
-            return  # it was never a member, or the event with the reason is still to come
-        if current is None:
-            self._tombstones[address] = self._pop_member(address)
-            self._report_departure(departure, address, reason)
-            return
-        if before is None or _member_fields(current) != _member_fields(before):
-            self._put_member(current)
-            self._tombstones.pop(address, None)
-            self._dispatch("member-join" if before is None else "member-update", current)
-        self._report_health(address, is_join=before is None)
+        host = member.host_id
+        self._deferred.pop(host, None)
+        last = self._reported.get(host) or _Reported(member, has_departed=True)
+        is_join = last.has_departed or after is not None
+        if is_join or _member_fields(member) != _member_fields(last.view):
+            self._store(host, _Reported(member, last.health))
+            self._dispatch("member-join" if is_join else "member-update", member, after=after or ())
+        self._report_health(member, is_join=is_join, after=after or ())
 
     def _report_departure(self, event: str, host: HostId, reason: str = "") -> None:
         """Queue the hooks for a departure, and then for the join of live members with its name or address.
 
         Those joins wait for all hooks of the departure, because different hooks may handle the two events.
+        A host departs once, and is reaped only if it has departed.
         """
-        member = self._tombstones.get(host)
-        if member is None or host in self._missing:
+        self._deferred.pop(host, None)
+        last = self._reported.get(host)
+        if last is None or last.has_departed != (event == "member-reap"):
             return
-        departed = self._dispatch(event, member, reason=reason)
-        namesakes = [each for each in self._by_name.get(member.name or "", ()) if self._find_member(each)]
-        for address in dict.fromkeys([*namesakes[-1:], member.entry.address]):
-            if (current := self._find_member(address)) is not None:
-                self._put_member(current)
-                self._dispatch("member-join", current, after=departed)
-                self._report_health(address, is_join=True, after=departed)
+        last.has_departed = True
+        departed = self._dispatch(event, last.view, reason=reason)
+        present = (each for each in self._list_namesakes(last.view) if not self._reported[each].has_departed)
+        namesakes = [each for each in present if isinstance(each, Address) and self._find_member(each)]
+        for address in dict.fromkeys([*namesakes[-1:], last.view.entry.address]):
+            if (member := self._find_member(address)) is not None:
+                self._report_member(member, after=departed)
 
     def _report_health(
-        self, address: Address, *, is_join: bool = False, after: Sequence[AsyncResult[_HookResult]] = ()
+        self, member: MemberView, *, is_join: bool = False, after: Sequence[AsyncResult[_HookResult]] = ()
     ) -> None:
         """Queue the health hooks if a member's health differs from what was last reported.
 
         A join implies a healthy member, so a problem is reported again after one. So is good health, if a
         departed member with the same name had a problem.
         """
-        member = self._find_member(address)
-        if member is None or address not in self._members:
-            return
-        health = _read_health(member)
-        reported = {self._problems.pop(address, _Health())}
-        if is_join:
-            departed = self._problems.keys() & self._tombstones.keys() if member.name else ()
-            replaced = [each for each in departed if self._tombstones[each].name == member.name]
-            reported |= {_Health(), *map(self._problems.pop, replaced)}
-        if health != _Health():
-            self._problems[address] = health
-        if reported != {health}:
-            self._dispatch(
-                f"member-{health.status}", member, after=after, reason=member.unhealthy_reason or ""
-            )
+        last = self._reported[member.host_id]
+        believed = {last.health, _Health()} if is_join else {last.health}
+        for host in self._list_namesakes(member) if is_join else ():
+            namesake = self._reported[host]
+            if namesake.has_departed or isinstance(host, DisplacedHost):
+                believed.add(namesake.health)
+                namesake.health = _Health()
+        last.health = _read_health(member)
+        if believed != {last.health}:
+            reason = member.unhealthy_reason or ""
+            self._dispatch(f"member-{last.health.status}", member, after=after, reason=reason)
 
-    def _put_member(self, member: MemberView) -> None:
-        """Store a member as it is reported to the hooks."""
-        address = member.entry.address
-        if address in self._members:
-            self._pop_member(address)
-        self._members[address] = member
-        self._missing.discard(address)
-        if member.name:
-            self._by_name.setdefault(member.name, []).append(address)
+    def _list_namesakes(self, member: MemberView) -> Iterable[HostId]:
+        return self._by_name.get(member.name, ()) if member.name else ()
 
-    def _pop_member(self, address: Address) -> MemberView:
-        """Remove and return a member as it was last reported."""
-        member = self._members.pop(address)
-        if member.name:
-            self._by_name[member.name].remove(address)
-            if not self._by_name[member.name]:
-                del self._by_name[member.name]
-        return member
+    def _store(self, host: HostId, reported: _Reported) -> None:
+        self._forget(host)
+        self._reported[host] = reported
+        self._by_name.setdefault(reported.view.name, {})[host] = None
 
-    def _forget(self, host: HostId) -> None:
-        """Drop what is known about a departed member. One that was missing has had no departure reported."""
-        if isinstance(host, Address) and host in self._members:
-            self._pop_member(host)
-        self._flapping.discard(host)
-        self._missing.discard(host)
-        self._tombstones.pop(host, None)
-        self._problems.pop(host, None)
+    def _forget(self, host: HostId) -> _Reported | None:
+        reported = self._reported.pop(host, None)
+        if reported is not None:
+            del self._by_name[reported.view.name][host]
+            if not self._by_name[reported.view.name]:
+                del self._by_name[reported.view.name]
+        return reported
 
     def _dispatch_message(
         self, event: str, sender: Address, name: str, text: str

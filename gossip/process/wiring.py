@@ -237,7 +237,14 @@ def _open_hooks(daemon: Daemon) -> None:
         on_exhaustion=daemon.report_exhaustion,
         tombstones=filter_former_members(daemon.blacklist()),
     )
-    daemon.register(Feature(on_event=hooks.handle_event, answer_query=hooks.answer_query, close=hooks.close))
+    daemon.register(
+        Feature(
+            on_event=hooks.handle_event,
+            follows_hosts=True,
+            answer_query=hooks.answer_query,
+            close=hooks.close,
+        )
+    )
 
 
 def open_checks(daemon: Daemon, settings: Settings) -> None:
@@ -293,6 +300,7 @@ def _open_notifier(daemon: Daemon) -> Callable[[Settings], None]:
     daemon.register(
         Feature(
             on_event=notifier.handle_event,
+            follows_hosts=True,
             on_reload=lambda _: notifier.clear_failures(),
             close=notifier.close,
         )

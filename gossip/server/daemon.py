@@ -22,6 +22,7 @@ from gossip.core.adversarial_node import AdversarialNode
 from gossip.core.adversary import controller
 from gossip.core.events import Event
 from gossip.core.host import HostId
+from gossip.core.membership.feed import HostChange
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.user_messages import RETIRE_QUERY
@@ -124,13 +125,15 @@ class Daemon:
         self.transport = self.transport_class(self._settings, source_ip, self.tls)
         self.driver: Driver = self._create_driver(address, snapshot)
         log.set_name_lookup(address, lambda member: self._node.membership.name_of(member) or "")
-        self.history = self._restore_history(address, snapshot)
+        entries = snapshot.history if snapshot is not None else ()
+        self.history = History(address, self._node.membership.last_record_of, time.time(), entries)
         self.saved_alert_state = snapshot.alert_state if snapshot is not None else {}
         self._snapshot_writer = None if store is None else SnapshotWriter(store, self._snapshot, log)
         self._watchers: list[Callable[[Event], None]] = [
             self.readiness.handle_event,
             self._problems.handle_event,
         ]
+        self._host_watchers: list[Callable[[Event], None]] = []
         self._is_down = False
         self._announces_leave = True
 
@@ -139,8 +142,11 @@ class Daemon:
         self.features.add(feature)
         if feature.on_event is not None:
             self.watch(feature.on_event)
+            if feature.follows_hosts:
+                self._host_watchers.append(feature.on_event)
             for event in self._node.start_events if self.is_up else ():
-                feature.on_event(event)
+                if feature.follows_hosts or not isinstance(event, HostChange):
+                    feature.on_event(event)
         if feature.on_settings is not None:
             self.config.subscribe(feature.on_settings)
         if feature.on_reload is not None:
@@ -149,8 +155,10 @@ class Daemon:
     def _create_driver(self, address: Address, snapshot: Snapshot | None) -> Driver:
         """Create the protocol core, from a snapshot or with no prior state, and return its driver."""
         settings = self._settings.current
+        node = AdversarialNode(settings, address, self._rng, Ed25519(), now(), snapshot, self._binding)
+        node.follow_hosts(now())  # for the history, at least
         return self.driver_class(
-            AdversarialNode(settings, address, self._rng, Ed25519(), now(), snapshot, self._binding),
+            node,
             self.supervisor,
             self.transport,
             self._settings,
@@ -169,22 +177,6 @@ class Daemon:
     def _binding(self) -> Binding:
         """The name and tags that this node's certificate binds."""
         return UNBOUND if self.tls is None else self.tls.binding
-
-    def _restore_history(self, address: Address, snapshot: Snapshot | None) -> History:
-        """Create the member history, continuing that of the snapshot if there is one."""
-        return History(
-            address,
-            get_record=self._node.membership.last_record_of,
-            started_at=time.time(),
-            restored=snapshot.history if snapshot is not None else (),
-            members=[member.entry.address for member in snapshot.members] if snapshot is not None else [],
-            was_member=self._was_member,
-        )
-
-    def _was_member(self, address: Address) -> bool:
-        """Return False only if `address` has a tombstone without a state, so it never was a member."""
-        tombstone = self._node.views.tombstone(address, now())
-        return tombstone is None or tombstone.state is not None
 
     def _snapshot(self) -> Snapshot:
         """Return the core's snapshot, together with the history, the state of alerting and the origin."""
@@ -320,10 +312,12 @@ class Daemon:
         return lambda: self._watchers.remove(watcher)
 
     def emit(self, event: Event) -> None:
-        """Publish an event: log it, add it to the member history, and pass it to all watchers."""
-        self._log.emit(event)
+        """Pass an event to the log, the history and all watchers, or a host change to its consumers."""
+        is_change = isinstance(event, HostChange)
+        if not is_change:
+            self._log.emit(event)
         self.history.handle_event(event, time.time())
-        for watcher in self._watchers:
+        for watcher in self._host_watchers if is_change else self._watchers:
             watcher(event)
 
     def _log_fault(self, event: Event) -> None:

@@ -4,7 +4,7 @@ Hooks, health checks, alerts, HTTP, DNS, the control socket and systemd notifica
 feature builds its own objects, reads the node through `gossip.server.api.RunningNode`, and passes its
 callbacks to `Daemon.register`:
 
-    daemon.register(Feature(on_event=hooks.handle_event, answer_query=hooks.answer_query, close=hooks.close))
+    daemon.register(Feature(on_event=hooks.handle_event, follows_hosts=True, close=hooks.close))
 
 `Feature` has the callbacks that several features need. `gossip.process.wiring` registers the built-in
 features.
@@ -29,6 +29,7 @@ class Feature(Struct, frozen=True, kw_only=True):
     """The callbacks of one feature. All are optional.
 
     on_event: receives every event that the node publishes, in order of registration. Must not block.
+    follows_hosts: whether `on_event` also receives the feed of host changes, in order with the events.
     on_settings: receives the new settings after each change. Must not raise.
     on_reload: reads the feature's own files during a reload; see `ConfigReloader.add_reload_hook`.
     answer_query: maps a query's sender, name and text to the answer. May block, and raises QueryError to
@@ -38,6 +39,7 @@ class Feature(Struct, frozen=True, kw_only=True):
     """
 
     on_event: Callable[[Event], None] | None = None
+    follows_hosts: bool = False
     on_settings: SettingsListener | None = None
     on_reload: ReloadHook | None = None
     answer_query: Callable[[Address, str, str], bytes | None] | None = None

@@ -253,6 +253,7 @@ def test_only_the_lifecycle_changes_the_state_of_an_address() -> None:
     assert found == {
         "gossip.core.membership.lifecycle",
         "gossip.core.membership.displaced",
+        "gossip.core.membership.hosts",
         "gossip.core.snapshot",
     }
 

@@ -25,11 +25,11 @@ from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.detection.refutation import Refutations, Verdict
 from gossip.core.effects import Instant, Output, Schedule, SendLines, SendRequest, Timer
-from gossip.core.membership.lifecycle import Details, Membership
+from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.merge import Merged, RecordMerger
 from gossip.core.node import Node
-from gossip.core.peers import Member
+from gossip.core.peers import Details, Member
 from gossip.core.settings import Settings, SuspicionSettings, TrustMode
 from gossip.core.states import Evidence
 from gossip.core.uptime import UptimeBound, tighten_bound

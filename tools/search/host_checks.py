@@ -19,8 +19,6 @@ from gossip.lab.sim.world import SimulatedWorld
 from tools.search.host_outputs import RUN_TAG, Consumer, Outputs, Report
 from tools.search.host_sequences import ReportSequence, Run, require
 
-QUIET_S = 40  # after this long without a step, all nodes know the truth
-
 
 @dataclass(eq=False)
 class Host:

@@ -13,6 +13,7 @@ from gossip.client.replica import Replica
 from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.host import HostId
+from gossip.core.membership.feed import HostChange
 from gossip.core.settings import LiveSettings
 from gossip.core.views.models import MemberReport, MemberView, filter_former_members
 from gossip.core.views.selection import Tier
@@ -74,6 +75,7 @@ class Outputs:
     def __init__(
         self, sim_node: SimNode, clock: Callable[[], Instant], report: Callable[[Report], None]
     ) -> None:
+        sim_node.node.follow_hosts(clock())
         self._own = sim_node.address
         self._views = views = sim_node.node.views
         self._clock = clock
@@ -110,7 +112,11 @@ class Outputs:
             return
         self._hooks.handle_event(event)
         self._recorder.handle_event(event, self._clock())
-        if is_published_event(event) and event not in self._start_events:
+        if (
+            not isinstance(event, HostChange)
+            and is_published_event(event)
+            and event not in self._start_events
+        ):
             subject = event_subject(event, self._own)
             row = self.explain(subject).row or MemberView(str(subject), status="unknown")
             self._replica.apply_event(

@@ -121,5 +121,5 @@ class ReportSequence:
         return any(
             each.record == leave and each.since < self._world.read_clock(peer).mono - _ASKING_S
             for peer in list_neighbours(self._world, self._observer.sim_node, _ASKING_S)
-            for each in peer.node.membership.iter_latest_tombstones()
+            for each in peer.node.membership.hosts.iter_latest_tombstones()
         )

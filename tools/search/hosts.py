@@ -2,8 +2,8 @@
 
 A cluster begins with 1 to 8 hosts. Some share a name, and some have no data directory. Hosts start and stop
 at a few addresses, so most launches reuse one. One, several or all of them restart, in any order. In some
-clusters, replies are slower than streams. Every node runs its real consumers (`host_outputs.py`). The search
-knows which host is which, and checks what users see:
+clusters, rounds are long, or replies are slower than streams. Every node runs its real consumers
+(`host_outputs.py`). The search knows which host is which, and checks what users see:
 
 - Each join, death and leave that a node reports is true, and is reported once (`host_sequences.py`).
 - A host that crashed has an open incident on every node that remembers it, until it returns or is retired.
@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from gossip.core import events as ev
 from gossip.core.effects import SendRequest
 from gossip.core.origin import Origin, find_copy_evidence
-from gossip.core.settings import NodeSettings, Settings
+from gossip.core.settings import GossipSettings, NodeSettings, Settings
 from gossip.core.snapshot import origin_of, snapshot_for_copy
 from gossip.core.wire.address import Address
 from gossip.lab.sim.invariants import InvariantViolation
@@ -31,7 +31,7 @@ from gossip.lab.sim.network import PullCallback, PullOutcome, block_between
 from gossip.lab.sim.node import Endpoint, SimNode
 from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.world import SimulatedWorld
-from tools.search.host_checks import QUIET_S, Disk, Host, Process
+from tools.search.host_checks import Disk, Host, Process
 from tools.search.host_outputs import RUN_TAG
 from tools.search.host_sequences import list_neighbours, require
 from tools.search.shrink import remove_steps
@@ -39,6 +39,8 @@ from tools.search.shrink import remove_steps
 _SHARED_NAME = "ubuntu"
 _STEPS = 25
 _PAUSES_S = (1, 2, 4, 12, 45, 45)
+_INTERVALS_S = (3.0,) * 9 + (30.0,)
+_QUIET_S, _QUIET_ROUNDS = 40, 5  # after both have passed without a step, all nodes know the truth
 _MAX_SHRINK_RUNS = 40
 _GREETING_S = 0.05  # until both ends know that a stream is open
 _RECHECK_S = 75  # until a node has tried a repaired link again
@@ -65,6 +67,8 @@ class _Fleet:
         rng = Random(f"{seed} hosts")
         size = rng.randint(1, 8)
         self._world = _World(seed, reply_delay_s=rng.choice((0.0, 0.3)))
+        self._gossip = GossipSettings(interval_s=Random(f"{seed} rounds").choice(_INTERVALS_S))
+        self.quiet_s = max(_QUIET_S, int(_QUIET_ROUNDS * self._gossip.interval_s))
         self._world.observe(self._record_event)
         self._pool = [make_node_address(number) for number in range(1, size + 3)]
         self._hosts: list[Host] = []
@@ -143,6 +147,7 @@ class _Fleet:
         for process in self._draw_running(rng, 1):
             if process.first_disk is not None:
                 self._stop(process, rng)
+                self._world.run_until(self._world.now + 0.002)  # an incarnation counts milliseconds
                 self._start(process.host, process.address, process.first_disk)
 
     def blink(self, rng: Random) -> None:
@@ -173,7 +178,7 @@ class _Fleet:
         """Break a link for a while. Meanwhile one end may get a namesake, and then stops or reboots."""
         if len(self._running) < 3:  # without a relay, each end is rightly dead to the other
             return
-        self.run_for(QUIET_S)
+        self.run_for(self.quiet_s)
         near, far = rng.sample([*self._running.values()][1:], 2)  # both can still reach the seed
         self._has_broken_link = True
         self._world.network.filters.append(block_between({near.address}, {far.address}))
@@ -196,11 +201,11 @@ class _Fleet:
         running = self._running.values()
         for elapsed_s in range(1, seconds + 1):
             self._world.run_until(self._world.now + 1)
-            settled = [each for each in running if each.sim_node.up_since <= self._world.now - QUIET_S]
+            settled = [each for each in running if each.sim_node.up_since <= self._world.now - self.quiet_s]
             for process in running:
                 process.observe(running, probe_s=10 if self._has_broken_link else 1)
                 process.check_always(() if self._has_broken_link else settled)
-                if elapsed_s == QUIET_S and not self._has_broken_link:
+                if elapsed_s == self.quiet_s and not self._has_broken_link:
                     process.check_alerts(self._hosts)
                     process.check_departures()
                     process.check_programs(running)
@@ -241,7 +246,7 @@ class _Fleet:
         disk = None if found is None else self._claim(found, host, address)
         seeds = tuple(map(str, self._running))[:1]
         node = NodeSettings(listen=str(address), name=host.name, join=seeds, cluster="shop", data_dir="data")
-        settings = Settings(node=node, tags={RUN_TAG: str(len(self._processes))})
+        settings = Settings(node=node, gossip=self._gossip, tags={RUN_TAG: str(len(self._processes))})
         sim_node = self._world.add_node(settings, address, None if disk is None else disk.snapshot)
         host.process = Process(self._world, sim_node, host, disk, self._by_key, self._processes)
         self._running[address] = host.process
@@ -327,7 +332,7 @@ def play_steps(seed: int, numbers: Sequence[int]) -> HostFinding | None:
         for step, rng in _draw_steps(seed, numbers):
             step(fleet, rng)
             fleet.run_for(rng.choice(_PAUSES_S))
-        fleet.run_for(QUIET_S)
+        fleet.run_for(fleet.quiet_s)
     except InvariantViolation as violation:
         return HostFinding(str(violation), tuple(numbers))
     return None

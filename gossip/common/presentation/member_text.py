@@ -18,8 +18,8 @@ from gossip.common.util.slices import in_slices
 from gossip.core.events import MemberUnhealthy
 from gossip.core.membership.tombstones import LEFT, TombstoneStatus
 from gossip.core.text import format_count, printable
-from gossip.core.views.history import DAY_S, HistoryEntry, HistoryKind
-from gossip.core.views.models import MemberReport, MemberView, find_policy
+from gossip.core.views.history import DAY_S
+from gossip.core.views.models import HistoryEntry, HistoryKind, MemberReport, MemberView, find_policy
 from gossip.core.views.selection import Policy, find_served
 from gossip.core.wire.health_tags import FailingCheck, describe_starting
 

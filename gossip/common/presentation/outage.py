@@ -22,8 +22,7 @@ from gossip.common.presentation import member_text
 from gossip.common.presentation.member_text import Condition, Label
 from gossip.core.detection.flapping import STABLE_S, find_flapping_start
 from gossip.core.host import HostId
-from gossip.core.views.history import HistoryEntry
-from gossip.core.views.models import MemberView
+from gossip.core.views.models import HistoryEntry, MemberView
 
 NO_RESPONSE_REASONS = ("timeout", "unreachable")  # failure reasons when the host sent nothing back
 _REFUSED: Final = "refused"  # the host is up, but no process listens

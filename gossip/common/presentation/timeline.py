@@ -20,7 +20,7 @@ from gossip.common.presentation.outage import (
     find_failure_domains,
 )
 from gossip.common.presentation.outage_text import capitalize_first
-from gossip.core.views.history import HistoryEntry
+from gossip.core.views.models import HistoryEntry
 
 _MERGE_WINDOW_S: Final = 10.0  # entries within this time of each other may share a line
 _MAX_NAMED_PER_LINE: Final = 3

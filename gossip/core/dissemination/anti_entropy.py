@@ -76,7 +76,7 @@ class AntiEntropy:
         self._capable_peers: set[Address] = set()  # peers that have sent one before
         # A peer whose reply was not read in full, and the size of the table after that reply.
         self._truncated: tuple[Address, int] | None = None
-        self._witnesses = Witnesses(membership)
+        self._witnesses = Witnesses(membership.hosts, membership.table)
         self.has_read_table = False  # whether this node has seen all members of some peer
 
     # Pulling.
@@ -104,7 +104,7 @@ class AntiEntropy:
             witness = self._rng.choice(witnesses)
             pull = encode_pull(self._witnesses.build_digests(), self._messages.bucket_digests(now))
             out.effects.append(self._requests.open(witness, RequestPurpose.ROUND, now, pull))
-            self._requests.require(witness).in_doubt = [*self._membership.in_doubt]
+            self._requests.require(witness).in_doubt = self._membership.hosts.list_in_doubt()
         elif (stream_id := self._choose_stream()) is not None:
             self._compare(stream_id, out, now)
         elif self._membership.detector.congestion.try_pull():
@@ -223,11 +223,11 @@ class AntiEntropy:
             return table.header + SAME + b"\n" + last_line
         dead = membership.tombstones.latest_dead(MAX_SUSPECTS_PER_REPLY)
         displaced = (
-            each.address for each in membership.displaced if each.is_reported_dead and each.is_vacant
+            each.address for each in membership.hosts.displaced if each.is_reported_dead and each.is_vacant
         )
         dead += [address for address in displaced if bucket_of(address) in differing]
         suspects = [*dict.fromkeys([*membership.detector.suspects(), *dead])][:MAX_SUSPECTS_PER_REPLY]
-        leave_records = membership.latest_leave_records(_MAX_LEAVE_RECORDS_PER_REPLY)
+        leave_records = membership.hosts.latest_leave_records(_MAX_LEAVE_RECORDS_PER_REPLY)
         pieces = [table.encode_local_record(), *table.encode_buckets(differing)]
         pieces += [record.line + b"\n" for record in leave_records if bucket_of(record.address) in differing]
         pieces += [encode_suspect(suspect) + b"\n" for suspect in suspects]

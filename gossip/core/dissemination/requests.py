@@ -54,7 +54,7 @@ class OpenRequest(Struct):
     is_liveness_probe: bool = False
     repeat_at: float | None = None
     in_doubt: Sequence[Tombstone] = ()  # the hosts for which the peer is asked as a witness
-    leave_records: dict[Address, Record] = {}  # unverified ones that have overtaken the reply, by their relay
+    leave_records: dict[Address, Record] = {}  # by relay; see `hold_leave_record`
 
 
 class RequestScheduler:
@@ -157,8 +157,8 @@ class RequestScheduler:
     def hold_leave_record(self, record: Record, source: Address) -> None:
         """Keep a leave record until the open request to its node ends, if there is such a request.
 
-        A short job may answer its first probe, and leave before the reply arrives here. Its key is not trusted
-        until then. If the record were dropped, the job would be admitted, and later be found dead.
+        A short job may answer its first probe, and leave before the reply arrives and makes its key trusted.
+        If the record were dropped, the job would be admitted, and later be found dead.
         """
         request = self._open.get(record.address)
         if request is not None and len(request.leave_records) < _MAX_HELD_LEAVE_RECORDS:

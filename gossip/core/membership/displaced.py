@@ -1,7 +1,7 @@
 """The tombstones of hosts that have lost their address to another host (`core/host.py`).
 
 Such a host cannot be retried, and its tombstone has no part in the protocol. It only keeps the host visible
-until the host returns anywhere, is retired or expires. Times are monotonic seconds.
+until the host returns anywhere, is retired or expires.
 """
 
 from __future__ import annotations
@@ -9,21 +9,24 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from gossip.core import events as ev
+from gossip.core.effects import Instant
 from gossip.core.host import DisplacedHost
 from gossip.core.membership.changes import Changes
+from gossip.core.membership.feed import HostFeed
 from gossip.core.peers import Tombstone
 from gossip.core.settings import LiveSettings
-from gossip.core.states import MemberState
+from gossip.core.states import Cause, MemberState
 from gossip.core.wire.record import Record
 
 
 class DisplacedHosts:
     """Store the tombstones of displaced hosts, in the order of displacement. Each has a record."""
 
-    def __init__(self, settings: LiveSettings, changes: Changes) -> None:
+    def __init__(self, settings: LiveSettings, changes: Changes, feed: HostFeed) -> None:
         self._settings = settings
         self._by_host: dict[DisplacedHost, Tombstone] = {}
         self._changes = changes
+        self._feed = feed
 
     def __len__(self) -> int:
         return len(self._by_host)
@@ -54,30 +57,35 @@ class DisplacedHosts:
         is_newer = tombstone.record.key == record.key and record.supersedes(tombstone.record)
         return tombstone if is_newer else None
 
-    def handle_leave_record(self, record: Record) -> list[ev.Event]:
+    def handle_leave_record(self, record: Record, now: Instant) -> list[ev.Event]:
         """Apply a verified record for which `find_leaver` has found a host."""
         host = DisplacedHost(record.address, record.name)
+        view = self._feed.read(host, now)
         tombstone = self._by_host[host]
         tombstone.state = MemberState.LEFT
         tombstone.reason = "left"
         tombstone.record = tombstone.record_at_removal = record
         self._changes.mark(host)
-        return [ev.DisplacedHostSettled(record.address, record.name, "left")]
+        return [
+            ev.DisplacedHostSettled(*host, "left"),
+            *self._feed.publish(host, Cause.LEFT, view, now, "left"),
+        ]
 
-    def remove(self, host: DisplacedHost, outcome: ev.DisplacedOutcome) -> list[ev.Event]:
+    def remove(self, host: DisplacedHost, outcome: ev.DisplacedOutcome, now: Instant) -> list[ev.Event]:
         """Forget a host. Return no event if it was unknown."""
+        view = self._feed.read(host, now)
         if self._by_host.pop(host, None) is None:
             return []
         self._changes.mark(host)
-        return [ev.DisplacedHostSettled(host.address, host.name, outcome)]
+        return [ev.DisplacedHostSettled(*host, outcome), *self._feed.publish(host, Cause(outcome), view, now)]
 
-    def expire(self, mono: float) -> list[ev.Event]:
+    def expire(self, now: Instant) -> list[ev.Event]:
         """Forget hosts as other tombstones are: after `forget_after_s`, and beyond `max_members`."""
         settings = self._settings.current
         surplus = len(self) - settings.gossip.max_members
         expired = [
             host
             for position, (host, tombstone) in enumerate(self._by_host.items())
-            if position < surplus or mono - tombstone.since >= settings.blacklist.forget_after_s
+            if position < surplus or now.mono - tombstone.since >= settings.blacklist.forget_after_s
         ]
-        return [event for host in expired for event in self.remove(host, "expired")]
+        return [event for host in expired for event in self.remove(host, "expired", now)]

@@ -2,7 +2,7 @@
 
 `Membership.change_state` is the only place where a state changes. It also moves the address's object
 (`peers.py`) between the candidates, the member table and the tombstones, and emits the events. The `handle_*`
-methods turn probe results and acks into evidence for it.
+methods turn probe results and acks into evidence for it. `hosts.py` decides which host has an address.
 
 When one of several members that were lost together rejoins, a partition has probably healed, and the others
 are retried at once. Methods return the events that they cause.
@@ -10,31 +10,25 @@ are retried at once. Methods return the events that they cause.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
-from heapq import merge
-from itertools import islice
+from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 from math import inf
 from random import Random
 
-from msgspec import Struct
-
 from gossip.core import events as ev
 from gossip.core import legacy
-from gossip.core.bounded_dict import put_bounded
 from gossip.core.detection.congestion import BUSY_REASONS
 from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.detection.flapping import FlapDetector
 from gossip.core.effects import Instant
-from gossip.core.host import DisplacedHost, HostId, HostIdentity, is_same_host
+from gossip.core.host import DisplacedHost, HostId
 from gossip.core.membership.candidates import Candidates
 from gossip.core.membership.descriptions import DescriptionEvents, record_name
-from gossip.core.membership.displaced import DisplacedHosts
+from gossip.core.membership.hosts import Hosts, has_left_no_trace
 from gossip.core.membership.peer_selection import PeerSelector
 from gossip.core.membership.probe_queue import PendingProbe, ProbeQueue, ProbeReason
-from gossip.core.membership.succession import claim_predecessors, has_key, may_succeed
 from gossip.core.membership.table import MemberTable
 from gossip.core.membership.tombstones import STATUS_BY_STATE, Tombstones
-from gossip.core.peers import Candidate, Member, Peer, Tenure, Tombstone
+from gossip.core.peers import Candidate, Details, Member, Peer, Tombstone
 from gossip.core.settings import LiveSettings
 from gossip.core.states import (
     CANDIDATES,
@@ -54,20 +48,6 @@ from gossip.core.wire.record import Record
 _RETRY_SPREAD_S = 0.5  # early retries are spread over at least this time
 _RETRIES_PER_SECOND = 100
 _HEALING_S = 5.0
-_MAX_NAMESAKES = 8  # a name that more members share identifies no host
-_MAX_FORGOTTEN = 500
-_RECENTLY_DISPLACED = 64  # hosts
-
-
-class Details(Struct, frozen=True):
-    """The particulars of a piece of evidence, for the new state and its event."""
-
-    reason: str = ""  # why a request failed
-    source: str = ""  # how the node was discovered
-    relay: Address | None = None  # the peer that delivered a proof of life
-    entry: Entry | None = None  # the node's own entry and record, if the evidence includes them
-    record: Record | None = None
-    former_host: str | None = None  # as in `MemberAdded`
 
 
 _NO_DETAILS = Details()
@@ -100,12 +80,8 @@ class Membership:
         self.changes = self.table.changes
         self.candidates = Candidates(settings, self.table)
         self.tombstones = Tombstones(settings, rng)
-        self.displaced = DisplacedHosts(settings, self.changes)
+        self.hosts = Hosts(settings, self.table, self.tombstones, self)
         self.restored: dict[Address, None] = {}  # the members that are RESTORED
-        self.in_doubt: list[Tombstone] = []  # the MISSING hosts that await a witness, and some that did
-        self.admissions = 1  # the number of the latest one; see `Tenure`
-        # The last host at each address whose tombstone is gone. History and alerts outlast a tombstone.
-        self.forgotten: dict[Address, HostIdentity] = {}
         self.detector = FailureDetector(settings, rng)
         self.flapping = FlapDetector()
         self.descriptions = DescriptionEvents(settings, self.table)
@@ -131,6 +107,7 @@ class Membership:
         if transition is None:
             return []
         state = transition.after
+        view = self.hosts.feed.read(address, now) if transition.cause else None
         if state is not MemberState.RESTORED:
             self.restored.pop(address, None)
         if isinstance(before, Member | Tombstone) or state in TOMBSTONES:
@@ -147,10 +124,13 @@ class Membership:
                 consequences = self._add_tombstone(address, before, state, details, now, is_flap=is_flap)
             elif state in CANDIDATES:
                 self.candidates.add(Candidate(address, state))
+        after = self._find(address)
+        if transition.cause is not None:
+            reason = after.reason if isinstance(after, Tombstone) else ""
+            consequences[:0] = self.hosts.feed.publish(address, transition.cause, view, now, reason)
         if transition.event is None:
             return consequences
-        event = _build_event(transition.event, address, before, self._find(address), details, now)
-        return [event, *consequences]
+        return [_build_event(transition.event, address, before, after, details, now), *consequences]
 
     def _remove(self, address: Address, before: Peer | None, state: MemberState) -> None:
         """Remove an address's object before it enters `state`, and notify the components that track it."""
@@ -166,8 +146,7 @@ class Membership:
             self.detector.timeouts.forget(address)
             self.flapping.forget(address)
             if isinstance(before, Member | Tombstone) and before.record is not None:
-                identity = HostIdentity(address, before.record.name, before.record.key)
-                put_bounded(self.forgotten, address, identity, _MAX_FORGOTTEN)
+                self.hosts.forget(before.record)
         # A waiting probe would cut a new tombstone's back-off short, or revive a forgotten address.
         if state in TOMBSTONES or (state not in MEMBERS and isinstance(before, Member | Tombstone)):
             self.probe_queue.discard(address)
@@ -181,8 +160,8 @@ class Membership:
         member = self.table.add(details.entry, record, details.source)
         member.contacted_at = now.mono if has_replied else None
         self.pull_order.add(member.address)
-        self.forgotten.pop(member.address, None)
-        self._begin_tenure(member, before, now)
+        for namesake in self.hosts.begin_tenure(member, before):
+            self.schedule_probe(namesake, now)
         if not isinstance(before, Tombstone):
             return self.descriptions.compare(None, record, ev.FIRST_HAND)
         member.certification = before.certification
@@ -217,16 +196,16 @@ class Membership:
             record=record,
         )
         if isinstance(before, Member | Tombstone):
-            _copy_host_facts(before, tombstone)
+            tombstone.inherit(before)
         self.tombstones.add(tombstone)
         if state is MemberState.BLOCKED:
             return []
         tombstone.last_probe_at = now.mono
         tombstone.record_at_removal = record
         self.tombstones.schedule_retry(tombstone, now.mono, self._cycle_s)
-        self._follow_up_removal(tombstone, now)
+        events = self.hosts.follow_up_removal(tombstone, now)
         tombstone.is_flap = is_flap
-        return self._count_flap(address, now) if is_flap else []
+        return events + self._count_flap(address, now) if is_flap else events
 
     def restore_member(self, entry: Entry, record: Record | None, source: str) -> Member:
         """Add a member from the snapshot, without events. `queue_restored_probes` will probe it."""
@@ -240,149 +219,6 @@ class Membership:
         for address in self.restored:
             self.table.members[address].state = MemberState.ALIVE
         self.restored.clear()
-
-    # Hosts and their addresses.
-
-    def is_other_host(self, address: Address, record: Record | None) -> bool:
-        """Return whether the node that presents `record` first-hand is not the host known at `address`.
-
-        With hearsay, anybody may have replaced a live member's record, so a difference means nothing.
-        """
-        known = self.lookup(address)
-        if known is None or known.record is None:
-            return False
-        is_doubtful = isinstance(known, Member) and self._settings.current.gossip.trust == "hearsay"
-        return not is_doubtful and self._differs_from(known.record, record)
-
-    def find_former_host(self, address: Address, record: Record | None) -> str | None:
-        """Return the name of the forgotten host at `address`, unless `record` is of that host."""
-        former = self.forgotten.get(address)
-        return former.name if former is not None and self._differs_from(former, record) else None
-
-    def _differs_from(self, known: Record | HostIdentity, record: Record | None) -> bool:
-        """Return whether `record` is of a stranger, or of a known namesake that has moved to this address."""
-        if record is None or record.key == known.key or not is_same_host(known, record):
-            return not is_same_host(known, record)
-        return any(has_key(each.record, record.key) for each in self._list_hosts(self.members))
-
-    def displace(self, address: Address, by: Record | None, now: Instant) -> list[ev.Event]:
-        """Free an address for the host `by`, if `is_other_host`. A live member there has evidently died."""
-        known = self.lookup(address)
-        assert known is not None
-        events = self.change_state(address, Evidence.ADDRESS_TAKEN, now, Details(record=by))
-        del self.forgotten[address]
-        if isinstance(known, Tombstone):
-            tombstone = known
-            if tombstone.is_banned:  # the ban was on the address, and the new host has answered its retry
-                tombstone.state = MemberState.DEAD
-                tombstone.reason = ev.ADDRESS_TAKEN
-        else:
-            state = MemberState.MISSING if self._may_be_retired(known) else MemberState.DEAD
-            tombstone = Tombstone(
-                address, state, known.protocol, ev.ADDRESS_TAKEN, now.mono, known.entry, known.record
-            )
-            _copy_host_facts(known, tombstone)
-            if state is MemberState.DEAD:
-                events.append(ev.MemberBlacklisted(address, ev.ADDRESS_TAKEN, 0.0, record_name(known.record)))
-        self.displaced.add(tombstone)
-        self._follow_up_removal(tombstone, now)
-        return events
-
-    def is_displaced(self, tombstone: Tombstone) -> bool:
-        return self.tombstones.get(tombstone.address) is not tombstone
-
-    def identify(self, tombstone: Tombstone) -> HostId:
-        """Return the key under which a tombstone is stored."""
-        name = record_name(tombstone.record) or ""
-        return DisplacedHost(tombstone.address, name) if self.is_displaced(tombstone) else tombstone.address
-
-    def _begin_tenure(self, member: Member, before: Peer | None, now: Instant) -> None:
-        """Number an admission, and probe the member's namesakes: a reply shows that they are other hosts."""
-        self.admissions += 1
-        member.tenure = Tenure(self.admissions, self.admissions)
-        namesakes = self._find_namesakes(member)
-        if isinstance(before, Tombstone) and before.record is not None and before.successor is None:
-            member.tenure.admitted = before.tenure.admitted  # it merely returns
-        elif len(namesakes) > _MAX_NAMESAKES:
-            member.tenure.admitted = 0
-        else:
-            for address in namesakes:
-                self.schedule_probe(address, now)
-
-    def _extend_tenure(self, member: Member) -> None:
-        if member.tenure.replied < self.admissions and self._find_namesakes(member):
-            self.changes.mark(member.address)  # the snapshot must show that they ran at the same time
-        member.tenure.replied = self.admissions
-
-    def _find_namesakes(self, member: Member) -> list[Address]:
-        """Return the other nodes with a member's name, but only one more than `_MAX_NAMESAKES`."""
-        name = record_name(member.record)
-        others = (each for each in self.table.find_by_name(name) if each != member.address) if name else ()
-        return [*islice(others, _MAX_NAMESAKES + 1)]
-
-    def _list_hosts(self, members: Iterable[Address]) -> list[Member | Tombstone]:
-        """Return these members, and the former members that have no successor."""
-        vacant = (each for each in (*self.tombstones, *self.displaced) if each.is_vacant)
-        return [*filter(None, map(self.table.get, members)), *vacant]
-
-    def link_predecessors(self, member: Member, now: Instant) -> None:
-        """Make a member the successor of the former members that were the same host."""
-        for tombstone in claim_predecessors(member, self._list_hosts(self._find_namesakes(member))):
-            self._set_successor(tombstone, member.address, now)
-
-    def _follow_up_removal(self, tombstone: Tombstone, now: Instant) -> None:
-        """Look for a new tombstone's successor, which may be this node. A MISSING host needs a witness."""
-        own = self.table.local_record
-        if not tombstone.tenure.replied and tombstone.record and is_same_host(tombstone.record, own):
-            self._set_successor(tombstone, own.address, now)
-        for member in [each for each in self.members.values() if may_succeed(each, tombstone)]:
-            self.link_predecessors(member, now)
-        if self.is_in_doubt(tombstone):
-            self.in_doubt.append(tombstone)
-
-    def _set_successor(self, tombstone: Tombstone, successor: Address, now: Instant) -> None:
-        """Point a host's tombstone, and those of its predecessors, to its new address."""
-        for each in (*self.tombstones, *self.displaced):
-            is_same = (
-                each.successor == tombstone.address and each.tenure.admitted == tombstone.tenure.admitted
-            )
-            if is_same or each is tombstone:
-                each.successor = successor
-                self.changes.mark(self.identify(each))
-        if not self.is_displaced(tombstone):
-            self.change_state(tombstone.address, Evidence.HOST_RETURNED, now)
-        elif tombstone.has_died:
-            tombstone.state = MemberState.REPLACED
-
-    # Saved members that do not answer; see `witnesses.py`.
-
-    def find_witnesses(self, host: Member | Tombstone) -> Iterator[Address]:
-        """Yield the members that, as far as is known, have kept running while this node was off.
-
-        A copy never knew the members in its snapshot, which may be months old. For them, any peer will do.
-        """
-        for member in self.members.values():
-            is_running = member is not host and not member.suspicion.failed_probes
-            if is_running and (member.is_saved_process or not host.tenure.replied):
-                yield member.address
-
-    def _may_be_retired(self, member: Member) -> bool:
-        return _has_left_no_trace(member) and any(self.find_witnesses(member))
-
-    def is_in_doubt(self, tombstone: Tombstone) -> bool:
-        """Return whether a tombstone is still stored, and is MISSING without a witness."""
-        is_stored = self.find_tombstone(self.identify(tombstone)) is tombstone
-        return is_stored and tombstone.state is MemberState.MISSING and not tombstone.has_witness
-
-    def report_death(self, missing: Tombstone, now: Instant) -> list[ev.Event]:
-        """Make a host DEAD if it is MISSING."""
-        if missing.state is not MemberState.MISSING:
-            return []
-        if not self.is_displaced(missing):
-            return self.change_state(missing.address, Evidence.LISTED, now)
-        missing.state = MemberState.DEAD
-        self.changes.mark(self.identify(missing))
-        return [ev.MemberBlacklisted(missing.address, ev.ADDRESS_TAKEN, 0.0, record_name(missing.record))]
 
     # Evidence from probes and acks.
 
@@ -407,7 +243,7 @@ class Membership:
         """Clear any suspicion of a member that has replied, and record the time of contact."""
         self.detector.clear_suspicion(member)
         member.contacted_at = now.mono
-        self._extend_tenure(member)
+        self.hosts.extend_tenure(member)
         return self.change_state(member.address, Evidence.REPLY, now)
 
     def handle_probe_failure(
@@ -433,7 +269,7 @@ class Membership:
                 )
                 if self._is_isolated():
                     self._isolated_at = now.mono
-                if evidence is Evidence.SUSPICION_TIMEOUT and self._may_be_retired(member):
+                if evidence is Evidence.SUSPICION_TIMEOUT and self.hosts.may_be_retired(member):
                     evidence = Evidence.NO_TRACE
                 details = Details(reason=reason)
                 return [] if evidence is None else self.change_state(address, evidence, now, details)
@@ -464,7 +300,7 @@ class Membership:
     ) -> list[ev.Event]:
         """Apply a verified and fresh ack or refutation that `source` delivered."""
         flapping = self._count_refutation(member, now) if proof is Evidence.REFUTATION else []
-        self._extend_tenure(member)
+        self.hosts.extend_tenure(member)
         evidence = self.detector.handle_proof_of_life(member, proof, now.mono)
         self.table.set_protocol(member, PeerProtocol.NATIVE)  # no other program has taken its port
         return self.change_state(member.address, evidence, now, Details(relay=source)) + flapping
@@ -481,7 +317,7 @@ class Membership:
         details = Details(source="caller", entry=record.entry, record=record)
         events = self.change_state(address, proof, now, details)
         if member := self.table.get(address):
-            self.link_predecessors(member, now)
+            events += self.hosts.link_predecessors(member, now)
         self.schedule_probe(address, now)
         return events
 
@@ -530,7 +366,7 @@ class Membership:
     def retire(self, host: HostId, now: Instant) -> list[ev.Event]:
         """Remove any tombstone of the host, without a probe. Return no event if it had none."""
         if isinstance(host, DisplacedHost):
-            return self.displaced.remove(host, "retired")
+            return self.hosts.displaced.remove(host, "retired", now)
         events = self.change_state(host, Evidence.RETIRE, now)
         if events:
             self.clear_backoff(host)
@@ -548,7 +384,7 @@ class Membership:
         self.probe_queue.expire(now.mono)
         self._expire_all(self.candidates.expire(now.mono, self.probe_queue), now)
         forgotten = self._expire_all(self.tombstones.find_expired(now.mono), now)
-        forgotten += self.displaced.expire(now.mono)
+        forgotten += self.hosts.displaced.expire(now)
         self.reused_addresses = {node for node in self.reused_addresses if self.lookup(node) is not None}
         settled = self.flapping.expire(now.mono)
         for address, _ in settled:
@@ -669,32 +505,10 @@ class Membership:
         tombstone = self.tombstones.get(node)
         return self.detector.suspected_since(node) if tombstone is None else tombstone.last_probe_at
 
-    def find_tombstone(self, host: HostId) -> Tombstone | None:
-        if isinstance(host, DisplacedHost):
-            return self.displaced.by_host.get(host)
-        return self.tombstones.get(host)
-
-    def iter_latest_tombstones(self) -> Iterator[Tombstone]:
-        """Yield all tombstones, including those of displaced hosts, roughly the latest first."""
-        latest = reversed(self.tombstones), reversed(self.displaced)
-        return merge(*latest, key=lambda tombstone: tombstone.since, reverse=True)
-
-    def latest_leave_records(self, limit: int) -> list[Record]:
-        """Return up to `limit` leave records, latest first."""
-        records = (tombstone.leave_record for tombstone in self.iter_latest_tombstones())
-        return list(islice(filter(None, records), limit))
-
-    def find_leave_records(self, address: Address) -> list[Record]:
-        """Return the leave records of the host at an address, and of those that have lost it recently."""
-        former = [self.tombstones.get(address), *islice(reversed(self.displaced), _RECENTLY_DISPLACED)]
-        return [
-            each.leave_record for each in former if each and each.address == address and each.leave_record
-        ]
-
     def last_record_of(self, host: HostId) -> Record | None:
         """Return the last accepted record of a member, a former member or this node, or None."""
         live = None if isinstance(host, DisplacedHost) else self.table.record_of(host)
-        tombstone = None if live else self.find_tombstone(host)
+        tombstone = None if live else self.hosts.find_tombstone(host)
         return live if tombstone is None else tombstone.record
 
     def name_of(self, node: Address) -> str | None:
@@ -772,22 +586,6 @@ class Membership:
         return [ev.MemberFlapping(member, changes, self.name_of(member))] if changes else []
 
 
-def _has_left_no_trace(host: Member | Tombstone) -> bool:
-    """Return whether only the snapshot knows of a host. It may have been retired long ago."""
-    if isinstance(host, Tombstone):
-        return host.state is MemberState.MISSING
-    return host.state is MemberState.RESTORED and not host.is_listed
-
-
-def _copy_host_facts(before: Member | Tombstone, tombstone: Tombstone) -> None:
-    """Keep what is known about a host, whatever its state, in its new tombstone."""
-    tombstone.certification = before.certification
-    tombstone.tenure = before.tenure
-    tombstone.alive_at = before.alive_at
-    if isinstance(before, Tombstone):
-        tombstone.successor = before.successor
-
-
 def _stays_in_place(before: MemberState, after: MemberState) -> bool:
     """Return whether an address keeps its object. Otherwise it gets a new one, with new timers."""
     is_still_member = before in MEMBERS and after in MEMBERS
@@ -826,5 +624,5 @@ def _build_event(
         case ev.MemberDisplaced, Member() | Tombstone() as former, _:
             name = record_name(former.record) or ""
             by = record_name(details.record) or ""
-            return ev.MemberDisplaced(address, name, by, unconfirmed=_has_left_no_trace(former))
+            return ev.MemberDisplaced(address, name, by, unconfirmed=has_left_no_trace(former))
     return kind(address)  # all other events have no further field

@@ -44,6 +44,7 @@ class MemberTable:
         self.members: dict[Address, Member] = {}
         self._native_peers: dict[Address, None] = {}
         self._by_name: dict[str, dict[Address, None]] = {}
+        self._by_key: dict[bytes, list[Address]] = {}  # a host that has just moved has two addresses
         self.lines: set[bytes] = {local_record.entry.line, local_record.line}
         self.digests = [0] * BUCKETS
         self._bucket_cache: dict[int, bytes] = {}  # encoded buckets, until they change
@@ -90,6 +91,10 @@ class MemberTable:
         if name == self.local_record.name:
             yield self.local_record.address
         yield from self._by_name.get(name, ())
+
+    def find_by_key(self, key: bytes) -> Iterator[Address]:
+        """Yield the addresses of the other members with this key."""
+        return iter(self._by_key.get(key, ()))
 
     def count_on_network(self, address: Address) -> int:
         """Return how many members share the IPv4 address or IPv6 /64 of `address`."""
@@ -157,22 +162,28 @@ class MemberTable:
         self.legacy.observe_removal(address)
 
     def _index(self, member: Member) -> None:
-        """Add a member's current data to the name index, the line set and the digests."""
+        """Add a member's current data to the indexes, the line set and the digests."""
         if member.record is not None and member.record.name:
             self._by_name.setdefault(member.record.name, {})[member.address] = None
+        if member.record is not None:
+            self._by_key.setdefault(member.record.key, []).append(member.address)
         self.lines.add(member.line)
         self.lines.add(member.gossip_line)
         self._toggle_digest(member.address, member.gossip_line)
         self.changes.mark(member.address)
 
     def _unindex(self, member: Member) -> None:
-        """Remove a member's current data from the name index, the line set and the digests."""
+        """Remove a member's current data from the indexes, the line set and the digests."""
         name = member.record.name if member.record is not None else ""
         if name:
             same_name = self._by_name[name]
             del same_name[member.address]
             if not same_name:
                 del self._by_name[name]
+        if member.record is not None:
+            self._by_key[member.record.key].remove(member.address)
+            if not self._by_key[member.record.key]:
+                del self._by_key[member.record.key]
         self.lines.discard(member.line)
         self.lines.discard(member.gossip_line)
         self._toggle_digest(member.address, member.gossip_line)

@@ -11,8 +11,8 @@ from collections.abc import Iterator, Sequence, Set
 
 from gossip.core import events as ev
 from gossip.core.effects import Instant
-from gossip.core.membership.lifecycle import Membership
-from gossip.core.membership.table import bucket_of
+from gossip.core.membership.hosts import Hosts
+from gossip.core.membership.table import MemberTable, bucket_of
 from gossip.core.peers import Tombstone
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import MAX_SUSPECTS_PER_REPLY, SUSPECT, encode_suspect
@@ -23,49 +23,44 @@ _MAX_ROUNDS = 10  # without an answer from a witness
 class Witnesses:
     """Settle the hosts that are in doubt. `AntiEntropy` sends the pulls."""
 
-    def __init__(self, membership: Membership) -> None:
-        self._membership = membership
+    def __init__(self, hosts: Hosts, table: MemberTable) -> None:
+        self._hosts = hosts
+        self._table = table
         self._rounds = 0
 
     def begin_round(self, now: Instant) -> list[ev.Event]:
         """Report the death of each host in doubt for which no witness can be asked."""
-        membership = self._membership
-        membership.in_doubt = [*filter(membership.is_in_doubt, membership.in_doubt)]
-        self._rounds = self._rounds + 1 if membership.in_doubt else 0
+        in_doubt = self._hosts.list_in_doubt()
+        self._rounds = self._rounds + 1 if in_doubt else 0
         if self._rounds <= _MAX_ROUNDS and any(self.find()):
             return []
-        unwitnessed = membership.in_doubt
-        membership.in_doubt = []
-        return [event for each in unwitnessed for event in membership.report_death(each, now)]
+        return [event for each in in_doubt for event in self._hosts.report_death(each, now)]
 
     def find(self) -> Iterator[Address]:
         """Yield the members that may be witnesses for all hosts in doubt, if there are such hosts."""
-        if in_doubt := self._membership.in_doubt:
-            yield from self._membership.find_witnesses(max(in_doubt, key=lambda each: each.tenure.replied))
+        if in_doubt := self._hosts.list_in_doubt():
+            yield from self._hosts.find_witnesses(max(in_doubt, key=lambda each: each.tenure.replied))
 
     def build_digests(self) -> list[int]:
         """Return digests that differ from a witness's, because `#same` says nothing about the dead."""
-        membership = self._membership
-        displaced = [each.address for each in membership.in_doubt if membership.is_displaced(each)]
-        wanted = {*map(bucket_of, [membership.table.local_record.address, *displaced])}
-        return [digest ^ (bucket in wanted) for bucket, digest in enumerate(membership.table.digests)]
+        displaced = [each.address for each in self._hosts.list_in_doubt() if self._hosts.is_displaced(each)]
+        wanted = {*map(bucket_of, [self._table.local_record.address, *displaced])}
+        return [digest ^ (bucket in wanted) for bucket, digest in enumerate(self._table.digests)]
 
     def settle(
         self, peer: Address, hosts: Sequence[Tombstone], lines: Set[bytes], now: Instant
     ) -> list[ev.Event]:
         """Apply the `lines` of a whole reply to a pull that was sent while `hosts` were in doubt."""
-        membership = self._membership
         if peer not in self.find():  # the reply has revealed a restart
             return []
         self._rounds = 0
         may_list_more = sum(line.startswith(SUSPECT) for line in lines) >= MAX_SUSPECTS_PER_REPLY
         events = []
-        for host in filter(membership.is_in_doubt, hosts):
+        for host in filter(self._hosts.is_in_doubt, hosts):
             last = host.record or host.entry
             if may_list_more or encode_suspect(host.address) in lines or (last and last.line in lines):
-                events += membership.report_death(host, now)
+                events += self._hosts.report_death(host, now)
             else:
                 host.has_witness = True
-                membership.changes.mark(membership.identify(host))
-        membership.in_doubt = [*filter(membership.is_in_doubt, membership.in_doubt)]
+                self._table.changes.mark(self._hosts.identify(host))
         return events

@@ -1,9 +1,9 @@
 """The last day of membership changes, as `explain` and the web UI show them.
 
-`History` turns the node's events into `HistoryEntry` values and coalesces noise: a leave followed by a return
-becomes one restart, and of consecutive state changes only the last is kept. The size is bounded per member
-and in total. Eviction takes the most frequent kind of entry of the busiest member, so that one noisy member
-cannot push out the history of others. Entries are stored in the snapshot and survive a restart.
+`History` turns host changes and events into `HistoryEntry` values and coalesces noise: a leave followed by a
+return becomes one restart, and of consecutive state changes only the last is kept. The size is bounded per
+member and in total. Eviction takes the most frequent kind of entry of the busiest member, so that one noisy
+member cannot push out the history of others. Entries are stored in the snapshot and survive a restart.
 
 Times are Unix seconds by this node's clock.
 """
@@ -13,15 +13,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import takewhile
-from typing import Literal, get_args
+from typing import get_args
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.core import events as ev
 from gossip.core.host import DisplacedHost, HostId, address_of
+from gossip.core.membership.feed import HostChange
+from gossip.core.states import Cause
 from gossip.core.text import printable
 from gossip.core.views.member_log import MemberLog
+from gossip.core.views.models import ArrivalKind, DepartureKind, HistoryEntry, HistoryKind, MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import parse_health_summary
 from gossip.core.wire.record import Record
@@ -33,46 +35,7 @@ _SETTLING_S = 60.0  # discovery of existing members ends after a pause of this l
 _RESTART_GRACE_S = 10.0
 _DETAIL_MAX = 200  # characters
 _NAME = "name"
-
-_ArrivalKind = Literal["started", "joined", "back", "restarted", "steady", "well", "unblocked"]
-_DepartureKind = Literal["dead", "left", "misbehaving", "blocked"]
-_OtherKind = Literal[
-    "unreachable", "unsteady", "false", "ill", "state", "described", "event", "cut off", "in touch"
-]
-HistoryKind = Literal[_ArrivalKind, _DepartureKind, _OtherKind]
 _COALESCED_KINDS = frozenset({"state", "false"})  # of consecutive entries, only the last is kept
-
-
-class HistoryEntry(Struct, frozen=True):
-    """One change of a member, or one action by it. The field names are part of the snapshot format.
-
-    Attributes:
-        name: The member's name at that time.
-        detail: The reason or the new value, depending on `kind`.
-        after_s: How long the preceding condition lasted, such as an absence or flapping.
-        failing, more_failing, drained, affects: Why the host is unhealthy, as in `MemberUnhealthy`.
-        is_renamed: Whether `detail` begins with the member's new name.
-        undrained: Whether a drain ended with this "ill" or "well" entry.
-        displaced_as: The last name of the member, if another host has taken its address since.
-    """
-
-    at: float
-    kind: HistoryKind
-    member: Address
-    name: str = ""
-    detail: str = ""
-    after_s: float | None = None
-    failing: Mapping[str, str] = {}
-    more_failing: int = 0
-    drained: str | None = None
-    is_renamed: bool = False
-    affects: Mapping[str, tuple[str, ...]] = {}
-    undrained: bool = False
-    displaced_as: str | None = None
-
-    @property
-    def host_id(self) -> HostId:
-        return self.member if self.displaced_as is None else DisplacedHost(self.member, self.displaced_as)
 
 
 class History:
@@ -83,8 +46,6 @@ class History:
         get_record: Returns the last record of a current or former member, if there is one.
         started_at: When this node started.
         restored: The entries from before this node's restart.
-        members: The members from before this node's restart.
-        was_member: Whether an address was ever a member. A mistyped address is not logged as a death.
     """
 
     def __init__(
@@ -93,16 +54,12 @@ class History:
         get_record: Callable[[HostId], Record | None],
         started_at: float,
         restored: Iterable[HistoryEntry] = (),
-        members: Iterable[Address] = (),
-        was_member: Callable[[Address], bool] = lambda member: True,
     ) -> None:
         self.revision = 0
         self._own = own
         self._get_record = get_record
-        self._was_member = was_member
         self._started_at = self._last_discovery_at = started_at
         self._log: MemberLog[HostId, HistoryEntry] = MemberLog()
-        self._process_starts: dict[Address, int] = {}  # as each member reports it
         self._healthy_since: dict[HostId, float] = {}
         for entry in restored:
             if entry.kind == "ill" and not (entry.failing or entry.more_failing) and entry.drained is None:
@@ -112,8 +69,6 @@ class History:
                     entry, failing=failing, more_failing=health.more_failing, drained=health.drained
                 )
             self._add(entry)
-        for member in members:
-            self._detect_restart(member)
 
     def __iter__(self) -> Iterator[HistoryEntry]:
         return iter(self._log.entries.values())
@@ -138,35 +93,14 @@ class History:
         self._add(replace(entry, displaced_as=member.name) if isinstance(member, DisplacedHost) else entry)
 
     def handle_event(self, event: ev.Event, at: float) -> None:
-        """Add the entry, if any, for an event that occurred at the Unix time `at`."""
+        """Add the entry, if any, for a change or an event that occurred at the Unix time `at`."""
         match event:
             case ev.PullFinished() | ev.PullFailed():  # by far the most frequent events
                 return
-            case (
-                ev.MemberSuspected()
-                | ev.SuspicionCleared()
-                | ev.MemberCertified()
-                | ev.MemberConfirmed()
-                | ev.MemberMissing()
-                | ev.DisplacedHostSettled()
-            ):
+            case HostChange():
+                self._handle_change(event, at)
+            case ev.MemberCertified():
                 self.revision += 1
-            case ev.MemberDisplaced():
-                self._displace(event.host)
-            case ev.MemberForgotten(member) | ev.MemberExcluded(member):
-                self._forget(member)
-                self.revision += 1
-            case ev.MemberAdded(member):
-                if event.former_host is not None:
-                    self._displace(DisplacedHost(member, event.former_host))
-                self._detect_restart(member)
-                self.revision += 1
-                if not self._predates_this_node(member, at):
-                    self.append("joined", member, at)
-            case ev.StateChanged(member) | ev.EntryRefreshed(member) if self._detect_restart(member):
-                self.append("restarted", member, at)
-            case ev.StateChanged(member, previous, state):
-                self.append("state", member, at, f"{state}, before {previous}")
             case ev.OwnStateSet(previous, state):
                 self.append("state", self._own, at, f"{state}, before {previous}")
             case ev.MemberDescribed(member, name, tags, _, before, previous_tags):
@@ -191,21 +125,43 @@ class History:
             case _:
                 self._handle_status_event(event, at)
 
+    def _handle_change(self, change: HostChange[MemberView], at: float) -> None:
+        """Add the entry, if any, for a change of a host. The death of a drained host is logged as a leave."""
+        host = change.host
+        self.revision += 1
+        if change.displaced_host:
+            self._displace(change.displaced_host)
+        match change.cause, change.before, change.after:
+            case Cause.JOINED, _, MemberView(started=started) if not self._predates_this_node(started, at):
+                self.append("joined", host, at)
+            case Cause.RETURNED, MemberView(tombstone_age_s=after_s), _ if host in self._log.by_member:
+                self.append("back", host, at, after_s=after_s)
+            case Cause.RETURNED, _, _:  # it had a tombstone without ever having been a member
+                self.append("joined", host, at)
+            case Cause.RESTARTED, _, _:
+                self.append("restarted", host, at)
+            case Cause.UPDATED, MemberView(state=previous), MemberView(state=state) if state != previous:
+                self.append("state", host, at, f"{state}, before {previous}")
+            case Cause.DIED, _, MemberView(status="misbehaving"):
+                self.append("misbehaving", host, at)
+            case Cause.DIED, _, MemberView(drained=None):
+                self.append("dead", host, at, change.reason)
+            case Cause.DIED | Cause.LEFT, _, _:
+                self.append("left", host, at)
+            case Cause.BLOCKED, _, _:
+                self.append("blocked", host, at)
+            case Cause.RETIRED, MemberView(displaced=False), _:
+                departures = [
+                    each.kind for each in self.entries_for(host) if each.kind in get_args(DepartureKind)
+                ]
+                had_other_tombstone = bool(departures) and departures[-1] != "blocked"
+                self.append("unblocked", host, at, "forgotten" if had_other_tombstone else "")
+        if change.after is None:
+            self._healthy_since.pop(host, None)
+
     def _handle_status_event(self, event: ev.Event, at: float) -> None:
-        """Add the entry, if any, for a change of a member's liveness, health or reputation."""
+        """Add the entry, if any, for a change of a member's reachability, health or reputation."""
         match event:
-            case ev.MemberBlacklisted(member, "misbehaving"):
-                self.append("misbehaving", member, at)
-            case ev.MemberBlacklisted(_, reason) if reason == "left" or self._is_drained(event.host):
-                self.append("left", event.host, at)
-            case ev.MemberBlacklisted(member, reason) if self._was_member(member):
-                self.append("dead", event.host, at, reason)
-            case ev.MemberRejoined(member, _, after_s):
-                self._detect_restart(member)
-                if member in self._log.by_member:
-                    self.append("back", member, at, after_s=after_s)
-                else:  # it had a tombstone without ever having been a member
-                    self.append("joined", member, at)
             case ev.MemberUnreachable(member):
                 self.append("unreachable", member, at)
             case ev.MemberFlapping(member, changes):
@@ -239,30 +195,13 @@ class History:
             case ev.MemberHealthy(member, after_s, undrained=undrained):
                 name = self._get_name(member)
                 self._add(HistoryEntry(at, "well", member, name, after_s=after_s, undrained=undrained))
-            case ev.MemberBlocked(member):
-                self.append("blocked", member, at)
-            case ev.MemberUnblocked(member):
-                departures = [
-                    each.kind for each in self.entries_for(member) if each.kind in get_args(_DepartureKind)
-                ]
-                had_other_tombstone = bool(departures) and departures[-1] != "blocked"
-                self.append("unblocked", member, at, "forgotten" if had_other_tombstone else "")
-                self._forget(member)
-            case _:
-                pass
 
     def _displace(self, host: DisplacedHost) -> None:
         """Keep the entries of a host apart from those of the next host at its address."""
         for entry_id, entry in list(self._log.entries_for(host.address).items()):
             self._log.replace(host.address, entry_id, replace(entry, displaced_as=host.name))
         self._log.move_member(host.address, host)
-        self._forget(host.address)
-        self.revision += 1
-
-    def _forget(self, member: Address) -> None:
-        """Drop the state of a node that is neither a member nor a tombstone any more."""
-        self._healthy_since.pop(member, None)
-        self._process_starts.pop(member, None)
+        self._healthy_since.pop(host.address, None)
 
     def _get_name(self, member: HostId) -> str:
         """Return a member's name from its record, or else from its last entry, or ""."""
@@ -276,19 +215,8 @@ class History:
         kinds = [each.kind for each in self.entries_for(member) if each.kind in ("ill", "well")]
         return kinds[-1:] == ["ill"]
 
-    def _is_drained(self, member: HostId) -> bool:
-        """Return whether a member was drained, in which case its death is logged as a leave."""
-        record = self._get_record(member)
-        return (
-            record is not None
-            and record.health_failure is not None
-            and record.health_failure.drained is not None
-        )
-
-    def _predates_this_node(self, member: Address, at: float) -> bool:
-        """Return whether a new member was probably in the cluster before this node started."""
-        record = self._get_record(member)
-        since = record.started_at if record is not None else None
+    def _predates_this_node(self, since: int | None, at: float) -> bool:
+        """Return whether a new member that started at `since` was probably here before this node."""
         # Nodes that start together are up within a minute of each other.
         was_here = at - self._last_discovery_at < _SETTLING_S and (
             since is None or since < self._started_at - _SETTLING_S
@@ -296,15 +224,6 @@ class History:
         if was_here and since is not None:
             self._last_discovery_at = at  # discovering 10,000 members takes minutes
         return was_here
-
-    def _detect_restart(self, member: Address) -> bool:
-        """Remember a member's process start time, and return whether it is later than before."""
-        record = self._get_record(member)
-        if record is None or record.started_at is None:
-            return False
-        before = self._process_starts.get(member)
-        self._process_starts[member] = record.started_at
-        return before is not None and record.started_at > before
 
     def _add(self, new: HistoryEntry) -> None:
         """Store an entry, merging it with the member's previous one, and enforce the size and age limits."""
@@ -317,11 +236,11 @@ class History:
                 self._log.remove(new.host_id, entry_id)
             elif (
                 new.kind == "restarted"
-                and last.kind in get_args(_ArrivalKind)
+                and last.kind in get_args(ArrivalKind)
                 and new.at < last.at + _RESTART_GRACE_S
             ):
                 if new.member != self._own:
-                    return  # its return is already logged; the new record came a moment later
+                    return  # its return is logged; a relay up to 0.10.0 may send the new record later
             elif last.kind == new.kind == "ill" and _failure_signature(last) == _failure_signature(new):
                 # Only a check's output changed. Some checks print a different number each time.
                 self._log.replace(new.host_id, entry_id, replace(new, at=last.at, undrained=last.undrained))
@@ -329,7 +248,7 @@ class History:
                 return
             elif last.kind == new.kind and new.kind in _COALESCED_KINDS:
                 self._log.remove(new.host_id, entry_id)
-        if new.kind in get_args(_ArrivalKind) and new.displaced_as is None:
+        if new.kind in get_args(ArrivalKind) and new.displaced_as is None:
             self._healthy_since[new.member] = new.at
         self._log.append(new.host_id, new)
         self.revision += 1

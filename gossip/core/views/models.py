@@ -16,7 +16,6 @@ from msgspec import UNSET, Struct, UnsetType
 
 from gossip.core.host import DisplacedHost, HostId
 from gossip.core.membership.tombstones import TombstoneStatus
-from gossip.core.views.history import HistoryEntry
 from gossip.core.views.provenance import ProvenanceEntry
 from gossip.core.views.selection import Availability, Condition, Policy, find_availability, read_services
 from gossip.core.wire.address import Address
@@ -185,6 +184,46 @@ class OutOfService(Struct, frozen=True):
     counts: Mapping[OutOfServiceReason, int]
     members: Sequence[tuple[OutOfServiceReason, MemberView]]  # a bounded number, the unhealthy ones first
     advisory: Sequence[MemberView] = ()  # a bounded number of those in service on which advisory checks fail
+
+
+ArrivalKind = Literal["started", "joined", "back", "restarted", "steady", "well", "unblocked"]
+DepartureKind = Literal["dead", "left", "misbehaving", "blocked"]
+_OtherKind = Literal[
+    "unreachable", "unsteady", "false", "ill", "state", "described", "event", "cut off", "in touch"
+]
+HistoryKind = Literal[ArrivalKind, DepartureKind, _OtherKind]
+
+
+class HistoryEntry(Struct, frozen=True):
+    """One change of a member, or one action by it. The field names are part of the snapshot format.
+
+    Attributes:
+        name: The member's name at that time.
+        detail: The reason or the new value, depending on `kind`.
+        after_s: How long the preceding condition lasted, such as an absence or flapping.
+        failing, more_failing, drained, affects: Why the host is unhealthy, as in `MemberUnhealthy`.
+        is_renamed: Whether `detail` begins with the member's new name.
+        undrained: Whether a drain ended with this "ill" or "well" entry.
+        displaced_as: The last name of the member, if another host has taken its address since.
+    """
+
+    at: float
+    kind: HistoryKind
+    member: Address
+    name: str = ""
+    detail: str = ""
+    after_s: float | None = None
+    failing: Mapping[str, str] = {}
+    more_failing: int = 0
+    drained: str | None = None
+    is_renamed: bool = False
+    affects: Mapping[str, tuple[str, ...]] = {}
+    undrained: bool = False
+    displaced_as: str | None = None
+
+    @property
+    def host_id(self) -> HostId:
+        return self.member if self.displaced_as is None else DisplacedHost(self.member, self.displaced_as)
 
 
 class MemberReport(Struct, frozen=True):

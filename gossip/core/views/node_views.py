@@ -101,7 +101,7 @@ class NodeViews:
         self_check = self._self_check
         own = self._membership.table.local_record
         listed = [each.state for each in membership.tombstones if each.state not in _UNCOUNTED]
-        displaced = [each.state for each in membership.displaced if each.state not in _UNCOUNTED]
+        displaced = [each.state for each in membership.hosts.displaced if each.state not in _UNCOUNTED]
         return NodeStatus(
             own=own.entry,
             round=self._requests.rounds,
@@ -139,7 +139,7 @@ class NodeViews:
     def follow_changes(self) -> set[HostId]:
         """Return a set of all hosts, to which the node adds each host that changes. Call this once."""
         membership = self._membership
-        former = map(membership.identify, membership.iter_latest_tombstones())
+        former = map(membership.hosts.identify, membership.hosts.iter_latest_tombstones())
         membership.changes.pending = {membership.table.local_record.address, *membership.table, *former}
         return membership.changes.pending
 
@@ -226,7 +226,7 @@ class NodeViews:
 
     def iter_tombstones(self, now: Instant) -> Iterator[MemberView]:
         """Yield what `tombstones` returns, skipping those that are removed in the meantime."""
-        hosts: list[HostId] = [*self._membership.displaced.by_host]
+        hosts: list[HostId] = [*self._membership.hosts.displaced.by_host]
         hosts += [tombstone.address for tombstone in self._membership.tombstones]
         for host in sorted(hosts, key=lambda host: address_of(host).sort_key):
             view = self.tombstone(host, now)
@@ -235,12 +235,12 @@ class NodeViews:
 
     def tombstone(self, host: HostId, now: Instant) -> MemberView | None:
         """Return the view of a host's tombstone, or None if it has none."""
-        tombstone = self._membership.find_tombstone(host)
+        tombstone = self._membership.hosts.find_tombstone(host)
         return None if tombstone is None else self._build_tombstone_view(tombstone, now)
 
     def _build_tombstone_view(self, tombstone: Tombstone, now: Instant) -> MemberView:
         address = tombstone.address
-        is_displaced = self._membership.is_displaced(tombstone)
+        is_displaced = self._membership.hosts.is_displaced(tombstone)
         flapping_since = None if is_displaced else self._membership.flapping.flapping_since(address)
         is_explained = tombstone.is_lost or tombstone.last_failure == CONTRADICTS_CERTIFICATE
         reason = (is_explained and tombstone.last_failure) or tombstone.reason
@@ -282,7 +282,9 @@ class NodeViews:
 
     def recently_dead(self, now: Instant) -> list[MemberView]:
         """Return up to `MAX_DEAD_IN_METRICS` dead members, the most recent death first."""
-        dead = (each for each in self._membership.iter_latest_tombstones() if each.state is MemberState.DEAD)
+        dead = (
+            each for each in self._membership.hosts.iter_latest_tombstones() if each.state is MemberState.DEAD
+        )
         return [self._build_tombstone_view(each, now) for each in islice(dead, MAX_DEAD_IN_METRICS)]
 
     def iter_absent(self, now: Instant) -> Iterator[MemberView]:
@@ -290,7 +292,7 @@ class NodeViews:
 
         A member is not expected if it was drained, or has a successor.
         """
-        for tombstone in list(self._membership.iter_latest_tombstones()):
+        for tombstone in list(self._membership.hosts.iter_latest_tombstones()):
             if tombstone.state is MemberState.LEFT and tombstone.is_vacant:
                 view = self._build_tombstone_view(tombstone, now)
                 if view.drained is None:

@@ -21,7 +21,6 @@ from typing import Final, NamedTuple
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gossip.core import events as ev
 from gossip.core.backoff import backoff_s
 from gossip.core.bounded_dict import evict_oldest, put_bounded
 from gossip.core.detection.flapping import FLAP_THRESHOLD, STABLE_S
@@ -368,14 +367,7 @@ class IncidentTracker:
             else:
                 self.record_recovery(member, now)
 
-    def follow_hosts(self, event: ev.Event) -> None:
-        """If an event shows another host at an address, move the former host's incidents out of its way."""
-        if isinstance(event, ev.MemberDisplaced):
-            self._displace(event.host)
-        elif isinstance(event, ev.MemberAdded) and event.former_host is not None:
-            self._displace(DisplacedHost(event.member, event.former_host))
-
-    def _displace(self, host: DisplacedHost) -> None:
+    def displace(self, host: DisplacedHost) -> None:
         """Keep a host's incidents, and the claims about them, apart from the next host at its address."""
         incidents = self._by_member.pop(host.address, {})
         checks = {"", *incidents}

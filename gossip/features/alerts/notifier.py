@@ -25,6 +25,7 @@ from gossip.common.config.receivers import ReceiverSpec, parse_receiver
 from gossip.common.presentation.outage import NO_RESPONSE_REASONS, filter_overdue
 from gossip.core import events as ev
 from gossip.core.effects import Instant
+from gossip.core.membership.feed import HostChange
 from gossip.core.user_messages import INTERNAL_NAME_PREFIX
 from gossip.core.views.models import MemberView, filter_former_members
 from gossip.core.wire.address import Address
@@ -231,7 +232,7 @@ class Notifier:
         gevent.killall(greenlets)
 
     def handle_event(self, event: ev.Event) -> None:
-        """Update the incidents from one of the node's events. Does not block."""
+        """Update the incidents from a host change or another event. Does not block."""
         now = _now()
         if isinstance(event, ev.AlertNoticeReceived):
             parsed = claims.parse_claim(event.name.removeprefix(INTERNAL_NAME_PREFIX), event.text)
@@ -242,8 +243,9 @@ class Notifier:
         elif self._recorder.handle_event(event, now):
             for outbox in self._outboxes.values():
                 outbox.wakeup.set()
-            for outbox in self._departure_outboxes.values():
-                outbox.scheduler.incidents.follow_hosts(event)
+            if isinstance(event, HostChange) and (host := event.displaced_host):
+                for outbox in self._departure_outboxes.values():
+                    outbox.scheduler.incidents.displace(host)
             self._schedule_reconcile()
 
     def _finish_startup(self) -> None:
@@ -271,7 +273,7 @@ class Notifier:
             self._reconcile_timer = gevent.spawn_later(_RECONCILE_DELAY_S, self._reconcile)
 
     def _reconcile(self) -> None:
-        """Update the incidents for changes without an event: a host was replaced, or has returned."""
+        """Update the incidents that depend on several hosts, or on the time."""
         if not self._outboxes:
             return
         self._recorder.reconcile(_now())

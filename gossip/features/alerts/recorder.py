@@ -1,4 +1,4 @@
-"""Turn a node's events into incidents. This module has no clock and does no I/O.
+"""Turn host changes and health events into incidents. This module has no clock and does no I/O.
 
 An incident belongs to a host, not to an address (`core/host.py`). When another host takes the address, the
 incidents follow the displaced host, so that the newcomer neither closes nor inherits them.
@@ -22,7 +22,8 @@ from gossip.common.presentation.outage import NO_RESPONSE_REASONS, filter_overdu
 from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.host import HostId, address_of
-from gossip.core.membership.tombstones import LEFT
+from gossip.core.membership.feed import HostChange
+from gossip.core.states import Cause
 from gossip.core.views.models import MemberReport, MemberView, find_successor
 from gossip.core.wire.address import Address
 from gossip.features.alerts.incidents import IncidentTracker
@@ -57,45 +58,19 @@ class IncidentRecorder:
 
     def handle_event(self, event: ev.Event, now: Instant) -> bool:
         """Apply one of the node's events. Return whether it concerns a host; if so, call `reconcile` soon."""
-        if isinstance(event, ev.MemberDisplaced | ev.MemberAdded):
-            self._update(lambda incidents: incidents.follow_hosts(event))
         match event:
-            case ev.MemberDisplaced(member):
-                self._failing.pop(member, None)
-            case ev.MemberBlacklisted(_, reason):
-                self._handle_removal(event.host, reason, now)
-            case ev.DisplacedHostSettled(outcome="left"):
-                self._handle_removal(event.host, LEFT, now)
-            case ev.DisplacedHostSettled():
-                self._suspend(event.host, now)
-            case ev.MemberSuspected(member):
-                self._update(lambda incidents: incidents.record_suspicion(member, now))
-            case (
-                ev.MemberAdded(member)
-                | ev.MemberRejoined(member)
-                | ev.MemberConfirmed(member)
-                | ev.SuspicionCleared(member)
-                | ev.MemberUnreachable(member)
-            ):
-                self._update(lambda incidents: incidents.record_recovery(member, now))
+            case HostChange():
+                return self._handle_change(event, now)
             case ev.MemberUnhealthy(member):
                 self._handle_health_change(member, _read_checks(event), now)
             case ev.MemberHealthy(member):
                 self._handle_health_change(member, _CheckStates({}, ()), now)
-            case (
-                ev.MemberBlocked(member)
-                | ev.MemberUnblocked(member)
-                | ev.MemberExcluded(member)
-                | ev.MemberForgotten(member)
-                | ev.MemberMissing(member)
-            ):
-                self._suspend(member, now)
             case _:
                 return isinstance(event, ev.MemberDescribed)
         return True
 
     def reconcile(self, now: Instant) -> None:
-        """Update the incidents for changes without an event: a host was replaced, or has returned."""
+        """Update the incidents of hosts that have returned, or were replaced, with their present checks."""
         for incidents in self._list_trackers():
             unsettled = [each for each in incidents if each.recovered_at is None or each.left_at is not None]
             dead = {each.host for each in unsettled if not each.check and each.recovered_at is None}
@@ -118,23 +93,33 @@ class IncidentRecorder:
         for incidents in self._list_trackers():
             update(incidents)
 
-    def _suspend(self, host: HostId, now: Instant) -> None:
-        """Suspend the incidents of a host that is out of sight by an operator's choice, or by age."""
-        self._failing.pop(host, None)
-        self._update(lambda incidents: incidents.suspend(host, now))
+    def _handle_change(self, change: HostChange[MemberView], now: Instant) -> bool:
+        host = change.host
+        if displaced := change.displaced_host:
+            self._failing.pop(displaced.address, None)
+            self._update(lambda incidents: incidents.displace(displaced))
+        match change.cause, change.after:
+            case Cause.UPDATED | Cause.RESTARTED, _:
+                return False
+            case Cause.JOINED | Cause.RETURNED | Cause.ANSWERED, _:
+                self._update(lambda incidents: incidents.record_recovery(host, now))
+            case Cause.SUSPECTED, _:
+                self._update(lambda incidents: incidents.record_suspicion(host, now))
+            case Cause.LEFT | Cause.DIED, MemberView(
+                status="left"
+            ):  # a dead host may have a successor already
+                self._update(lambda incidents: incidents.record_leave(host, now))
+            case Cause.DIED, MemberView(drained=None) as dead:
+                self._record_death(dead, change.reason, now)
+            case Cause.DISPLACED | Cause.REPLACED, _:
+                pass  # `reconcile` needs the successor's checks
+            case _:  # it is out of sight by an operator's choice, or by age
+                self._failing.pop(host, None)
+                self._update(lambda incidents: incidents.suspend(host, now))
+        return True
 
-    def _handle_removal(self, host: HostId, reason: str, now: Instant) -> None:
-        """Record a member's removal as a leave or a death. Drained and unverified members cause no alert."""
-        row = self._node.explain(host).row
-        # A dead member has the status "left" if it has returned at another address.
-        if reason == LEFT or (row is not None and row.tombstone_status == "left"):
-            self._update(lambda incidents: incidents.record_leave(host, now))
-            return
-        if row is None or row.tombstone_status is None or row.state is None:
-            return
-        if row.drained is not None:
-            self._suspend(host, now)
-            return
+    def _record_death(self, row: MemberView, reason: str, now: Instant) -> None:
+        host = row.host_id
         self._failing.pop(host, None)
         # Earlier than now if it was missing until a peer listed it.
         died_at = now.wall - (row.tombstone_age_s or 0.0)

@@ -13,8 +13,8 @@ from msgspec import Struct
 
 from gossip.common.presentation import member_text
 from gossip.common.presentation.member_text import Label, describe_condition
-from gossip.core.views.history import DAY_S, HistoryEntry
-from gossip.core.views.models import MemberReport, MemberView
+from gossip.core.views.history import DAY_S
+from gossip.core.views.models import HistoryEntry, MemberReport, MemberView
 from gossip.server.api import NodeApi
 from gossip.server.commands import explain
 

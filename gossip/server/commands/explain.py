@@ -14,8 +14,7 @@ from gossip.common.presentation.member_text import Condition
 from gossip.common.presentation.phrases import escape_text, format_duration
 from gossip.common.util.tables import align_columns
 from gossip.core.text import format_count
-from gossip.core.views.history import HistoryEntry
-from gossip.core.views.models import MemberReport, MemberView
+from gossip.core.views.models import HistoryEntry, MemberReport, MemberView
 from gossip.core.views.provenance import ProvenanceEntry
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_json, as_text

@@ -18,7 +18,8 @@ from msgspec.structs import replace
 from gossip.common.config.loader import flatten_tables, load_settings
 from gossip.common.util.program import FROM_PYTHON_OPTION
 from gossip.core.effects import Instant
-from gossip.core.views.history import History, HistoryEntry
+from gossip.core.views.history import History
+from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import fingerprint_receivers
 from gossip.features.alerts import notifier as notifier_module
@@ -175,9 +176,9 @@ class SimulatedNode(FakeNodeApi):
         self._site, self._actor, self._life = site, actor, actor.generation
         self.address, self.saved = actor.address, saved
         node = actor.node
-        known = [each.entry.address for each in actor.snapshot.members] if actor.snapshot is not None else []
+        node.follow_hosts(self.now)
         last_record_of = node.membership.last_record_of
-        self.history = History(actor.address, last_record_of, self.now.wall, [*entries], known)
+        self.history = History(actor.address, last_record_of, self.now.wall, [*entries])
         site._patch.setattr(notifier_module, "_Outbox", Outbox)
         self.notifier = Notifier(self, saved)
         self.notifier.configure([_CHAT], site.left_after_s.get(self.address, 0.0))

@@ -31,3 +31,16 @@ def test_a_member_from_the_snapshot_joins_only_when_it_is_confirmed():
     assert apply(replica, "member_suspected", status="suspect", unconfirmed=True) == []
     assert replica.snapshot.members == {}
     assert [type(event) for event in apply(replica, "member_confirmed")] == [MemberJoined]
+
+
+def test_a_restart_with_a_new_key_is_one_death_although_several_events_bring_its_row():
+    replica = Replica("10.0.0.1:5001")
+    apply(replica, "member_added", started=100)
+    events = [*apply(replica, "member_answered", started=200), *apply(replica, "key_changed", started=200)]
+    assert [type(event) for event in events] == [MemberDead, MemberJoined]
+
+
+def test_without_start_times_a_new_key_is_a_restart():
+    replica = Replica("10.0.0.1:5001")
+    apply(replica, "member_added")
+    assert [type(event) for event in apply(replica, "key_changed")] == [MemberDead, MemberJoined]

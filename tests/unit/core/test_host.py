@@ -116,7 +116,7 @@ def test_a_late_leave_record_counts_only_with_the_displaced_hosts_key():
     world.receive(stream, leave)
     assert former(world) == {DB: "left"}
     assert world.node.membership.name_of(A) == "web-2" and A in world.node.table
-    assert world.node.membership.latest_leave_records(5) == [leave]
+    assert world.node.membership.hosts.latest_leave_records(5) == [leave]
 
 
 def test_a_displaced_host_returns_at_any_address():

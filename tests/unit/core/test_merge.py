@@ -7,7 +7,7 @@ import pytest
 from gossip.core import events as ev
 from gossip.core.effects import Output
 from gossip.core.events import RequestPurpose
-from gossip.core.membership.lifecycle import Details
+from gossip.core.peers import Details
 from gossip.core.states import Evidence
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import SAME, encode_ask, encode_suspect
@@ -329,7 +329,7 @@ def test_a_lost_member_rejoins_by_hello_with_its_key() -> None:
         world.lose(peer)
     stream, out = world.dial_back(A)
     assert [type(event) for event in events_of_type(out, ev.MemberRejoined)] == [ev.MemberRejoined]
-    assert requests_by_peer(out)[A].purpose == RequestPurpose.PROBE
+    assert requests_by_peer(out)[A].purpose == RequestPurpose.RETRY
     assert set(world.accepted_records()) == {A}
     assert indirect_probe_targets(world.fail(A, TIMED_OUT)) == {stream: [A]}
     world.mono += 0.1

@@ -4,14 +4,15 @@ from random import Random
 
 import pytest
 
-from gossip.core import events as ev
 from gossip.core.dissemination.streams import MAX_EXTRA_OUTBOUND, StreamOverlay
 from gossip.core.membership.peer_selection import PeerSelector
 from gossip.core.settings import LiveSettings, Settings
+from gossip.core.states import Cause
 from gossip.core.views.history import History
 from gossip.core.wire.address import Address, try_parse_address
 from gossip.core.wire.messages import encode_suspect
 from tests.support.allocations import retained_bytes
+from tests.support.core import changes
 from tests.support.core.harness import OWN, WALL, A, B, NodeHarness, nth_address
 
 
@@ -77,11 +78,7 @@ def test_the_round_robin_order_forgets_departed_members():
 
 
 def test_the_history_forgets_a_retired_member():
-    history = History(OWN, lambda _: None, WALL, (), [], lambda _: True)
-    for event in (
-        ev.MemberAdded(A, 0, WALL, "caller"),
-        ev.MemberBlacklisted(A, "timeout", 1.0),
-        ev.MemberUnblocked(A),
-    ):
+    history = History(OWN, lambda _: None, WALL)
+    for event in changes.joined(A), changes.departed(A, "timeout"), changes.forgotten(A, Cause.RETIRED):
         history.handle_event(event, WALL + 1000)
     assert history.healthy_since(A) is None

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from gossip.core.membership.local_node import Identity
 from gossip.core.origin import Origin, find_copy_evidence
 from gossip.core.snapshot import Snapshot, origin_of
-from gossip.core.views.history import HistoryEntry
+from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.address import Address
 
 HERE, THERE = Address("10.0.0.1", 5001), Address("10.0.0.2", 5001)

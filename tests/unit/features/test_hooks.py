@@ -16,13 +16,17 @@ from msgspec.structs import replace
 
 from gossip.common.config.hooks import HEALTH_EVENTS, parse_hook, split_hooks
 from gossip.core import events as ev
+from gossip.core.host import DisplacedHost
+from gossip.core.membership.feed import HostChange
 from gossip.core.settings import HookSettings, LiveSettings, Settings
+from gossip.core.states import Cause
 from gossip.core.user_messages import MAX_ANSWER_BYTES
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.features.hooks import Hooks
 from gossip.server.net.queries import QueryError
+from tests.support.core import changes
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT
 
@@ -38,6 +42,7 @@ class HookedNode:
         self.folder = folder
         self.hooks: Hooks | None = None
         self.lacking: list[str] = []
+        self.flapping_s: float | None = None  # of the member in each change
         self.set(OWN, 0, "web-01", {"role": "web", "zone.name": "eu"})
 
     def set(
@@ -74,15 +79,21 @@ class HookedNode:
 
     def join(self, address: Address, name: str = "", tags: Mapping[str, str] = MappingProxyType({})) -> None:
         self.set(address, 0, name, tags)
-        self.take(ev.MemberAdded(address, 0, 1, "first-hand"))
+        self.publish(address, Cause.JOINED)
+
+    def publish(self, address: Address, cause: Cause = Cause.UPDATED) -> None:
+        before = None if cause is Cause.JOINED else changes.view_of(address, flapping_s=self.flapping_s)
+        self.take(HostChange(address, cause, before, self.members.get(address)))
 
     def lose(self, address: Address, reason: str = "refused") -> None:
         del self.members[address]
-        self.take(ev.MemberBlacklisted(address, reason, 10.0))
+        self.take(changes.departed(address, reason, flapping_s=self.flapping_s))
 
     def set_health(self, address: Address, ill: str | None = None, **fields: object) -> None:
         healthy = {"failing": (), "starting": (), "drained": None}
         self.members[address] = replace(self.members[address], unhealthy_reason=ill, **healthy | fields)
+        if address != OWN:
+            self.publish(address)
         self.take(ev.MemberUnhealthy(address, ill, 1) if ill else ev.MemberHealthy(address, 1))
 
     def send(self, sender: Address, name: str, text: str = "") -> None:
@@ -147,7 +158,7 @@ def test_a_handler_written_for_serf_runs_unchanged(node: HookedNode) -> None:
     tags = {"role": "web", "zone": "us"}
     node.join(WEB, "web-02", tags)
     node.set(WEB, 7, "web-02", tags)
-    node.take(ev.StateChanged(WEB, 0, 7, 2, "first-hand"))
+    node.publish(WEB)
     node.lose(WEB)
     node.join(OTHER)
     node.lose(OTHER, "left")
@@ -173,17 +184,17 @@ def test_a_handler_written_for_serf_runs_unchanged(node: HookedNode) -> None:
 def test_only_changes_run_a_hook(node: HookedNode) -> None:
     node.set(WEB)
     node.run(node.script("echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_ADDRESS $GOSSIPD_REASON >> out"))
-    node.take(ev.MemberDescribed(WEB, "", {}, "first-hand"))  # known from the snapshot, and unchanged
-    node.take(ev.MemberBlacklisted(OTHER, "refused", 10.0))  # never was a member
+    node.publish(WEB)  # known from the snapshot, and unchanged
+    node.take(
+        HostChange(OTHER, Cause.DIED, None, changes.view_of(OTHER, status="misbehaving"))
+    )  # never was a member
     node.set(OTHER, name="new")
-    node.take(ev.MemberAdded(OTHER, 0, 1, "first-hand"))
-    node.take(ev.MemberDescribed(OTHER, "new", {}, "first-hand"))  # already reported with the join
-    del node.members[WEB]
-    node.take(ev.StateChanged(WEB, 0, 1, 1, "first-hand"))  # followed by its end
-    node.take(ev.MemberBlacklisted(WEB, "timeout", 10.0))
-    node.take(ev.MemberBlocked(WEB))
+    node.publish(OTHER, Cause.JOINED)
+    node.publish(OTHER)  # already reported with the join
+    node.lose(WEB, "timeout")
+    node.take(HostChange(WEB, Cause.BLOCKED, None, changes.view_of(WEB, status="blocked"), "blocked"))
     del node.members[OTHER]
-    node.take(ev.MemberExcluded(OTHER))
+    node.publish(OTHER, Cause.EXCLUDED)
     node.wait(3)
     assert node.read() == (
         f"member-join {OTHER}\nmember-failed {WEB} timeout\nmember-leave {OTHER} not_allowed\n"
@@ -196,9 +207,8 @@ def test_forgotten_member_triggers_member_reap(node: HookedNode) -> None:
         node.join(member, name)
         node.lose(member)
     node.join(OTHER, "back")
-    node.take(ev.MemberForgotten(OTHER))  # it is a member
-    node.take(ev.MemberForgotten(WEB))
-    node.take(ev.MemberForgotten(WEB))
+    node.take(changes.forgotten(WEB))
+    node.take(changes.forgotten(WEB))
     (ran,) = node.wait(1)
     assert isinstance(ran, ev.HookFinished) and ran.output == "web-02\\t10.0.0.2"
 
@@ -344,7 +354,7 @@ def test_frequent_updates_of_one_member_do_not_starve_others(node: HookedNode) -
     def change(*names: int) -> None:
         for number in names:
             node.set(WEB, name=f"web-{number}")
-            node.take(ev.MemberDescribed(WEB, f"web-{number}", {}, "first-hand"))
+            node.publish(WEB)
 
     change(*range(50))
     node.lose(OTHER)
@@ -420,7 +430,7 @@ def test_deaths_are_deferred_during_a_partition(node: HookedNode) -> None:
     node.lose(WEB)
     node.lose(OTHER)
     node.set(WEB, name="web")
-    node.take(ev.MemberRejoined(WEB, 0, 60.0, "web"))
+    node.publish(WEB, Cause.RETURNED)
     node.take(ev.PartitionHealed(60.0))
     node.wait(3)
     assert node.read() == "member-join web\nmember-join other\nmember-failed other\n"
@@ -430,29 +440,30 @@ def test_flapping_member_runs_no_hook_until_stable(node: HookedNode) -> None:
     node.run(node.script("echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_NAME >> out"))
     node.join(WEB, "web")
     node.lose(WEB)
-    node.take(ev.MemberFlapping(WEB, 3, "web"))
+    node.flapping_s = 1.0
     for _ in range(3):
         node.set(WEB, name="web")
-        node.take(ev.MemberRejoined(WEB, 0, 1.0, "web"))
+        node.publish(WEB, Cause.RETURNED)
         node.lose(WEB)
+    node.flapping_s = None
     node.take(ev.MemberStable(WEB, 60.0, "web"))  # unchanged since the last hook
     node.set(WEB, name="web")
-    node.take(ev.MemberRejoined(WEB, 0, 1.0, "web"))
+    node.publish(WEB, Cause.RETURNED)
     node.wait(3)
     assert node.read() == "member-join web\nmember-failed web\nmember-join web\n"
 
 
-@pytest.mark.parametrize("removal", [ev.MemberForgotten, ev.MemberUnblocked])
+@pytest.mark.parametrize("removal", [Cause.EXPIRED, Cause.RETIRED])
 def test_a_death_held_back_by_a_partition_is_reported_before_the_member_is_forgotten(node, removal):
     hooks = node.run(f"member-failed={node.script('echo $GOSSIPD_MEMBER_NAME >> out')}")
     node.join(WEB, "web")
     node.take(ev.PartitionDetected(3))
     node.lose(WEB)
-    node.take(removal(WEB))
+    node.take(changes.forgotten(WEB, removal))
     node.take(ev.PartitionHealed(60.0))
     node.wait(1)
     assert node.read() == "web\n"
-    assert WEB not in {*hooks._members, *hooks._deferred_deaths, *hooks._tombstones}
+    assert WEB not in {*hooks._reported, *hooks._deferred}
 
 
 # Health.
@@ -512,7 +523,7 @@ def test_a_flapping_check_does_not_fill_the_queue(node):
 def test_a_member_that_joins_unhealthy_is_reported_as_both(node):
     node.run(f"member-join,{ON_HEALTH}={node.script(PRINT_MEMBER)}")
     node.members[WEB] = MemberView(str(WEB), 0, unhealthy_reason="a", failing=(SHOP,))
-    node.take(ev.MemberAdded(WEB, 0, 1, "first-hand"))
+    node.publish(WEB, Cause.JOINED)
     node.take(ev.MemberUnhealthy(WEB, "a", 1))
     node.wait(2)
     assert node.read() == f"member-join {WEB}\nmember-unhealthy {WEB}\n"
@@ -541,7 +552,7 @@ def test_the_last_hook_for_a_replaced_name_is_a_join(node, reason, event):
     node.run(node.script(PRINT_MEMBER))
     node.join(OTHER, "web")
     node.lose(WEB, reason)
-    node.take(ev.MemberForgotten(WEB))
+    node.take(changes.forgotten(WEB))
     node.lose(OTHER)
     node.wait(6)
     join = f"member-join {OTHER}"
@@ -552,9 +563,10 @@ def test_the_last_hook_for_a_replaced_name_is_a_join(node, reason, event):
 def test_a_deferred_death_of_a_replaced_host_is_followed_by_a_join(node):
     node.set(WEB, name="web")
     node.run(node.script(PRINT_MEMBER))
-    node.take(ev.MemberFlapping(WEB, 3, "web"))
+    node.flapping_s = 1.0
     node.lose(WEB)
     node.join(OTHER, "web")
+    node.flapping_s = None
     node.take(ev.MemberStable(WEB, 60.0, "web"))
     node.wait(3)
     assert node.read().splitlines()[1:] == [f"member-failed {WEB}", f"member-join {OTHER}"]
@@ -574,6 +586,8 @@ def test_the_repeated_join_waits_for_a_separate_failure_hook(node):
 
 # Hosts that lose their address, and hosts that only the snapshot knows.
 
+OLD = DisplacedHost(WEB, "old")
+DISPLACEMENT = HostChange(OLD, Cause.DISPLACED, changes.view_of(WEB), changes.view_of(OLD, status="dead"))
 _RECORD = 'echo "$GOSSIPD_EVENT $GOSSIPD_MEMBER_NAME" >> out'
 
 
@@ -582,11 +596,11 @@ def test_a_replacement_at_the_same_address_is_a_failure_and_then_a_join(node: Ho
     slow = node.script(f"sleep 0.1; {_RECORD}", "slow")
     node.run(f"member-failed,member-reap={slow}", f"member-join,member-update={node.script(_RECORD)}")
     node.set(WEB, name="new")
-    node.take(ev.MemberDisplaced(WEB, "old", "new"))
-    node.take(ev.MemberBlacklisted(WEB, ev.ADDRESS_TAKEN, 0.0, "old"))
-    node.take(ev.MemberAdded(WEB, 0, 1, "first-hand", "new"))
+    node.take(DISPLACEMENT)
+    node.take(changes.departed(OLD, ev.ADDRESS_TAKEN))
+    node.publish(WEB, Cause.JOINED)
     node.wait(2)
-    node.take(ev.DisplacedHostSettled(WEB, "old", "expired"))
+    node.take(changes.forgotten(OLD))
     node.wait(4)
     assert node.read().splitlines() == [
         "member-failed old",
@@ -599,11 +613,11 @@ def test_a_replacement_at_the_same_address_is_a_failure_and_then_a_join(node: Ho
 def test_a_newcomer_ends_the_deferral_for_a_flapping_predecessor(node: HookedNode) -> None:
     node.set(WEB, name="old")
     node.run(node.script(_RECORD))
-    node.take(ev.MemberFlapping(WEB, 3))
+    node.flapping_s = 1.0
     node.lose(WEB)
     node.set(WEB, name="new")
-    node.take(ev.MemberDisplaced(WEB, "old", "new"))
-    node.take(ev.MemberAdded(WEB, 0, 1, "first-hand", "new"))
+    node.take(DISPLACEMENT)
+    node.publish(WEB, Cause.JOINED)
     node.wait(2)
     assert node.read().splitlines() == ["member-failed old", "member-join new"]
 
@@ -611,10 +625,10 @@ def test_a_newcomer_ends_the_deferral_for_a_flapping_predecessor(node: HookedNod
 @pytest.mark.parametrize(
     "ending",
     [
-        [ev.MemberForgotten(WEB)],
+        [changes.forgotten(WEB)],
         [
-            ev.MemberDisplaced(WEB, "old", "new", unconfirmed=True),
-            ev.DisplacedHostSettled(WEB, "old", "expired"),
+            DISPLACEMENT,
+            changes.forgotten(OLD),
         ],
     ],
 )
@@ -622,7 +636,7 @@ def test_a_missing_member_runs_no_hook(node: HookedNode, ending: list[ev.Event])
     node.set(WEB, name="old")
     node.run(node.script(_RECORD))
     del node.members[WEB]
-    node.take(ev.MemberMissing(WEB, "timeout", "old"))
+    node.take(replace(changes.departed(WEB, "timeout", unconfirmed=True), cause=Cause.WENT_MISSING))
     for event in ending:
         node.take(event)
     node.join(WEB, "new")

@@ -32,6 +32,7 @@ from tests.compat.released_version import Released, Version030, Version051, Vers
 from tests.support import launch
 from tests.support.alerts import webhook_receiver
 from tests.support.alerts.scripted_http import scripted_servers
+from tests.support.core import changes
 from tests.support.fake_node import FakeNodeApi, tombstone_view
 from tests.support.polling import wait_until
 from tests.support.processes import (
@@ -244,7 +245,6 @@ class RecordingOutbox:
         calls = [
             (name.removeprefix("incidents."), *[arg for arg in args if not isinstance(arg, Instant)])
             for name, args, _ in self.scheduler.mock_calls
-            if name != "incidents.follow_hosts"  # it precedes every admission
         ]
         self.scheduler.reset_mock()
         return calls
@@ -300,7 +300,7 @@ def test_additional_unnamed_failures_are_recorded() -> None:
 def test_a_banned_member_is_an_incident() -> None:
     node, notifier, recorder = make_notifier()
     node.dead_members = {WEB}
-    notifier.handle_event(ev.MemberBlacklisted(WEB, "misbehaving", 1.0))
+    notifier.handle_event(changes.departed(WEB, "misbehaving"))
     assert recorder.take() == [("record_failure", WEB)]
     notifier.close()
 
@@ -308,8 +308,8 @@ def test_a_banned_member_is_an_incident() -> None:
 def test_a_graceful_leave_or_a_drained_death_is_no_incident() -> None:
     node, notifier, recorder = make_notifier()
     node.dead_members = node.drained_members = {WEB}
-    notifier.handle_event(ev.MemberBlacklisted(WEB, "left", 1.0))
-    notifier.handle_event(ev.MemberBlacklisted(WEB, "timeout", 1.0))
+    notifier.handle_event(changes.departed(WEB, "left"))
+    notifier.handle_event(changes.departed(WEB, "timeout", drained=""))
     assert recorder.take() == [("record_leave", WEB), ("suspend", WEB)]
     notifier.close()
 
@@ -325,7 +325,7 @@ def test_a_host_missing_at_startup_is_reported_unless_a_sender_stayed_up(
     notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
     node.dead_members = {WEB}
-    notifier.handle_event(ev.MemberBlacklisted(WEB, "timeout", 1.0))
+    notifier.handle_event(changes.departed(WEB, "timeout"))
     notifier._finish_startup()
     now, alerts = Instant(time.time(), time.monotonic()), []
     for after_s in (30, 185):

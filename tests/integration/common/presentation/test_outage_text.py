@@ -13,9 +13,9 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.common.presentation import member_text, outage, outage_text
-from gossip.core.events import MemberUnblocked
-from gossip.core.views.history import History, HistoryEntry
-from gossip.core.views.models import MemberView
+from gossip.core.states import Cause
+from gossip.core.views.history import History
+from gossip.core.views.models import HistoryEntry, MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.features.alerts.formatting import AlertContext, compose_alert
@@ -25,6 +25,7 @@ from gossip.features.web.cluster_feed import build_host_rows, build_timeline
 from gossip.server.commands import show
 from gossip.server.commands.registry import run_command
 from gossip.server.problems.cluster_state import read_cluster_state
+from tests.support.core import changes
 from tests.support.fake_node import FakeNodeApi
 from tests.support.problems import read_outages_in_status, summarize_page
 
@@ -297,7 +298,7 @@ def test_history_distinguishes_shared_names_and_forgotten_from_blocked() -> None
     for member, name in ((a, "m5"), (b, "m5"), (c, "c")):
         node.history._add(HistoryEntry(WALL, "blocked" if member == c else "dead", member, name, "refused"))
     for member in (a, b, c):
-        node.history.handle_event(MemberUnblocked(member), WALL + 60)
+        node.history.handle_event(changes.forgotten(member, Cause.RETIRED), WALL + 60)
     assert [" ".join(line.split()[1:]) for line in run_command(node, "history").lines] == [
         "m5 (10.0.0.5:5001) and m5 (10.0.0.6:5001) are dead: connection refused",
         "c was blocked by an operator",

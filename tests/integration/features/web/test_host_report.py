@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.core.views.history import HistoryEntry
-from gossip.core.views.models import MemberReport, MemberView
+from gossip.core.views.models import HistoryEntry, MemberReport, MemberView
 from gossip.features.web.host_report import build_health_strip
 from tests.support.fake_node import PEER
 

@@ -15,8 +15,7 @@ from msgspec.structs import replace
 
 from gossip.common.presentation import member_text
 from gossip.core import events
-from gossip.core.views.history import HistoryEntry
-from gossip.core.views.models import MemberReport, MemberView
+from gossip.core.views.models import HistoryEntry, MemberReport, MemberView
 from gossip.core.views.provenance import ProvenanceEntry
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck

@@ -2,9 +2,13 @@
 
 import pytest
 
+from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.membership import succession
+from gossip.core.membership.hosts import Hosts
 from gossip.core.membership.lifecycle import Membership
-from gossip.core.peers import Member, Tenure
+from gossip.core.merge import RecordMerger
+from gossip.core.peers import Member, Tenure, Tombstone
+from gossip.core.states import Evidence
 from gossip.core.views.completeness import Awaited, Completeness
 from gossip.features.alerts.incidents import IncidentTracker
 from tools.search import command as search
@@ -13,9 +17,17 @@ from tools.search import hosts as search_hosts
 STEPS = range(1, 26)
 
 
-def admit_as_newest(membership, member, *_):
-    membership.admissions += 1
-    member.tenure = Tenure(membership.admissions, membership.admissions)
+def admit_as_newest(hosts, member, _):
+    hosts._admissions += 1
+    member.tenure = Tenure(hosts._admissions, hosts._admissions)
+    return []
+
+
+def revive_at_hello(merger, client, now, handle=RecordMerger.handle_inbound_contact):
+    lost = merger._membership.tombstones.get(client)
+    if lost is not None and lost.is_lost:
+        return merger._membership.revive(lost.record, Evidence.HELLO, now)
+    return handle(merger, client, now)
 
 
 def first_finding():
@@ -23,7 +35,7 @@ def first_finding():
     return next((seed, found) for seed, found in findings if found is not None)
 
 
-@pytest.mark.parametrize("seed", [18, 92])  # in 92, a node restarts twice in quick succession
+@pytest.mark.parametrize("seed", [5, 20])
 def test_the_search_finds_no_violation(seed):
     assert search_hosts.search_hosts(seed) == []
 
@@ -31,14 +43,18 @@ def test_the_search_finds_no_violation(seed):
 @pytest.mark.parametrize(
     ("flaw", "violation"),
     [
-        ((IncidentTracker, "follow_hosts", lambda *_: None), "incident"),
-        ((Membership, "is_other_host", lambda *_: False), "incident|not listed as dead|flapping"),
-        ((Membership, "restore_member", lambda self, *member: self.table.add(*member)), "discovery returns"),
+        ((IncidentTracker, "displace", lambda *_: None), "incident"),
+        ((Hosts, "is_other_host", lambda *_: False), "incident|not listed as dead|flapping"),
+        ((Membership, "restore_member", lambda self, *member: self.table.add(*member)), "goes back"),
         ((search_hosts, "find_copy_evidence", lambda *_: []), "the key of another host"),
         ((Member, "is_saved_process", True), "has no open incident"),
         ((succession, "may_succeed", lambda *_: False), "runs, but has an open incident"),
-        ((Membership, "_begin_tenure", admit_as_newest), "closed the incident|has no open incident"),
+        ((Hosts, "begin_tenure", admit_as_newest), "closed the incident|has no open incident"),
         ((Completeness, "find_awaited", lambda *_: Awaited.MEMBERS), "still waiting"),
+        ((RecordMerger, "handle_inbound_contact", revive_at_hello), "goes back"),
+        ((Tombstone, "leave_record", None), "a leave is not a death"),
+        ((RequestScheduler, "hold_leave_record", lambda *_: None), "a leave is not a death"),
+        ((Hosts, "extend_tenure", lambda *_: None), "incident|not absent"),
     ],
 )
 def test_a_planted_flaw_is_found_and_can_be_replayed(monkeypatch, capsys, flaw, violation):

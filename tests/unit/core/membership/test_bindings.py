@@ -235,7 +235,7 @@ def test_a_displaced_host_leaves_only_by_its_own_signature(world):
     genuine = world.describe("web", leaving=True)
     other_signature = world.first.line.rpartition(b" ")[2]
     world.receive(world.relay, genuine.line.rpartition(b" ")[0] + b" " + other_signature)
-    (host,) = world.node.membership.displaced
+    (host,) = world.node.membership.hosts.displaced
     assert host.has_died
     world.receive(world.other, genuine)
     assert not host.has_died

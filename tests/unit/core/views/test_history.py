@@ -9,10 +9,13 @@ import pytest
 
 from gossip.common.presentation import member_text, outage
 from gossip.core import events as ev
+from gossip.core.membership.feed import HostChange
+from gossip.core.states import Cause
 from gossip.core.views.history import DAY_S, MAX_HISTORY_ENTRIES, History
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
+from tests.support.core import changes
 
 OWN, A, B = (Address("10.0.0.1", port) for port in (1, 2, 3))
 BEGAN = 1_000_000.0
@@ -29,8 +32,8 @@ def format_entries(history: History) -> list[str]:
 
 def test_death_and_rejoin_are_logged_with_cause_and_duration() -> None:
     history, _ = make_history()
-    history.handle_event(ev.MemberBlacklisted(A, "refused", 1.0), BEGAN + 1)
-    history.handle_event(ev.MemberRejoined(A, 0, 190.0), BEGAN + 191)
+    history.handle_event(changes.departed(A, "refused"), BEGAN + 1)
+    history.handle_event(changes.returned(A, 190.0), BEGAN + 191)
     assert format_entries(history) == [
         "web-1 is dead: connection refused",
         "web-1 is back after 3 minutes",
@@ -38,20 +41,16 @@ def test_death_and_rejoin_are_logged_with_cause_and_duration() -> None:
     assert history.healthy_since(A) == BEGAN + 191
 
 
-def test_an_address_that_never_was_a_member_does_not_die() -> None:
-    history, _ = make_history(was_member=lambda member: member == A)
-    for member in (B, A):
-        history.handle_event(ev.MemberBlacklisted(member, "refused", 1.0), BEGAN)
-    assert format_entries(history) == ["web-1 is dead: connection refused"]
-    history.handle_event(ev.MemberRejoined(B, 0, 9.0), BEGAN + 9)
-    assert format_entries(history)[1:] == [f"{B} joined"]
+def test_an_address_that_had_only_a_tombstone_joins() -> None:
+    history, _ = make_history()
+    history.handle_event(changes.returned(B, 9.0), BEGAN + 9)
+    assert format_entries(history) == [f"{B} joined"]
 
 
 def test_a_drained_hosts_death_is_logged_as_a_leave() -> None:
-    history, records = make_history()
-    records[A].health_failure = SimpleNamespace(drained="new disk")
-    history.handle_event(ev.MemberBlacklisted(A, "timeout", 1.0), BEGAN)
-    history.handle_event(ev.MemberRejoined(A, 0, 700.0), BEGAN + 700)
+    history, _ = make_history()
+    history.handle_event(changes.departed(A, "timeout", drained="new disk"), BEGAN)
+    history.handle_event(changes.returned(A, 700.0), BEGAN + 700)
     assert format_entries(history) == ["web-1 restarted (stopped for 11 minutes)"]
 
 
@@ -74,9 +73,9 @@ def test_health_changes_are_logged() -> None:
 
 def test_existing_members_are_not_logged_as_joining_after_a_start() -> None:
     history, records = make_history()
-    history.handle_event(ev.MemberAdded(A, 0, 1, "join"), BEGAN + 1)
+    history.handle_event(changes.joined(A, started=records[A].started_at), BEGAN + 1)
     records[B] = SimpleNamespace(name="web-2", started_at=int(BEGAN) + 9)
-    history.handle_event(ev.MemberAdded(B, 0, 1, "join"), BEGAN + 10)
+    history.handle_event(changes.joined(B, started=records[B].started_at), BEGAN + 10)
     assert format_entries(history) == ["web-2 joined"]
 
 
@@ -85,26 +84,25 @@ def test_nodes_that_start_together_have_all_joined() -> None:
     for port, earlier_s in (2, 1), (3, 50):
         member = Address("10.0.0.1", port)
         records[member] = SimpleNamespace(name=f"web-{port}", started_at=int(BEGAN) - earlier_s)
-        history.handle_event(ev.MemberAdded(member, 0, 1, "join"), BEGAN + 1)
+        history.handle_event(changes.joined(member, started=records[member].started_at), BEGAN + 1)
     assert format_entries(history) == ["web-2 joined", "web-3 joined"]
 
 
 def test_slow_discovery_of_existing_members_logs_no_joins() -> None:
     history, records = make_history()
     records[B] = SimpleNamespace(name="web-2", started_at=900_000)
-    history.handle_event(ev.MemberAdded(A, 0, 1, "join"), BEGAN + 50)
-    history.handle_event(ev.MemberAdded(B, 0, 1, "join"), BEGAN + 100)
+    history.handle_event(changes.joined(A, started=records[A].started_at), BEGAN + 50)
+    history.handle_event(changes.joined(B, started=records[B].started_at), BEGAN + 100)
     assert not format_entries(history)
-    history.handle_event(ev.MemberAdded(B, 0, 1, "join"), BEGAN + 200)
+    history.handle_event(changes.joined(B, started=records[B].started_at), BEGAN + 200)
     assert format_entries(history) == ["web-2 joined"]
 
 
 def test_restarts_are_detected_with_and_without_a_leave() -> None:
-    history, records = make_history(members=[A])
-    records[A] = SimpleNamespace(name="web-1", started_at=1_000_100)
-    history.handle_event(ev.EntryRefreshed(A, 0, 1_000_100, "first-hand"), BEGAN + 100)
-    history.handle_event(ev.MemberBlacklisted(A, "left", 1.0), BEGAN + 200)
-    history.handle_event(ev.MemberRejoined(A, 0, 24.0), BEGAN + 224)
+    history, _ = make_history()
+    history.handle_event(HostChange(A, Cause.RESTARTED, changes.view_of(A), changes.view_of(A)), BEGAN + 100)
+    history.handle_event(changes.departed(A, "left"), BEGAN + 200)
+    history.handle_event(changes.returned(A, 24.0), BEGAN + 224)
     assert format_entries(history) == ["web-1 restarted", "web-1 restarted (stopped for 20 seconds)"]
 
 
@@ -118,9 +116,11 @@ def test_changes_of_a_record_are_described_in_plain_language() -> None:
 
 def test_only_the_last_of_many_states_is_kept_and_nothing_for_longer_than_a_day() -> None:
     history, _ = make_history()
-    history.handle_event(ev.MemberBlacklisted(B, "timeout", 1.0), BEGAN)
+    history.handle_event(changes.departed(B, "timeout"), BEGAN)
     for state in range(9):
-        history.handle_event(ev.StateChanged(A, state, state + 1, 1, "first-hand"), BEGAN + 5)
+        history.handle_event(
+            HostChange(A, Cause.UPDATED, changes.view_of(A, state), changes.view_of(A, state + 1)), BEGAN + 5
+        )
     assert format_entries(history)[1:] == ["web-1 changed state from 8 to 9"]
     history.handle_event(ev.UserEventReceived(A, "deploy", "2\n4"), BEGAN + DAY_S + 1)
     assert format_entries(history) == ["web-1 changed state from 8 to 9", "web-1 sent the event deploy 2\\n4"]
@@ -128,7 +128,7 @@ def test_only_the_last_of_many_states_is_kept_and_nothing_for_longer_than_a_day(
 
 def test_a_noisy_member_cannot_evict_the_history_of_others() -> None:
     history, _ = make_history()
-    history.handle_event(ev.MemberBlacklisted(B, "timeout", 1.0), BEGAN)
+    history.handle_event(changes.departed(B, "timeout"), BEGAN)
     loud = [A, *(Address("10.0.0.3", port + 1) for port in range(20))]
     for member in loud:
         history.handle_event(ev.MemberUnreachable(member, B), BEGAN)
@@ -139,13 +139,13 @@ def test_a_noisy_member_cannot_evict_the_history_of_others() -> None:
         first, *_, last = history.entries_for(member)
         assert (first.kind, last.detail) == ("unreachable", "deploy 499"), "nor what happened to itself"
     for port in range(2 * MAX_HISTORY_ENTRIES):
-        history.handle_event(ev.MemberBlacklisted(Address("10.0.0.2", port + 1), "timeout", 1.0), BEGAN)
+        history.handle_event(changes.departed(Address("10.0.0.2", port + 1), "timeout"), BEGAN)
     assert len(format_entries(history)) == MAX_HISTORY_ENTRIES and not history.entries_for(A)
 
 
 def test_history_survives_a_restart() -> None:
     before, _ = make_history()
-    before.handle_event(ev.MemberRejoined(A, 0, 190.0), BEGAN)
+    before.handle_event(changes.returned(A, 190.0), BEGAN)
     after, _ = make_history(restored=tuple(before))
     assert (format_entries(after), after.healthy_since(A)) == (format_entries(before), BEGAN)
 

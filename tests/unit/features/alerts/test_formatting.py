@@ -12,8 +12,7 @@ from msgspec.structs import replace
 
 from gossip.common.presentation import member_text
 from gossip.core.effects import Instant
-from gossip.core.views.history import HistoryEntry
-from gossip.core.views.models import MemberView
+from gossip.core.views.models import HistoryEntry, MemberView
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.features.alerts.formatting import AlertContext, compose_alert, escape_for_chat
 from gossip.features.alerts.incidents import Delivery, Incident

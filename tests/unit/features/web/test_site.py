@@ -15,10 +15,13 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.common.config.loader import load_settings
-from gossip.core.events import HintReceived, MemberBlacklisted, MemberSuspected, StateChanged
+from gossip.core.events import HintReceived, StateChanged
+from gossip.core.membership.feed import HostChange
+from gossip.core.states import Cause
 from gossip.features.http.pages import HttpResponse
 from gossip.features.web import cluster_feed, event_feed
 from gossip.features.web.site import WebSite
+from tests.support.core import changes
 from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi
 from tests.support.processes import ROOT
 
@@ -125,12 +128,14 @@ def test_the_cluster_feed_sends_all_hosts_then_differences_then_heartbeats(
     ]
     assert "machines" not in news()
     node.others = [replace(node.others[0], failures=1)]
-    node.history.handle_event(MemberSuspected(PEER, 1), 1.0)
+    node.history.handle_event(
+        HostChange(PEER, Cause.SUSPECTED, changes.view_of(PEER), changes.view_of(PEER, status="suspect")), 1.0
+    )
     changed = news()
     assert [(row["address"], row["health"]) for row in changed["machines"]] == [(str(PEER), "in doubt")]
     node.others = []
     for member in (PEER, BAD):
-        node.history.handle_event(MemberBlacklisted(member, "refused", 1.0), 2.0)
+        node.history.handle_event(changes.departed(member, "refused"), 2.0)
     gone = news()
     assert gone["gone"] == [str(PEER)] and not gone["machines"]
     (line,) = gone["lines"]  # simultaneous events are one line
@@ -147,7 +152,7 @@ def test_a_browser_can_ask_where_members_disagree() -> None:
 
 def test_a_browser_gets_the_history_from_before_it_connected() -> None:
     node = FakeNodeApi()
-    node.history.handle_event(MemberBlacklisted(PEER, "refused", 1.0), 2.0)
+    node.history.handle_event(changes.departed(PEER, "refused"), 2.0)
     batches = event_feed.EventFeed([node]).stream()
     next(batches)
     past, picture = lines_of(batches)

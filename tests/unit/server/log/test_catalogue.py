@@ -15,6 +15,7 @@ from jsonschema import Draft202012Validator
 from gossip.cli.main import main
 from gossip.common.config import reference
 from gossip.core.events import Event
+from gossip.core.membership.feed import HostChange
 from gossip.core.settings import LEVELS, MODULES
 from gossip.core.wire.address import Address
 from gossip.server.log.catalogue import CATALOGUE, EventSpec
@@ -28,7 +29,7 @@ ALL = [pytest.param(kind, id=name) for name, kind in CATALOGUE.items()]
 
 def test_every_event_is_in_the_catalogue() -> None:
     declared = {event for event in Event.__subclasses__() if event.__module__.startswith("gossip.")}
-    assert {kind.event for kind in CATALOGUE.values()} == declared
+    assert {kind.event for kind in CATALOGUE.values()} == declared - {HostChange}  # it is never logged
 
 
 @pytest.mark.parametrize("kind", ALL)
