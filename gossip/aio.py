@@ -135,6 +135,8 @@ class Cluster(cluster.Members):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        if self.session.process is not None:
+            self.session.process.exit_error = error
         await self.close()
 
     async def close(self) -> None:

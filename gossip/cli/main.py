@@ -26,6 +26,7 @@ from gossip.cli.interrupts import accept_sigterm, defer_interrupt
 from gossip.cli.node import is_legacy_invocation, parse_node_arguments, run_node
 from gossip.common.usage.command_names import PROMPT_COMMANDS, is_shell_command
 from gossip.common.usage.subcommands import CLI_SUBCOMMANDS, SUBCOMMANDS, Needs
+from gossip.common.util.lifeline import STOP_SIGNALS
 from gossip.common.util.terminal import print_error
 
 _FREE_TEXT_COMMANDS = {"event", "ask", "drain"}  # their free text may contain "#"
@@ -51,6 +52,8 @@ def _dispatch(argv: Sequence[str], patch: Callable[[], None]) -> int:
     if command is None or not command.entry_point:
         accept_sigterm()
         args = parse_node_arguments(argv)
+        if args.embedded:
+            signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)  # see `process/parent.py`
         with defer_interrupt():
             patch()
         return _report_config_errors(partial(run_node, args))

@@ -17,6 +17,7 @@ from gossip.common.usage.arguments import CommandLineParser, print_warnings
 from gossip.common.usage.command_names import PROMPT_COMMANDS, is_shell_command
 from gossip.common.usage.subcommands import SUBCOMMANDS, group_subcommands
 from gossip.common.util import program
+from gossip.common.util.lifeline import EMBEDDED_OPTION
 from gossip.common.util.terminal import print_error, print_lines
 from gossip.common.util.typos import did_you_mean
 from gossip.core.text import normalize_text, printable, split_key_value
@@ -149,6 +150,7 @@ def parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--no-shell", action="store_true", help="run without a shell, and log to standard output")
     until_eof = "like --no-shell, but exit without a graceful leave when standard input is closed"
     add("--until-eof", action="store_true", help=until_eof)
+    add(EMBEDDED_OPTION, action="store_true", help=argparse.SUPPRESS)
     add(program.FROM_PYTHON_OPTION, help=argparse.SUPPRESS)
     add("--log-file", metavar="PATH", help=LOG_FILE_HELP)
     add("--check-config", action="store_true", help="validate settings and files without starting the node")
@@ -215,7 +217,13 @@ def run_node(args: argparse.Namespace) -> int:
     shell = not (args.no_shell or args.until_eof)
     try:
         return run.run_node(
-            settings, source, args.config, shell=shell, until_eof=args.until_eof, warnings=warnings
+            settings,
+            source,
+            args.config,
+            shell=shell,
+            until_eof=args.until_eof,
+            is_embedded=args.embedded,
+            warnings=warnings,
         )
     except AddressNotCoveredError as error:
         if source.listen_rule is None or "NOTIFY_SOCKET" not in os.environ:

@@ -242,6 +242,8 @@ class Cluster(Members):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        if self.session.process is not None:
+            self.session.process.exit_error = error
         self.close()
 
     def close(self) -> None:

@@ -2,7 +2,8 @@
 
 The node's standard input is a pipe, the lifeline, whose write end only this process holds. However this
 process ends, the kernel closes the pipe and the node dies too (`--until-eof`). A forked child must close its
-copy of the lifeline, or it would keep the node alive.
+copy of the lifeline, or it would keep the node alive. A message on the lifeline makes the node leave; signals
+do not stop it (`process/parent.py`).
 
 The node's JSON log is forwarded to the Python logger `gossip`. `addresses` chooses its address, and `signals`
 lets it leave gracefully when the program receives SIGTERM or SIGHUP.
@@ -31,6 +32,7 @@ from gossip.client.members import NodeFailed, NodeGone
 from gossip.client.signals import run_before_fatal_signal
 from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
 from gossip.common.control.client import ControlClient
+from gossip.common.util.lifeline import EMBEDDED_OPTION, PROGRAM_FAILED, PROGRAM_FINISHED
 from gossip.common.util.program import FROM_PYTHON_OPTION
 from gossip.core.bounded_dict import put_bounded
 
@@ -53,6 +55,7 @@ class NodeProcess:
 
     address: str
     where: str
+    exit_error: BaseException | None = None  # what ended the program, or its `with` block
 
     def __init__(self, settings: SettingsBySection, resolve_timeout_s: float = 2.0) -> None:
         """Choose the node's address and install the signal handlers. The process is not started yet.
@@ -73,6 +76,7 @@ class NodeProcess:
             raise NodeFailed('control.socket = "": a Cluster needs that socket; leave this setting out')
         self._popen: subprocess.Popen[bytes] | None = None
         self._lifeline = -1
+        self._lifeline_read_end = -1  # stays open, so that a message to a dead node causes no SIGPIPE
         self._parent_pid = os.getpid()
         self._is_stopping = False
         self._bind_addresses = bind_candidates(
@@ -125,15 +129,19 @@ class NodeProcess:
 
     def _start(self) -> ControlClient:
         """Make one attempt to spawn the node, connect to it and forward its log. Raise NodeFailed."""
-        lifeline_read_end, self._lifeline = os.pipe()
+        self._lifeline_read_end, self._lifeline = os.pipe()
         _running.add(self)
+        if self._is_stopping:  # there was no lifeline for the message yet
+            self.begin_stop()
         log, node_stdout = socket.socketpair()
         try:
             with _anonymous_file() as stderr:
                 # A new session keeps Ctrl-C at the terminal from reaching the node.
                 self._popen = subprocess.Popen(
-                    gossipd_command("--until-eof", f"{FROM_PYTHON_OPTION}={json.dumps(self._settings)}"),
-                    stdin=lifeline_read_end,
+                    gossipd_command(
+                        "--until-eof", EMBEDDED_OPTION, f"{FROM_PYTHON_OPTION}={json.dumps(self._settings)}"
+                    ),
+                    stdin=self._lifeline_read_end,
                     stdout=node_stdout.fileno(),
                     stderr=stderr,
                     start_new_session=True,
@@ -147,7 +155,6 @@ class NodeProcess:
             raise
         finally:
             node_stdout.close()
-            os.close(lifeline_read_end)
 
     def _connect(self, popen: subprocess.Popen[bytes], stderr_fd: int) -> ControlClient:
         """Poll until the control socket of this very process answers, and return the connection.
@@ -156,8 +163,6 @@ class NodeProcess:
         """
         deadline = time.monotonic() + _START_TIMEOUT_S
         while popen.poll() is None and time.monotonic() < deadline:
-            if self._is_stopping:
-                popen.terminate()
             with suppress(NodeGone):
                 link = connect_to_node(self.where)
                 if link.pid == popen.pid:
@@ -175,10 +180,12 @@ class NodeProcess:
         raise NodeFailed(f"the node at {self.address} didn't start: {reason}")
 
     def begin_stop(self) -> None:
-        """Send the node SIGTERM, so that it leaves gracefully. Does not wait."""
+        """Make the node leave gracefully. Does not wait."""
+        has_failed = isinstance(self.exit_error, Exception)  # unlike SystemExit or KeyboardInterrupt
         self._is_stopping = True
-        if self._popen is not None:
-            self._popen.terminate()
+        if self in _running:
+            with suppress(OSError):  # another thread has just closed it
+                os.write(self._lifeline, PROGRAM_FAILED if has_failed else PROGRAM_FINISHED)
 
     def wait_for_exit(self) -> None:
         """Wait until the node has exited. Safe in a signal handler, because it avoids Popen's lock."""
@@ -199,10 +206,11 @@ class NodeProcess:
         self._close_lifeline()
 
     def _close_lifeline(self) -> None:
-        """Close this process's end of the lifeline, at most once."""
+        """Close this process's ends of the lifeline, at most once."""
         with suppress(KeyError):  # already closed
             _running.remove(self)
             os.close(self._lifeline)
+            os.close(self._lifeline_read_end)
 
     def release_after_fork(self) -> None:
         """In a forked child, drop the inherited lifeline, so that the node dies with its real parent."""

@@ -229,7 +229,10 @@ _sessions: set[NodeSession] = set()  # open sessions, to be closed when the inte
 
 def _close_all_sessions(**_: object) -> None:
     """Stop all of this process's nodes in parallel and wait for them. Accepts Celery's signal arguments."""
+    is_interactive = hasattr(sys, "ps1")  # the prompt survives exceptions
+    uncaught = None if is_interactive else getattr(sys, "last_value", None)
     for process in filter(None, [session.process for session in list(_sessions)]):
+        process.exit_error = uncaught
         process.begin_stop()
     for session in list(_sessions):
         session.close()

@@ -16,7 +16,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 import gevent
-from gevent.socket import wait_read
 
 from gossip.common.config.files import ConfigPaths
 from gossip.common.config.loader import ConfigSource, advertised_address, with_values
@@ -33,11 +32,12 @@ from gossip.process.address_watch import AddressWatch
 from gossip.process.banner import startup_banner
 from gossip.process.hangup import HangupHandler
 from gossip.process.log_status import LogLossWatch, SinkStatus, logs_to_stdio
+from gossip.process.parent import crash_at_eof, follow_program, has_program_ended
 from gossip.server.check_config import prepare_start
 from gossip.server.commands import overview
 from gossip.server.daemon import Daemon
 from gossip.server.feature_set import Feature
-from gossip.server.log.daemon_events import ConfigWarning, OpenToAll, ParentProgramExited
+from gossip.server.log.daemon_events import ConfigWarning, OpenToAll
 from gossip.server.log.logger import EventLog, NodeLog, create_event_log
 from gossip.server.log.queued_stream import QueuedStream, queue_standard_error
 from gossip.server.log.router import CLOSE_S, CONFIRM_LAST_S, LogRouter, find_terminal_levels, open_log_router
@@ -62,6 +62,7 @@ def run_node(
     *,
     shell: bool,
     until_eof: bool = False,
+    is_embedded: bool = False,
     warnings: Sequence[str] = (),
 ) -> int:
     """Run one node until it stops, and return the exit status. See `run_daemons` for the options.
@@ -70,6 +71,8 @@ def run_node(
     again in this process, and the call does not return. Raises the errors of `prepare_start`.
     """
     warnings = [printable(text) for text in (*warnings, *prepare_start(settings))]
+    if is_embedded and has_program_ended():
+        return 0
     address_watch = AddressWatch(reread)
     get_tls = partial(
         load_tls, settings.tls, advertised_address(settings), lambda _: None, allow_invalid_dates=True
@@ -93,6 +96,7 @@ def run_node(
         file=file,
         shell=shell,
         until_eof=until_eof,
+        is_embedded=is_embedded,
         warnings=warnings,
         on_stop_signal=address_watch.cancel_restart,
     )
@@ -107,6 +111,7 @@ def run_daemons(
     *,
     shell: bool,
     until_eof: bool = False,
+    is_embedded: bool = False,
     file: ConfigPaths = None,
     warnings: Sequence[str] = (),
     on_stop_signal: Callable[[], None] = lambda: None,
@@ -116,7 +121,8 @@ def run_daemons(
     """Run the nodes that `build` returns until one stops, and return the exit status.
 
     `shell` reads commands from stdin. With `until_eof`, the first node stops without leaving when stdin
-    closes. `file` names the settings files, which are checked for exposed keys. `warnings` come first.
+    closes. With `is_embedded` as well, its program stops it, and signals do not (`parent.py`).
+    `file` names the settings files, which are checked for exposed keys. `warnings` come first.
     A signal that stops the nodes calls `on_stop_signal`. `narrate` receives a function that prints above the
     prompt. `open_site` replaces the web UI. If a log, snapshot or port is unusable, return 1.
     """
@@ -159,14 +165,14 @@ def run_daemons(
         gc.freeze()  # later collections skip the objects created at start-up
         _warn_about_security(first, settings, log, file)
         sink_status = _start_log_shipping(first, settings, first_log, router)
-        _install_signal_handlers(daemons, on_stop_signal, has_terminal=has_terminal)
+        _install_signal_handlers(daemons, on_stop_signal, has_terminal=has_terminal, is_embedded=is_embedded)
         if has_prompt:
             stderr.drain()  # warnings come before the banner
             _run_prompt(first, banner(first, settings), settings, above_prompt, sink_status, narrate)
         else:
             if at_terminal:
                 _print_attach_hint(opened, first, banner(first, settings)[0])
-            _run_until_stopped(first, first_log, shell=shell, until_eof=until_eof)
+            _run_until_stopped(first, first_log, shell=shell, until_eof=until_eof, is_embedded=is_embedded)
     return max(daemon.exit_status for daemon in daemons)
 
 
@@ -313,31 +319,22 @@ def _run_prompt(
     prompt.run(banner)
 
 
-def _run_until_stopped(first: Daemon, log: NodeLog, *, shell: bool, until_eof: bool) -> None:
+def _run_until_stopped(
+    first: Daemon, log: NodeLog, *, shell: bool, until_eof: bool, is_embedded: bool
+) -> None:
     """Block until the node stops or SIGINT arrives. With `shell`, run commands from stdin meanwhile."""
     # A script's `&` starts this process with SIGINT ignored. Keep it so: Ctrl-C is for the foreground job.
-    handles_sigint = signal.getsignal(signal.SIGINT) is not signal.SIG_IGN
+    handles_sigint = not is_embedded and signal.getsignal(signal.SIGINT) is not signal.SIG_IGN
     interrupted = gevent.signal_handler(signal.SIGINT, first.stop) if handles_sigint else None
     try:
         if shell:
             gevent.spawn(_run_stdin_commands, first)
         if until_eof:
-            gevent.spawn(_crash_at_eof, first, log)
+            gevent.spawn(follow_program if is_embedded else crash_at_eof, first, log)
         first.stopping.wait()
     finally:
         if interrupted is not None:
             interrupted.cancel()  # a second Ctrl-C ends the process at once
-
-
-def _crash_at_eof(first: Daemon, log: NodeLog) -> None:
-    """Stop the node without leaving when stdin closes, which happens however the parent program exits."""
-    with suppress(OSError):
-        wait_read(0)
-        while os.read(0, 4096):
-            wait_read(0)
-    if not first.stopping.is_set():
-        log.emit(ParentProgramExited())
-        first.stop_without_leaving()
 
 
 def _run_stdin_commands(first: Daemon) -> None:
@@ -355,8 +352,9 @@ def _install_signal_handlers(
     on_stop_signal: Callable[[], None],
     *,
     has_terminal: bool,
+    is_embedded: bool,
 ) -> None:
-    """Stop on SIGTERM. On SIGHUP, reload, or stop if the terminal has gone.
+    """Stop on SIGTERM, unless the node is embedded. On SIGHUP, reload, or stop if the terminal has gone.
 
     The handlers stay until the process ends, so that a second signal cannot interrupt the shutdown.
     """
@@ -370,7 +368,8 @@ def _install_signal_handlers(
             if not daemon.stopping.is_set():
                 gevent.spawn(daemon.config.reload)
 
-    gevent.signal_handler(signal.SIGTERM, stop)
+    if not is_embedded:
+        gevent.signal_handler(signal.SIGTERM, stop)
     is_under_nohup = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
     terminal = sys.stdin.fileno() if has_terminal and not is_under_nohup else None
     gevent.signal_handler(signal.SIGHUP, HangupHandler(terminal, reload=reload, stop=stop).handle_signal)

@@ -62,6 +62,8 @@ from gossip.server.tls_setup import find_binding_conflict, load_tls, reload_tls,
 if TYPE_CHECKING:
     from gossip.server.directory import Directory
 
+_HANDOVER_CHECK_S = 0.5  # well below `suspicion.refused_s`, because this node refuses probes meanwhile
+
 
 class Daemon:
     """One node, and the implementation of `gossip.server.api.RunningNode`.
@@ -133,6 +135,7 @@ class Daemon:
         ]
         self._is_down = False
         self._announces_leave = True
+        self.allows_final_leave = False  # for the node of a program; a host is always expected back
 
     def register(self, feature: Feature) -> None:
         """Plug a feature into this node for the rest of its life. `Feature` documents the callbacks."""
@@ -261,11 +264,31 @@ class Daemon:
         save_s = min(1.0, shutdown_s / 4) if self._snapshot_writer is not None else 0.0
         if self.notifier is not None:
             self.notifier.finish(shutdown_s / 2)
-        self.driver.shut_down(deadline - save_s, announce_leave=self._announces_leave)
+        self.driver.shut_down(
+            deadline - save_s, announce_leave=self._announces_leave, is_final=self._is_leave_final
+        )
         if self._snapshot_writer is not None:
             self._snapshot_writer.close(max(save_s, deadline - time.monotonic()))
         self._log.flush()  # so that `node_stopped` is the last line
         self._log.emit(daemon_events.NodeStopped(self.status().round, self.exit_status))
+
+    def _is_leave_final(self) -> bool:
+        """Return whether peers should not expect this node back: it has no name, or a namesake carries on.
+
+        The member table cannot decide that. Two namesakes that stop at once still list each other, so their
+        service would vanish unreported. Instead, each closes its listener before this call, and then connects
+        to the other. At most one of them can succeed.
+        """
+        if not self.allows_final_leave or self.exit_status:
+            return False
+        name = self._node.local_record.name
+        if not name:
+            return True
+        gevent.sleep(0.001)  # gevent closes the listening socket only in the next turn of its loop
+        namesakes = [each for each in self._node.table.find_by_name(name) if each != self.address]
+        with gevent.Timeout(min(_HANDOVER_CHECK_S, self._settings.current.node.shutdown_s / 4), False):
+            return any(map(self.transport.is_listening, reversed(namesakes)))  # the newest first
+        return False
 
     # The node's API. `gossip/server/api.py` gives the contracts.
 

@@ -22,7 +22,7 @@ from gossip.core.settings import LiveSettings, resolve_checks
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.health_tags import FailingCheck, HealthFailure, build_health_failure
+from gossip.core.wire.health_tags import FailingCheck, HealthFailure, build_health_failure, mark_final_leave
 from gossip.core.wire.messages import StreamHello
 from gossip.core.wire.record import Record, check_tags_size, fingerprint_receivers, merge_tags, sign_record
 from gossip.core.wire.signing import SignatureScheme, is_line_disputed, sign_line, verify_line
@@ -71,6 +71,7 @@ class LocalNode:
         self._starting: dict[str, str] = {}
         self._announced_health: HealthFailure | None = None
         self._is_leaving = False
+        self.is_leave_final = False  # not an override, so that the next start knows nothing of it
         self.disputed_keys: dict[bytes, None] = {}  # these have made a signature that libraries disagree on
         self._started_at = int(now.wall)
         # Legacy entries have whole seconds. Of two states within one second, legacy peers keep the greater.
@@ -250,12 +251,13 @@ class LocalNode:
             incarnation_ms = int(1000 * now.wall)
         self._incarnation_ms = incarnation_ms
         self._announced_health = self.health_failure
+        health = self._announced_health
         record = self._sign_record(
             self._address,
             incarnation_ms,
             is_leaving=self._is_leaving,
             started_at=self._started_at,
-            health_failure=self._announced_health,
+            health_failure=mark_final_leave(health, int(now.wall)) if self.is_leave_final else health,
         )
         if (
             record.entry.supersedes(self._highest_entry)
