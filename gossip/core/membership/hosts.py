@@ -173,7 +173,7 @@ class Hosts:
         self._admissions += 1
         member.tenure = Tenure(self._admissions, self._admissions)
         namesakes = self._find_namesakes(member)
-        if isinstance(before, Tombstone) and before.record is not None and before.successor is None:
+        if isinstance(before, Tombstone) and before.record and not (before.successor or before.is_final):
             member.tenure.admitted = before.tenure.admitted  # it merely returns
         elif len(namesakes) > _MAX_NAMESAKES:
             member.tenure.admitted = 0

@@ -33,6 +33,7 @@ UNHEALTHY_TAG: Final = "gossipd.ill"
 FAILING_TAG: Final = "gossipd.failing"
 MAX_REASON_CHARS: Final = 80  # characters
 OTHER_CHECKS: Final = "(other)"
+FINAL_LEAVE: Final = "final leave"  # the drain reason in the leave record of a node that will not return
 _NAME_MAX: Final = 64
 _DRAINED: Final = "drained"
 _STARTING: Final = "starting"
@@ -147,6 +148,16 @@ def build_health_failure(
         drained=None if drained is None else drained.why,
         starting=tuple(starting),
     )
+
+
+def mark_final_leave(failure: HealthFailure | None, now: int) -> HealthFailure | None:
+    """Return the health for a final leave record. It is a drain, because no version awaits a drained host."""
+    mark = FailingCheck("", now, FINAL_LEAVE)
+    if failure is None:
+        return build_health_failure((), mark)
+    if failure.drained is not None:
+        return failure
+    return build_health_failure(failure.failing, mark, failure.starting)
 
 
 def minimal_health_tags(failure: HealthFailure) -> dict[str, str]:

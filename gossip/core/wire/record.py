@@ -26,8 +26,10 @@ from gossip.core.wire.address import Address, try_parse_address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import (
     FAILING_TAG,
+    FINAL_LEAVE,
     UNHEALTHY_TAG,
     HealthFailure,
+    build_health_failure,
     encode_health_tags,
     minimal_health_tags,
     parse_health_tags,
@@ -101,6 +103,20 @@ class Record(NamedTuple):
     def entry(self) -> Entry:
         """The record as a legacy entry: address, whole seconds and state."""
         return Entry(self.address, self.incarnation_ms // 1000, self.state)
+
+    @property
+    def is_final_leave(self) -> bool:
+        """Whether the node has left, and is not expected back."""
+        health = self.health_failure
+        return self.is_leaving and health is not None and health.drained == FINAL_LEAVE
+
+    @property
+    def actual_health(self) -> HealthFailure | None:
+        """`health_failure` without the drain that only marks a final leave."""
+        health = self.health_failure
+        if health is None or not self.is_final_leave:
+            return health
+        return build_health_failure(health.failing, None, health.starting)
 
     def verify(self, cluster: str, signatures: SignatureScheme) -> bool:
         """Return whether the signature is valid for the key that the record itself names.

@@ -75,13 +75,18 @@ class Driver:
         if self._settings.current.node.join:
             gevent.spawn(self._joiner.retry)
 
-    def shut_down(self, deadline: float, *, announce_leave: bool) -> None:
-        """Cancel timers and close all connections. Requests may continue until the monotonic `deadline`."""
+    def shut_down(
+        self, deadline: float, *, announce_leave: bool, is_final: Callable[[], bool] = lambda: False
+    ) -> None:
+        """Cancel timers and close all connections. Requests may continue until the monotonic `deadline`.
+
+        `is_final` decides the kind of leave once the listeners are closed, and may block briefly.
+        """
         self.listeners.stop()
         background = [*self._timers.values(), self._joiner.attempt]
         gevent.killall([greenlet for greenlet in background if greenlet is not None])
         if announce_leave:
-            self.execute(self.node.handle_stop(now()))
+            self.execute(self.node.handle_stop(is_final=is_final(), now=now()))
         self.streams.close_all()
         self.requests.queues.finish(min(_REQUEST_GRACE_S, deadline - time.monotonic()))
         self.listeners.close_clients()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from gevent.socket import create_connection
+
 from gossip.core.effects import SendRequest
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
@@ -44,6 +46,15 @@ class Transport:
     def send_query(self, peer: Address, line: bytes, timeout_s: float) -> str:
         """Send a signed query and return the answer. Raise QueryError."""
         return send_query(peer, line, timeout_s, source_ip_for(peer, self._source_ip), self.tls)
+
+    def is_listening(self, peer: Address) -> bool:
+        """Return whether a peer's port accepts a TCP connection. The caller must set a timeout."""
+        source = source_ip_for(peer, self._source_ip)
+        try:
+            create_connection((peer.host, peer.port), source_address=(source, 0) if source else None).close()
+        except OSError:
+            return False
+        return True
 
     def _exchange(
         self, peer: Address, payload: bytes, stop_prefix: bytes, timeout_s: float
