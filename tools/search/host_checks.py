@@ -106,7 +106,7 @@ class Process(Run):
         self._sequences[report.consumer].append(report, subject)
         if report.consumer is Consumer.ALERTS:
             for incident in self._incidents:
-                self._subjects.setdefault(incident, subject.host.process)
+                self._subjects.setdefault(incident, subject)
 
     def observe(self, running: Collection[Process], probe_s: float) -> None:
         """Note which of the `running` processes this node lists, and save its data. Call this each second.
@@ -187,8 +187,10 @@ class Process(Run):
             if row.status == "dead" and not row.displaced:
                 is_known = self._sequences[Consumer.ALERTS].is_leave_known_nearby(last)
                 require(not is_known, f"a leave is not a death: {last} stays dead on {self}")
-            elif row.status == "left" and not last.is_drained and self._can_tell_apart(last.host):
-                require(row.host_id in absent, f"{last} has left, but is not absent on {self}")
+            elif row.status == "left" and last in self._seen and self._can_tell_apart(last.host):
+                require(
+                    last.is_drained or row.host_id in absent, f"{last} has left, but is not absent on {self}"
+                )
 
     def check_programs(self, running: Collection[Process]) -> None:
         """Check after a quiet period that the library and the hooks have reported every change."""
