@@ -81,9 +81,16 @@ class AntiEntropy:
 
     # Pulling.
 
-    def build_pull(self, now: Instant) -> bytes:
-        """Return the `#pull` line with this node's digests."""
-        return encode_pull(self._table.digests, self._messages.bucket_digests(now))
+    def build_pull(self, now: Instant, *wanted: Address) -> bytes:
+        """Return the `#pull` line with this node's digests, altered for the buckets of `wanted`.
+
+        `#same` says nothing about former members. A displaced host is never suspected either, so only its
+        bucket can bring a leave record that this node has missed.
+        """
+        digests = self._table.digests.copy()
+        for bucket in {*map(bucket_of, [*wanted, *self._membership.hosts.list_possible_leavers(now.mono)])}:
+            digests[bucket] ^= 1
+        return encode_pull(digests, self._messages.bucket_digests(now))
 
     def build_admission_pull(self, peer: Address, probes: list[PendingProbe], now: Instant) -> bytes | None:
         """Return the `#pull` line that verifies a stream's client, or None for a member or any other node.
@@ -102,7 +109,7 @@ class AntiEntropy:
         native = self._table.native_peers
         if witnesses := [each for each in self._witnesses.find() if each in native and self._may_pull(each)]:
             witness = self._rng.choice(witnesses)
-            pull = encode_pull(self._witnesses.build_digests(), self._messages.bucket_digests(now))
+            pull = self.build_pull(now, self._table.local_record.address)  # any difference will do
             out.effects.append(self._requests.open(witness, RequestPurpose.ROUND, now, pull))
             self._requests.require(witness).in_doubt = self._membership.hosts.list_in_doubt()
         elif (stream_id := self._choose_stream()) is not None:

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence, Set
 from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.membership.hosts import Hosts
-from gossip.core.membership.table import MemberTable, bucket_of
+from gossip.core.membership.table import MemberTable
 from gossip.core.peers import Tombstone
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import MAX_SUSPECTS_PER_REPLY, SUSPECT, encode_suspect
@@ -40,12 +40,6 @@ class Witnesses:
         """Yield the members that may be witnesses for all hosts in doubt, if there are such hosts."""
         if in_doubt := self._hosts.list_in_doubt():
             yield from self._hosts.find_witnesses(max(in_doubt, key=lambda each: each.tenure.replied))
-
-    def build_digests(self) -> list[int]:
-        """Return digests that differ from a witness's, because `#same` says nothing about the dead."""
-        displaced = [each.address for each in self._hosts.list_in_doubt() if self._hosts.is_displaced(each)]
-        wanted = {*map(bucket_of, [self._table.local_record.address, *displaced])}
-        return [digest ^ (bucket in wanted) for bucket, digest in enumerate(self._table.digests)]
 
     def settle(
         self, peer: Address, hosts: Sequence[Tombstone], lines: Set[bytes], now: Instant

@@ -4,7 +4,8 @@ import pytest
 
 from gossip.core.host import DisplacedHost
 from gossip.core.membership.feed import HostChange
-from gossip.core.wire.messages import encode_suspect, parse_nonces
+from gossip.core.membership.table import bucket_of
+from gossip.core.wire.messages import encode_suspect, parse_nonces, parse_pull
 from tests.support.core.harness import A, B, C, NodeHarness, events_of_type, secret_of, sent_lines
 
 
@@ -178,6 +179,14 @@ def test_a_peer_that_suspects_a_leaver_gets_the_leave_record(world, since):
     for peer, answer in (B, [leave.line]), (C, None):  # C is no member
         stream, _ = world.open_inbound(peer)
         assert sent_lines(world.receive(stream, encode_suspect(A, [b"1"]))).get(stream) == answer
+
+
+def test_pulls_briefly_ask_for_the_bucket_of_a_displaced_member(world):
+    world.connect_and_reply(A, announce(world, 2, name="db", life=1))
+    for expected in [bucket_of(A)], []:
+        digests = parse_pull(world.node.anti_entropy.build_pull(world.now)).members
+        assert [at for at, own in enumerate(world.node.table.digests) if own != digests[at]] == expected
+        world.mono += 11
 
 
 def test_a_leave_record_for_a_former_cluster_name_is_not_passed_on(world):
