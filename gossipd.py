@@ -38,8 +38,10 @@ def run() -> int:
         return issuer_child.main(sys.argv[2])
     with preflight.exit_quietly_on_interrupt():
         from gossip.cli.main import main
+        from gossip.common.util.standard_ssl import restore_standard_ssl
         from gossip.common.util.terminal import flush_output
 
+    restore_standard_ssl()
     with preflight.explain_missing_package():
         status = main(sys.argv[1:], patch)
     flush_output()  # the terminal may have been closed meanwhile

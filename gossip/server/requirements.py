@@ -24,6 +24,7 @@ from gossip.common.config.sinks import Sink, needs_spool, parse_sink
 from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.password_redaction import redact_passwords
 from gossip.common.util.paths import expand_path
+from gossip.common.util.standard_ssl import describe_replaced_ssl
 from gossip.core.redaction import format_setting
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import describe_error, printable
@@ -223,9 +224,11 @@ def _find_sink_faults(sink: Sink) -> Iterator[str]:
 
 
 def _ca_problem(ca_file: str) -> str:
+    from gevent.ssl import SSLContext
+
     from gossip.server.net.outbound.https import TlsOptions, client_context
 
-    if problem := _unreadable_problem(ca_file):
+    if problem := _unreadable_problem(ca_file) or describe_replaced_ssl(SSLContext):
         return problem
     try:
         client_context(TlsOptions(ca_file=ca_file))

@@ -21,6 +21,7 @@ from typing import NamedTuple
 import gevent
 from gevent import GreenletExit, socket
 
+from gossip.common.util.standard_ssl import restore_standard_ssl
 from gossip.core.wire.address import Address
 from gossip.lab.load.clients import MISBEHAVING_CLIENTS, PULLING_CLIENTS, LoadContext
 from gossip.lab.load.stalls import StallMonitor
@@ -270,6 +271,7 @@ def _write_tally(tally: Tally) -> None:
 
 def run_worker() -> None:
     """Run a worker process: read the job, warm up, run the load, and write the final tally."""
+    restore_standard_ssl()
     job: WorkerJob = pickle.load(sys.stdin.buffer)
     options = job.options
     gc.disable()  # the clients create no reference cycles, and a collection would stall them all

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from gevent import ssl
 
 from gossip.common.util.paths import expand_path
+from gossip.common.util.standard_ssl import describe_replaced_ssl
 from gossip.common.util.text_file import UnreadableError, read_pem
 
 
@@ -55,6 +56,8 @@ def client_context(options: TlsOptions) -> ssl.SSLContext:
     if options.verify and not options.ca_file and not options.cert_file:
         bundle = ssl.get_default_verify_paths().cafile
         return _system_context(bundle, os.stat(bundle).st_mtime if bundle else 0.0)
+    if options.ca_file and (replaced := describe_replaced_ssl(ssl.SSLContext)):
+        raise UnusableFileError(errno.EINVAL, f"{options.ca_file}: {replaced}")
     context = _new_context()
     if not options.verify:
         context.check_hostname = False

@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gossip.common.util.standard_ssl import describe_replaced_ssl
 from gossip.core.settings import TlsSettings
 from gossip.core.text import describe_error, printable
 from gossip.server.net.tls.certificates import (
@@ -118,6 +119,8 @@ def load_identity(settings: TlsSettings, host: str) -> TlsIdentity:
 
     `host` is passed to `read_credentials`. Whether the certificate covers it is not checked here.
     """
+    if replaced := describe_replaced_ssl(ssl.SSLContext):
+        raise TlsFileError(replaced)
     credentials = read_credentials(settings, host)
     try:
         identity = _build_identity(credentials)
