@@ -50,6 +50,7 @@ from gossip.server.control import protocol
 from gossip.server.log.ship.http_transport import retry_after_s
 from gossip.server.net.outbound.http_messages import Response
 from gossip.server.net.signatures import Ed25519
+from gossip.server.net.tls.errors import parse_refusal
 from tests.support.fake_node import FakeNodeApi
 from tests.unit.features.http.test_pages import PATHS, Site
 from tests.unit.features.test_dns import zone_of
@@ -285,7 +286,15 @@ def _consul_query(data: bytes) -> None:
         assert type(error) is ValueError and str(error).isprintable()
 
 
+def _tls_refusal(data: bytes) -> None:
+    refusal = parse_refusal(data)
+    assert refusal is None or (data.startswith(b"#tls ") and refusal.detail.isprintable())
+
+
 PARSERS = {
+    "refusal": Parser(
+        _tls_refusal, (b"#tls required\n", b"#tls not from ::1\n", b"#tls refused tls_revoked")
+    ),
     "consul": Parser(_consul_query, (b"index=17&wait=1m30.5s&stale=&passing=1&tag=a%3Db&dc=dc1&filter=",)),
     "binding": Parser(
         _binding,

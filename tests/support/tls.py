@@ -194,3 +194,30 @@ def write_server_only_files(folder: Path) -> TlsSettings:
     )
     Path(settings.cert).write_bytes(leaf.public_bytes(Encoding.PEM))
     return settings
+
+
+def serial_of(settings: TlsSettings) -> int:
+    return x509.load_pem_x509_certificate(Path(settings.cert).read_bytes()).serial_number
+
+
+def crl_of(
+    *serials: int,
+    ca: trustme.CA | None = None,
+    until: datetime = FUTURE,
+    encoding: Encoding = Encoding.PEM,
+    extension: x509.ExtensionType | None = None,
+) -> bytes:
+    ca = ca or named_ca("Ours")
+    issuer = x509.load_pem_x509_certificate(ca.cert_pem.bytes()).subject
+    entries = [x509.RevokedCertificateBuilder(serial, PAST).build() for serial in serials]
+    builder = x509.CertificateRevocationListBuilder(issuer, PAST, until, [], entries)
+    if extension is not None:
+        builder = builder.add_extension(extension, critical=True)
+    key = load_pem_private_key(ca.private_key_pem.bytes(), None)
+    return builder.sign(key, hashes.SHA256()).public_bytes(encoding)
+
+
+def with_crl(settings: TlsSettings, data: bytes) -> TlsSettings:
+    file = Path(settings.cert).with_name("crl.pem")
+    file.write_bytes(data)
+    return replace(settings, crl=str(file))

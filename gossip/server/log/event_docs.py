@@ -171,6 +171,7 @@ _EVENT_FIELD_DOCS: Final[Mapping[str, str]] = {
     "member dead; `tls_wrong_ca`: the peer's CA is not in `tls.ca`; `tls_expired` or `tls_not_yet_valid`, by "
     "this node's clock; `tls_wrong_purpose`: `extendedKeyUsage` does not allow this side of a connection; "
     "`tls_revoked`: `tls.crl` revokes the peer's certificate; "
+    "`tls_rejected_as_revoked`: the peer's `tls.crl` revokes this node's certificate; "
     "`tls_bad_certificate`: any other certificate error; `tls_no_certificate`: the client presented none; "
     "`tls_rejected`: the peer refused this node, and the peer's log has the reason; `tls_no_answer`: the "
     "peer closed the connection immediately, because it is stopping or does not support TLS; or "

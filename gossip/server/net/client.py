@@ -17,18 +17,16 @@ from gevent import socket
 
 from gossip.common.util.system import bind_source_ip, defer_handshake_ack, seconds_left
 from gossip.core.settings import PullSettings
-from gossip.core.text import printable
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, ReplyEnd, ReplyReader, RequestFailure
 from gossip.server.net.connection import Connection, PeerOverloadedError
 from gossip.server.net.read_only_socket import ReadOnlySocket
 from gossip.server.net.tls.errors import (
     FALLBACK_REASONS,
-    TLS_REQUIRED_LINE,
-    WRONG_SOURCE_PREFIX,
     PlaintextPeerError,
     TlsError,
     TlsReason,
+    parse_refusal,
 )
 
 if TYPE_CHECKING:
@@ -51,10 +49,6 @@ _PEER_ERRORS = {
     errno.EHOSTUNREACH: "unreachable",
     errno.ENETUNREACH: "unreachable",
 }
-_TLS_ONLY = (
-    "the peer requires TLS: start this node with the cluster's secret (--secret FILE), or set tls.mode"
-)
-_OTHER_IP = "this node's pass does not cover its source IP {}: create one for both IPs with `gossipd pass`"
 
 
 def send_request(
@@ -228,27 +222,23 @@ def _read_result(
 ) -> RawReply | RequestFailure:
     """Read a reply and classify the outcome.
 
-    Socket errors, a timeout or reset before the first whole line, and the peer's two TLS refusal lines become
+    Socket errors, a timeout or reset before the first whole line, and the peer's `#tls` refusals become
     failures. Anything else is returned as a reply, even if it is truncated.
     """
     try:
         end = _read_reply(connection, reader, quiet_s, deadline)
     except OSError as error:
         return failure_from_error(error, reader.size)
+    certificate = getattr(connection, "certificate", None)  # only a `TlsConnection` has one
+    reply = reader.to_reply(end, connect_s, None if certificate is None else certificate.binding)
+    if refusal := parse_refusal(reply.data):
+        return failure_from_error(refusal, reader.size)
     if end in (ReplyEnd.TIMEOUT, ReplyEnd.RESET) and not reader.has_line:
         is_connecting = isinstance(connection, ReadOnlySocket) and not _is_connected(connection)
         is_connect_timeout = is_connecting and end is ReplyEnd.TIMEOUT
         return RequestFailure(str(end), reader.size, is_connect_timeout=is_connect_timeout)
     if getattr(connection, "is_aborted", False):  # its certificate must not renew a binding
         return RequestFailure(str(ReplyEnd.RESET), reader.size)
-    certificate = getattr(connection, "certificate", None)  # only a `TlsConnection` has one
-    reply = reader.to_reply(end, connect_s, None if certificate is None else certificate.binding)
-    if reply.data.startswith(TLS_REQUIRED_LINE):
-        return RequestFailure(str(TlsReason.REQUIRED), reader.size, detail=_TLS_ONLY)
-    if reply.data.startswith(WRONG_SOURCE_PREFIX):
-        line = reply.data.splitlines()[0]
-        ip = printable(line.removeprefix(WRONG_SOURCE_PREFIX).decode("ascii", "replace"), 45)
-        return RequestFailure(str(TlsReason.REJECTED), reader.size, detail=_OTHER_IP.format(ip))
     return reply
 
 

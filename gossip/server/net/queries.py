@@ -24,6 +24,7 @@ from gossip.core.user_messages import MAX_ANSWER_BYTES
 from gossip.core.wire.address import Address
 from gossip.server.net.client import connect, drain_legacy_table
 from gossip.server.net.connection import Connection
+from gossip.server.net.tls.errors import parse_refusal
 
 if TYPE_CHECKING:
     from gossip.server.net.tls.policy import TlsPolicy
@@ -101,7 +102,7 @@ def send_response(connection: Connection, answer: bytes | QueryError, timeout_s:
 def _read_response(connection: Connection, deadline: float) -> bytes | None:
     """Read a response and return the answer, or None if the peer sent its legacy table instead.
 
-    Raise QueryError for a `#none` response or an early close, and OSError for other socket errors.
+    Raise QueryError for a `#none` response or an early close, and OSError for socket and TLS errors.
     """
     data = b""
     while True:
@@ -111,6 +112,8 @@ def _read_response(connection: Connection, deadline: float) -> bytes | None:
         except ConnectionResetError:
             chunk = b""
         data += chunk
+        if refusal := parse_refusal(data):
+            raise refusal
         header = _FIRST_LINE.match(data)
         if header is not None and header[2] is not None:
             raise QueryError(printable(header[2].decode("utf-8", "replace")))

@@ -30,7 +30,7 @@ from gossip.core.settings import PullSettings, StreamSettings
 from gossip.core.wire.address import Address
 from gossip.server.net.client import connect, drain_legacy_table
 from gossip.server.net.connection import Connection
-from gossip.server.net.tls.errors import TlsError
+from gossip.server.net.tls.errors import TlsError, parse_refusal
 
 if TYPE_CHECKING:
     from gossip.server.net.tls.connection import TlsConnection
@@ -81,7 +81,7 @@ def open_stream(
 def _read_greeting(connection: Connection, deadline: float) -> bytes:
     """Read until one whole line has arrived after the optional `#cluster` line, and return all bytes read.
 
-    Raise OSError if the peer closes, sends an overlong line, or replies with its legacy table.
+    Raise OSError if the peer refuses, closes, sends an overlong line, or replies with its legacy table.
     """
     data = b""
     while len(data) <= 2 * _LINE_BYTES_MAX:
@@ -92,6 +92,8 @@ def _read_greeting(connection: Connection, deadline: float) -> bytes:
                 raise StreamRefusedError(data.removeprefix(REFUSAL_PREFIX).decode("ascii", "replace"))
             raise ConnectionResetError("the peer closed the connection")
         data += chunk
+        if refusal := parse_refusal(data):
+            raise refusal
         payload = data.partition(b"\n")[2] if data.startswith(b"#cluster ") else data
         if payload and not payload.startswith(b"#"):
             drain_legacy_table(connection, data, PullSettings(), deadline)

@@ -33,6 +33,7 @@ OWN_TOPICS: Final = {
     "clock_skew": "clock",
     "certificate": "tls",
     "peer_refused": "tls",
+    "credential_refused": "tls",
     "seed_failing": "seeds",
     "no_peers": "seeds",
     "discovery_waiting": "seeds",
@@ -103,6 +104,14 @@ def describe_refusal_by_peer(own: Address, peer: Address, reason: str) -> Proble
     detail = f"{peer} refuses it, because {describe_rejection(reason)}"
     remedy = remedies.find_refusal_remedy(reason)
     return Problem("no_inbound", "critical", str(own), _NO_INBOUND, detail, remedy, reason=reason)
+
+
+def describe_refused_credential(peer: Address, reason: str, detail: str | None) -> Problem:
+    """Describe a peer that refuses this node's certificate. The arguments are those of `PullFailed`."""
+    summary = f"{peer} refuses this node's credential"
+    why = _describe_cause(reason, detail)
+    remedy = remedies.find_remedy(reason)
+    return Problem("credential_refused", "warning", str(peer), summary, why, remedy, reason=reason)
 
 
 def describe_no_inbound(own: Address, tls_error: str = "") -> Problem:

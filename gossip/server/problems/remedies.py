@@ -42,6 +42,7 @@ def find_remedy(reason: str) -> str:
         "not_in_certificate": "give that node a certificate or a pass for its advertised IP",
         "tls_other_secret": copy_secret,
         "tls_required": copy_secret,
+        "tls_rejected_as_revoked": f"give this node a new certificate, then {quote_command('reload')}",
         "tls_plain_peer": SAME_SECRET_REMEDY,
     }
     if reason.startswith("tls_") and reason not in remedies:

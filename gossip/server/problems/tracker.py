@@ -33,6 +33,7 @@ from gossip.server.problems.readiness import Readiness
 _REPORTS_MAX = 5  # of one kind; any client can cause a refusal
 _RECURRENCE_S = 150.0  # a failure that goes on is reported at least once a minute
 _UNSPECIFIC_REASONS = (TlsReason.HANDSHAKE, TlsReason.NO_ANSWER)  # as after a port scan
+_REFUSED_BY_PEER = (TlsReason.REJECTED, TlsReason.REJECTED_AS_REVOKED)
 _SAME_CAUSE: Mapping[str, str] = {TlsReason.PLAIN_CLIENT: TlsReason.PLAIN_PEER}  # inbound, and outbound
 
 
@@ -56,6 +57,7 @@ class ProblemTracker:
         self._readiness = readiness
         self._find_more = find_more
         self._refusals: dict[str, _Report] = {}  # by the peer's IP
+        self._refused_by: dict[Address, _Report] = {}
         self._hooks: dict[str, _Report] = {}
         self._rejected_records: dict[Address, Problem] = {}
         self._expiries: dict[tuple[str, str], Problem] = {}  # of the TLS files in use
@@ -79,6 +81,12 @@ class ProblemTracker:
                 self._record_refusal(peer.host, problem)
             case ev.MemberAdded(member) | ev.MemberRejoined(member):
                 self._refusals.pop(member.host, None)
+            case ev.PullFailed(peer=peer, reason=reason) if reason in _REFUSED_BY_PEER:
+                problem = own_problems.describe_refused_credential(peer, reason, event.detail)
+                report = _Report(problem, time.monotonic() + _RECURRENCE_S)
+                put_bounded(self._refused_by, peer, report, _REPORTS_MAX)
+            case ev.PullFinished(peer=peer):
+                self._refused_by.pop(peer, None)
             case ev.RecordRejected(peer, detail):
                 problem = own_problems.describe_rejected_record(peer, detail)
                 put_bounded(self._rejected_records, peer, problem, _REPORTS_MAX)
@@ -135,6 +143,10 @@ class ProblemTracker:
         yield from (each for each in self._expiries.values() if each.kind == "crl_expired" or not is_invalid)
         yield from (each.problem for each in self._hooks.values() if each.until > time.monotonic())
         yield from self._find_refusals(readiness)
+        explained = {each.reason for each in readiness}
+        for problem, until in self._refused_by.values():
+            if until > time.monotonic() and problem.reason not in explained and not is_invalid:
+                yield problem
         for peer, problem in self._rejected_records.items():
             row = node.explain(peer).row
             if row is not None and row.tombstone_status is None and row.started is None:  # still no record

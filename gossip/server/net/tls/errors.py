@@ -4,10 +4,16 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from gossip.core.text import printable
+
 # A listener that requires TLS sends this to a plaintext client. Pygossip skips it as a comment in the table.
 TLS_REQUIRED_LINE = b"#tls required\n"
 # Sent to a client whose pass does not cover its IP, followed by that IP, which NAT may hide from the client.
 WRONG_SOURCE_PREFIX = b"#tls not from "
+# Sent to a client whose certificate is refused after the handshake, because `ssl` cannot send an alert then.
+# A reason follows, but neither a newline nor close_notify: up to 0.10.0, a client takes either for a reply.
+REFUSED_PREFIX = b"#tls refused "
+_ARGUMENT_MAX = 45  # the longest IP
 
 
 class TlsReason(StrEnum):
@@ -24,6 +30,7 @@ class TlsReason(StrEnum):
     BAD_CERTIFICATE = "tls_bad_certificate"
     NO_CERTIFICATE = "tls_no_certificate"
     REJECTED = "tls_rejected"  # the peer does not accept our certificate
+    REJECTED_AS_REVOKED = "tls_rejected_as_revoked"  # the peer's CRL revokes our certificate
     PLAIN_PEER = "tls_plain_peer"
     NO_ANSWER = "tls_no_answer"  # to a ClientHello: the peer is stopping, or does not support TLS
     PLAIN_CLIENT = "tls_plain_caller"
@@ -33,6 +40,8 @@ class TlsReason(StrEnum):
 
 # Failures after which the client tries its next transport.
 FALLBACK_REASONS: frozenset[str] = frozenset({TlsReason.PLAIN_PEER, TlsReason.NO_ANSWER, TlsReason.REQUIRED})
+# Failures in which neither side has judged the other's credential.
+INCONCLUSIVE_REASONS = frozenset({TlsReason.NAME_UNANSWERED, TlsReason.NO_ANSWER, TlsReason.HANDSHAKE})
 
 
 class TlsError(OSError):
@@ -56,3 +65,27 @@ class PlaintextPeerError(TlsError):
             "it answered in plain text: start it with the same secret (--secret FILE), or set its tls.mode",
         )
         self.received = received
+
+
+def parse_refusal(reply: bytes) -> TlsError | None:
+    """Return the error for a reply that begins with one of a listener's `#tls` refusals, or else None."""
+    if reply.startswith(TLS_REQUIRED_LINE):
+        remedy = "start this node with the cluster's secret (--secret FILE), or set tls.mode"
+        return TlsError(TlsReason.REQUIRED, f"the peer requires TLS: {remedy}")
+    if ip := _parse_argument(reply, WRONG_SOURCE_PREFIX):
+        remedy = "create one for both IPs with `gossipd pass`"
+        return TlsError(TlsReason.REJECTED, f"this node's pass does not cover its source IP {ip}: {remedy}")
+    reason = _parse_argument(reply, REFUSED_PREFIX)
+    if reason == TlsReason.REVOKED:
+        return TlsError(TlsReason.REJECTED_AS_REVOKED, "the peer's tls.crl revokes this node's certificate")
+    if reason:
+        detail = f"the peer refuses this node's certificate ({reason}); see tls_refused in the peer's log"
+        return TlsError(TlsReason.REJECTED, detail)
+    return None
+
+
+def _parse_argument(reply: bytes, prefix: bytes) -> str:
+    """Return the printable rest of the first line if `reply` begins with `prefix`, or else ""."""
+    if not reply.startswith(prefix):
+        return ""
+    return printable(reply.splitlines()[0].removeprefix(prefix).decode("ascii", "replace"), _ARGUMENT_MAX)

@@ -43,7 +43,13 @@ from gossip.server.net.tls.certificates import (
     wrong_name_error,
 )
 from gossip.server.net.tls.connection import TlsConnection
-from gossip.server.net.tls.errors import WRONG_SOURCE_PREFIX, TlsError, TlsReason
+from gossip.server.net.tls.errors import (
+    INCONCLUSIVE_REASONS,
+    REFUSED_PREFIX,
+    WRONG_SOURCE_PREFIX,
+    TlsError,
+    TlsReason,
+)
 from gossip.server.net.tls.events import (
     TlsCertificate,
     TlsCertificateExpiring,
@@ -217,23 +223,17 @@ class TlsPolicy:
         connection.settimeout(deadline - monotonic())
         try:
             connection.handshake()
-        except TlsError:
+            self._verify_not_revoked(connection)
+            if parse_secret_name(connection.certificate.issuer):  # a pass may have been stolen
+                self._verify_host(connection.certificate, host, deadline)
+        except TlsError as error:
+            _send_refusal(connection, error.reason, host)
             raise
         except OSError as error:
             why = f"it closed the connection during the handshake ({error.strerror or error})"
             if isinstance(error, TimeoutError):
                 why = f"the handshake took longer than {self.settings.handshake_timeout_s:g} s"
             raise TlsError(TlsReason.HANDSHAKE, why) from None
-        self._verify_not_revoked(connection)
-        if parse_secret_name(connection.certificate.issuer):  # a pass may have been stolen
-            try:
-                self._verify_host(connection.certificate, host, deadline)
-            except TlsError as problem:
-                if problem.reason is TlsReason.WRONG_NAME:
-                    notice = WRONG_SOURCE_PREFIX + host.encode() + b"\n"
-                    with suppress(OSError):
-                        sock.sendall(connection.encrypt(notice) + connection.close_notify())
-                raise
         return self._track_connection(connection)
 
     def has_secret_credential(self, connection: Connection) -> bool:
@@ -432,3 +432,15 @@ class TlsPolicy:
                 self._warned_at = now
                 days_left = round((cert.not_after.timestamp() - now) / DAY_S, 1)
                 self._emit(TlsCertificateExpiring(cert.subject, format_utc(cert.not_after), days_left))
+
+
+def _send_refusal(connection: TlsConnection, reason: TlsReason, host: str) -> None:
+    """Send the client at `host` why its certificate is refused. After an alert, OpenSSL sends no more."""
+    if reason in INCONCLUSIVE_REASONS:  # the client retries, as it does with a busy listener
+        return
+    if reason is TlsReason.WRONG_NAME:
+        notice = connection.encrypt(WRONG_SOURCE_PREFIX + host.encode() + b"\n") + connection.close_notify()
+    else:
+        notice = connection.encrypt(REFUSED_PREFIX + reason.encode())
+    with suppress(OSError):
+        connection.sock.sendall(notice)

@@ -94,6 +94,11 @@ def wrong_secret(node):
     node.start_joining(ev.JoinFailed(SEED, "tls_other_secret", "another secret"))
 
 
+def revoked_by_peer(node):
+    purpose = ev.RequestPurpose("check")
+    node.receive(ev.PullFailed(STRANGER, purpose, 1.0, 0, "tls_rejected_as_revoked", 1, detail="its CRL"))
+
+
 def partition(node):
     node.lose_peer(reason="timeout")
     node.lose_peer(reason="timeout")
@@ -210,6 +215,7 @@ CASES = [
         "/k",
         "chmod",
     ),
+    ("credential_refused", revoked_by_peer, "warning", "note", "its CRL", "new certificate"),
     ("open_to_all", reports(describe_open_node(Settings())), "warning", "note", "Anyone", "secret"),
     ("member_absent", overdue_host, "error", "note", "b left the cluster", "retire 127.0.0.1:5002"),
     ("partitioned", partition, "error", "note", "unable to reach 2 other hosts", "its network"),

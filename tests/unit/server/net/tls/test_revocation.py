@@ -11,7 +11,6 @@ from time import monotonic
 
 import gevent
 import pytest
-import trustme
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
@@ -39,9 +38,12 @@ from tests.support.tls import (
     PAST,
     TlsParty,
     ca_with_subject,
+    crl_of,
     named_ca,
     running_tls_listener,
+    serial_of,
     trust_also,
+    with_crl,
     write_leaf,
     write_tls_files,
 )
@@ -50,33 +52,6 @@ pytestmark = ON_LOOPBACK
 
 TABLE = b"127.0.0.1:5001,1630281124,1\n\n"
 YESTERDAY = NOW - timedelta(days=1)
-
-
-def serial_of(settings: TlsSettings) -> int:
-    return x509.load_pem_x509_certificate(Path(settings.cert).read_bytes()).serial_number
-
-
-def crl_of(
-    *serials: int,
-    ca: trustme.CA | None = None,
-    until: datetime = FUTURE,
-    encoding: Encoding = Encoding.PEM,
-    extension: x509.ExtensionType | None = None,
-) -> bytes:
-    ca = ca or named_ca("Ours")
-    issuer = x509.load_pem_x509_certificate(ca.cert_pem.bytes()).subject
-    entries = [x509.RevokedCertificateBuilder(serial, PAST).build() for serial in serials]
-    builder = x509.CertificateRevocationListBuilder(issuer, PAST, until, [], entries)
-    if extension is not None:
-        builder = builder.add_extension(extension, critical=True)
-    key = load_pem_private_key(ca.private_key_pem.bytes(), None)
-    return builder.sign(key, hashes.SHA256()).public_bytes(encoding)
-
-
-def with_crl(settings: TlsSettings, data: bytes) -> TlsSettings:
-    file = Path(settings.cert).with_name("crl.pem")
-    file.write_bytes(data)
-    return replace(settings, crl=str(file))
 
 
 def pull(client: TlsParty, server: TlsParty) -> RawReply | RequestFailure:
@@ -108,7 +83,7 @@ def test_only_the_revoked_peer_is_refused_as_server_and_as_client(
     thief = TlsParty(stolen)
     result = pull(node, thief)
     assert isinstance(result, RequestFailure) and result.reason == "tls_revoked"
-    assert isinstance(pull(thief, node), RequestFailure)
+    assert pull(thief, node).reason == "tls_rejected_as_revoked"
     assert [refusal.reason for refusal in node.refusals()] == ["tls_revoked"]
     honest = TlsParty(write_tls_files(tmp_path / "n3"))
     assert isinstance(pull(node, honest), RawReply) and isinstance(pull(honest, node), RawReply)

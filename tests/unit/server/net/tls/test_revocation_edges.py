@@ -7,8 +7,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from gossip.server.net.tls.revocation import parse_crls
-from tests.support.tls import named_ca
-from tests.unit.server.net.tls.test_revocation import crl_of
+from tests.support.tls import crl_of, named_ca
 
 
 def parse(extension=None):
