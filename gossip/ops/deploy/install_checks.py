@@ -15,10 +15,9 @@ from gevent.pool import Group
 
 from gossip.common.config.loader import ConfigError, advertised_address, with_values
 from gossip.core.settings import LiveSettings, Settings
-from gossip.core.wire.address import Address
-from gossip.core.wire.reply import RawReply, RequestFailure
+from gossip.core.wire.reply import RequestFailure
 from gossip.ops.deploy import DeployError, layout, systemd_unit
-from gossip.ops.deploy.secret_passes import is_from_earlier_secret
+from gossip.ops.deploy.credential_verdict import Answers, classify_change, find_objection
 from gossip.ops.deploy.settings_file import PlannedSettings, read_installed_credential
 from gossip.ops.deploy.target import InstallTarget, describe_file_error
 from gossip.server.check_config import find_tls_faults
@@ -26,15 +25,10 @@ from gossip.server.driver.transport import Transport
 from gossip.server.net.resolver import narrow_own_name, resolve_all
 from gossip.server.net.server import parse_listen_address
 from gossip.server.net.source_ip import choose_source_ip
-from gossip.server.net.tls.errors import TlsReason
 from gossip.server.requirements import find_contradictions, find_start_faults
 from gossip.server.tls_setup import load_tls
 
 _PEERS_MAX: Final = 8  # live members to try, besides the seeds
-_REFUSALS: Final = {*TlsReason} - {TlsReason.NAME_UNANSWERED, TlsReason.NO_ANSWER, TlsReason.HANDSHAKE}
-_ADVICE: Final = "nothing was changed. Use the cluster's current secret, or a new pass or certificate"
-
-_Results = dict[Address, RawReply | RequestFailure]
 
 
 def check_installation(
@@ -47,6 +41,7 @@ def check_installation(
     """
     is_on_host = target.is_live_system and target.is_superuser
     unknown = plan.unknown_keys
+    changed = plan.changed_keys
     directory = layout.CONFIG_DIR if is_on_host and target.exists(layout.CONFIG_DIR) else "/"
     with chdir(directory), _stage(plan.settings, credential) as settings:
         tls = settings.tls
@@ -64,8 +59,11 @@ def check_installation(
             raise ConfigError(*faults)
         if is_on_host and can_load:
             installed = read_installed_credential(target)
-            if credential not in (None, installed) or plan.changes_tls:
-                _require_acceptance(_try_peers(settings, unknown), credential, installed)
+            if credential not in (None, installed) or any(key.startswith("tls.") for key in changed):
+                change = classify_change(credential, installed, plan.seeds, changes_ca="tls.ca" in changed)
+                answers = _try_peers(settings, unknown, with_members=not change.is_move)
+                if objection := find_objection(change, answers):
+                    raise DeployError(objection)
 
 
 @contextmanager
@@ -82,28 +80,17 @@ def _stage(settings: Settings, credential: str | None) -> Iterator[Settings]:
         raise DeployError(describe_file_error("a temporary file", error)) from None
 
 
-def _try_peers(settings: Settings, unknown: Collection[str]) -> _Results:
+def _try_peers(settings: Settings, unknown: Collection[str], *, with_members: bool) -> Answers:
     """Connect to the seeds and some live members with the new credential, unless a setting is unknown."""
     if any(key.startswith(("tls.", "node.listen", "node.advertise")) for key in unknown):
         return {}
     own = advertised_address(settings)
-    seeds = narrow_own_name(resolve_all(settings.node.join), own).values()
-    peers = {peer for found in seeds if not isinstance(found, str) for peer in found}
-    peers.update([*systemd_unit.find_live_peers()][:_PEERS_MAX])
+    seeds = narrow_own_name(resolve_all(settings.node.join), own)
+    peers = {peer for found in seeds.values() if not isinstance(found, str) for peer in found}
+    if with_members:
+        peers.update([*systemd_unit.find_live_peers()][:_PEERS_MAX])
     peers.discard(own)
     source_ip = choose_source_ip(parse_listen_address(settings.node.listen)[0], own)
     transport = Transport(LiveSettings(settings), source_ip, load_tls(settings.tls, own, lambda _: None))
-    return dict(zip(peers, Group().map(transport.fetch_table, peers), strict=True))
-
-
-def _require_acceptance(results: _Results, credential: str | None, installed: str | None) -> None:
-    """Unless a peer accepted `credential`, raise DeployError if one refused it or `installed` is newer."""
-    if any(isinstance(result, RawReply) for result in results.values()):
-        return
-    for peer, result in results.items():
-        if isinstance(result, RequestFailure) and result.reason in _REFUSALS:
-            raise DeployError(f"the new credential does not work with {peer} ({result.detail}); {_ADVICE}")
-    if is_from_earlier_secret(credential, installed):
-        raise DeployError(
-            f"this host already has a later secret; {_ADVICE}, or delete {layout.SECRET_FILE} first"
-        )
+    unresolved = {name: RequestFailure(found) for name, found in seeds.items() if isinstance(found, str)}
+    return dict(zip(map(str, peers), Group().map(transport.fetch_table, peers), strict=True)) | unresolved

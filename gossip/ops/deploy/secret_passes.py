@@ -75,15 +75,6 @@ def accepted_secrets(text: str) -> Sequence[SecretName]:
     return [identify_secret(secret) for secret in parse_secrets(text)]
 
 
-def is_from_earlier_secret(text: str | None, other: str | None) -> bool:
-    """Return whether the secret or pass `text` is older than `other`; False if one is missing or damaged."""
-    try:
-        newest = max(name.number for name in accepted_secrets(text or ""))
-        return any(name.number > newest for name in accepted_secrets(other or ""))
-    except ValueError:
-        return False
-
-
 def read_binding(text: str | None) -> Binding:
     """Return the binding of a pass, unverified. A secret or a damaged pass binds nothing."""
     with suppress(ValueError):

@@ -11,7 +11,7 @@ import json
 import os
 import re
 import socket
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -41,6 +41,7 @@ from gossip.core.settings import Settings
 from gossip.core.text import split_key_value
 from gossip.ops.deploy import DeployError, layout, systemd_unit
 from gossip.ops.deploy.bootstrap import TRANSITION_COMMENT
+from gossip.ops.deploy.credential_verdict import Seeds
 from gossip.ops.deploy.secret_passes import accepted_secrets, read_binding
 from gossip.ops.deploy.target import InstallTarget
 
@@ -58,8 +59,9 @@ class PlannedSettings(NamedTuple):
     text: str
     settings: Settings
     changes: list[str]  # for the user
-    changes_tls: bool
+    changed_keys: list[str]
     unknown_keys: set[str]  # their values are not known until the service starts
+    seeds: Seeds
 
 
 def prepare_settings(
@@ -107,20 +109,30 @@ def prepare_settings(
     if not (after.get("node.listen") or settings.tls.secret):
         example = f"--listen {detect_own_ip()}:5001"
         raise ConfigError(f"expected {example}, or another address at which peers can reach this host")
+    changed = [key for key, value in after.items() if value != before.get(key)]
+    seeds = Seeds.UNNAMED
+    if args.join or ("node.join" in changed and settings.node.join):
+        seeds = _compare_seeds(settings.node.join, before.get("node.join", []))
     was_unsecured = not before.get("tls.secret") and before.get("tls.mode", "off") == "off"
-    is_other_cluster = not args.join and is_foreign_secret(
+    is_other_cluster = seeds is Seeds.UNNAMED and is_foreign_secret(
         read_secret_text(args.secret), read_installed_credential(target) if args.secret else None
     )
     could_lose_peers = (was_unsecured and not has_explicit_mode) or is_other_cluster
     if target.is_live_system and args.secret and could_lose_peers:
         systemd_unit.require_no_live_peers(was_unsecured=was_unsecured)
-    changed = [key for key, value in after.items() if value != before.get(key)]
     changes = [format_assignment(key, after[key]) for key in changed]
     if args.dry_run and target.is_live_system and not after.get("node.listen"):
         address = advertised_address(settings)
         changes.append(f"the node detects its address at every start (currently {address})")
-    changes_tls = any(key.startswith("tls.") for key in changed)
-    return PlannedSettings(text, settings, changes, changes_tls, unknown_keys)
+    return PlannedSettings(text, settings, changes, changed, unknown_keys, seeds)
+
+
+def _compare_seeds(named: Sequence[str], former: object) -> Seeds:
+    """Compare the seeds of the command line with `former`, the unvalidated `node.join` of the file."""
+    with suppress(ConfigError):
+        if {*named}.isdisjoint(validate_setting("node.join", former)):
+            return Seeds.NEW
+    return Seeds.REPEATED
 
 
 def _initial_values(
