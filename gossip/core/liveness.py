@@ -20,8 +20,6 @@ from gossip.core.states import Evidence
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import parse_refutation, parse_suspect
 
-_MAX_SUSPECTS_PER_STREAM = 64
-
 
 class LivenessExchange:
     """Handle the stream lines about suspicions. Each method adds its effects and events to `out`."""
@@ -54,7 +52,9 @@ class LivenessExchange:
         A peer that suspects a node which has left has missed the leave record, and gets it as the answer.
         """
         suspect = parse_suspect(line)
-        if suspect is not None and stream.is_authenticated:
+        # The peer may have left too, and have returned only with this stream.
+        is_known = stream.is_authenticated or self._membership.is_trusted_key(stream.peer, stream.key)
+        if suspect is not None and is_known:
             for record in self._membership.hosts.find_leave_records(suspect):
                 out.effects.append(SendLines(stream_id, record.line + b"\n"))
         if suspect == self._table.local_record.address:
@@ -100,7 +100,7 @@ class LivenessExchange:
 
     def ask_new_neighbour(self, stream_id: int, out: Output, now: Instant) -> None:
         """Send the open indirect probes on a new stream, whose peer may reach a suspect, or be one."""
-        for suspect in self._detector.suspects()[:_MAX_SUSPECTS_PER_STREAM]:
+        for suspect in self._detector.suspects():
             if self._table.record_of(suspect) is not None:
                 probe = self._indirect_probes.build_indirect_probe(suspect, now)
                 out.effects.append(SendLines(stream_id, probe + b"\n"))

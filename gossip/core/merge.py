@@ -160,11 +160,11 @@ class RecordMerger:
                     merged.leave_records.append(record)
                 if stream.is_outbound or self._membership.is_trusted_key(record.address, record.key):
                     slot = record.address, record.key, record.is_leaving
-                    before = newest.pop(slot, record)
-                    newest[slot] = before if before.supersedes(record) else record
+                    if slot not in newest or record.supersedes(newest[slot]):
+                        newest[slot] = record
             elif line.startswith(EVENT_PREFIX) or stream.is_outbound:
                 self._merge_event_or_suspicion(line, stream.peer, merged, now)
-        for record in newest.values():
+        for record in sorted(newest.values(), key=lambda record: record.incarnation_ms):
             self._merge_record(record, stream.peer, merged, now)
         merged.events += self._revive_client(stream, lines, now)
 
@@ -367,8 +367,8 @@ class RecordMerger:
         self._table.update(member, entry, record)
         member.via = via
         cause = Cause.RESTARTED if has_restarted(previous_record, record) else Cause.UPDATED
-        if cause is Cause.RESTARTED:  # the probes that have failed were of the former process
-            self._membership.detector.restart_suspicion(member.address, now.mono, probe_at=now.mono)
+        if cause is Cause.RESTARTED:
+            self._membership.detector.handle_new_process(member)
         source = member.update_source
         events = feed.publish(member.address, cause, view, now)
         if previous_entry.state != entry.state:

@@ -51,6 +51,7 @@ class Suspicion(Struct):
     has_connected: bool = True  # the member's host accepted the connection of the last failed probe
     connected_since: float = inf  # when a failed probe first showed that the host accepts connections
     closed_since: float = inf  # since when every probe has been refused, or closed unanswered
+    has_new_process: bool = False  # a record of a later process has arrived meanwhile
     recheck: Recheck | None = None
 
     @property
@@ -189,14 +190,13 @@ class Tombstone(Struct):
 
     @property
     def is_final(self) -> bool:
-        """Whether the node announced that it will not return, so that no later node takes its place."""
+        """Whether the node has announced that it should not be awaited."""
         return self.record is not None and self.record.is_final_leave
 
     @property
     def is_vacant(self) -> bool:
-        """Whether the host has died or left, may return, and has neither returned nor been replaced."""
-        is_away = self.has_died or (self.state is MemberState.LEFT and not self.is_final)
-        return self.successor is None and is_away
+        """Whether the host has died or left, and has neither returned nor been replaced."""
+        return self.successor is None and (self.has_died or self.state is MemberState.LEFT)
 
     @property
     def is_reported_dead(self) -> bool:

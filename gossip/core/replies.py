@@ -173,6 +173,7 @@ class ReplyHandler:
         self._anti_entropy = anti_entropy
         self._join_schedule = join_schedule
         self._convergence = convergence
+        self._has_met_saved_member = False
         # These three only keep the log from repeating itself.
         self._failures = FailureNovelty(membership)
         self._mismatch_muted_until: dict[Address, float] = {}
@@ -422,7 +423,7 @@ class ReplyHandler:
                 reply.merged.events += self._anti_entropy.handle_reply(
                     peer, reply.request, reply.decoded, now
                 )
-        for source, leave in reply.request.leave_records.items():
+        for (source, _), leave in reply.request.leave_records.items():
             self._merger.merge_relayed_record(leave, source, reply.merged, now)
         key = current.key if (current := self._table.record_of(peer)) else None
         if key is not None:
@@ -438,6 +439,10 @@ class ReplyHandler:
         if peer in self._streams.awaiting_probe and peer in self._table.native_peers:
             self._streams.awaiting_probe.remove(peer)
             self._broadcaster.dial(peer, out, now)
+        if key is not None and member is not None and member.saved_start and not self._has_met_saved_member:
+            # New hosts may have taken all streams, but they cannot know who left while this node was off.
+            self._has_met_saved_member = True
+            self._dial_unless_connected(peer, out, now)
         if key is not None and (joins_another_group or dials_on_return):
             self._dial_unless_connected(peer, out, now)
             if joins_another_group or has_new_key:  # with its old key, it has also kept its members

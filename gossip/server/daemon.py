@@ -63,6 +63,7 @@ from gossip.server.tls_setup import find_binding_conflict, load_tls, reload_tls,
 if TYPE_CHECKING:
     from gossip.server.directory import Directory
 
+_HANDOVER_PEERS = 16  # the newest namesakes, all at once: one that is silent must not hide the others
 _HANDOVER_CHECK_S = 0.5  # well below `suspicion.refused_s`, because this node refuses probes meanwhile
 
 
@@ -279,9 +280,14 @@ class Daemon:
         gevent.sleep(0.001)  # gevent closes the listening socket only in the next turn of its loop
         table = self._node.table
         namesakes = [each for each in table.find_by_name(name) if each in table.native_peers]
-        with gevent.Timeout(min(_HANDOVER_CHECK_S, self._settings.current.node.shutdown_s / 4), False):
-            return any(map(self.transport.is_listening, reversed(namesakes)))  # the newest first
-        return False
+        attempts = [gevent.spawn(self.transport.is_listening, each) for each in namesakes[-_HANDOVER_PEERS:]]
+        try:
+            with gevent.iwait(
+                attempts, min(_HANDOVER_CHECK_S, self._settings.current.node.shutdown_s / 4)
+            ) as ended:
+                return any(attempt.value for attempt in ended)
+        finally:
+            gevent.killall(attempts)
 
     # The node's API. `gossip/server/api.py` gives the contracts.
 

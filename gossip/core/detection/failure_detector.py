@@ -242,6 +242,16 @@ class FailureDetector:
         member.proved_at = now
         return proof if member.suspicion.is_settled else self._settle(member, proof, now)
 
+    def handle_new_process(self, member: Member) -> None:
+        """Discard the time for which probes have failed, because they were of the member's former process.
+
+        The new record is no proof of life: a relay may have withheld many. So this works once per suspicion.
+        """
+        suspicion = member.suspicion
+        if not (suspicion.is_settled or suspicion.has_new_process):
+            suspicion.has_new_process = True
+            suspicion.relays_asked_at = suspicion.connected_since = suspicion.closed_since = inf
+
     def handle_rejoin_by_ack(self, member: Member, now: float) -> None:
         """Recheck a member at once that an ack has revived after a failed retry."""
         recheck = Recheck(since=now, due_at=now, is_link_broken=True)

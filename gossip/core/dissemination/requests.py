@@ -54,7 +54,7 @@ class OpenRequest(Struct):
     is_liveness_probe: bool = False
     repeat_at: float | None = None
     in_doubt: Sequence[Tombstone] = ()  # the hosts for which the peer is asked as a witness
-    leave_records: dict[Address, Record] = {}  # by relay; see `hold_leave_record`
+    leave_records: dict[tuple[Address, bytes], Record] = {}  # by relay and key; see `hold_leave_record`
 
 
 class RequestScheduler:
@@ -162,7 +162,7 @@ class RequestScheduler:
         """
         request = self._open.get(record.address)
         if request is not None and len(request.leave_records) < _MAX_HELD_LEAVE_RECORDS:
-            request.leave_records[source] = record
+            request.leave_records[source, record.key] = record
 
     def cancel_liveness_probe(self, peer: Address, out: Output) -> None:
         """Ask the interpreter to give up the probe of a member whose suspicion is settled, but no recheck."""

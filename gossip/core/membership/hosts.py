@@ -150,7 +150,11 @@ class Hosts:
                 tombstone.state = MemberState.DEAD
                 tombstone.reason = ev.ADDRESS_TAKEN
         else:
-            state = MemberState.MISSING if self.may_be_retired(known) else MemberState.DEAD
+            # A saved member that has restarted is no witness, but may be about to send a leave record.
+            may_have_left = has_left_no_trace(known) and any(
+                each.saved_start for each in self._table.members.values()
+            )
+            state = MemberState.MISSING if may_have_left or self.may_be_retired(known) else MemberState.DEAD
             tombstone = Tombstone(
                 address, state, known.protocol, ev.ADDRESS_TAKEN, now.mono, known.entry, known.record
             )
@@ -180,13 +184,26 @@ class Hosts:
         self._admissions += 1
         member.tenure = Tenure(self._admissions, self._admissions)
         namesakes = self._find_namesakes(member)
-        if isinstance(before, Tombstone) and before.record and not (before.successor or before.is_final):
-            member.tenure.admitted = before.tenure.admitted  # it merely returns
+        if isinstance(before, Tombstone) and self._merely_returns(before):
+            member.tenure.admitted = before.tenure.admitted
         elif len(namesakes) > _MAX_NAMESAKES:
             member.tenure.admitted = 0
         else:
             return namesakes
         return []
+
+    def _merely_returns(self, former: Tombstone) -> bool:
+        """Return whether the node that ends a tombstone continues that host's tenure, and replaces nobody.
+
+        A service may hand over from port 1 to port 2, stop there, and start on port 1 again. It then replaces
+        the process on port 2, which would otherwise be awaited for ever.
+        """
+        if former.record is None or former.successor is not None:
+            return False
+        later = (
+            each for each in self.iter_latest_tombstones() if each.since > former.since and each.is_vacant
+        )
+        return not former.is_final or all(record_name(each.record) != former.record.name for each in later)
 
     def extend_tenure(self, member: Member) -> None:
         """Note that a member has replied, or has given a proof of life."""

@@ -293,7 +293,7 @@ class NodeViews:
         A member is not expected if it was drained, its leave was final, or it has a successor.
         """
         for tombstone in list(self._membership.hosts.iter_latest_tombstones()):
-            if tombstone.state is MemberState.LEFT and tombstone.is_vacant:
+            if tombstone.state is MemberState.LEFT and tombstone.is_vacant and not tombstone.is_final:
                 view = self._build_tombstone_view(tombstone, now)
                 if view.drained is None:
                     yield view

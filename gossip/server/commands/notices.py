@@ -78,7 +78,7 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
             return f"{label_of(event.sender)} is retiring {escape_text(event.text)}"
         case events.QueryReceived():
             return f"{label_of(event.sender)} sent query {event.name}{_text_suffix(event.text)}"
-        case events.MemberBlacklisted(reason="left"):
+        case events.MemberBlacklisted(reason="left") | events.DisplacedHostSettled(outcome="left"):
             return f"{_member_label(event.member, event.name)} has left"
         case events.MemberBlacklisted(reason=events.ADDRESS_TAKEN):
             return f"{_member_label(event.member, event.name)} is dead: another host has its address"

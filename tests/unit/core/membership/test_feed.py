@@ -137,6 +137,19 @@ def test_a_new_process_does_not_die_of_its_predecessors_silence(world, run, outc
     assert run == 1 or changes(world.lose(A)) == ["died 2"]
 
 
+def test_withheld_records_of_many_processes_delay_a_verdict_only_once(world):
+    for run in 2, 3:
+        fail_probe(world)
+        world.mono += 2.5
+        world.receive(world.relay, announce(world, run))
+    assert changes(fail_probe(world)) == ["died 3"]
+
+
+def test_an_ack_counts_although_a_new_process_has_signed_it(world):
+    ack = ack_for(world, fail_probe(world))
+    assert changes(world.receive(world.relay, announce(world, 2), ack)) == ["restarted 2", "answered 2"]
+
+
 # A leave is not a death.
 
 
@@ -145,6 +158,7 @@ def test_a_leave_that_overtakes_the_first_reply_counts_with_that_replys_key(worl
     stream, _ = world.open_inbound(C)
     reply = announce(world, 5, C, name="job")
     world.receive(stream, announce(world, 5, C, name="job", leaving=True, life=life))
+    world.receive(stream, announce(world, 4, C, leaving=True, life=9))  # of a predecessor
     assert changes(world.reply(C, reply)) == expected
 
 
@@ -157,7 +171,7 @@ def test_a_reply_that_a_leave_has_overtaken_does_not_readmit(world):
 
 def test_a_leave_counts_if_the_next_process_follows_in_the_same_read(world):
     lines = announce(world, 1), announce(world, 1, leaving=True), announce(world, 2)
-    assert changes(world.receive(world.relay, *lines)) == ["left 1"]
+    assert changes(world.receive(world.relay, *lines, lines[1])) == ["left 1"]
     assert changes(world.connect_and_reply(A, lines[-1])) == ["returned 2"]
 
 
