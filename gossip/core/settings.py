@@ -57,6 +57,15 @@ class GossipSettings(Struct, frozen=True):
     max_members: Annotated[int, Range(1, 100_000)] = 10_000
     max_members_per_ip: Annotated[int, Range(1, 100_000)] = 1000
 
+    @property
+    def tick_s(self) -> float:
+        """The period of a node's upkeep, such as expiry and retries: a round, but at most 3 seconds.
+
+        Deadlines in seconds rely on that work. For example, a restarted seed waits 30 seconds for its peers
+        to retry it, and then serves an empty member list. So long rounds must not slow the retries down.
+        """
+        return min(self.interval_s, 3.0)
+
 
 class AttentionSettings(Struct, frozen=True):
     """[attention]: the rate of probes (called checks here), their back-off, and the probe queue's limits."""

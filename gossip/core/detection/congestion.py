@@ -166,7 +166,7 @@ class CongestionControl:
         wait_s = max(backoff_s(_SHED_RETRY_S, times, _SHED_RETRY_MAX_S), self._lag.allowance_s / 2)
         return now + jitter(wait_s, 0.5, self._rng)
 
-    def begin_round(self, now: float, members: int, waiting: int) -> None:
+    def tick(self, now: float, members: int, waiting: int) -> None:
         """Take note of the number of members, and of nodes that are `waiting` in the probe queue.
 
         An idle node gets few replies to measure, so its window also recovers with time.

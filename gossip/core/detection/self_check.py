@@ -141,22 +141,18 @@ class SelfCheck:
         self._partitioned_at = now
         return [ev.PartitionDetected(lost)]
 
-    def begin_round(self, now: Instant, *, has_inbound_streams: bool) -> list[ev.Event]:
+    def tick(self, now: Instant) -> list[ev.Event]:
         """Run the periodic checks, and return events for the conditions that changed."""
         self._compare_clocks(now)
-        return [
-            *self._check_inbound(has_inbound_streams),
-            *self._check_partition_end(now.mono),
-            *self._report_clock_skew(),
-        ]
+        return [*self._check_partition_end(now.mono), *self._report_clock_skew()]
 
-    def _check_inbound(self, has_clients: bool) -> list[ev.Event]:
+    def begin_round(self, *, has_inbound_streams: bool) -> list[ev.Event]:
         """Count a round without inbound connections, and report once when there have been too many.
 
         A partition explains their absence, so it restarts the count. It does not end an earlier report.
         """
         is_explained = self.is_partitioned and self._inbound_rounds_left > 0
-        if self._saw_inbound or has_clients or is_explained:
+        if self._saw_inbound or has_inbound_streams or is_explained:
             self._saw_inbound = False
             interval_s = self._settings.current.gossip.interval_s
             self._inbound_rounds_left = max(_NO_INBOUND_ROUNDS, int(_NO_INBOUND_S / interval_s))

@@ -96,16 +96,19 @@ class AntiEntropy:
         is_client = has_dialled or self._streams.inbound_since(peer) is not None
         return self.build_pull(now) if is_client and peer not in self._table else None
 
-    def begin_round(self, out: Output, now: Instant) -> None:
-        """Pull from a witness if one is needed, compare digests on a stream, or pull from the next member."""
-        out.events += self._witnesses.begin_round(now)
+    def tick(self, out: Output, now: Instant) -> None:
+        """Pull from a witness if a host is in doubt."""
+        out.events += self._witnesses.tick(now)
         native = self._table.native_peers
         if witnesses := [each for each in self._witnesses.find() if each in native and self._may_pull(each)]:
             witness = self._rng.choice(witnesses)
             pull = encode_pull(self._witnesses.build_digests(), self._messages.bucket_digests(now))
-            out.effects.append(self._requests.open(witness, RequestPurpose.ROUND, now, pull))
+            out.effects.append(self._requests.open(witness, RequestPurpose.PROBE, now, pull))
             self._requests.require(witness).in_doubt = self._membership.hosts.list_in_doubt()
-        elif (stream_id := self._choose_stream()) is not None:
+
+    def begin_round(self, out: Output, now: Instant) -> None:
+        """Compare digests on a stream, or pull from the next member."""
+        if (stream_id := self._choose_stream()) is not None:
             self._compare(stream_id, out, now)
         elif self._membership.detector.congestion.try_pull():
             peer = self._membership.pull_order.select(self._table.members, self._may_pull)

@@ -1,6 +1,6 @@
 """Joining: when to resolve the seed names in `node.join`, and which of their addresses to pull from.
 
-The node tries the seeds every round until one replies. After that it keeps trying the seeds that it does not
+The node tries the seeds every tick until one replies. After that it keeps trying the seeds that it does not
 know, every `blacklist_base_s`, because the first to reply may be malicious or in a small partition. While it
 knows them all, it only resolves their names again, with exponential back-off.
 
@@ -24,7 +24,7 @@ from gossip.core.membership.lifecycle import Membership
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 
-_BUSY_SEED_ROUNDS, _BUSY_SEED_MAX_ROUNDS = 0.25, 4
+_BUSY_SEED_TICKS, _BUSY_SEED_MAX_TICKS = 0.25, 4
 
 
 class _Backoff(NamedTuple):
@@ -50,29 +50,29 @@ class JoinSchedule:
         self._membership = membership
         self._started_at = now.mono
         self._answered = len(membership.table) > 0
-        self._schedule_lookup(self._interval_s, now.mono)
+        self._schedule_lookup(self._tick_s, now.mono)
 
     def apply_settings(self) -> None:
-        """Apply a change to `node.join`. New names are resolved in the next round."""
+        """Apply a change to `node.join`. New names are resolved at the next tick."""
         names = self._settings.current.node.join
         if names != self._names:
             self._names = names
             self._reported = {name: each for name, each in self._reported.items() if name in self._names}
-            self._schedule_lookup(self._interval_s / 2, -inf)
+            self._schedule_lookup(self._tick_s / 2, -inf)
 
-    def begin_round(self, mono: float) -> bool:
-        """Return whether to resolve the seeds in this round, and if so schedule the next lookup."""
+    def tick(self, mono: float) -> bool:
+        """Return whether to resolve the seeds at this tick, and if so schedule the next lookup."""
         if not self._names:
             return False
         if not self._has_joined():
-            self._schedule_lookup(self._interval_s, mono)
+            self._schedule_lookup(self._tick_s, mono)
             return True
         is_due = mono >= self._next_lookup_at
         if is_due:
             blacklist = self._settings.current.blacklist
             longest_s = blacklist.blacklist_max_s if self._knows_all_seeds() else blacklist.blacklist_base_s
-            longest_s = max(longest_s, self._interval_s)
-            self._schedule_lookup(next_backoff_s(self._wait_s, self._interval_s, longest_s), mono)
+            longest_s = max(longest_s, self._tick_s)
+            self._schedule_lookup(next_backoff_s(self._wait_s, self._tick_s, longest_s), mono)
         return is_due
 
     def _knows_all_seeds(self) -> bool:
@@ -157,8 +157,8 @@ class JoinSchedule:
         """Double the time for which a seed that seems busy is left alone."""
         wait_s = next_backoff_s(
             self._busy_seeds.get(seed, _NO_BACKOFF).wait_s,
-            _BUSY_SEED_ROUNDS * self._interval_s,
-            _BUSY_SEED_MAX_ROUNDS * self._interval_s,
+            _BUSY_SEED_TICKS * self._tick_s,
+            _BUSY_SEED_MAX_TICKS * self._tick_s,
         )
         self._busy_seeds[seed] = _Backoff(wait_s, mono + jitter(wait_s, 0.5, self._rng))
 
@@ -170,8 +170,8 @@ class JoinSchedule:
             yield ev.JoinFailed(name, reason, detail)
 
     @property
-    def _interval_s(self) -> float:
-        return self._settings.current.gossip.interval_s
+    def _tick_s(self) -> float:
+        return self._settings.current.gossip.tick_s
 
     def _has_joined(self) -> bool:
         """Return whether a seed has replied and there are members.

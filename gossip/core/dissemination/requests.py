@@ -78,6 +78,7 @@ class RequestScheduler:
         self._in_window: dict[Address, float] = {}  # when each open probe from the queue began
         self._liveness_probes = 0  # open probes of suspects
         self._legacy_budget = legacy.ProbeBudget(settings)
+        self._native_retries = 0  # charged to the legacy budget since the last tick
         self._blocked_until = -inf  # queued probes are waiting: for the window, or (infinity) for a slot
         self.rounds = 0  # the number of rounds begun
 
@@ -198,14 +199,23 @@ class RequestScheduler:
             limit = inf if member is not None else self._membership.table.count_on_network(peer) + 1
             request.repeat_at = self._congestion.excuse_shed(peer, request.began, now.mono, limit)
 
-    def begin_round(self, now: Instant) -> None:
-        """Update congestion control, and renew the budget for legacy probes."""
+    def begin_round(self) -> None:
+        """Renew the budget for legacy probes."""
         queue = self._membership.probe_queue
         self.rounds += 1
         has_members = len(self._membership.table) > 0
         self._legacy_budget.begin_round(has_members=has_members, has_waiting_probes=len(queue) > 0)
+
+    def tick(self, now: Instant) -> None:
+        """Update congestion control, and refund the legacy budget for the retries of native peers.
+
+        The budget paces those retries too. Without the refund, a long round would delay a member's return.
+        """
+        queue = self._membership.probe_queue
+        self._legacy_budget.left += self._native_retries
+        self._native_retries = 0
         queue.wake()
-        self._congestion.begin_round(now.mono, len(self._membership.table), queue.credible_subject_count)
+        self._congestion.tick(now.mono, len(self._membership.table), queue.credible_subject_count)
 
     def launch(self, out: Output, now: Instant, build_pull: PullBuilder) -> None:
         """Add the due probes and retries to `out`, suspects first, as far as the limits allow."""
@@ -265,6 +275,9 @@ class RequestScheduler:
                 return
             if all(probe.may_be_legacy for probe in probes):
                 self._legacy_budget.left -= 1
+                tombstone = self._membership.tombstones.get(probes[0].subject)
+                if tombstone is not None and tombstone.record is not None:
+                    self._native_retries += 1
             out.effects.append(self._open_queued_probe(probes[0].subject, probes, now, build_pull))
             self._in_window[probes[0].subject] = now.mono
             self._congestion.mark_probe_started(now.mono)

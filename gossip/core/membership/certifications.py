@@ -5,8 +5,8 @@ counts until its member has had the chance to present it again:
 
     TRUSTED --loss of trust--> STALE --request sent--> ASKED --deadline--> EXPIRED
 
-The member is probed in each round, and any reply makes its binding TRUSTED (`replies.py`). The deadline runs
-from the first request, which may have waited for a long round or a full queue, and the member cannot move it.
+The member is probed at each tick, and any reply makes its binding TRUSTED (`replies.py`). The deadline runs
+from the first request, which may have waited for its turn in the queue, and the member cannot move it.
 A binding from a snapshot starts out STALE.
 """
 
@@ -55,7 +55,7 @@ class BindingRenewals:
         for tombstone in self._membership.tombstones:  # its next retry may be hours away
             self._start_deadline(tombstone, now)
 
-    def begin_round(self, busy: Container[Address], now: float) -> None:
+    def tick(self, busy: Container[Address], now: float) -> None:
         """Queue a probe of each member that has yet to renew, unless it is `busy`.
 
         Suspects and restored members are probed anyway. An unreachable one is too, but only rarely.

@@ -87,7 +87,8 @@ def test_a_decreasing_incarnation_is_caught(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_two_pulls_in_a_round_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(RequestScheduler, "begin_round", lambda self, now: None)
+    monkeypatch.setattr(RequestScheduler, "begin_round", lambda self: None)
+    monkeypatch.setattr(RequestScheduler, "tick", lambda self, now: None)
     assert "made two pulls in round 0" in (run_scenario(replace(FORGING, liars=0.0)).violation or "")
 
 
