@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from gossip.core.effects import OpenStream, Output, SendLines
-from gossip.core.settings import Settings
+from gossip.core.settings import GossipSettings, Settings
 from gossip.core.user_messages import INTERNAL_NAME_PREFIX, QUERY_PREFIX
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
@@ -37,6 +37,7 @@ from gossip.lab.sim.roster import Roster
 from gossip.lab.sim.scenario import Clocks, Scenario, Stop
 from tools.search.bindings import BindingAttacks
 from tools.search.invariants import DETECTION_DEADLINE_S, ObservedWorld, SearchInvariants
+from tools.search.rounds import draw_interval_s
 
 _MAX_LINES_PER_SUBJECT = 1000  # per message type
 _KEY_CHARACTERS = 43
@@ -192,7 +193,7 @@ class SearchCluster:
         self._steps = steps
         self._corpus = LineCorpus()
         clocks = Clocks(offset_s=rng.choice([0.0, 0.0, 20.0]))
-        usual = Settings()
+        usual = Settings(gossip=GossipSettings(interval_s=draw_interval_s(seed)))
         # A receiver makes the nodes handle alert notices. The simulator never contacts it.
         settings = replace(usual, notify=replace(usual.notify, urls=("http://10.66.0.9/",)))
         scenario = Scenario(

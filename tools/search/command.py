@@ -34,6 +34,7 @@ from tools.search.cluster import ATTACK_STEPS, BINDING_STEPS, STEP_HANDLERS, Sea
 from tools.search.honest.generate import INCIDENTS, MAX_NODES, MIN_NODES, generate_plan
 from tools.search.honest.runner import HonestSearch
 from tools.search.hosts import describe_finding, play_steps, search_hosts
+from tools.search.rounds import draw_interval_s
 from tools.search.shrink import remove_steps
 
 _STEPS = 60
@@ -226,6 +227,7 @@ def _check_cluster_and_search(seed: int) -> list[str]:
 # Random clusters.
 
 _ROUNDS = 20.0
+_LONG_ROUNDS_UP_TO_NODES = 8  # faults last for a number of rounds, so long rounds multiply the CPU time
 _LINKS = {
     "delay": ("uniform", "long_tail"),
     "delay_low_s": (0.0005, 0.02),
@@ -290,7 +292,7 @@ def generate_scenario(seed: int) -> Scenario:
         links=Links(**_draw_fields(rng, _LINKS)),
         clocks=Clocks(rng.choice([0.0, 1.0, 20.0]), rng.choice([0.0, 0.0001, 0.01])),
         faults=tuple(_draw_fault(rng, nodes) for _ in range(rng.randint(0, 4))),
-        settings=_draw_settings(rng),
+        settings=_draw_settings(rng, seed, nodes),
     )
 
 
@@ -299,12 +301,15 @@ def _draw_fields(rng: Random, choices: Mapping[str, Sequence[Any]]) -> dict[str,
     return {name: rng.choice(values) for name, values in choices.items()}
 
 
-def _draw_settings(rng: Random) -> Settings:
-    """Return default settings with random values for those in `_SETTINGS`."""
+def _draw_settings(rng: Random, seed: int, nodes: int) -> Settings:
+    """Return default settings with random values for those in `_SETTINGS`, and sometimes long rounds."""
     usual = Settings()
     drawn = {
         name: replace(getattr(usual, name), **_draw_fields(rng, some)) for name, some in _SETTINGS.items()
     }
+    if nodes <= _LONG_ROUNDS_UP_TO_NODES:
+        interval_s = draw_interval_s(seed, drawn["gossip"].interval_s)
+        drawn["gossip"] = replace(drawn["gossip"], interval_s=interval_s)
     return replace(usual, **drawn)
 
 

@@ -6,7 +6,7 @@ from functools import partial
 from math import inf
 from random import Random
 
-from gossip.core.settings import ExplainSettings, NodeSettings, Settings, TlsSettings
+from gossip.core.settings import ExplainSettings, GossipSettings, NodeSettings, Settings, TlsSettings
 from gossip.core.wire.address import Address
 from gossip.lab.sim.clock import NodeClock
 from gossip.lab.sim.cpu import CpuLimit
@@ -88,6 +88,7 @@ class HonestCluster:
                 cluster=plan.cluster_name,
                 data_dir="data" if has_data else "",
             ),
+            gossip=GossipSettings(interval_s=plan.interval_s),
             tls=TlsSettings(secret=("cluster.secret",), mode="require") if plan.has_secret else TlsSettings(),
             explain=ExplainSettings(history=0),
         )

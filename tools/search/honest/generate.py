@@ -32,6 +32,7 @@ from tools.search.honest.plan import (
     Restart,
     WrongClock,
 )
+from tools.search.rounds import USUAL_INTERVAL_S, draw_interval_s
 
 MIN_NODES = 3
 MAX_NODES = 200
@@ -333,7 +334,7 @@ def generate_plan(seed: int, sizes: Sequence[int] = (), incidents: Collection[st
     for number in range(count):
         faults += INCIDENTS[kinds[number % len(kinds)]](draw, at_s)
         at_s = round(at_s + rng.choice((1, 5, 20, 45)) * rng.uniform(0.5, 1.5), 1)
-    return Plan(
+    plan = Plan(
         nodes=nodes,
         faults=tuple(faults),
         seeds=seeds,
@@ -341,6 +342,8 @@ def generate_plan(seed: int, sizes: Sequence[int] = (), incidents: Collection[st
         has_secret=rng.random() < 0.75,
         cluster_name=rng.choice(("", "shop")),
         clock_error_s=rng.choice((0.0, 0.05, 2.0)),
+        interval_s=draw_interval_s(seed) if nodes <= _OFTEN_MINUTES_UP_TO_NODES else USUAL_INTERVAL_S,
         tail_s=rng.choice(_TAILS_S),
         random_seed=seed,
     )
+    return replace(plan, tail_s=max(plan.tail_s, plan.repair_s))

@@ -8,6 +8,8 @@ from typing import Literal, TypeVar
 
 from msgspec import Struct
 
+from tools.search.rounds import USUAL_INTERVAL_S
+
 Nodes = tuple[int, ...]
 # How a connection fails: packets are dropped, or answered with an ICMP error or with a TCP reset.
 LinkFailure = Literal["timeout", "unreachable", "refused"]
@@ -96,7 +98,7 @@ _Kind = TypeVar("_Kind", bound=Fault)
 
 
 class Plan(Struct, frozen=True, kw_only=True):
-    """A cluster with default settings, whose nodes start one at a time within `START_S`.
+    """A cluster with mostly default settings, whose nodes start one at a time within `START_S`.
 
     A node joins through its entry in `seeds`, or else through node 1, which has no seeds by default. The run
     ends `tail_s` after the last fault has begun or was repaired. The nodes of each group in `subnets` share
@@ -110,8 +112,14 @@ class Plan(Struct, frozen=True, kw_only=True):
     has_secret: bool = True
     cluster_name: str = ""
     clock_error_s: float = 0.0  # the largest offset of a clock that is not wrong
+    interval_s: float = USUAL_INTERVAL_S
     tail_s: float = 30.0
     random_seed: int = 1
+
+    @property
+    def repair_s(self) -> float:
+        """How long anti-entropy may take to deliver what the streams have missed: ten rounds."""
+        return 10 * self.interval_s
 
     def seeds_of(self, node: int) -> Nodes:
         return self.seeds.get(node, () if node == 1 else (1,))

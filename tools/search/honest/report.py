@@ -36,7 +36,7 @@ def format_fault(fault: Fault) -> str:
 
 
 def format_cluster(plan: Plan) -> str:
-    """Return a plan's size, security, seeds and IPv6 subnets."""
+    """Return a plan's size, security, seeds, IPv6 subnets and rounds."""
     by_seeds: dict[Nodes, Nodes] = {}
     for node in range(1, plan.nodes + 1):
         by_seeds[plan.seeds_of(node)] = (*by_seeds.get(plan.seeds_of(node), ()), node)
@@ -44,7 +44,8 @@ def format_cluster(plan: Plan) -> str:
     secret = "a secret" if plan.has_secret else "no secret"
     name = "a cluster name" if plan.cluster_name else "no cluster name"
     subnets = "".join(f"; one /64 for {format_nodes(nodes)}" for nodes in plan.subnets)
-    return f"{plan.nodes} nodes, {secret}, {name}; seeds {'; '.join(seeds)}{subnets}"
+    rounds = f"rounds of {plan.interval_s:g} s"
+    return f"{plan.nodes} nodes, {secret}, {name}; seeds {'; '.join(seeds)}{subnets}; {rounds}"
 
 
 def summarise(violations: Sequence[Violation]) -> Iterator[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gossip.lab.sim.node import SimNode
-from tools.search.honest.checks.base import RECOVERY_S, Check, Violation
+from tools.search.honest.checks.base import Check, Violation
 from tools.search.honest.cluster import HonestCluster
 
 _SPREADING_S = 10.0  # a node may refresh its record at any time, and the new record needs this long
@@ -16,7 +16,7 @@ class Agreement(Check):
         super().__init__(cluster, violations)
         self._announced_at: dict[SimNode, float] = {}
         self.world.on_announce.append(self._note_announcement)
-        self.call_when_quiet(RECOVERY_S, self._check_records, after_s=RECOVERY_S)
+        self.call_when_quiet(self.plan.repair_s, self._check_records, after_s=self.plan.repair_s)
 
     def _note_announcement(self, sim_node: SimNode) -> None:
         self._announced_at[sim_node] = self.world.now
@@ -42,7 +42,8 @@ class Agreement(Check):
                 and (period.is_linked(node, peer) or self.is_reached_by_neighbours(sim_node, peer, period))
             ]
             if stale:
-                text = f"node {node} has an old record of node {stale[0]} after {RECOVERY_S:g} quiet seconds"
+                quiet_s = self.plan.repair_s
+                text = f"node {node} has an old record of node {stale[0]} after {quiet_s:g} quiet seconds"
                 self.report(node, stale[0], text)
 
     def _has_old_record(self, sim_node: SimNode, member: SimNode) -> bool:

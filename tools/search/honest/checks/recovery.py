@@ -15,10 +15,11 @@ class Recovery(Check):
 
     def __init__(self, cluster: HonestCluster, violations: list[Violation]) -> None:
         super().__init__(cluster, violations)
-        self.call_when_quiet(RECOVERY_S, self._expect_recovery)
+        for quiet_s in sorted({RECOVERY_S, self.plan.repair_s}):
+            self.call_when_quiet(quiet_s, partial(self._expect_recovery, quiet_s))
 
-    def _expect_recovery(self) -> None:
-        """Note which nodes are connected now, when `RECOVERY_S` without a new fault or repair begin.
+    def _expect_recovery(self, quiet_s: float) -> None:
+        """Note which nodes are connected now, when `quiet_s` without a new fault or repair begin.
 
         Faults that are still in effect count as unrepaired. Only the healthy nodes must recover.
         """
@@ -29,10 +30,13 @@ class Recovery(Check):
                 if peer in groups and groups[peer] is not groups[node] and period.is_linked(node, peer):
                     merged = groups[node] | groups[peer]
                     groups.update(dict.fromkeys(merged, merged))
-        self.world.call_at(self.world.now + RECOVERY_S, partial(self._check_recovery, groups, period))
+        self.world.call_at(self.world.now + quiet_s, partial(self._check_recovery, groups, period, quiet_s))
 
-    def _check_recovery(self, groups: dict[int, set[int]], period: Period) -> None:
-        """Report each node that does not list all nodes of its group that it can reach."""
+    def _check_recovery(self, groups: dict[int, set[int]], period: Period, quiet_s: float) -> None:
+        """Report each node that does not list all nodes of its group that it can reach.
+
+        Until anti-entropy has had its rounds, a node need only list the peers that it retries by itself.
+        """
         for node, group in groups.items():
             sim_node = self.world.nodes[self.cluster.addresses[node]]
             missing = [
@@ -40,9 +44,12 @@ class Recovery(Check):
                 for peer in sorted(group - self.list_members(sim_node) - {node})
                 if period.is_linked(node, peer) or self._is_known_and_relayed(sim_node, peer, period)
             ]
+            if quiet_s < self.plan.repair_s:
+                retried = {peer for peer in self.list_contacts(node) if period.is_linked(node, peer)}
+                missing = [peer for peer in missing if peer in retried]
             if missing:
                 more = f" and {len(missing) - 1} more" if len(missing) > 1 else ""
-                text = f"node {node} does not list node {missing[0]}{more} after {RECOVERY_S:g} quiet seconds"
+                text = f"node {node} does not list node {missing[0]}{more} after {quiet_s:g} quiet seconds"
                 self.report(node, missing[0], text)
 
     def _is_known_and_relayed(self, sim_node: SimNode, peer: int, period: Period) -> bool:
