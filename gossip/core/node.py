@@ -711,9 +711,13 @@ class Node:
 
     # Leaving, snapshots, and interrupted requests.
 
-    def handle_stop(self, now: Instant) -> Output:
-        """Broadcast a leave record, so that peers remove this node without suspecting it."""
+    def handle_stop(self, now: Instant, *, is_final: bool = False) -> Output:
+        """Broadcast a leave record, so that peers remove this node without suspecting it.
+
+        After a final leave, peers do not expect the node back.
+        """
         out = Output()
+        self._local.is_leave_final = is_final
         self._broadcaster.announce(out, now, is_leaving=True)
         return out
 

@@ -188,9 +188,15 @@ class Tombstone(Struct):
         return self.state in DIED
 
     @property
+    def is_final(self) -> bool:
+        """Whether the node announced that it will not return, so that no later node takes its place."""
+        return self.record is not None and self.record.is_final_leave
+
+    @property
     def is_vacant(self) -> bool:
-        """Whether the host has died or left, and has neither returned nor been replaced."""
-        return self.successor is None and (self.has_died or self.state is MemberState.LEFT)
+        """Whether the host has died or left, may return, and has neither returned nor been replaced."""
+        is_away = self.has_died or (self.state is MemberState.LEFT and not self.is_final)
+        return self.successor is None and is_away
 
     @property
     def is_reported_dead(self) -> bool:

@@ -56,8 +56,8 @@ def record_name(record: Record | None) -> str | None:
 
 def health_events(before: Record | None, record: Record) -> list[ev.Event]:
     """Return MemberUnhealthy or MemberHealthy if a node's health differs between two records."""
-    previous = before.health_failure if before is not None else None
-    failure = record.health_failure
+    previous = before.actual_health if before is not None else None
+    failure = record.actual_health
     if previous == failure:
         return []
     name = record_name(record)

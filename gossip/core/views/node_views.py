@@ -262,7 +262,7 @@ class NodeViews:
         }
         if tombstone.entry is None:
             return MemberView(str(address), **fields)
-        health = tombstone.record.health_failure if tombstone.record else None
+        health = tombstone.record.actual_health if tombstone.record else None
         # A banned member may never have had a valid record.
         named = tombstone.record or tombstone.certification.binding
         return _build_view(
@@ -290,7 +290,7 @@ class NodeViews:
     def iter_absent(self, now: Instant) -> Iterator[MemberView]:
         """Yield the members that left gracefully and are expected back, the most recent departure first.
 
-        A member is not expected if it was drained, or has a successor.
+        A member is not expected if it was drained, its leave was final, or it has a successor.
         """
         for tombstone in list(self._membership.hosts.iter_latest_tombstones()):
             if tombstone.state is MemberState.LEFT and tombstone.is_vacant:
