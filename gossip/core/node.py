@@ -20,7 +20,7 @@ has become due and sets the wake-up timer.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from math import inf
+from math import ceil, inf
 from random import Random
 
 from gossip.core import events as ev
@@ -115,6 +115,7 @@ class Node:
         self._settings = live = LiveSettings(settings)
         self._rng = rng
         self._next_round_at = now.mono
+        self._next_tick_at = inf  # finite only if a tick is due before the next round
         self._wake_at = inf
         self._has_had_reply = False
         self._saved_revision: int | None = -1  # None while a SaveSnapshot effect is outstanding
@@ -129,11 +130,7 @@ class Node:
         self._leave_line = b""  # a leave record for the former address, if the node has moved
         self.start_events: list[ev.Event] = []  # about a saved host whose address this node has taken
         if saved is not None:
-            self.start_events = restore_snapshot(self.membership, saved, now, self._local)
-            self._renewals.mark_stale(trusted=(), now=now.mono)
-            self.membership.exclude_disallowed(now)
-            if saved.address != address:
-                self._leave_line = self._local.sign_leave_record(saved.address).line + b"\n"
+            self._restore(saved, now)
 
         self._refutations = Refutations(live, self._local, self.table.members, self._lag, now)
         self._indirect_probes = IndirectProbes(live, self._local, self.membership, self._streams, signatures)
@@ -175,6 +172,13 @@ class Node:
         self._completeness = Completeness(now.mono)
         self.views = self._build_views()
 
+    def _restore(self, saved: Snapshot, now: Instant) -> None:
+        self.start_events = restore_snapshot(self.membership, saved, now, self._local)
+        self._renewals.mark_stale(trusted=(), now=now.mono)
+        self.membership.exclude_disallowed(now)
+        if saved.address != self.local_record.address:
+            self._leave_line = self._local.sign_leave_record(saved.address).line + b"\n"
+
     def _build_views(self) -> NodeViews:
         """Return the read-only views of this node's components."""
         return NodeViews(
@@ -214,15 +218,26 @@ class Node:
         stream = self._streams.get(stream_id)
         return stream is not None and self.membership.detector.has_open_suspicion(stream.peer)
 
-    # Rounds.
+    # Rounds and ticks.
 
     def handle_start(self, now: Instant) -> Output:
         """Start the node: join immediately, and schedule the first round at a random phase."""
-        self._next_round_at = now.mono + self._rng.uniform(0, self._settings.current.gossip.interval_s)
-        out = Output([Schedule(Timer.ROUND, self._next_round_at)], self.start_events.copy())
-        if self._join_schedule.begin_round(now.mono):
+        out = Output([self._schedule_first_round(now)], self.start_events.copy())
+        if self._join_schedule.tick(now.mono):
             out.effects.append(ResolveJoinNames())
         return self._finish(out, now)
+
+    def _schedule_first_round(self, now: Instant) -> Schedule:
+        self._next_round_at = now.mono + self._rng.uniform(0, self._settings.current.gossip.interval_s)
+        self._schedule_tick(now)
+        return Schedule(Timer.ROUND, self._next_round_at)
+
+    def _schedule_tick(self, now: Instant) -> None:
+        """Divide the time until the next round, which includes a tick, into parts of at most `tick_s`."""
+        remaining_s = self._next_round_at - now.mono
+        gossip = self._settings.current.gossip
+        ticks = ceil(min(remaining_s, gossip.interval_s) / gossip.tick_s)
+        self._next_tick_at = now.mono + remaining_s / ticks if ticks > 1 else inf
 
     def handle_timer(self, timer: Timer, now: Instant) -> Output:
         """Handle a timer from a `Schedule` effect. Its lateness is this node's lag."""
@@ -234,6 +249,8 @@ class Node:
             self._begin_round(out, now)
         else:
             self._wake_at = inf
+            if now.mono >= self._next_tick_at:
+                self._tick(out, now)
         return self._finish(out, now)
 
     def _recover_from_pause(self, late_s: float, out: Output, now: Instant) -> None:
@@ -249,14 +266,26 @@ class Node:
             self._broadcaster.announce(out, now)
 
     def _begin_round(self, out: Output, now: Instant) -> None:
-        """Schedule the next round, expire old state, queue retries, and run anti-entropy with one peer."""
+        """Schedule the next round, renew the budgets, tick, and run anti-entropy with one peer."""
         interval_s = self._settings.current.gossip.interval_s
         self._next_round_at += interval_s
         if self._next_round_at <= now.mono:  # the host was suspended; skip the missed rounds
             self._next_round_at = now.mono + interval_s
         out.effects.append(Schedule(Timer.ROUND, self._next_round_at))
-        self._hearsay.expire(now)
         self._merger.refutations.begin_round(now.mono)
+        self.table.legacy.rotate()
+        out.events += self._self_check.begin_round(has_inbound_streams=self._streams.has_inbound)
+        if self._self_check.needs_inbound_probe and len(self._streams) > 0:
+            # A peer probes this node if their stream closes without `#end`.
+            self._broadcaster.close_stream(self._rng.choice(list(self._streams)), out, now)
+        self._tick(out, now)
+        self._requests.begin_round()
+        self.anti_entropy.begin_round(out, now)
+
+    def _tick(self, out: Output, now: Instant) -> None:
+        """Do the upkeep that must not wait for a long round: expire old state, and repeat what has failed."""
+        self._schedule_tick(now)
+        self._hearsay.expire(now)
         self._replies.expire(now)
         self.messages.expire(now)
         self._broadcaster.limiter.expire(now.mono)
@@ -265,20 +294,16 @@ class Node:
         clock_went_back = self.local_record.incarnation_ms > self._local.max_incarnation_ms(now)
         if self._local.needs_refresh or clock_went_back:
             self._broadcaster.announce(out, now)
-        out.events += self._self_check.begin_round(now, has_inbound_streams=self._streams.has_inbound)
-        if self._self_check.needs_inbound_probe and len(self._streams) > 0:
-            # A peer probes this node if their stream closes without `#end`.
-            self._broadcaster.close_stream(self._rng.choice(list(self._streams)), out, now)
+        out.events += self._self_check.tick(now)
         witnesses = self._self_check.choose_clock_witnesses(self.table.native_peers, now.mono, self._rng)
         self._liveness.ask_members(witnesses, out, now)  # before the round's pull, whose reply has no clock
-        self.table.legacy.rotate()
         self.membership.queue_due_retries(now, self._requests)
         self.membership.queue_restored_probes(now, self._requests)
-        self._renewals.begin_round(self._requests, now.mono)
-        self._requests.begin_round(now)
-        if self._join_schedule.begin_round(now.mono):
+        self._renewals.tick(self._requests, now.mono)
+        self._requests.tick(now)
+        if self._join_schedule.tick(now.mono):
             out.effects.append(ResolveJoinNames())
-        self.anti_entropy.begin_round(out, now)
+        self.anti_entropy.tick(out, now)
         is_available = self.membership.detector.is_available
         self._dial(self._streams.choose_peers_to_redial(self.table, now.mono, is_available), out, now)
 
@@ -354,7 +379,7 @@ class Node:
         request = self._requests.require(peer)
         self._self_check.observe_traffic(now.mono)
         out = self._replies.handle_reply(peer, reply, now)
-        if not self._has_had_reply:  # the network works, so there is no need to wait for the first round
+        if not self._has_had_reply:  # the network works, so there is no need to wait for the first tick
             self._has_had_reply = True
             self.membership.queue_restored_probes(now, self._requests)
         for line in reply.data.splitlines() if request.payload.startswith(ASK) else ():
@@ -695,8 +720,7 @@ class Node:
         for key, previous, value in diff_settings(before, settings):
             out.events.append(ev.SettingChanged(key, redact_setting(previous), redact_setting(value)))
         if settings.gossip.interval_s != before.gossip.interval_s:
-            self._next_round_at = now.mono + self._rng.uniform(0, settings.gossip.interval_s)
-            out.effects.append(Schedule(Timer.ROUND, self._next_round_at))
+            out.effects.append(self._schedule_first_round(now))
         self.table.legacy.set_render_interval(settings.listener.render_min_s)
         self._join_schedule.apply_settings()
         if settings.gossip.allow != before.gossip.allow:
@@ -767,6 +791,7 @@ class Node:
             self._saved_revision = None  # until `snapshot` is called
             out.effects.insert(0, SaveSnapshot())
         due = min(
+            self._next_tick_at,
             self._requests.next_due(now),
             self._streams.next_due(),
             self._broadcaster.limiter.next_due(),

@@ -67,7 +67,7 @@ from gossip.core.wire.reply import TRUNCATING_ENDS, RawReply, ReplyEnd, RequestF
 _MISMATCH_REPORT_INTERVAL_S = 60.0
 _MAX_REJECTED_RECORDS = 1024
 _MESSAGES_PER_ENTRY = 2  # multiplies `pull.max_new_lines`: a new node learns all members from their records
-_MIN_REPROBE_S = 0.25  # for an unverified client; the delay roughly doubles, up to a round
+_MIN_REPROBE_S = 0.25  # for an unverified client; the delay roughly doubles, up to a tick
 _ACCEPTANCE_EVENTS = (
     ev.MemberAdded,
     ev.MemberRejoined,
@@ -741,7 +741,7 @@ class ReplyHandler:
         # Keep probing an unverified node while its stream is open: its port may become reachable soon.
         since = self._streams.inbound_since(peer)
         if since is not None and self._membership.lookup(peer) is None:
-            wait_s = min(self._settings.current.gossip.interval_s, max(_MIN_REPROBE_S, now.mono - since))
+            wait_s = min(self._settings.current.gossip.tick_s, max(_MIN_REPROBE_S, now.mono - since))
             self._membership.queue_probe(PendingProbe(peer, None, ProbeReason.INBOUND, now.mono + wait_s))
 
 

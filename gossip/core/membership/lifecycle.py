@@ -379,7 +379,7 @@ class Membership:
         return [event for each in excluded for event in self.change_state(each, Evidence.NOT_ALLOWED, now)]
 
     def expire(self, now: Instant) -> list[ev.Event]:
-        """Expire candidates, tombstones, suspicion reports and flapping marks. Call this once per round."""
+        """Expire candidates, tombstones, suspicion reports and flapping marks. Call this once per tick."""
         self.detector.expire(now.mono)
         self.probe_queue.expire(now.mono)
         self._expire_all(self.candidates.expire(now.mono, self.probe_queue), now)
@@ -568,8 +568,8 @@ class Membership:
 
     @property
     def _cycle_s(self) -> float:
-        """The round interval times the cluster size: the time to pull from every node once."""
-        return (len(self.table) + 1) * self._settings.current.gossip.interval_s
+        """The length of a tick times the cluster size."""
+        return (len(self.table) + 1) * self._settings.current.gossip.tick_s
 
     def _count_refutation(self, member: Member, now: Instant) -> list[ev.Event]:
         """Return MemberFlapping if a member keeps refuting. On an overloaded host, all members may do so."""

@@ -3,7 +3,7 @@
 A tombstone keeps a node's last record, so that stale gossip cannot resurrect it, and schedules retries.
 
 A *lost* node is a native member that this node found dead. It may return at any moment, as after a partition,
-so it is retried at a steady rate: about three times per round by the whole cluster. If many are lost, each
+so it is retried at a steady rate: about three times per tick by the whole cluster. If many are lost, each
 node retries about one per second, and the most recently lost get half of those retries. All other nodes are
 retried with exponential back-off, except those that the operator blocked, which are never retried.
 
@@ -45,7 +45,7 @@ STATUS_BY_STATE: Mapping[MemberState, TombstoneStatus] = {
     MemberState.BANNED: "misbehaving",
     MemberState.BLOCKED: "blocked",
 }
-_RETRIES_PER_ROUND = 3  # of one lost member, by the whole cluster
+_RETRIES_PER_TICK = 3  # of one lost member, by the whole cluster
 _FIRST_RETRY_S = 3.0
 _SAME_OUTAGE_S = 60.0  # members lost within this time may have been lost to the same partition
 
@@ -199,7 +199,7 @@ class Tombstones:
     def schedule_retry(self, tombstone: Tombstone, mono: float, cycle_s: float = 0.0) -> float:
         """Set a stored tombstone's next retry time, with jitter, and return the delay in seconds.
 
-        `cycle_s` is the round interval times the cluster size; it spreads retries across the cluster.
+        `cycle_s` is the length of a tick times the cluster size; it spreads retries across the cluster.
         """
         if tombstone.is_lost:
             # However many are lost, retry about one per second. The latest losses together get as many
@@ -209,7 +209,7 @@ class Tombstones:
             lost_count = sum(
                 count for second, count in self._losses_by_second.items() if second > since or not is_latest
             )
-            period_s = max(1.0, cycle_s / _RETRIES_PER_ROUND, float(lost_count))
+            period_s = max(1.0, cycle_s / _RETRIES_PER_TICK, float(lost_count))
             # All nodes lose a member at once, so some must retry it long before half a period is over.
             shortest_s = period_s / 2 if tombstone.retries else min(period_s / 2, _FIRST_RETRY_S)
             delay = self._rng.uniform(shortest_s, 1.5 * period_s)

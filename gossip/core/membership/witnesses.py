@@ -17,7 +17,7 @@ from gossip.core.peers import Tombstone
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import MAX_SUSPECTS_PER_REPLY, SUSPECT, encode_suspect
 
-_MAX_ROUNDS = 10  # without an answer from a witness
+_MAX_TICKS = 10  # without an answer from a witness
 
 
 class Witnesses:
@@ -26,13 +26,13 @@ class Witnesses:
     def __init__(self, hosts: Hosts, table: MemberTable) -> None:
         self._hosts = hosts
         self._table = table
-        self._rounds = 0
+        self._ticks = 0
 
-    def begin_round(self, now: Instant) -> list[ev.Event]:
+    def tick(self, now: Instant) -> list[ev.Event]:
         """Report the death of each host in doubt for which no witness can be asked."""
         in_doubt = self._hosts.list_in_doubt()
-        self._rounds = self._rounds + 1 if in_doubt else 0
-        if self._rounds <= _MAX_ROUNDS and any(self.find()):
+        self._ticks = self._ticks + 1 if in_doubt else 0
+        if self._ticks <= _MAX_TICKS and any(self.find()):
             return []
         return [event for each in in_doubt for event in self._hosts.report_death(each, now)]
 
@@ -47,7 +47,7 @@ class Witnesses:
         """Apply the `lines` of a whole reply to a pull that was sent while `hosts` were in doubt."""
         if peer not in self.find():  # the reply has revealed a restart
             return []
-        self._rounds = 0
+        self._ticks = 0
         may_list_more = sum(line.startswith(SUSPECT) for line in lines) >= MAX_SUSPECTS_PER_REPLY
         events = []
         for host in filter(self._hosts.is_in_doubt, hosts):
