@@ -1,6 +1,6 @@
 """What programs around gossipd rely on, as one finds it from outside: in help, answers and signatures.
 
-`released/promises.json` records what version 0.9.0 (commit 1f04671e) offers, which includes everything that
+`released/promises.json` records what version 0.10.0 (commit e155e064) offers, which includes everything that
 the earlier releases did. To record a release, copy this file into a checkout of that release and run
 `python -m tests.compat.promises > promises.json` there. Never record it from unreleased code.
 
@@ -62,7 +62,11 @@ REPORTS = (
     "doctor --socket {node}",
 )
 PYGOSSIPS = ("?", "!", "+{peer}", "7", "Y", "N")
-PAGES = ("/", "/metrics", "/healthz", "/readyz", "/members", "/members?state=4", "/sd", "/sd?role=db")
+PAGES = (
+    *("/", "/metrics", "/healthz", "/readyz", "/members", "/members?state=4", "/sd", "/sd?role=db"),
+    *("/v1/catalog/services", "/v1/catalog/nodes", "/v1/catalog/service/db", "/v1/catalog/datacenters"),
+    *("/v1/health/service/db", "/v1/health/state/any", "/v1/status/leader", "/v1/agent/self"),
+)
 ASK = "ask load --tag role=lb"
 WITH_JSON = (
     *("block {gone}", "members", "status", "blacklist", "explain {peer}", "pull {peer}", ASK, "set"),
@@ -296,6 +300,7 @@ def running() -> Offer:
             checks__web="exec:false",
             health__every_s=0.5,
             health__keep_ill="true",
+            services__db='{ tags = { role = "db" }, port_tag = "http" }',
             http__listen=f"{HOST}:{http}",
             dns__listen=f"{HOST}:{dns}",
             log__sinks=f"tcp://{HOST}:{nobody}",

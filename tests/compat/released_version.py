@@ -115,4 +115,20 @@ class Version090(Released):
     program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
-ALL_RELEASED = (Released, LaterReleased, Version030, Version051, Version070, Version080, Version090)
+class Version0100(Released):
+    """A node of version 0.10.0."""
+
+    commit = "e155e064"
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
+
+
+ALL_RELEASED = (
+    Released,
+    LaterReleased,
+    Version030,
+    Version051,
+    Version070,
+    Version080,
+    Version090,
+    Version0100,
+)

@@ -1,8 +1,10 @@
-"""Programs with 0.9.0 and with today's library read each other's pickles, as workers on one queue do."""
+"""Programs with a release and with today's library read each other's pickles, as workers on one queue do."""
 
 import pickle
 
-from tests.compat.released_version import Version090, run_there
+import pytest
+
+from tests.compat.released_version import Version0100, Version090, run_there
 
 BUILD = """
 from gossip import FailingCheck, Member, MemberJoined
@@ -26,10 +28,11 @@ print(pickle.dumps(event).hex())
 """
 
 
-def test_an_event_about_a_drained_member_is_read_in_both_directions():
+@pytest.mark.parametrize("released", [Version090, Version0100], ids=lambda kind: kind.commit)
+def test_an_event_about_a_drained_member_is_read_in_both_directions(released):
     built = {}
     exec(BUILD, built)
-    printed = run_there(Version090.commit, "-c", BUILD + EXCHANGE, text=pickle.dumps(built["event"]).hex())
+    printed = run_there(released.commit, "-c", BUILD + EXCHANGE, text=pickle.dumps(built["event"]).hex())
     received = pickle.loads(bytes.fromhex(printed)).member
     for field in ("address", "tags", "failing", "availability", "policy"):
         assert getattr(received, field) == getattr(built["member"], field)

@@ -48,4 +48,5 @@ def test_each_setting_is_accepted_and_has_its_value() -> None:
 
 @pytest.mark.parametrize("released", ALL_RELEASED, ids=lambda kind: kind.commit)
 def test_the_file_that_gossipd_settings_printed_is_accepted(released: type[Released]) -> None:
-    load_settings(unpack(released.commit) / "gossip" / "config" / "reference.toml")
+    (reference,) = unpack(released.commit).glob("gossip/**/config/reference.toml")
+    load_settings(reference)

@@ -13,21 +13,26 @@ try:  # up to 0.5.1
     from gossip.shell.control.protocol import Outcome, Run, Trace, Traced, Untrace, encode
     from gossip.shell.control.sockets import reach
 except ModuleNotFoundError:  # 0.7.0 and later
-    from gossip.control.protocol import CompleteRequest as Complete
-    from gossip.control.protocol import CompletionsMessage as Offers
-    from gossip.control.protocol import EventMessage as Happened
-    from gossip.control.protocol import FollowRequest as Follow
-    from gossip.control.protocol import Hello
-    from gossip.control.protocol import OverviewMessage as Looked
-    from gossip.control.protocol import OverviewRequest as Look
-    from gossip.control.protocol import ResultMessage as Outcome
-    from gossip.control.protocol import RunRequest as Run
-    from gossip.control.protocol import ServerMessage as Answer
-    from gossip.control.protocol import TraceMessage as Traced
-    from gossip.control.protocol import TraceRequest as Trace
-    from gossip.control.protocol import UntraceRequest as Untrace
-    from gossip.control.protocol import encode_message as encode
-    from gossip.control.sockets import connect_to_node as reach
+    try:  # up to 0.9.0
+        from gossip.control import protocol, sockets
+    except ModuleNotFoundError:
+        from gossip.common.control import sockets
+        from gossip.server.control import protocol
+    Complete = protocol.CompleteRequest
+    Offers = protocol.CompletionsMessage
+    Happened = protocol.EventMessage
+    Follow = protocol.FollowRequest
+    Hello = protocol.Hello
+    Looked = protocol.OverviewMessage
+    Look = protocol.OverviewRequest
+    Outcome = protocol.ResultMessage
+    Run = protocol.RunRequest
+    Answer = protocol.ServerMessage
+    Traced = protocol.TraceMessage
+    Trace = protocol.TraceRequest
+    Untrace = protocol.UntraceRequest
+    encode = protocol.encode_message
+    reach = sockets.connect_to_node
 
 (address,) = sys.argv[1:]
 told = {}

@@ -28,7 +28,15 @@ from gossip.features.alerts.delivery import NotDelivered
 from gossip.features.alerts.incidents import Incident
 from gossip.features.alerts.notifier import Notifier, _Outbox
 from gossip.features.alerts.scheduler import PendingAlert, SenderView
-from tests.compat.released_version import Released, Version030, Version051, Version070, Version080, Version090
+from tests.compat.released_version import (
+    Released,
+    Version0100,
+    Version030,
+    Version051,
+    Version070,
+    Version080,
+    Version090,
+)
 from tests.support import launch
 from tests.support.alerts import webhook_receiver
 from tests.support.alerts.scripted_http import scripted_servers
@@ -138,7 +146,8 @@ def test_a_host_that_does_not_boot_after_a_power_cut_causes_an_alert(spawn, tmp_
 def test_mixed_versions_send_one_failure_alert_and_one_recovery_alert(tmp_path: Path) -> None:
     """The clusters run concurrently, because each mostly waits for its alerts."""
     ports = {
-        released: free_ports(5) for released in (Version030, Version051, Version070, Version080, Version090)
+        released: free_ports(5)
+        for released in (Version030, Version051, Version070, Version080, Version090, Version0100)
     }
 
     def run_cluster(released: type[Released]) -> list[object]:
