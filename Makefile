@@ -51,7 +51,7 @@ help:
 install: $(VENV)/.installed-gossipd
 	@echo "gossipd is installed; now run:  . $(BIN)/activate"
 
-run: $(VENV)/.installed
+run: $(VENV)/.installed-extras
 	@$(BIN)/python gossipd.py demo $(ARGS)
 
 lesson: $(VENV)/.installed
@@ -155,10 +155,22 @@ outside: $(VENV)/.installed-dev
 hosts-install: $(VENV)/.installed-dev
 	@$(BIN)/python -m tests.support.deploy.install_scenario $(ARGS)
 
+# Timestamps do not show that an environment is broken. Declaring its first targets phony rebuilds them, and all that
+# depends on them. The default PYTHON is not compared, so that `make test` keeps what `make install PYTHON=...` chose.
+check_venv = $(shell sh tools/check_venv.sh $(1) $(2))
+VENV_FAULT := $(call check_venv,$(VENV),$(if $(filter file,$(origin PYTHON)),,$(PYTHON)))
+.PHONY: $(if $(VENV_FAULT),$(BIN)/python $(VENV)/.installed)
+.PHONY: $(if $(call check_venv,$(RACE),$(BIN)/python),$(RACE)/.installed)
+.PHONY: $(if $(call check_venv,$(DEB),$(DEB_PYTHON)),$(DEB)/.installed)
+
 $(BIN)/python:
 	@$(PYTHON) -c 'import sys; v = sys.version_info; sys.exit(v < (3, 11) and f"gossipd needs Python 3.11 or later, found {v[0]}.{v[1]}; call make PYTHON=/path/to/python3.11")'
+ifeq ($(VENV_FAULT),)
 	@echo "preparing $(VENV): about 30 seconds, first run only ..."
-	@$(PYTHON) -m venv $(VENV) || { echo "could not create a virtual environment; on Debian: apt-get install python3-venv"; rm -rf $(VENV); exit 1; }
+else
+	@echo "rebuilding $(VENV), because $(VENV_FAULT) ..."
+endif
+	@$(PYTHON) -m venv $(if $(VENV_FAULT),--clear) $(VENV) || { echo "could not create a virtual environment; on Debian: apt-get install python3-venv"; rm -rf $(VENV); exit 1; }
 
 $(VENV)/.installed: requirements.txt | $(BIN)/python
 	@echo "installing into $(VENV) ..."
