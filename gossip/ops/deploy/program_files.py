@@ -164,9 +164,15 @@ def _download_dependencies(suffix: str, libc: str, directory: Path) -> dict[str,
     Raises DeployError.
     """
     failure = f"cannot download packages for the host's Python ({suffix.strip('.').removesuffix('.so')})"
-    if find_spec("pip") is None:
-        raise DeployError(f"{failure}: pip is not installed locally")
-    command = [sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check", "--no-deps"]
+    python = sys.executable
+    if find_spec("pip") is None:  # as after `uv tool install`; a new virtual environment has pip
+        if subprocess.run([python, "-m", "venv", directory / "venv"], capture_output=True).returncode:
+            raise DeployError(
+                f"{failure}: the local Python has no pip, and `-m venv` failed; "
+                "on Debian, run `apt-get install python3-venv`"
+            )
+        python = str(directory / "venv" / "bin" / "python")
+    command = [python, "-m", "pip", "download", "--quiet", "--disable-pip-version-check", "--no-deps"]
     command += [
         f"--dest={directory}",
         "--retries=1",
