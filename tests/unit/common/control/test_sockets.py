@@ -227,6 +227,7 @@ def test_directory_writable_by_others_is_not_used(runtime: Path) -> None:
         connect_to_node(None).close()
 
 
+@pytest.mark.root
 def test_possibly_planted_socket_is_not_used(runtime: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     open_to_all, private, is_root = runtime / "tmp", runtime / "run", os.geteuid() == 0
     open_to_all.chmod(0o1777)

@@ -284,6 +284,7 @@ def test_a_command_that_hangs_is_killed_with_what_it_started(tmp_path: Path) -> 
     wait_until(lambda: not child.exists() or child.read_text().split()[2] == "Z", "the end of its child")
 
 
+@pytest.mark.root
 def test_a_file_keeps_its_mode_and_nothing_is_left_beside_it(tmp_path: Path) -> None:
     path = tmp_path / "a"
     before = os.umask(0o027)

@@ -79,6 +79,7 @@ def reader(serve: ControlFactory, monkeypatch: pytest.MonkeyPatch) -> RawControl
     return serve().connect_raw()
 
 
+@pytest.mark.root
 def test_peer_credentials_decide_write_access(monkeypatch: pytest.MonkeyPatch) -> None:
     pair = native.socketpair()
     with closing(pair[0]), closing(pair[1]):
