@@ -6,7 +6,7 @@ import shutil
 import struct
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property, partial
 from typing import Any
 
@@ -337,9 +337,9 @@ def test_tcp_client_may_send_several_queries_and_is_dropped_when_idle() -> None:
             assert sock.recv(1) == b""
         with dial(port) as sock:
             send_message(sock, bytes(9000))
-            with pytest.raises(OSError):
-                assert sock.recv(1), "the connection was ended"
-                pytest.fail("it answered")
+            # Closing resets the connection only if the message did not fit into Python's read buffer.
+            with suppress(ConnectionResetError):
+                assert sock.recv(1) == b""
     with pytest.raises(ConnectionRefusedError):
         dial(port)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 import shutil
 from collections.abc import Iterator
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
@@ -59,6 +60,10 @@ def test_checks_are_settings_with_user_defined_names() -> None:
 
 class Page(BaseHTTPRequestHandler):
     status = 200
+
+    def handle(self) -> None:
+        with suppress(ConnectionError):  # a TLS client hangs up in the middle of the error page
+            super().handle()
 
     def do_GET(self) -> None:
         self.send_response(self.status)
