@@ -54,9 +54,12 @@ _BECOME_ROOT: Final = f"""
     command -v sudo >/dev/null || {{ echo "$(id -un) is not root and has no sudo; log in as root"; exit 1; }};
     echo {_SUDO_MARKER}; exec sudo -S sh "$@"
 """
-# Finds a Python, which prints "$2" and then executes "$3" bytes of its input.
+# Finds `python3` or else the newest `python3.N`, which prints "$2" and then executes "$3" bytes of its input.
 _START_SCRIPT: Final = """
-    for p in python3 python3.14 python3.13 python3.12 python3.11 ${4:+"$4"} ""; do
+    versioned=$(IFS=:; for d in $PATH; do for p in "$d"/python3.[1-9][0-9]; do
+        [ -x "$p" ] && echo "${p##*/}";
+    done; done | sort -ru 2>/dev/null);
+    for p in python3 $versioned ${4:+"$4"} ""; do
         "$p" -I -c "import ssl, sys, tarfile, tomllib" </dev/null >/dev/null 2>&1 && break;
     done;
     [ "$p" ] || { echo "Python 3.11 or later is required, as in Debian 12"; exit 1; };

@@ -114,6 +114,15 @@ def test_a_wrong_password_of_sudo_is_asked_for_again(
         connect_to_host("sh", lambda question, tried: "wrong", id="echo 1000", sudo=SUDO).handshake()
 
 
+def test_the_newest_python_is_found_if_python3_is_too_old(
+    tmp_path: Path, connect_to_host: Callable[..., BootstrapSession]
+) -> None:
+    python = f'echo "${{0##*/}}" >{tmp_path}/used; exec {sys.executable} "$@"'
+    programs = {"id": "echo 0", "python3": "exit 1", "python3.41": python, "python3.42": python}
+    assert connect_to_host("sh", **programs).handshake()
+    assert (tmp_path / "used").read_text() == "python3.42\n"
+
+
 def test_host_without_python_is_reported(connect_to_host: Callable[..., BootstrapSession]) -> None:
     with pytest.raises(DeployError, match=r"^Python 3\.11 or later is required, as in Debian 12$"):
         connect_to_host("/bin/sh", path="/nowhere", id="echo 0", sh='exec /bin/sh "$@"').handshake()
