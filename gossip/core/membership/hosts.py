@@ -33,7 +33,7 @@ from gossip.core.wire.record import Record
 _MAX_NAMESAKES = 8  # a name that more members share identifies no host
 _MAX_FORGOTTEN = 500
 _RECENTLY_DISPLACED = 64  # hosts
-_JUST_DIED_S = 10.0  # a few pulls; the alert about such a death waits longer
+_JUST_DIED_ROUNDS = 3
 
 
 class Addresses(Protocol):
@@ -169,7 +169,8 @@ class Hosts:
     def list_possible_leavers(self, now: float) -> list[Address]:
         """Return the addresses of displaced hosts that are in doubt, or have just been taken for dead."""
         latest = islice(reversed(self.displaced), _RECENTLY_DISPLACED)
-        recent = [each for each in latest if each.has_died and each.since > now - _JUST_DIED_S]
+        since = now - _JUST_DIED_ROUNDS * self._settings.current.gossip.interval_s
+        recent = [each for each in latest if each.has_died and each.since > since]
         return [each.address for each in (*recent, *filter(self.is_displaced, self.list_in_doubt()))]
 
     def _report_displaced_death(self, dead: Tombstone, view: object, now: Instant) -> list[ev.Event]:

@@ -46,7 +46,7 @@ def believe_hearsay(monkeypatch: pytest.MonkeyPatch) -> None:
 
     def merge(self: RecordMerger, record: Record, source: Address, merged: Merged, now: Instant) -> None:
         if (member := self._table.get(record.address)) is not None:
-            merged.events += self._update_member(member, record.entry, record, source)
+            merged.events += self._update_member(member, record.entry, record, source, now)
 
     monkeypatch.setattr(RecordMerger, "merge_relayed_record", merge)
 
