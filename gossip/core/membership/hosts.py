@@ -36,7 +36,7 @@ _RECENTLY_DISPLACED = 64  # hosts
 _JUST_DIED_ROUNDS = 3
 
 
-class Addresses(Protocol):
+class Lifecycle(Protocol):
     """The states of addresses. `Membership` implements this."""
 
     def lookup(self, node: Address) -> Member | Tombstone | None: ...
@@ -50,12 +50,12 @@ class Hosts:
     """What this node knows about hosts, apart from the states of their addresses."""
 
     def __init__(
-        self, settings: LiveSettings, table: MemberTable, tombstones: Tombstones, addresses: Addresses
+        self, settings: LiveSettings, table: MemberTable, tombstones: Tombstones, lifecycle: Lifecycle
     ) -> None:
         self._settings = settings
         self._table = table
         self._tombstones = tombstones
-        self._addresses = addresses
+        self._lifecycle = lifecycle
         self.feed = HostFeed()
         self.displaced = DisplacedHosts(settings, table.changes, self.feed)
         self._in_doubt: list[Tombstone] = []  # the MISSING hosts that await a witness, and some that did
@@ -115,7 +115,7 @@ class Hosts:
 
         With hearsay, anybody may have replaced a live member's record, so a difference means nothing.
         """
-        known = self._addresses.lookup(address)
+        known = self._lifecycle.lookup(address)
         if known is None or known.record is None:
             return False
         is_doubtful = isinstance(known, Member) and self._settings.current.gossip.trust == "hearsay"
@@ -135,14 +135,14 @@ class Hosts:
         if former is not None and self._differs_from(former, details.record):
             events = self.feed.publish(DisplacedHost(address, former.name), Cause.DISPLACED, None, now)
             details = replace(details, former_host=former.name)
-        return events + self._addresses.change_state(address, Evidence.REPLY, now, details)
+        return events + self._lifecycle.change_state(address, Evidence.REPLY, now, details)
 
     def displace(self, address: Address, by: Record | None, now: Instant) -> list[ev.Event]:
         """Free an address for the host `by`, if `is_other_host`. A live member there has evidently died."""
-        known = self._addresses.lookup(address)
+        known = self._lifecycle.lookup(address)
         assert known is not None
         view = self.feed.read(address, now)
-        events = self._addresses.change_state(address, Evidence.ADDRESS_TAKEN, now, Details(record=by))
+        events = self._lifecycle.change_state(address, Evidence.ADDRESS_TAKEN, now, Details(record=by))
         del self._forgotten[address]
         if isinstance(known, Tombstone):
             tombstone = known
@@ -263,7 +263,7 @@ class Hosts:
                 each.successor = successor
                 self._table.changes.mark(self.identify(each))
         if not self.is_displaced(tombstone):
-            self._addresses.change_state(tombstone.address, Evidence.HOST_RETURNED, now)
+            self._lifecycle.change_state(tombstone.address, Evidence.HOST_RETURNED, now)
         elif tombstone.has_died:
             tombstone.state = MemberState.REPLACED
 
@@ -300,7 +300,7 @@ class Hosts:
         if missing.state is not MemberState.MISSING:
             return []
         if not self.is_displaced(missing):
-            return self._addresses.change_state(missing.address, Evidence.LISTED, now)
+            return self._lifecycle.change_state(missing.address, Evidence.LISTED, now)
         view = self.feed.read(self.identify(missing), now)
         missing.state = MemberState.DEAD
         self._table.changes.mark(self.identify(missing))

@@ -178,7 +178,7 @@ def test_a_known_member_must_be_listed_again_through_relays():
         checker = PropertyChecker(cluster)
         checker.run(until_s=34)
         if not is_readmitted:
-            cluster.find_running(3).node.handle_stream_lines = lambda *_: Output()
+            cluster.find_running(3).node.membership.handle_ack = lambda *_: []
         return [(each.observer, each.subject) for each in checker.run() if each.property == "recovery"]
 
     assert run(is_readmitted=True) == []
