@@ -403,6 +403,7 @@ class ReplyHandler:
             self._hearsay.throttle_key_changes(peer, now)
         member = self._table.get(peer)
         is_new = member is None
+        is_saved = peer in self._membership.restored
         if member is not None:
             self._store_binding(reply, member)
         if entry is not None:
@@ -439,7 +440,7 @@ class ReplyHandler:
         if peer in self._streams.awaiting_probe and peer in self._table.native_peers:
             self._streams.awaiting_probe.remove(peer)
             self._broadcaster.dial(peer, out, now)
-        if key is not None and member is not None and member.saved_start and not self._has_met_saved_member:
+        if key is not None and is_saved and not self._has_met_saved_member:
             # New hosts may have taken all streams, but they cannot know who left while this node was off.
             self._has_met_saved_member = True
             self._dial_unless_connected(peer, out, now)

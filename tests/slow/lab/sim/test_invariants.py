@@ -94,6 +94,7 @@ def test_two_pulls_in_a_round_are_caught(monkeypatch: pytest.MonkeyPatch) -> Non
 
 def test_nodes_that_never_readmit_members_fail_to_converge(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Membership, "queue_due_retries", lambda self, now, busy: None)
+    monkeypatch.setattr(Membership, "revive", lambda *_: [])  # a line that TCP repeats may lead to an ack
     cut = Partition(count=3, for_rounds=20)
     scenario = Scenario(nodes=6, rounds=25, news=0, faults=(cut,), converge_rounds=10)
     found = run_scenario(scenario)
