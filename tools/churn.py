@@ -29,7 +29,7 @@ from gossip.common.util.terminal import print_lines
 from gossip.core import events as ev
 from gossip.core.effects import SendRequest
 from gossip.core.membership.feed import HostChange
-from gossip.core.settings import Settings
+from gossip.core.settings import GossipSettings, Settings
 from gossip.core.views.history import History
 from gossip.core.wire.address import Address
 from gossip.lab.sim.clock import EPOCH, NodeClock
@@ -74,6 +74,14 @@ class DayReport(NamedTuple):
     false_deaths: int  # of running members, by any member
     crash_s: float  # the mean time until all stable members have detected a crashed process
     silence_s: float  # the same for a host that stops responding
+
+
+class _BackgroundGossip(GossipSettings, frozen=True):
+    """Settings with which a member also does its upkeep only once per round."""
+
+    @property
+    def tick_s(self) -> float:
+        return self.interval_s
 
 
 class _ChurnWorld(SimulatedWorld):
@@ -232,7 +240,7 @@ def _slow_down(settings: Settings) -> Settings:
     attention = settings.attention
     return replace(
         settings,
-        gossip=replace(settings.gossip, interval_s=_BACKGROUND_ROUND_S),
+        gossip=_BackgroundGossip(interval_s=_BACKGROUND_ROUND_S),
         attention=replace(
             attention,
             checks_per_round=round(attention.checks_per_round / scale),
