@@ -8,15 +8,19 @@ from tests.support import launch
 from tests.support.hosts.network import find_skip_reason
 from tests.support.processes import GOSSIPD, HOST, LONG_TIMEOUTS, HeadlessNode, free_ports
 
-# In a mount namespace, the directories etc and run stand in for those of the host.
-AS_HOST = 'cp /etc/passwd /etc/group etc; mount --bind etc /etc; mount --rbind run /run; exec "$@"'
+# In a mount namespace, the directories etc, run and lib stand in for those of the host.
+AS_HOST = """
+cp /etc/passwd /etc/group etc
+mount --bind etc /etc; mount --rbind run /run; mount --bind lib /var/lib
+exec "$@"
+"""
 
 
 @pytest.fixture
 def start_node(spawn, tmp_path):
     if reason := find_skip_reason():
         pytest.skip(reason)
-    for name in ("etc", "run"):
+    for name in ("etc", "run", "lib"):
         (tmp_path / name / "gossipd").mkdir(0o700, parents=True)
     old = generate_secret()
     (tmp_path / "old").write_text(format_secrets([old]))
