@@ -105,15 +105,14 @@ class IncidentRecorder:
                 self._update(lambda incidents: incidents.record_recovery(host, now))
             case Cause.SUSPECTED, _:
                 self._update(lambda incidents: incidents.record_suspicion(host, now))
-            case Cause.LEFT | Cause.DIED, MemberView(
-                status="left"
-            ):  # a dead host may have a successor already
+            case Cause.LEFT | Cause.DIED, MemberView(status="left"):
+                # A dead host has this status if it already has a successor.
                 self._update(lambda incidents: incidents.record_leave(host, now))
             case Cause.DIED, MemberView(drained=None) as dead:
                 self._record_death(dead, change.reason, now)
             case Cause.DISPLACED | Cause.REPLACED, _:
                 pass  # `reconcile` needs the successor's checks
-            case _:  # it is out of sight by an operator's choice, or by age
+            case _:  # it died while drained, or is missing, blocked, excluded, retired or expired
                 self._failing.pop(host, None)
                 self._update(lambda incidents: incidents.suspend(host, now))
         return True
