@@ -37,6 +37,10 @@ _DETAILS = {
         {"start": 1000 - 21_600, "end": 1000, "health": "dead"},
     ],
 }
+# One script finds and measures the bars. Between two calls, the page's timed poll could replace them.
+_BAR_SIZES = """() => [...document.querySelectorAll(".strip span")].map(
+    (bar) => bar.getBoundingClientRect().toJSON()
+)"""
 _INSTANCE = {"name": "<web-1>", "member": "10.0.0.2:5001", "address": "10.0.0.2:80", "is_listed": False}
 _SERVICE = {
     "more": 1,
@@ -114,6 +118,7 @@ def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
     # The page uses this clock, and would report the node as silent after 3 s.
     opened.add_init_script("setInterval = () => 0")
     opened.goto("http://127.0.0.1/")
+    opened.locator("tbody tr[id]").first.wait_for(state="attached")  # the event stream may follow the load
     yield opened
     opened.close()
 
@@ -135,7 +140,6 @@ def test_the_dead_host_of_a_thousand_is_listed_first_and_nothing_is_clipped(page
 
 @pytest.mark.parametrize("page", [[_DEAD]], indirect=True)
 def test_the_problem_of_a_lone_host_is_shown_instead_of_the_invitation(page: Page) -> None:
-    page.locator("tbody tr[id]").wait_for(state="attached")
     assert "web-700" in page.inner_text("h1")
     assert page.is_visible("main") and page.is_hidden("#invitation")
 
@@ -145,14 +149,13 @@ def test_problems_are_a_list_and_details_show_checks_and_the_last_day(page: Page
     page.click("tbody a:text('web-700')")
     expect(page.locator(".checks li")).to_have_text("web: HTTP 503 for 1 minute")
     assert page.locator("#problems li").all_text_contents() == ["A Fix: run it", "B Fix: run it"]
-    healthy, dead = (bar.bounding_box() for bar in page.locator(".strip span").all())
+    healthy, dead = page.evaluate(_BAR_SIZES)
     assert healthy["width"] == pytest.approx(3 * dead["width"], rel=0.02)
     assert healthy["height"] < dead["height"]
 
 
 @pytest.mark.parametrize("page", [[1, _DEAD]], indirect=True)
 def test_each_health_has_its_own_colour_and_shape_and_a_phone_shows_only_own_tags(page: Page) -> None:
-    page.locator("tbody tr[id]").first.wait_for()
     for scheme in ("light", "dark"):
         page.emulate_media(color_scheme=scheme)
         symbols = page.evaluate(_SYMBOLS, ["healthy", "unhealthy", "drained", "dead"])
