@@ -12,6 +12,7 @@ import select
 import sys
 import termios
 from contextlib import suppress
+from math import inf
 from time import monotonic
 from typing import Any, Final
 
@@ -22,6 +23,7 @@ from gevent.monkey import get_original
 HAS_DEFER_ACCEPT: Final = hasattr(socket, "TCP_DEFER_ACCEPT")
 _POLLRDHUP: Final[int] = getattr(select, "POLLRDHUP", 0)
 _IP_BIND_ADDRESS_NO_PORT = 24  # linux/in.h
+_TCPI_MIN_RTT = slice(148, 152)  # in `struct tcp_info` of linux/tcp.h
 _SO_NWRITE = 0x1024  # sys/socket.h of macOS
 _FIONWRITE = 0x4004_6677  # sys/filio.h of FreeBSD
 _FILES_MACOS = 10_240  # macOS reports an infinite hard limit, but rejects more than OPEN_MAX
@@ -71,6 +73,18 @@ def unacknowledged_bytes(sock: Any) -> int:
     with suppress(OSError):
         return int.from_bytes(fcntl.ioctl(sock.fileno(), _FIONWRITE, bytes(4)), sys.byteorder)
     return 0
+
+
+def read_round_trip_s(sock: Any) -> float:
+    """Return a TCP connection's shortest round trip, or infinity if the system cannot tell, as all but Linux.
+
+    The kernel measures it, so it includes no time for which either process has waited for a CPU.
+    """
+    if HAS_DEFER_ACCEPT:
+        with suppress(OSError):
+            info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCPI_MIN_RTT.stop)
+            return int.from_bytes(info[_TCPI_MIN_RTT], sys.byteorder) / 1e6 or inf
+    return inf
 
 
 def has_peer_closed(sock: Any) -> bool:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from gevent import socket
 
-from gossip.common.util.system import bind_source_ip, defer_handshake_ack, seconds_left
+from gossip.common.util.system import bind_source_ip, defer_handshake_ack, read_round_trip_s, seconds_left
 from gossip.core.settings import PullSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, ReplyEnd, ReplyReader, RequestFailure
@@ -154,7 +154,7 @@ def connect_via(
             if _is_connected(sock):  # a busy process may see its timer before the connection
                 raise
             raise ConnectTimeoutError from None
-        connect_s = monotonic() - began
+        connect_s = min(monotonic() - began, read_round_trip_s(sock))
         connection = sock if transport is None else transport(sock, peer, deadline)
         with suppress(ConnectionError):  # the peer may have replied and closed without reading the line
             connection.sendall(line + b"\n")
@@ -229,6 +229,8 @@ def _read_result(
         end = _read_reply(connection, reader, quiet_s, deadline)
     except OSError as error:
         return failure_from_error(error, reader.size)
+    if connect_s == inf:  # a `ReadOnlySocket` did not wait for the handshake
+        connect_s = read_round_trip_s(connection)
     certificate = getattr(connection, "certificate", None)  # only a `TlsConnection` has one
     reply = reader.to_reply(end, connect_s, None if certificate is None else certificate.binding)
     if refusal := parse_refusal(reply.data):

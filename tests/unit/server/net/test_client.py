@@ -13,6 +13,7 @@ import gevent
 import pytest
 from msgspec.structs import replace
 
+from gossip.common.util import system
 from gossip.core.settings import PullSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
@@ -204,6 +205,18 @@ def test_a_reply_has_the_duration_of_the_tcp_handshake_alone():
         began = time.monotonic()
         reply = client.send_request(peer.address, b"#ask", b"", PullSettings(), 30.0, None)
         assert 0 < reply.connect_s <= time.monotonic() - began - 0.3
+
+
+@pytest.mark.skipif(not system.HAS_DEFER_ACCEPT, reason="only Linux has TCP_INFO")
+def test_a_late_table_does_not_make_its_sender_seem_distant():
+    def send_late(conn, _peer):
+        time.sleep(0.3)
+        conn.sendall(b"#same\n")
+
+    with FakePeer(send_late) as peer:
+        began = time.monotonic()
+        reply = client.send_request(peer.address, b"", b"", PullSettings(), 30.0, None)
+        assert 0 < reply.connect_s <= time.monotonic() - began - 0.25
 
 
 def test_a_peer_that_never_sends_times_out() -> None:
