@@ -39,6 +39,17 @@ def test_a_prober_gets_six_probes_of_each_target_at_once():
         assert [is_relayed(world, stream, target) for _ in range(7)] == [True] * 6 + [False]
 
 
+@pytest.mark.parametrize("has_open_request", [False, True])
+def test_a_relay_that_gets_no_reply_asks_its_own_relays_as_soon_as_any_prober(has_open_request):
+    world, stream = relay_with()
+    if has_open_request:
+        world.node.connect(A, world.now)
+    world.receive(stream, encode_suspect(A, [b"17"]))
+    assert not sent_lines(world.wake_after(0.25))
+    (line,) = sent_lines(world.wake_after(0.16))[stream]
+    assert line.startswith(encode_suspect(A))
+
+
 def test_a_host_has_one_budget_for_all_targets_together():
     targets = [nth_address(number) for number in range(50)]
     world, stream = relay_with(*targets)
