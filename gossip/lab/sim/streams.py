@@ -292,6 +292,9 @@ class SimulatedStreams:
         world = self._world
         other = end.other
         delay_s = self._network.draw_delay_s(end.owner.address, other.owner.address)
+        other.has_data = (
+            True  # heartbeats have no latency here, so the close's delay must not look like a gap
+        )
 
         def arrive() -> None:
             if other.is_open:

@@ -7,7 +7,7 @@ from gossip.core.effects import Output, SendLines
 from gossip.core.wire.messages import Uptime, encode_refutation, encode_suspect
 from gossip.core.wire.signing import sign_line
 from tools.search.honest.cluster import HonestCluster
-from tools.search.honest.plan import Cut, Pause, Plan, Restart, WrongClock
+from tools.search.honest.plan import Cut, Distance, Pause, Plan, Restart, WrongClock
 
 NODES, GRACE_S = 20, 5.0
 MEMBER = 7
@@ -88,3 +88,13 @@ def test_a_clock_step_causes_no_request():
         world.run_until(45)
         requests.append(world.connections)
     assert requests[0] == requests[1]
+
+
+def test_renewing_streams_between_sites_causes_no_probe():
+    sites = Distance(tuple(range(1, 7)), 0, others=tuple(range(7, 13)), round_trip_s=0.6)
+    world = HonestCluster(Plan(nodes=12, faults=(sites,), has_secret=False)).world
+    world.run_until(60)
+    purposes = set()
+    world.on_request.append(lambda _, request: purposes.add(request.purpose))
+    world.run_until(300)
+    assert purposes == {ev.RequestPurpose.ROUND}
