@@ -248,7 +248,7 @@ class RecordMerger:
             tombstone.entry = record.entry
             self._table.changes.mark(record.address)
         if not record.is_leaving:
-            self._hearsay.queue_probe(record, source, ProbeReason.RETRY, now, tombstone.early_retry_from)
+            self._hearsay.queue_probe(record, source, ProbeReason.RETRY, now, tombstone.reported_retry_from)
 
     def _handle_listed_tombstone(
         self, record: Record, tombstone: Tombstone, source: Address, merged: Merged, now: Instant
@@ -258,7 +258,9 @@ class RecordMerger:
             merged.events += self._membership.change_state(record.address, Evidence.LISTED, now)
         if not tombstone.is_lost:  # it has left and returned, and this node's retry after that failed
             if merged.is_round_pull:
-                self._hearsay.queue_probe(record, source, ProbeReason.RETRY, now, tombstone.early_retry_from)
+                self._hearsay.queue_probe(
+                    record, source, ProbeReason.RETRY, now, tombstone.reported_retry_from
+                )
         elif now.mono >= tombstone.indirect_probe_from:
             tombstone.indirect_probe_from = now.mono + self._settings.current.blacklist.blacklist_base_s
             self._membership.detector.request_indirect_probe(record.address)
@@ -275,7 +277,7 @@ class RecordMerger:
             case Tombstone(entry=Entry() as last) as tombstone if entry.supersedes(last):
                 if not tombstone.is_banned:
                     self._hearsay.queue_probe(
-                        entry, source, ProbeReason.RETRY, now, tombstone.early_retry_from
+                        entry, source, ProbeReason.RETRY, now, tombstone.reported_retry_from
                     )
             case Member() as member if entry.supersedes(member.entry):
                 if self._settings.current.gossip.trust == "hearsay":
@@ -351,7 +353,7 @@ class RecordMerger:
         if may_accept_relayed(record, known, self._settings.current):
             return True
         if isinstance(known, Tombstone):
-            self._hearsay.queue_probe(record, source, ProbeReason.RETRY, now, known.early_retry_from)
+            self._hearsay.queue_probe(record, source, ProbeReason.RETRY, now, known.reported_retry_from)
         else:
             merged.events += self._hearsay.queue_probe(record, source, ProbeReason.HINT, now)
         return False

@@ -294,7 +294,10 @@ class Node:
         clock_went_back = self.local_record.incarnation_ms > self._local.max_incarnation_ms(now)
         if self._local.needs_refresh or clock_went_back:
             self._broadcaster.announce(out, now)
+        was_skewed = self._self_check.is_skew_reported
         out.events += self._self_check.tick(now)
+        if was_skewed and not self._self_check.is_skew_reported:
+            self._streams.end_backoff(now.mono)
         witnesses = self._self_check.choose_clock_witnesses(self.table.native_peers, now.mono, self._rng)
         self._liveness.ask_members(witnesses, out, now)  # before the round's pull, whose reply has no clock
         self.membership.queue_due_retries(now, self._requests)

@@ -162,6 +162,7 @@ class Tombstone(Struct):
     has_witness: bool = False  # it is MISSING, and no longer in doubt (`membership/witnesses.py`)
     last_failure: str = ""  # why the last retry failed
     early_retry_from: float = -inf  # the earliest time for another retry ahead of schedule
+    reported_retry_from: float = -inf  # the same, for one that a peer's report causes
     # The earliest time at which a peer that still lists the node triggers an indirect probe.
     indirect_probe_from: float = -inf
     last_probe_at: float = inf  # when the last failed retry began; an ack needs a nonce drawn since then

@@ -68,6 +68,7 @@ _PULL_EVERY_ROUNDS, _PULL_EVERY_ROUNDS_BACKLOGGED = 3, 10  # while congested
 
 _MAX_EXCUSED_SHEDS = 5  # consecutive ones, per peer
 _SHED_RETRY_S, _SHED_RETRY_MAX_S = 0.25, 4.0
+_SHED_RETRY_S_PER_NODE = 0.001  # the repeats must outlast a newcomer's two handshakes with every node
 _SHED_MEMORY_S = 30.0
 _SHED_DELAY_S = 2 * _TARGET_DELAY_S  # the peer delay that a shed request stands for
 
@@ -163,7 +164,8 @@ class CongestionControl:
         put_bounded(self._sheds, peer, _Sheds(times + 1, now), self._settings.current.attention.queue_max)
         if times >= _MAX_EXCUSED_SHEDS:
             return None
-        wait_s = max(backoff_s(_SHED_RETRY_S, times, _SHED_RETRY_MAX_S), self._lag.allowance_s / 2)
+        first_s = max(_SHED_RETRY_S, _SHED_RETRY_S_PER_NODE * self._lag.cluster_size)
+        wait_s = max(backoff_s(first_s, times, _SHED_RETRY_MAX_S), self._lag.allowance_s / 2)
         return now + jitter(wait_s, 0.5, self._rng)
 
     def tick(self, now: float, members: int, waiting: int) -> None:

@@ -70,7 +70,7 @@ class SelfCheck:
         self._clocks: dict[Address, tuple[float, float]] = {}
         # How far this clock is ahead of the peers that disagree with it, all in the same direction.
         self._disputing: dict[Address, float] = {}
-        self._skew_reported = False
+        self.is_skew_reported = False  # as of the last tick
 
     @property
     def clock_ahead_s(self) -> float | None:
@@ -188,6 +188,6 @@ class SelfCheck:
     def _report_clock_skew(self) -> list[ev.Event]:
         """Return ClockSkewed once each time the clock becomes skewed."""
         ahead_s = self.clock_ahead_s
-        was_reported = self._skew_reported
-        self._skew_reported = ahead_s is not None
+        was_reported = self.is_skew_reported
+        self.is_skew_reported = ahead_s is not None
         return [ev.ClockSkewed(round(ahead_s, 1))] if ahead_s is not None and not was_reported else []

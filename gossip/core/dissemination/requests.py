@@ -10,7 +10,7 @@ Probes that may reach a legacy peer have a budget per round, and carry no payloa
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from math import inf
 
 from msgspec import Struct, field
@@ -148,12 +148,22 @@ class RequestScheduler:
             self._congestion.observe_reply(peer, request.began, now.mono)
         if request.repeat_at is not None:
             self._membership.detector.restart_suspicion(peer, now.mono, probe_at=request.repeat_at)
-            for probe in request.probes:
-                probe.due = request.repeat_at
-                self._membership.queue_probe(probe)
+            if request.probes:
+                self._requeue(peer, request.probes, request.repeat_at)
         elif answered is None:
             self._membership.detector.repeat_probe(peer, now.mono)
         return request
+
+    def _requeue(self, peer: Address, probes: list[PendingProbe], at: float) -> None:
+        """Queue the probes of a shed request again. Their back-off, until `at`, replaces the peer's cooldown.
+
+        The cooldown has no jitter, so all shed nodes would return together, and most would be shed again.
+        """
+        queue = self._membership.probe_queue
+        for probe in [*probes, *queue.reset(peer)]:
+            probe.due = at
+            self._membership.queue_probe(probe)
+        queue.start_cooldown(peer, at)
 
     def hold_leave_record(self, record: Record, source: Address) -> None:
         """Keep a leave record until the open request to its node ends, if there is such a request.
@@ -176,9 +186,8 @@ class RequestScheduler:
     def observe_failure(self, peer: Address, failure: RequestFailure, now: Instant) -> None:
         """Pass the failure of an open request to congestion control, and set `repeat_at` if it is excused.
 
-        Only TLS listeners shed load. Seeds and tombstones have their own back-off, and `connect` is not
-        repeated. A process that is being killed also resets connections, so a suspect's close without the
-        explicit signal counts as a shed only while this host is overloaded.
+        Only TLS listeners shed load. A process that is being killed also resets connections, so a suspect's
+        close without the explicit signal counts as a shed only while this host is overloaded.
         """
         request = self.require(peer)
         is_closed = failure.reason in CLOSED_REASONS and self._settings.current.tls.mode != "off"
@@ -187,17 +196,23 @@ class RequestScheduler:
             is_closed = False
         if failure.reason == "timeout" and not failure.is_shed:
             self._congestion.observe_timeout(request.began, now.mono)
-        elif (
-            (failure.is_shed or is_closed)
-            and not request.purpose.is_operator_requested
-            and peer not in self._membership.tombstones
-        ):
+        elif (failure.is_shed or is_closed) and self._may_repeat(peer, request):
             member = self._membership.table.get(peer)
             if member is not None:
                 detector.mark_busy(member, now.mono)
             # A malicious peer can name any port of a victim, so candidates share a limit with their host.
             limit = inf if member is not None else self._membership.table.count_on_network(peer) + 1
             request.repeat_at = self._congestion.excuse_shed(peer, request.began, now.mono, limit)
+
+    def _may_repeat(self, peer: Address, request: OpenRequest) -> bool:
+        """Return whether a shed request may be repeated. Seeds and scheduled retries have their own back-off.
+
+        A retry that follows a sign of the member's return is repeated. All nodes get that sign at once, so in
+        a large cluster the member sheds many of them, and their next early retry would be ten seconds away.
+        """
+        if request.purpose.is_operator_requested:
+            return False
+        return peer not in self._membership.tombstones or any(probe.record for probe in request.probes)
 
     def begin_round(self) -> None:
         """Renew the budget for legacy probes."""
@@ -247,7 +262,7 @@ class RequestScheduler:
             return
         slots = self._settings.current.attention.max_open_pulls
         probing = [peer for peer, request in self._open.items() if request.is_liveness_probe]
-        for peer in select_probe_targets(due, probing, len(self._open), slots):
+        for peer in select_probe_targets(due, probing, len(self._open), slots, {*detector.suspects()}):
             if not self.may_open(peer):
                 break
             is_legacy = table.members[peer].protocol is PeerProtocol.LEGACY
@@ -294,7 +309,8 @@ class RequestScheduler:
         tombstone = membership.tombstones.get(subject)
         if tombstone is None:
             return self.open(subject, RequestPurpose.PROBE, now, payload, probes=probes)
-        is_early = membership.tombstones.mark_retry_started(subject, now.mono)
+        is_reported = any(probe.source is not None for probe in probes)
+        is_early = membership.tombstones.mark_retry_started(subject, now.mono, is_reported=is_reported)
         timeout_s = self._settings.current.pull.pull_timeout_s
         # Scheduled retries are frequent, so most wait only as long as a pull or the peer's distance requires.
         # But it may be back by a far longer route. An early retry follows a sign that it is back.
@@ -312,13 +328,20 @@ class RequestScheduler:
 
 
 def select_probe_targets(
-    due: Sequence[Address], probing: Sequence[Address], open_requests: int, slots: int
+    due: Sequence[Address],
+    probing: Sequence[Address],
+    open_requests: int,
+    slots: int,
+    failed: Container[Address],
 ) -> Iterator[Address]:
     """Yield the members in `due` to probe now. `probing` lists those with a probe in flight.
 
     One IP gets at most half of the `slots`, and all probes together at most three quarters. When slots
     are scarce, networks take turns. So one host with many silent members can neither hide another member's
     death nor keep a new node out.
+
+    The members in `failed` have had their first probe, and leave an eighth of the slots to the others. Their
+    probes are long, so after the loss of a rack, the rest of that rack would wait seconds to be suspected.
     """
     per_ip = Counter(peer.host for peer in probing)
     if len(due) + open_requests > slots // 2:  # one member of each network first, then the second ones
@@ -328,9 +351,10 @@ def select_probe_targets(
             seen[peer.network] += 1
             rank[peer] = seen[peer.network]
         due = sorted(due, key=rank.__getitem__)
+    free = min(slots - slots // 4 - len(probing), slots - open_requests)
     for peer in due:
-        if per_ip.total() >= slots - slots // 4:
-            break
-        if per_ip[peer.host] < max(1, slots // 2):
+        reserved = slots // 8 if peer in failed else 0
+        if free > reserved and per_ip[peer.host] < max(1, slots // 2):
+            free -= 1
             per_ip[peer.host] += 1
             yield peer

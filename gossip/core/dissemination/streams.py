@@ -204,6 +204,10 @@ class StreamOverlay:
                 self._dial_at = max(self._dial_at, now + jitter(self._refusal_wait_s, 0.25, self._rng))
             self._refusal_wait_s = next_backoff_s(self._refusal_wait_s, _REDIAL_S, _REFUSED_MAX_S)
 
+    def end_backoff(self, now: float) -> None:
+        """Dial again at once, because the wrong clock that made peers refuse has been corrected."""
+        self._dial_at = now
+
     def cancel_dial(self, peer: Address, now: float, extra_s: float = 0.0) -> None:
         """Give up dialling `peer`, and delay the next dial by about a second plus `extra_s`."""
         self._dialling.discard(peer)

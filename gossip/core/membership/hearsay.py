@@ -146,7 +146,8 @@ class HearsayVerifier:
             subject = probes[0].subject
             settings = self._settings.current
             cooldown_s = settings.attention.cooldown_rounds * settings.gossip.interval_s
-            self.queue.start_cooldown(subject, now.mono + cooldown_s)
+            if subject not in self._membership.tombstones:  # a tombstone limits its early retries itself
+                self.queue.start_cooldown(subject, now.mono + cooldown_s)
             is_hearsay = all(probe.source is not None for probe in probes)
             if is_hearsay and not self._membership.lookup(subject):
                 self._probing.add(subject)

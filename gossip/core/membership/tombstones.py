@@ -132,16 +132,21 @@ class Tombstones:
             if not self._losses_by_second[second]:
                 del self._losses_by_second[second]
 
-    def mark_retry_started(self, address: Address, mono: float) -> bool:
+    def mark_retry_started(self, address: Address, mono: float, *, is_reported: bool = False) -> bool:
         """Record the start of a retry, and return whether it is ahead of schedule.
 
         After an early retry, the next must wait `blacklist_base_s`. Otherwise a malicious peer, or a node
         that can connect but not be reached, could defeat the back-off.
+
+        A peer's report waits only for retries that reports caused. When the first host of a rack is back,
+        this node retries the whole rack, and the hosts that boot a moment later must not pay for that guess.
         """
         tombstone = self._by_address[address]
         is_early = mono < tombstone.retry_at
         if is_early:
             tombstone.early_retry_from = mono + self._settings.current.blacklist.blacklist_base_s
+            if is_reported:
+                tombstone.reported_retry_from = tombstone.early_retry_from
         return is_early
 
     def handle_retry_failure(self, address: Address, mono: float, cycle_s: float = 0.0) -> float:

@@ -160,6 +160,26 @@ def test_a_member_that_sheds_gets_twice_the_time_of_a_silent_one() -> None:
     assert seconds_as_suspect(SHED) >= 2 * seconds_as_suspect(TIMED_OUT) > 0
 
 
+@pytest.mark.parametrize(("is_reported", "extra"), [(False, 0), (True, 5)])
+def test_a_former_member_that_always_sheds_earns_repeats_only_after_a_report_and_only_once(
+    is_reported, extra
+):
+    def count_retries(failure):
+        world = NodeHarness(tls=TLS, streams={"dialled": 0})
+        world.admit(A, B)
+        stream = world.open_outbound(B)
+        world.receive(stream, world.record(A, age_s=10, leaving=True))
+        world.failing = {A: failure}
+        world.apply_output(world.node.handle_start(world.now))
+        for _ in range(300):
+            if is_reported:
+                world.apply_output(world.receive(stream, world.record(A, age_s=0)))
+            world.run(1)
+        return sum(request.peer == A for _, request in world.requests)
+
+    assert 0 < count_retries(SHED) <= count_retries(REFUSED) + extra
+
+
 def test_invented_addresses_in_its_subnet_do_not_use_up_a_members_excuses():
     member = Address("fd00::1", 5001)
     world = NodeHarness(tls=TLS)
@@ -225,7 +245,7 @@ def test_a_candidate_that_sheds_is_probed_again_a_few_times(failure: RequestFail
     world.run(60)
     times = [at for at, request in world.requests if request.peer == B]
     assert len(times) == 6
-    assert times[-1] - times[0] > 10
+    assert times[-1] - times[0] > (0.25 + 0.5 + 1 + 2 + 4) / 2
     assert any(isinstance(event, CandidateRefused) for _, event in world.events)
 
 

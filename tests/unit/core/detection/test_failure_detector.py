@@ -315,10 +315,24 @@ def test_many_silent_members_neither_overload_the_node_nor_hide_a_death() -> Non
     assert B in world.accepted_records()
 
 
+def test_more_lost_hosts_than_slots_are_all_dead_within_seconds_of_each_other():
+    world = NodeHarness(streams={"dialled": 0})
+    rack = [nth_address(number) for number in range(100)]
+    world.admit(*rack)
+    world.failing = dict.fromkeys(rack, TIMED_OUT)
+    began = world.mono
+    for half in (rack[:50], rack[50:]):
+        for peer in half:
+            world.apply_output(world.node.handle_dial_failure(peer, world.now))
+        world.run(1.0)
+    world.run(20.0)
+    assert max(map(world.death_time, rack)) - began < 8
+
+
 def test_a_host_with_many_silent_members_leaves_probe_slots_for_the_rest_of_its_ipv6_subnet():
     probing = [Address("fd00::6", port) for port in range(1, 33)]
     due = [Address("fd00::6", 33), Address("fd00::7", 1)]
-    assert list(select_probe_targets(due, probing, open_requests=32, slots=64)) == due[1:]
+    assert list(select_probe_targets(due, probing, open_requests=32, slots=64, failed=due)) == due[1:]
 
 
 def test_many_silent_members_lock_no_new_node_out() -> None:
