@@ -1,13 +1,15 @@
 """Measure the protocol's performance targets in the simulator: `python -m tools.figures`, or `make figures`.
 
 Each `measure_*` function returns a value and a line that reports it. `--scale 0.1` uses a tenth of the nodes
-and hours.
+and hours. The times are simulated, so the targets hold on any host.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import product
 from random import Random
 
 from gossip.common.usage.arguments import CommandLineParser
@@ -20,6 +22,7 @@ from gossip.lab.sim.roster import Roster
 from gossip.lab.sim.scenario import Freeze, Links, Scenario, Stop
 from gossip.lab.sim.simulation import reduced_gc, run_scenario
 from gossip.lab.sim.world import SimulatedWorld
+from tools.event_costs import SecuredCluster
 
 _INTERVAL_S = Settings().gossip.interval_s
 _FREEZE_EVERY_S = 60.0
@@ -125,6 +128,24 @@ def measure_idle_traffic(nodes: int, seed: int) -> tuple[float, str]:
     return read, f"{nodes} idle nodes: {read:.0f} bytes read per node and round"
 
 
+def check_events(nodes: int, seed: int) -> Iterator[tuple[bool, str]]:
+    """Yield whether each join, restart and loss in a cluster with a secret meets its target, and its line."""
+    with reduced_gc():
+        for cost in SecuredCluster(nodes, seed).play():
+            line = (
+                f"{nodes} nodes, seed {seed}, {cost.event}: {cost.took_s:.1f} s (target {cost.target_s:g}), "
+                f"{cost.cpu_s:.2f} s of the host's CPU, {cost.false_deaths} false deaths"
+            )
+            yield cost.took_s <= cost.target_s and not cost.false_deaths, line
+
+
+def _check(measured: tuple[Distribution | float, str], target: float) -> list[tuple[bool, str]]:
+    """Return whether a value, or the 99th percentile of a distribution, meets `target`, and its line."""
+    value, line = measured
+    figure = value.p99 if isinstance(value, Distribution) else value
+    return [(figure <= target, f"{line} (target {target:g})")]
+
+
 def _run_checked(**plan: object) -> RunResult:
     """Run the `Scenario` with these fields. Exit the program if it violates an invariant."""
     found = run_scenario(Scenario(**plan))  # type: ignore[arg-type]
@@ -139,32 +160,41 @@ def _summarize_in_seconds(rounds: Sequence[float]) -> Distribution:
 
 
 def main(argv: Sequence[str]) -> int:
-    """Print the measurements that `--only` selects, and return the exit status."""
+    """Print the measurements that `--only` selects, and count the missed targets. Return 0."""
     parser = CommandLineParser(prog="python -m tools.figures", description="Measure the protocol, simulated.")
     add = parser.add_argument
     share = "this share of the nodes and hours (default 1)"
     add("--scale", type=float, default=1.0, metavar="X", help=share)
     add("--only", default="", metavar="NAME", help="print only the lines that begin with this")
+    add("--nodes", type=int, metavar="N", help="measure the events once, at this size (default: 200 and 500)")
     args = parser.parse_args(argv)
     if not 0.01 <= args.scale <= 1:
         parser.error(f"--scale: expected a number from 0.01 to 1, found {args.scale:g}")
+    if args.nodes is not None and args.nodes < 10:
+        parser.error(f"--nodes: expected at least 10, found {args.nodes}")
 
     def of(number: int) -> int:
         return max(10, round(float(args.scale) * number))
 
-    measures: list[tuple[str, Callable[[], tuple[object, str]]]] = [
-        ("updates", lambda: measure_dissemination(of(1000), 50, 1)),
-        ("updates", lambda: measure_dissemination(of(1000), 50, 2, mute=0.3)),
-        ("deaths", lambda: measure_failure_detection(of(100), 8, 3)),
-        ("deaths", lambda: measure_failure_detection(of(100), 8, 4, silent=True)),
-        ("false deaths", lambda: measure_false_positives(of(100), 3.0 * args.scale, 5)),
-        ("joins", lambda: measure_join_time(of(1000), 6)),
-        ("load", lambda: measure_dissemination(of(200), 10 * of(200), 7, every_s=1 / of(200))),
-        ("idle", lambda: measure_idle_traffic(of(1000), 8)),
+    runs = [(args.nodes, 1)] if args.nodes else product((of(200), of(500)), (1, 2, 3))
+    checks: list[tuple[str, Callable[[], Iterable[tuple[bool, str]]]]] = [
+        ("updates", lambda: _check(measure_dissemination(of(1000), 50, 1), 0.05)),
+        ("updates", lambda: _check(measure_dissemination(of(1000), 50, 2, mute=0.3), 0.1)),
+        ("deaths", lambda: _check(measure_failure_detection(of(100), 8, 3), 3)),
+        ("deaths", lambda: _check(measure_failure_detection(of(100), 8, 4, silent=True), 12)),
+        ("false deaths", lambda: _check(measure_false_positives(of(100), 3.0 * args.scale, 5), 0.01)),
+        ("joins", lambda: _check(measure_join_time(of(1000), 6), 10)),
+        ("load", lambda: _check(measure_dissemination(of(200), 10 * of(200), 7, every_s=1 / of(200)), 1)),
+        ("idle", lambda: _check(measure_idle_traffic(of(1000), 8), 500)),
+        *(("events", partial(check_events, nodes, seed)) for nodes, seed in runs),
     ]
-    for name, measure in measures:
+    verdicts = []
+    for name, check in checks:
         if name.startswith(_RENAMED.get(args.only, args.only)):
-            print_lines([f"{name}: {measure()[1]}"])
+            for is_met, line in check():
+                verdicts.append(is_met)
+                print_lines([f"{name}: {line}{'' if is_met else ': MISSED'}"])
+    print_lines([f"{verdicts.count(False)} of {len(verdicts)} targets missed"])
     return 0
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from itertools import pairwise
+from itertools import islice, pairwise
 
 import pytest
 from msgspec.structs import replace
@@ -46,6 +46,19 @@ def test_nodes_that_start_together_know_each_other_soon() -> None:
 def test_an_idle_cluster_has_little_traffic() -> None:
     read, line = figures.measure_idle_traffic(40, seed=16)
     assert read <= 500, line
+
+
+def test_the_figures_count_their_missed_targets(capsys, monkeypatch):
+    monkeypatch.setattr("tools.event_costs._DETECTION_S", 1)
+    assert figures.main(["--only", "events", "--nodes", "20"]) == 0
+    *lines, summary = capsys.readouterr().out.splitlines()
+    assert ["a tenth is lost" in line for line in lines] == [line.endswith("MISSED") for line in lines]
+    assert summary == "1 of 5 targets missed"
+
+
+def test_a_host_that_sheds_most_of_its_peers_is_back_in_proportional_time():
+    for is_met, line in islice(figures.check_events(200, seed=1), 3):  # the join and the restarts
+        assert is_met, line
 
 
 def test_a_star_of_joins_becomes_a_whole_cluster() -> None:
