@@ -74,4 +74,5 @@ def _relaxed_limit(measurement: Measurement) -> float:
     `make hosts` measures on an idle host. Even there a retry may come seconds later by chance, and with few
     hosts each status change weighs heavily.
     """
-    return max(4 * measurement.limit, _BY_CHANCE_S) if measurement.unit == " s" else 2 * measurement.limit
+    is_timing = bool(measurement.unit)
+    return max(4 * measurement.limit, _BY_CHANCE_S) if is_timing else 2 * measurement.limit

@@ -1,6 +1,8 @@
 """Fault scenarios for real nodes on test hosts. Each returns measurements together with their limits.
 
-The tests run the scenarios with a few hosts, and `make hosts` runs them with many.
+The tests run the scenarios with a few hosts, and `make hosts` runs them with many. A limit in seconds follows
+from the protocol's timers: 3 s allow for one tick, 5 s also for a request after it, and 1 s for no tick.
+A time that depends on the processor is compared with a floor, or with Serf, in the same run.
 """
 
 from __future__ import annotations
@@ -12,23 +14,30 @@ from contextlib import contextmanager, suppress
 from itertools import pairwise
 from math import inf
 from pathlib import Path
+from statistics import median
 from typing import NamedTuple
 
+from gossip.core.settings import Settings
 from gossip.lab.load.usage import read_usage
 from tests.support.hosts.network import Host, HostNetwork
 from tests.support.hosts.systems import PORT
 from tests.support.polling import poll, wait_until
+from tests.support.processes import DEADLINE_S
 
 _TIMEOUT_FACTOR = 4  # a scenario waits this many times as long as its limit
+_MASS_START_TIMEOUT_S, _SETTLING_S, _SAMPLE_S = 300, 15, 5
+_MASS_START_RATIO = 1.5  # the floor omits heartbeats, rounds, and the reading of the logs
+_DETECTION_S = 15  # as ARCHITECTURE.md promises
 
 
 class Measurement(NamedTuple):
-    """A measured value, and the highest acceptable value."""
+    """A measured value, and the highest acceptable value. With `must_match_serf`, Serf's value replaces it."""
 
     what: str
     value: float
     unit: str = ""
     limit: float = inf
+    must_match_serf: bool = False
 
     def __str__(self) -> str:
         return f"{self.what}: {self.text()}"
@@ -52,41 +61,61 @@ def _measure_convergence(
 
 def _wait_for_status(lan: HostNetwork, what: str, observers: Sequence[Host], members: Sequence[Host]) -> None:
     pairs = [(one.address, other.address) for one in observers for other in members if one != other]
-    wait_until(
-        lambda: all(lan.observations.get_status(*pair) == what for pair in pairs),
-        lan.observations.format_summary,
-    )
+
+    def is_reached() -> bool:
+        return all(lan.observations.get_status(*pair) == what for pair in pairs)
+
+    # Serf's lines are timed when they are read, and one long poll would read them up to half a second late.
+    assert any(poll(is_reached, 1) for _ in range(int(DEADLINE_S))), lan.observations.format_summary()
 
 
 def mass_start(lan: HostNetwork, size: int, within_s: float) -> list[Measurement]:
     """Many nodes start in quick succession, enough to overload the test host."""
-    limit_s, count_after_s = 60, 70
-    hosts = lan.add_lightweight(size)
-    began, busy_s = time.monotonic(), _busy_s()
+    *hosts, latecomer, loner = lan.add_lightweight(size + 2)
+    start_cpu_s = _measure_cpu_s(lan, lambda: loner.run(loner))
+    loner.kill()
+    began = time.time()
+    busy_s = _busy_s()
     with _raised_priority():
         for nth, host in enumerate(hosts):
-            time.sleep(max(0.0, began + nth * within_s / size - time.monotonic()))
+            time.sleep(max(0.0, began + nth * within_s / size - time.time()))
             host.run(hosts[0])
-    took_s, last = time.monotonic() - began, time.time()
-    poll(lan.all_agree, count_after_s)
-    unconverged = sum(1 for _ in lan.observations.describe_disagreements(lan.running()))
-    poll(lan.all_agree, _TIMEOUT_FACTOR * limit_s - count_after_s)
-    used = [usage.cpu_s for host in hosts if host.node and (usage := read_usage(host.node.pid))]
-    others = (_busy_s() - busy_s - sum(used)) / (time.monotonic() - began)
+    last = time.time()
+    poll(lan.all_agree, _MASS_START_TIMEOUT_S)
+    converged_at = lan.observations.converged_at(lan.running())
+    used_s = _read_cpu_s(lan)
+    others = (_busy_s() - busy_s - used_s) / (time.time() - began)
+
+    # The floor is the CPU time of the same joins, one at a time. The average join meets half of the cluster.
+    time.sleep(_SETTLING_S)
+    idle_cpu_s = _measure_cpu_s(lan, lambda: None)
+    join_cpu_s = _measure_cpu_s(lan, lambda: latecomer.run(hosts[0])) - idle_cpu_s - start_cpu_s
+    floor_s = max(within_s, size * (start_cpu_s + join_cpu_s / 2) / len(os.sched_getaffinity(0)))
     return [
-        Measurement("time to start all nodes", took_s, " s"),
+        Measurement("time to start all nodes", last - began, " s"),
         Measurement("false deaths", lan.observations.count("dead"), limit=0),
         Measurement("suspicions", lan.observations.count("suspect")),
-        Measurement(f"pairs of nodes that have not converged after {count_after_s} s", unconverged, limit=0),
         Measurement(
-            "convergence after the last start",
-            lan.observations.converged_at(lan.running()) - last,
-            " s",
-            limit_s,
+            "convergence after the first start", converged_at - began, " s", _MASS_START_RATIO * floor_s
         ),
-        Measurement("CPU of a node", sum(used) / size, " s"),
+        Measurement("CPU of a node", used_s / size, " s"),
+        Measurement("CPU of a start", start_cpu_s, " s"),
+        Measurement("CPU of all nodes for one more join", join_cpu_s, " s"),
+        Measurement("cores that the idle nodes kept busy", idle_cpu_s / _SAMPLE_S),
         Measurement("cores that other programs kept busy", others),
     ]
+
+
+def _measure_cpu_s(lan: HostNetwork, act: Callable[[], None]) -> float:
+    """Return the CPU time that all nodes together use in the `_SAMPLE_S` after `act`."""
+    before_s = _read_cpu_s(lan)
+    act()
+    time.sleep(_SAMPLE_S)
+    return _read_cpu_s(lan) - before_s
+
+
+def _read_cpu_s(lan: HostNetwork) -> float:
+    return sum(usage.cpu_s for host in lan.hosts if host.node and (usage := read_usage(host.node.pid)))
 
 
 @contextmanager
@@ -165,7 +194,12 @@ def distant_site(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]
 
 
 def one_broken_link(lan: HostNetwork, size: int, within_s: float) -> list[Measurement]:
-    """Two hosts can't reach each other, but all others reach both."""
+    """Two hosts can't reach each other, but all others reach both.
+
+    Unless the two share a stream, a node notices that only when it pulls from the other. It pulls from all
+    members in a new random order in each cycle, so `within_s` counts from the end of the second cycle.
+    """
+    within_s += 2 * size * Settings().gossip.interval_s
     lan.add_hooks("member-failed")
     *_, one, other = lan.start(size)
     lan.partition([one], [other])
@@ -183,17 +217,32 @@ def frozen_process(lan: HostNetwork, size: int, rested_s: float) -> list[Measure
     """In an idle cluster, a process pauses until all consider it dead, and then resumes."""
     *others, frozen = lan.start(size)
     time.sleep(rested_s)
-    began = time.time()
-    frozen.freeze()
-    _wait_for_status(lan, "dead", others, [frozen])
-    dead_at = max(
-        observation.at for observation in lan.observations.find("dead", members=[frozen.address], since=began)
-    )
+    verdicts = _freeze(lan, others, [frozen])
     thawed = time.time()
     frozen.thaw()
+    return [*verdicts, _measure_convergence("convergence after it resumes", lan, thawed, 1, 20)]
+
+
+def frozen_quarter(lan: HostNetwork, size: int, rested_s: float) -> list[Measurement]:
+    """A quarter of the processes pause at once, so some nodes lose all the neighbours that they dialled."""
+    hosts = lan.start(size)
+    time.sleep(rested_s)
+    return _freeze(lan, hosts[: -(size // 4)], hosts[-(size // 4) :])
+
+
+def _freeze(lan: HostNetwork, observers: Sequence[Host], frozen: Sequence[Host]) -> list[Measurement]:
+    """Pause some processes, and measure when each observer has declared them all dead."""
+    began = time.time()
+    for host in frozen:
+        host.freeze()
+    _wait_for_status(lan, "dead", observers, frozen)
+    deaths = lan.observations.find("dead", members=[host.address for host in frozen], since=began)
+    last_s = {death.observer: death.at - began for death in deaths}.values()
     return [
-        Measurement("declared dead by all nodes", dead_at - began, " s", 6.5),
-        _measure_convergence("convergence after it resumes", lan, thawed, 1, 20),
+        Measurement("declared dead by all nodes", max(last_s), " s", _DETECTION_S, must_match_serf=True),
+        Measurement(
+            "the last node's time, relative to the median", max(last_s) / median(last_s), " times", 1.3
+        ),
     ]
 
 

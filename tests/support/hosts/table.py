@@ -29,6 +29,7 @@ class Row(NamedTuple):
     args: Sequence[float] = ()
     for_serf: bool = True
     hosts: int = 0  # overrides the number of hosts
+    runs: int = 1  # the table has the median
 
 
 ROWS = (
@@ -38,7 +39,8 @@ ROWS = (
     Row("clock", "a new node's clock is 1 h ahead", scenarios.skewed_clock, (10,), for_serf=False),
     Row("site", "a second site 200 ms away, encrypted", scenarios.distant_site, (60,)),
     Row("link", "one link between two hosts is broken", scenarios.one_broken_link, (30,), for_serf=False),
-    Row("freeze", "a process freezes", scenarios.frozen_process, (10,)),
+    Row("freeze", "a process freezes", scenarios.frozen_process, (10,), runs=5),
+    Row("quarter", "a quarter of the processes freeze", scenarios.frozen_quarter, (10,), runs=5),
     Row("offline", "a host is offline for 60 s", scenarios.offline_host, (60,)),
     Row("loss", "one host loses 20% of its packets in both directions", scenarios.lossy_host, (120,)),
     Row("busy", "one host is overloaded", scenarios.overloaded_host, (120,)),
@@ -48,6 +50,12 @@ ROWS = (
 
 
 def measure(row: Row, hosts: int, system: MembershipSystem) -> Sequence[Measurement]:
+    """Return the medians of a scenario's runs, or nothing if any run failed."""
+    runs = [_run_once(row, hosts, system) for _ in range(row.runs)]
+    return [sorted(same, key=lambda each: each.value)[row.runs // 2] for same in zip(*runs, strict=False)]
+
+
+def _run_once(row: Row, hosts: int, system: MembershipSystem) -> Sequence[Measurement]:
     """Run a scenario on a new network with `hosts` hosts."""
     print(f"hosts: {system.name}: {row.what.format(hosts)} ...", file=sys.stderr, flush=True)
     try:
@@ -63,19 +71,18 @@ def measure(row: Row, hosts: int, system: MembershipSystem) -> Sequence[Measurem
 
 def format_rows(what: str, ours: Sequence[Measurement], theirs: Sequence[Measurement]) -> list[str]:
     """Return a scenario's table rows, one for each measurement that has a limit."""
-    other = {measurement.what: measurement.text() for measurement in theirs}
+    by_name = {measurement.what: measurement for measurement in theirs}
     found = []
     for measurement in ours or [Measurement("could not be measured", inf, limit=0)]:
+        serf = by_name.get(measurement.what)
+        limit = serf.value if serf and measurement.must_match_serf else measurement.limit
         if measurement.limit < inf:
-            value = (
-                measurement.text() if measurement.value <= measurement.limit else f"**{measurement.text()}**"
-            )
             start = "…" if found else f"{what}:"
             cells = (
                 f"{start} {measurement.what}",
-                value,
-                f"{measurement.limit:g}{measurement.unit}",
-                other.get(measurement.what, "-"),
+                measurement.text() if measurement.value <= limit else f"**{measurement.text()}**",
+                f"{limit:.3g}{measurement.unit}",
+                serf.text() if serf else "-",
             )
             found.append(f"| {' | '.join(cells)} |")
     return found
