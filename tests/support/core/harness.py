@@ -482,7 +482,9 @@ class NodeHarness:
 
     def death_time(self, peer: Address) -> float | None:
         """Return when a member was found dead."""
-        found = (at for at, event in self.events if isinstance(event, MemberBlacklisted))
+        found = (
+            at for at, event in self.events if isinstance(event, MemberBlacklisted) and event.member == peer
+        )
         return next(found, None) if peer in self.blacklisted() else None
 
     # The node's view.
