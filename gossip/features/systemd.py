@@ -15,6 +15,7 @@ from time import CLOCK_MONOTONIC, clock_gettime_ns
 
 import gevent
 from gevent import Greenlet, socket
+from gevent.lock import Semaphore
 from msgspec import Struct
 
 from gossip.common.presentation.phrases import format_tombstone_counts
@@ -68,8 +69,11 @@ class SystemdNotifier:
         self._manager = manager
         self._log = log
         self._last_status = ""
+        self._is_ready_sent = False  # whether the latest READY=1, after the start or a reload, was accepted
         self._send_error = ""  # why the latest message was not accepted
         self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        # A send waits while the manager's queue is full, and gevent allows one waiting writer per socket.
+        self._send_lock = Semaphore()
         self._greenlet: Greenlet | None = None
 
     def start(self) -> None:
@@ -107,7 +111,7 @@ class SystemdNotifier:
         """
         watchdog_s = self._manager.watchdog_s
         interval_s = TICK_S if watchdog_s is None else min(TICK_S, watchdog_s / 2)
-        is_ready_sent = self._send("READY=1", *self._new_status())
+        self._send("READY=1", *self._new_status())
         is_stopping = False
         while True:
             if is_stopping:
@@ -121,11 +125,10 @@ class SystemdNotifier:
             if watchdog_s is not None and self._readiness.why_unhealthy() is None:
                 assignments.append("WATCHDOG=1")
             if not is_stopping:
-                if not is_ready_sent:
+                if not self._is_ready_sent:
                     assignments.append("READY=1")
                 assignments += self._new_status()
-            if self._send(*assignments):
-                is_ready_sent = True
+            self._send(*assignments)
 
     def _new_status(self) -> list[str]:
         """Return a list with the STATUS= assignment, or an empty list if the status has not changed."""
@@ -139,14 +142,13 @@ class SystemdNotifier:
         self._last_status = line
         return [f"STATUS={line}"]
 
-    def _send(self, *assignments: str) -> bool:
-        """Send the assignments, if any, as one message. Return False on failure, which is logged once per
-        outage.
-        """
+    def _send(self, *assignments: str) -> None:
+        """Send the assignments, if any, as one message. A failure is logged once per outage."""
         if not assignments:
-            return True
+            return
         try:
-            self._manager.send("\n".join(assignments), self._sock)
+            with self._send_lock:
+                self._manager.send("\n".join(assignments), self._sock)
         except OSError as error:
             reason = error.strerror or str(error)
             if not self._send_error:
@@ -155,4 +157,5 @@ class SystemdNotifier:
             self._last_status = ""
         else:
             self._send_error = ""
-        return not self._send_error
+        if "READY=1" in assignments:
+            self._is_ready_sent = not self._send_error

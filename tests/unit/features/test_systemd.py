@@ -7,7 +7,7 @@ import signal
 import socket as native
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -225,6 +225,32 @@ def test_manager_that_does_not_read_does_not_block_the_node(start: StartDaemon, 
         with pytest.raises(TimeoutError):
             ServiceManager(path).send("READY=1", sender)
         assert one.daemon.status().round > rounds
+
+
+def test_concurrent_messages_wait_for_a_full_queue(start: StartDaemon, tmp_path: Path) -> None:
+    one, path = start(at(free_ports(1)[0])), tmp_path / "n"
+    with closing(Socket(path)) as manager, native.socket(native.AF_UNIX, native.SOCK_DGRAM) as filler:
+        filler.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            for _ in range(10_000):
+                filler.sendto(b"x", manager.path)
+        with informing(one, ServiceManager(manager.path, 0.02)) as service:
+            one.daemon.config.add_reload_context(service.reloading)
+            reload = gevent.spawn(one.daemon.config.reload)
+            gevent.sleep(0)  # yield, so that the reload and the first READY=1 both wait
+            wait_until(lambda: manager.has("WATCHDOG=1") and reload.ready())
+            assert reload.get().problem == ""
+    assert one.daemon.exit_status == 0
+
+
+def test_the_end_of_a_reload_is_repeated_until_delivered(start: StartDaemon, tmp_path: Path) -> None:
+    one, path = start(at(free_ports(1)[0])), tmp_path / "n"
+    with listening(str(path)) as before, informing(one, ServiceManager(str(path), 0.02)) as service:
+        before.wait_for("READY", "1")
+        with service.reloading():
+            path.unlink()
+        with listening(str(path)) as after:
+            assert after.wait_for("READY", "1")
 
 
 # Real processes.
