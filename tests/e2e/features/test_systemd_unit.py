@@ -98,6 +98,10 @@ def test_health_checks_see_the_processes_of_other_users_and_their_owners() -> No
     assert values("ProtectProc") == values("PrivateUsers") == []
 
 
+def test_several_checks_may_start_two_threads_per_core_of_a_large_host() -> None:
+    assert int(values("TasksMax")[0]) >= 4 * 2 * 256
+
+
 def test_it_may_write_where_our_messages_suggest_a_log_file() -> None:
     with pytest.raises(ValueError, match="such as file:/var/log/gossipd/"):
         parse_sink("file:")

@@ -261,6 +261,17 @@ def test_host_with_a_pass_gets_a_new_pass_instead_of_the_secret(
     assert installed.read_text() == file.read_text()
 
 
+def test_an_upgrade_replaces_the_limits_of_an_older_unit(
+    machine: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    run(machine, "install --listen 10.0.0.7", capfd)
+    unit = InstallTarget(str(machine)).locate(layout.UNIT_FILE)
+    current = unit.read_text()
+    unit.write_text(re.sub("TasksMax=.*", "TasksMax=64", current))
+    assert f"changed {layout.UNIT_FILE}" in run(machine, "install", capfd)
+    assert unit.read_text() == current
+
+
 def test_an_address_gets_the_usual_port(machine: Path, capfd: pytest.CaptureFixture[str]) -> None:
     planned = run(machine, "install --listen 192.0.2.2 --dry-run", capfd)
     assert planned == ["would change /etc/gossipd/gossipd.toml", '    node.listen = "192.0.2.2:5001"']
