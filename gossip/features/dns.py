@@ -1,7 +1,7 @@
 """An authoritative DNS server that resolves tags, names and addresses to live members.
 
     shop.service.gossip.         A, AAAA and SRV of the instances of the named service `shop`
-    _shop._tcp.service.gossip.   SRV: the same instances
+    _shop._tcp.service.gossip.   SRV: the same instances; as in Consul, the label `service` is optional
     web.role.gossip.             A and AAAA of the members with the tag role=web
     _http._tcp.web.role.gossip.  SRV: the same members, with the port in their tag `http`
     web-03.node.gossip.          A or AAAA of the member with this name
@@ -36,7 +36,6 @@ from dns.flags import AA, DO, QR, RD, TC
 from dns.rcode import Rcode
 from dns.rdatatype import RdataType
 from gevent import Greenlet, socket
-from gevent.server import DatagramServer
 
 from gossip.core.settings import DnsSettings
 from gossip.core.text import normalize_text
@@ -46,6 +45,7 @@ from gossip.core.views.services import list_instances, select_instances
 from gossip.core.wire.address import Address, is_loopback
 from gossip.server.api import RunningNode
 from gossip.server.directory import Directory, Index, Topic
+from gossip.server.net.datagram_server import ReplyingDatagramServer
 from gossip.server.net.server import (
     BackoffServer,
     open_datagram_socket,
@@ -59,7 +59,6 @@ _DATAGRAM_MAX = 1232  # avoids IP fragmentation
 _PLAIN_DATAGRAM_MAX = 512  # for clients without EDNS
 _STREAM_MAX = 65_535
 _BYTES_PER_SECOND = 65_536  # UDP rate limit for each client network
-_DATAGRAMS_PER_WAKEUP = 4
 _CLIENTS_MAX = 64
 _IDLE_S = 10.0
 _BACKLOG = 64
@@ -107,6 +106,8 @@ class NameLookup:
         """Return a name's encoded records by type and its additional records, or None for NXDOMAIN."""
         if self._policy.services and labels and labels[-1] == _SERVICE_TAG:
             return self._find_by_service(labels[:-1]) or self._find_by_tag(labels)
+        if self._policy.services and labels and labels[-1] in _PROTOCOLS:
+            return self._find_by_service(labels) or self._find_by_tag(labels)
         return self._find_by_tag(labels)
 
     def _remember(
@@ -389,12 +390,12 @@ class DnsServer:
         self._second = 0
         stream = open_listening_socket(host, port, _BACKLOG)
         try:
-            self._datagrams = open_datagram_socket(host, port)
+            datagrams = open_datagram_socket(host, port)
         except OSError:
             stream.close()
             raise
         self._tcp = BackoffServer(stream, self._handle_connection, spawn=self._spawn_client)
-        self._udp = _UdpServer(self._datagrams, self._handle_datagram, spawn=None)
+        self._udp = ReplyingDatagramServer(datagrams, self._answer_datagram)
 
     def start(self) -> None:
         """Start serving."""
@@ -408,12 +409,12 @@ class DnsServer:
         gevent.sleep(0)  # a handler that is killed before it starts does not close its socket
         gevent.killall(list(self._clients))
 
-    def _handle_datagram(self, query: bytes, sender: tuple[Any, ...]) -> None:
+    def _answer_datagram(self, query: bytes, sender_ip: str) -> bytes:
         """Answer a UDP query. The source may be spoofed, so a network over its rate limit gets no records.
 
         Loopback clients are not limited.
         """
-        host = sender[0].removeprefix("::ffff:").partition("%")[0]
+        host = sender_ip.removeprefix("::ffff:").partition("%")[0]
         network = "" if is_loopback(host) else Address(host, 0).network
         if self._second != int(monotonic()):
             self._second = int(monotonic())
@@ -422,8 +423,7 @@ class DnsServer:
         answer = self._zone.answer(query, min(_DATAGRAM_MAX, max(0, left)))
         if answer:
             self._sent[network] += len(answer)
-            with suppress(OSError):  # the send buffer is full; the client will retry
-                self._datagrams.sendto(answer, sender)
+        return answer
 
     def _spawn_client(self, *args: Any) -> None:
         """Spawn the greenlet for a TCP client, evicting the oldest client if the limit is reached."""
@@ -445,7 +445,3 @@ class DnsServer:
                     break
                 sock.sendall(struct.pack("!H", len(answer)) + answer)
                 gevent.sleep(0)  # yield, so that a fast client cannot starve others
-
-
-class _UdpServer(DatagramServer):  # type: ignore[misc]
-    max_accept = _DATAGRAMS_PER_WAKEUP  # then yield to the event loop

@@ -146,6 +146,15 @@ def test_a_service_has_its_dns_names_while_it_has_no_instance():
         assert ask_dns(site, name).rcode() == dns.rcode.NXDOMAIN, name
 
 
+@pytest.mark.parametrize("protocol", ["_tcp", "_udp"])
+def test_an_rfc_2782_name_may_omit_the_label_service(protocol):
+    site = make_site("", sets=[f"tags.{protocol}=shop"])
+    assert read_srv(site, f"_Shop.{protocol}") == read_srv(site, "shop.service") != []
+    assert ask_dns(site, f"_other.{protocol}").rcode() == dns.rcode.NXDOMAIN
+    assert ask_dns(site, protocol).rcode() == dns.rcode.NOERROR  # resolvers may ask label by label
+    assert [each.address for each in ask_dns(site, f"shop.{protocol}", "A").answer[0]] == [OWN.host]
+
+
 def test_a_service_without_a_port_has_addresses_only():
     site = make_site("", sets=["services.shop.port_tag=[]"])
     assert [each.address for each in ask_dns(site, "shop.service", "A").answer[0]] == ["10.1.0.1"]

@@ -363,13 +363,12 @@ def test_idle_clients_do_not_lock_out_new_ones(monkeypatch: pytest.MonkeyPatch) 
 def test_udp_responses_are_rate_limited_per_network(monkeypatch: pytest.MonkeyPatch) -> None:
     with serving(*CROWD[:20]) as (_, server):
         sent: dict[str, list[bytes]] = {}
-        monkeypatch.setattr(server, "_datagrams", FakeSocket(sent))
         monkeypatch.setattr(discovery, "monotonic", lambda: 100.0)
         monkeypatch.setattr(discovery, "_BYTES_PER_SECOND", 3000)
         query = dns.message.make_query("web.role.gossip", "A").to_wire()
         for _ in range(20):
             for host in ("203.0.113.7", "2001:db8::1", "2001:db8::2", HOST):
-                server._handle_datagram(query, (host, 53))
+                sent.setdefault(host, []).append(server._answer_datagram(query, host))
         whole, short = len(sent[HOST][0]), len(sent["203.0.113.7"][-1])
         assert short <= len(query) < whole
         assert {len(answer) for answer in sent[HOST]} == {whole}
@@ -377,16 +376,7 @@ def test_udp_responses_are_rate_limited_per_network(monkeypatch: pytest.MonkeyPa
         for answers in victims:
             assert sum(len(answer) for answer in answers if len(answer) > short) <= 3000
         monkeypatch.setattr(discovery, "monotonic", lambda: 101.0)
-        server._handle_datagram(query, ("203.0.113.7", 53))
-        assert len(sent["203.0.113.7"][-1]) == whole
-
-
-class FakeSocket:
-    def __init__(self, sent: dict[str, list[bytes]]) -> None:
-        self._sent = sent
-
-    def sendto(self, data: bytes, sender: tuple[str, int]) -> None:
-        self._sent.setdefault(sender[0], []).append(data)
+        assert len(server._answer_datagram(query, "203.0.113.7")) == whole
 
 
 @pytest.mark.skipif(
