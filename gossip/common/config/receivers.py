@@ -17,6 +17,8 @@ _RECEIVER_EXPECTED: Final = "expected the URL of a webhook, ntfy+https://HOST/TO
 _SCHEMES: Final = ("http", "https", "ntfy+http", "ntfy+https")
 _DISCORD: Final = re.compile(r"(?:(?:canary|ptb)\.)?discord(?:app)?\.com\.?")
 _TEAMS: Final = re.compile(r"(?:.+\.)?(?:logic\.azure|api\.powerplatform|api\.powerautomate)\.com\.?")
+# Government and Chinese tenants of Teams have other domains, but the same path.
+_TEAMS_PATH: Final = re.compile(r"/workflows/.+/triggers/[^/]+/paths/invoke\b", re.IGNORECASE)
 
 
 class ReceiverSpec(Struct, frozen=True):
@@ -33,7 +35,7 @@ class ReceiverSpec(Struct, frozen=True):
 
 
 def parse_receiver(text: str) -> ReceiverSpec:
-    """Parse one item of `notify.urls`, recognising ntfy, Discord and Teams by host. Raises ValueError."""
+    """Parse one item of `notify.urls`, recognising ntfy, Discord and Teams by URL. Raises ValueError."""
     if text.startswith("exec:"):
         expected = "expected a program, as in exec:/usr/local/bin/send-sms"
         program = parse_command_line(text.removeprefix("exec:"), expected)
@@ -50,7 +52,8 @@ def parse_receiver(text: str) -> ReceiverSpec:
     path = url.path.rstrip("/")
     if _DISCORD.fullmatch(host) and not path.endswith(("/slack", "/github")):
         url = url._replace(path=f"{path}/slack")  # this endpoint accepts Slack's format
-    return ReceiverSpec("teams" if _TEAMS.fullmatch(host) else "json", redact_to_hosts(text), url.geturl())
+    is_teams = _TEAMS.fullmatch(host) or _TEAMS_PATH.search(path)
+    return ReceiverSpec("teams" if is_teams else "json", redact_to_hosts(text), url.geturl())
 
 
 def redact_receiver(text: str) -> str:

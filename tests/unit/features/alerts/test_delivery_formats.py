@@ -77,6 +77,8 @@ CHATS: dict[str, Callable[[str, dict[str, Any]], str]] = {
     "mattermost.example/hooks/x": mattermost,
     "prod-7.westeurope.logic.azure.com/workflows/x/triggers/manual/paths/invoke?sig=y": teams,
     "1.2.environment.api.powerplatform.com/powerautomate/x?sig=y": teams,
+    "prod-7.chinaeast2.logic.azure.cn/workflows/x/triggers/manual/paths/invoke/?sig=y": teams,
+    "1.api.appsplatform.us/powerautomate/automations/direct/workflows/x/triggers/a/paths/invoke": teams,
     "gotify.example/message?token=x": gotify,
 }
 HEARD: list[str] = []
