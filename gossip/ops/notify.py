@@ -57,9 +57,12 @@ def _send_test_alert(url: str, message: AlertMessage) -> tuple[str, bool]:
     """Send `message` to one receiver. Return a line that describes the outcome, and whether it succeeded."""
     recipient = parse_receiver(url)
     try:
-        doubtful = send_alert(recipient, lambda: message)
+        receipt = send_alert(recipient, lambda: message)
     except NotDelivered as problem:
         return f"{recipient.name}: {problem}", False
-    if doubtful:
-        return f"{recipient.name}: sent, but the response is no confirmation: {doubtful}", True
+    if receipt.is_queued:
+        response = receipt.odd_response or "HTTP 202"
+        return f"{recipient.name}: accepted ({response}); check that the alert arrives", True
+    if receipt.odd_response:
+        return f"{recipient.name}: sent, but the response is no confirmation: {receipt.odd_response}", True
     return f"{recipient.name}: delivered", True

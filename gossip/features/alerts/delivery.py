@@ -13,7 +13,7 @@ import re
 import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import parse_qs, urlsplit
 
 import gevent
@@ -42,6 +42,8 @@ _TRUNCATED_HOSTS = 20  # hosts listed if the payload is too large for an environ
 _REASON_CHARS_MAX = 200  # of a program's last line of output
 _NTFY_PRIORITIES = {"lost": "urgent", "again": "high"}
 _NTFY_PRIORITY_PARAMETERS = frozenset(("x-priority", "priority", "prio", "p"))
+_ACCEPTED = 202
+_NOT_FOUND = (404, 410)
 _BAD_REQUEST = (400, 413, 422)
 _REDIRECTS = (301, 307, 308)  # 302 and 303 usually lead to a page for humans
 _TOO_MANY_REQUESTS = 429
@@ -73,17 +75,27 @@ class MaybeDelivered(NotDelivered):
     """The request was started but got no valid response, so the alert may have been delivered."""
 
 
-def send_alert(recipient: ReceiverSpec, compose: Callable[[], AlertMessage]) -> str:
+class ReceiverNotFound(NotDelivered):
+    """The webhook does not exist, so an early retry is useless."""
+
+
+class Receipt(NamedTuple):
+    """What the response of a receiver that accepted an alert says about the delivery."""
+
+    is_queued: bool = False  # the receiver will process the alert later, and may fail then
+    odd_response: str = ""  # a quotation of the response, if that is unlike a webhook's
+
+
+def send_alert(recipient: ReceiverSpec, compose: Callable[[], AlertMessage]) -> Receipt:
     """Send an alert, and return once the receiver has accepted it. Raises NotDelivered.
 
-    The result is "", or a quotation of the response if that leaves a doubt about the delivery.
     `compose` is called after connecting, once per HTTP request, and may raise to cancel the delivery. The
     delivery ends after about `DELIVERY_TIMEOUT_S`. A program gets the text on standard input and the fields
     in `GOSSIPD_JSON`.
     """
     if recipient.kind == "exec":
         _run_receiver_program(recipient.program, compose())
-        return ""
+        return Receipt()
     deadline = time.monotonic() + DELIVERY_TIMEOUT_S
     rejections = []
     formats = [partial(_encode_ntfy, recipient.url)] if recipient.kind == "ntfy" else _FORMATS[recipient.kind]
@@ -165,11 +177,10 @@ class _FormatRejected(NotDelivered):
     """The receiver rejected the request as malformed; another format may work."""
 
 
-def _post(recipient: ReceiverSpec, encode: Callable[[], Content], deadline: float) -> str:
+def _post(recipient: ReceiverSpec, encode: Callable[[], Content], deadline: float) -> Receipt:
     """POST the content that `encode` returns, following redirects and waiting out short rate limits.
 
-    `deadline` is a monotonic time. Returns what `send_alert` returns. Raises _FormatRejected for a bad
-    request, and else NotDelivered.
+    `deadline` is a monotonic time. Raises _FormatRejected for a bad request, and else NotDelivered.
     """
     url = _pin_discord_version(recipient.url)
     wait_left_s = _RETRY_BUDGET_S
@@ -183,7 +194,11 @@ def _post(recipient: ReceiverSpec, encode: Callable[[], Content], deadline: floa
     is_success = 200 <= response.status < 300
     answer = describe_response(response, recipient.url)
     if is_success and not reports_error(response):
-        return answer if is_doubtful(response) else ""
+        return Receipt(
+            is_queued=response.status == _ACCEPTED, odd_response=answer if is_doubtful(response) else ""
+        )
+    if response.status in _NOT_FOUND:
+        raise ReceiverNotFound(f"{_REFUSED}: {answer}")
     if response.status in _BAD_REQUEST:
         raise _FormatRejected(answer)
     if response.status == _TOO_MANY_REQUESTS:

@@ -23,6 +23,7 @@ from msgspec import Struct, ValidationError, convert, to_builtins
 
 from gossip.common.config.receivers import ReceiverSpec, parse_receiver
 from gossip.common.presentation.outage import NO_RESPONSE_REASONS, filter_overdue
+from gossip.common.presentation.phrases import format_duration
 from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.membership.feed import HostChange
@@ -31,9 +32,10 @@ from gossip.core.views.models import MemberView, filter_former_members
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import FINGERPRINT_SEPARATOR, fingerprint_receivers
 from gossip.features.alerts import claims
+from gossip.features.alerts.backoff import ReceiverBackoff
 from gossip.features.alerts.budget import BudgetCharge
 from gossip.features.alerts.claims import AlertKind, DeliveryClaim
-from gossip.features.alerts.delivery import MaybeDelivered, NotDelivered, send_alert
+from gossip.features.alerts.delivery import MaybeDelivered, NotDelivered, ReceiverNotFound, send_alert
 from gossip.features.alerts.formatting import AlertContext, AlertMessage, compose_alert
 from gossip.features.alerts.incidents import Delivery, Incident, IncidentTracker
 from gossip.features.alerts.recorder import (
@@ -159,7 +161,8 @@ class Notifier:
                 del outboxes[receiver]
         for receiver, url in wanted.items():
             if receiver not in outboxes:
-                outbox = _Outbox(self._node, receiver, url, is_departure=is_departure)
+                backoff = self._outboxes[receiver].backoff if is_departure else ReceiverBackoff()
+                outbox = _Outbox(self._node, receiver, url, backoff, is_departure=is_departure)
                 outboxes[receiver] = outbox
                 known = self._saved.pop_incidents(outbox.fingerprint)
                 if known is None:
@@ -218,6 +221,7 @@ class Notifier:
         """Forget all failed deliveries. The next alert may be months away, long after a repair."""
         for outbox in self._all_outboxes:
             outbox.failure = ""
+            outbox.backoff.forget_not_found()
 
     def finish(self, within_s: float) -> None:
         """Wait up to `within_s`, and at most `SEND_S`, for alerts in flight and their claims; then close."""
@@ -314,7 +318,9 @@ class _Outbox:
     `receiver` is the fingerprint that senders announce, and `fingerprint` the one in this outbox's claims.
     """
 
-    def __init__(self, node: AlertingNode, receiver: str, url: str, *, is_departure: bool) -> None:
+    def __init__(
+        self, node: AlertingNode, receiver: str, url: str, backoff: ReceiverBackoff, *, is_departure: bool
+    ) -> None:
         self._node = node
         self._receiver = receiver
         self.fingerprint = derive_departure_fingerprint(receiver) if is_departure else receiver
@@ -325,7 +331,7 @@ class _Outbox:
         self.wakeup = Flag()
         self.is_idle = Flag()
         self.is_idle.set()
-        self._retry_at = -inf
+        self.backoff = backoff
         self.greenlet = gevent.spawn(self._run)
 
     def _run(self) -> None:
@@ -359,7 +365,7 @@ class _Outbox:
             self._broadcast_claim(claim)
         alert = self.scheduler.poll(_now(), view)
         # Some receivers, such as Discord, extend a rate limit if a request comes too early.
-        if alert is not None and time.monotonic() >= self._retry_at:
+        if alert is not None and not self.backoff.is_paused(time.monotonic()):
             self._send(alert)
 
     def _cluster_view(self, members: Sequence[MemberView]) -> SenderView:
@@ -412,18 +418,27 @@ class _Outbox:
                 raise failure
             self._broadcast_claim(self.scheduler.record_sent(alert, _now(), is_confirmed=True))
             self.failure = ""
+            self.backoff.forget_not_found()
             self._node.emit(ev.AlertSent(self.recipient.name, text))
         except _Outdated:
             pass
         except NotDelivered as error:
             if isinstance(error, MaybeDelivered):
                 self._broadcast_claim(self.scheduler.record_sent(alert, _now(), is_confirmed=False))
-            self._retry_at = time.monotonic() + error.retry_after_s
-            self.failure = str(error)
-            self._node.emit(ev.AlertFailed(self.recipient.name, str(error)))
+            self._record_failure(error)
         finally:
             request.kill()
             self.is_idle.set()
+
+    def _record_failure(self, error: NotDelivered) -> None:
+        """Report a failed delivery, and pause if the receiver's response calls for that."""
+        self.failure = str(error)
+        if isinstance(error, ReceiverNotFound):
+            pause_s = self.backoff.record_not_found(time.monotonic())
+            self.failure += f"; paused for {format_duration(pause_s)}, or until a reload"
+        elif error.retry_after_s:
+            self.backoff.rate_limited_until = time.monotonic() + error.retry_after_s
+        self._node.emit(ev.AlertFailed(self.recipient.name, self.failure))
 
     def _broadcast_claim(self, claim: DeliveryClaim) -> None:
         """Send a delivery claim to the peers. It is dropped if this node's events are rate-limited."""

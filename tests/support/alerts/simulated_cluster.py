@@ -252,8 +252,8 @@ class SimulatedNode(FakeNodeApi):
 
 
 class Outbox(notifier_module._Outbox):
-    def __init__(self, node: Any, receiver: str, url: str, *, is_departure: bool) -> None:
-        super().__init__(node, receiver, url, is_departure=is_departure)
+    def __init__(self, node: Any, receiver: str, url: str, backoff: Any, *, is_departure: bool) -> None:
+        super().__init__(node, receiver, url, backoff, is_departure=is_departure)
         assert receiver == fingerprint_receivers((_CHAT,))
         self.sending: tuple[float, Any] | None = None
 

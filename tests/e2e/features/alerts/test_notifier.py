@@ -24,6 +24,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.record import fingerprint_receivers
 from gossip.features.alerts import notifier as notifier_module
+from gossip.features.alerts.backoff import ReceiverBackoff
 from gossip.features.alerts.delivery import NotDelivered
 from gossip.features.alerts.incidents import Incident
 from gossip.features.alerts.notifier import Notifier, _Outbox
@@ -39,7 +40,7 @@ from tests.compat.released_version import (
 )
 from tests.support import launch
 from tests.support.alerts import webhook_receiver
-from tests.support.alerts.scripted_http import scripted_servers
+from tests.support.alerts.scripted_http import OK, REQUESTS, scripted_servers
 from tests.support.core import changes
 from tests.support.fake_node import FakeNodeApi, tombstone_view
 from tests.support.polling import wait_until
@@ -442,7 +443,7 @@ def test_no_alert_is_attempted_before_retry_after_has_passed(
         raise problem
 
     monkeypatch.setattr(notifier_module, "send_alert", refuse)
-    outbox = _Outbox(node, "1f2e3d", "http://127.0.0.1/", is_departure=False)
+    outbox = _Outbox(node, "1f2e3d", "http://127.0.0.1/", ReceiverBackoff(), is_departure=False)
     outbox.greenlet.kill()
     outbox.scheduler = Mock()
     outbox.scheduler.claims_to_repeat.return_value = []
@@ -450,3 +451,37 @@ def test_no_alert_is_attempted_before_retry_after_has_passed(
     for _ in range(2):
         outbox._poll()
     assert len(tries) == times
+
+
+@pytest.mark.parametrize("status", [404, 410])
+def test_a_deleted_webhook_is_left_alone_for_longer_and_longer(
+    monkeypatch: pytest.MonkeyPatch, status: int
+) -> None:
+    clock = Mock(time=time.time, monotonic=Mock(return_value=0.0))
+    monkeypatch.setattr(notifier_module, "time", clock)
+    monkeypatch.setattr(_Outbox, "_broadcast_claim", Mock())
+    notifier = Notifier(NotifyingNode())
+    alert = PendingAlert("lost", [Incident(WEB, "web", False, 0.0, 0.0, 0.0)])
+
+    def count_requests(after_s: float) -> int:
+        """Let an alert be due in the outboxes of both failures and departures."""
+        clock.monotonic.return_value += after_s
+        REQUESTS.clear()
+        for outbox in notifier._all_outboxes:
+            outbox.scheduler = Mock(
+                poll=lambda *_: alert, refresh=lambda *_: alert, claims_to_repeat=lambda *_: []
+            )
+            outbox._poll()
+        return len(REQUESTS)
+
+    gone = f"HTTP/1.1 {status} x\nContent-Length: 0\n\n"
+    with scripted_servers() as start:
+        notifier.configure([start(gone, gone, gone, gone, OK, gone)], left_after_s=600)
+        notifier.close()  # only this test polls
+        assert [count_requests(after_s) for after_s in (0, 599, 1, 1199, 1)] == [1, 0, 1, 0, 1]
+        (failure,) = notifier.failing_receivers().values()
+        assert f"HTTP {status}; paused for 40m" in failure
+        notifier.clear_failures()  # as a reload does
+        assert count_requests(0) == 1
+        assert count_requests(600) == 2  # a delivery, and then a refusal
+        assert count_requests(600) == 1  # the delivery has reset the doubling

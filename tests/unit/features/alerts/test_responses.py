@@ -126,6 +126,14 @@ def test_a_test_alert_shows_a_response_that_is_unlike_a_webhooks(
     assert capsys.readouterr().out.endswith(f": {outcome}\n")
 
 
+@pytest.mark.parametrize("scheme", ["", "ntfy+"])
+def test_a_queued_test_alert_is_only_accepted(scheme: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with scripted_servers() as start:
+        url = scheme + start("HTTP/1.1 202 Accepted\nContent-Length: 0\n\n")
+        assert notify_command.main(["--test"], lambda _: load_settings(sets=[f"notify.urls={url}/x"])) == 0
+    assert capsys.readouterr().out.endswith(": accepted (HTTP 202); check that the alert arrives\n")
+
+
 def test_the_explanation_for_the_first_format_is_kept() -> None:
     answers = [f"HTTP/1.1 400 x\nContent-Length: {len(body)}\n\n{body}" for body in ("no chat", "no text")]
     with scripted_servers() as start:

@@ -1,0 +1,38 @@
+"""Decide how long to leave a receiver alone after it has refused an alert."""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+from gossip.core.backoff import next_backoff_s
+
+# Discord restricts clients that keep using a deleted webhook. But a reverse proxy may also answer 404 while
+# the receiver behind it is down, so the node never gives up.
+_NOT_FOUND_FIRST_S: Final = 600.0
+_NOT_FOUND_MAX_S: Final = 86_400.0
+
+
+class ReceiverBackoff:
+    """The pauses of one receiver, which all its outboxes share. Times are monotonic."""
+
+    def __init__(self) -> None:
+        self.rate_limited_until = -inf
+        self._not_found_at = -inf
+        self._not_found_pause_s = 0.0
+
+    def is_paused(self, now: float) -> bool:
+        """Return whether no request may be sent."""
+        return now < max(self.rate_limited_until, self._not_found_at + self._not_found_pause_s)
+
+    def record_not_found(self, now: float) -> float:
+        """Start a pause because the webhook does not exist, twice as long as the last. Return its length."""
+        self._not_found_at = now
+        self._not_found_pause_s = next_backoff_s(
+            self._not_found_pause_s, _NOT_FOUND_FIRST_S, _NOT_FOUND_MAX_S
+        )
+        return self._not_found_pause_s
+
+    def forget_not_found(self) -> None:
+        """Assume that the webhook exists again. A rate limit stays in force."""
+        self._not_found_pause_s = 0.0
