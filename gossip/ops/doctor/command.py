@@ -52,6 +52,7 @@ from gossip.ops.doctor.checks_and_alerts import (
     confirm_checks_pass,
 )
 from gossip.ops.doctor.findings import Finding, report_problem
+from gossip.ops.doctor.neighbour_table import check_neighbour_tables
 from gossip.ops.doctor.stopped import StoppedNode, find_stopped_nodes, find_stopped_unit
 from gossip.server.api import Problem
 from gossip.server.check_config import check_settings
@@ -347,6 +348,7 @@ def _run_tests(
         )
         if needs_spool(settings.log.sinks):
             yield Finding("ok", "log", "all collectors are accepting events")  # unless a problem says not
+        yield from check_neighbour_tables([*running.members, *running.dead])
     else:
         yield from check_receivers(settings.notify.urls, {})
     yield from _check_disk(settings)
