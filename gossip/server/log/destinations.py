@@ -15,6 +15,7 @@ from typing import Protocol
 from gevent.monkey import get_original
 
 from gossip.core.settings import LogSettings
+from gossip.server.log.rotation import copy_permissions, lock_rotation, names_descriptor, shift_files
 from gossip.server.log.ship.event_header import parse_event_header, parse_timestamp_ns
 
 
@@ -96,8 +97,8 @@ class VerbatimDestination(Destination):
 class LogFile(DescriptorDestination):
     """A file to append to. With `settings` it rotates by size and age: `log` becomes `log.1`, and so on.
 
-    It follows its path: a file that was deleted or moved is created again, and so is its directory. A named
-    pipe or a device is only reopened, because its reader creates it.
+    It follows its path: a file that was deleted or moved is created again with the same permissions, and so
+    is its directory. A named pipe or a device is only reopened, because its reader creates it.
     """
 
     def __init__(
@@ -113,7 +114,7 @@ class LogFile(DescriptorDestination):
         self._is_stale = False
         self._is_regular = True
         self._open()
-        self._directory = self._path.resolve().parent
+        self._directory = self._target.parent
         self._directory_mode = stat.S_IMODE(self._directory.stat().st_mode)
 
     def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
@@ -139,20 +140,13 @@ class LogFile(DescriptorDestination):
                 self._directory.mkdir(self._directory_mode, parents=True, exist_ok=True)
             self._open()
         except OSError:
-            if is_required:  # otherwise the moved file serves until logrotate has created the new one
+            if is_required:  # otherwise the moved file serves until its successor can be opened
                 self._is_stale = True
                 raise
 
     def _open(self) -> None:
         """Open or create the file, replacing the current descriptor, and find its age. Raises OSError."""
-        # Non-blocking only while opening: a named pipe without a reader then is an error instead of a hang.
-        flags = os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
-        try:
-            fd = os.open(self._path, flags | (os.O_CREAT if self._is_regular else 0), 0o644)
-        except OSError as error:
-            if error.errno == errno.ENXIO and self._path.is_fifo():
-                raise OSError(errno.ENXIO, "the named pipe has no reader") from None
-            raise
+        fd = self._open_descriptor()
         os.set_blocking(fd, True)
         if self._fd < 0 or not os.path.sameopenfile(fd, self._fd):
             self._unfinished_line = _missing_newline(fd, self._path)
@@ -161,8 +155,8 @@ class LogFile(DescriptorDestination):
         self._fd = fd
         self._is_regular = stat.S_ISREG(os.fstat(fd).st_mode)
         self._created_at = self._now()
-        # /dev/fd/3 may be a regular file, but not one that we may move.
-        is_rotatable = self._is_regular and not self._path.is_relative_to("/dev")
+        self._target: Path = self._path.resolve()  # the file, not a link to it
+        is_rotatable = self._is_regular and not names_descriptor(self._path)
         self._limits = self._settings if is_rotatable else None
         if self._limits is not None:
             with suppress(OSError), self._path.open("rb") as file:  # so that its age survives a restart
@@ -170,32 +164,39 @@ class LogFile(DescriptorDestination):
                     parse_timestamp_ns(parse_event_header(file.readline(65_536)).ts) / 1e9 or self._created_at
                 )
 
+    def _open_descriptor(self) -> int:
+        """Return a new, non-blocking descriptor for the path. Raises OSError."""
+        # With O_NONBLOCK, a named pipe without a reader is an error instead of a hang.
+        flags = os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
+        if self._fd >= 0 and self._is_regular and os.path.realpath(self._path) == str(self._target):
+            with suppress(FileExistsError):  # a file that logrotate has created keeps its own permissions
+                fd = os.open(self._target, flags | os.O_CREAT | os.O_EXCL, 0o600)
+                copy_permissions(self._fd, fd)
+                return fd
+        try:
+            return os.open(self._path, flags | (os.O_CREAT if self._is_regular else 0), 0o644)
+        except OSError as error:
+            if error.errno == errno.ENXIO and self._path.is_fifo():
+                raise OSError(errno.ENXIO, "the named pipe has no reader") from None
+            raise
+
     def _prepare_write(self, size: int) -> None:
         """Rotate the file if it is too old, or if `size` more bytes would not fit."""
-        if self._limits is not None and (written := os.fstat(self._fd).st_size):
-            now = self._now()
-            max_age_s = self._limits.rotate_max_age_s
-            self._created_at = min(self._created_at, now)  # if the clock was set back, don't wait for years
-            if written + size > self._limits.rotate_max_bytes or 0 < max_age_s <= now - self._created_at:
-                self._rotate(self._limits.rotate_keep)
+        if self._limits is None:
+            return
+        now = self._now()
+        written = os.fstat(self._fd).st_size
+        if not written or now < self._created_at:  # the first line, or the clock was set back
+            self._created_at = now
+        is_old = 0 < self._limits.rotate_max_age_s <= now - self._created_at
+        if is_old or (written and written + size > self._limits.rotate_max_bytes):
+            self._rotate(self._limits.rotate_keep)
 
     def _rotate(self, keep: int) -> None:
-        """Shift each file to the next number, up to the first free one; if none is free, drop the oldest
-        file.
-
-        If a rotation fails half-way, the next one therefore completes it without losing a file. A file that
-        cannot be renamed keeps growing, because events matter more than its size.
-        """
-        if self._path.exists():
-            path = self._path.resolve()  # the file, not a link to it
-            names = [path, *(path.with_name(f"{path.name}.{number}") for number in range(1, keep + 1))]
-            free = next((number for number in range(1, keep) if not names[number].exists()), keep)
-            try:
-                for number in range(free, 0, -1):
-                    os.replace(names[number - 1], names[number])
-            except OSError:  # the directory is not writable
-                return
-        self._is_stale = True  # if this fails, no line may go to the rotated file
+        """Continue in a new file. If that fails, the open file grows: events matter more than its size."""
+        with suppress(OSError), lock_rotation(self._fd):
+            if is_same_file(os.fstat(self._fd), self._path):  # or else another node has just rotated it
+                shift_files(self._path.resolve(), keep)
         self._follow_path()
 
 

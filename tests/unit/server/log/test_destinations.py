@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import json
 import os
 import resource
@@ -219,22 +218,21 @@ def no_descriptor_free() -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-def test_rotations_that_run_out_of_descriptors_lose_no_old_file(tmp_path: Path) -> None:
+def test_rotations_that_run_out_of_descriptors_lose_no_event_and_no_old_file(tmp_path: Path) -> None:
     path = tmp_path / "log"
     for number in (1, 2):
         (tmp_path / f"log.{number}").write_text(f"{number}\n")
     file = LogFile(str(path), LogSettings(rotate_max_bytes=4096, rotate_keep=3))
     file.put(lines(0, 4096 // SIZE), never)
     with no_descriptor_free():
-        for _ in range(5):
-            error = file.put(lines(100, 101), never)[1]
-            assert error is not None and error.errno == errno.EMFILE
+        for line in lines(90, 95):
+            assert file.put([line], never) == (1, None)
     file.put(lines(100, 101), never)
     file.close()
     kept = {name: (tmp_path / name).read_bytes() for name in ("log", "log.1", "log.2", "log.3")}
     assert kept == {
         "log": LINE % 100,
-        "log.1": b"".join(lines(0, 4096 // SIZE)),
+        "log.1": b"".join(lines(0, 4096 // SIZE) + lines(90, 95)),
         "log.2": b"1\n",
         "log.3": b"2\n",
     }

@@ -1,0 +1,72 @@
+"""The steps of rotating a log file that other processes read, and that other nodes may write to.
+
+The node that holds an `flock` on the full file renames the old files first, and the full file last. So no
+successor exists, and no second rotation can begin, until all renames are done. Writers take no lock: a line
+that is written during a rotation ends up in `PATH.1`.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import stat
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+_ACL = "system.posix_acl_access"
+
+
+def names_descriptor(path: Path) -> bool:
+    """Return whether a path leads through /dev/fd or /proc, so that renaming its file would not free it."""
+    if path.parent.resolve().is_relative_to("/proc") or path.is_relative_to("/dev/fd"):
+        return True
+    return path.is_symlink() and names_descriptor(path.parent / path.readlink())
+
+
+@contextmanager
+def lock_rotation(fd: int) -> Iterator[None]:
+    """Hold the right to rotate an open file, or raise BlockingIOError: a frozen node must stall no other."""
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        raise
+    except OSError:
+        pass  # a file system without locks must not fill up either
+    try:
+        yield
+    finally:
+        with suppress(OSError):
+            fcntl.flock(fd, fcntl.LOCK_UN)
+
+
+def shift_files(path: Path, keep: int) -> None:
+    """Rename `log` to `log.1` and so on, up to the first free number or else `keep`. Raises OSError.
+
+    If a rotation fails half-way, the next one therefore completes it without losing a file.
+    """
+    names = [path, *(path.with_name(f"{path.name}.{number}") for number in range(1, keep + 1))]
+    free = next((number for number in range(1, keep) if not names[number].exists()), keep)
+    for number in range(free, 0, -1):
+        os.replace(names[number - 1], names[number])
+
+
+def copy_permissions(old_fd: int, new_fd: int) -> None:
+    """Give a new file the group, mode, ACL and owner of the old one, as far as this process may."""
+    old = os.fstat(old_fd)
+    new = os.fstat(new_fd)
+    mode = old.st_mode & 0o777
+    if new.st_gid != old.st_gid:
+        try:
+            os.fchown(new_fd, -1, old.st_gid)
+        except OSError:  # the node's own group gets the rights of other users, not those of the old group
+            mode = (mode & ~stat.S_IRWXG) | ((mode & stat.S_IRWXO) << 3)
+    with suppress(OSError):
+        os.fchmod(new_fd, mode)
+    if sys.platform == "linux":
+        with suppress(OSError):  # most files have no ACL
+            os.setxattr(new_fd, _ACL, os.getxattr(old_fd, _ACL))
+    if new.st_uid != old.st_uid:
+        with suppress(OSError):
+            os.fchown(new_fd, old.st_uid, -1)

@@ -1,0 +1,142 @@
+"""Rotation keeps a file's permissions, and nodes that share the file lose no events."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import struct
+import sys
+from contextlib import closing
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from gossip.core.settings import LogSettings
+from gossip.server.log.destinations import LogFile
+from tests.unit.server.log.test_destinations import Clock, never
+
+SMALL = LogSettings(rotate_max_bytes=4096)
+FULL = b"x" * 4095 + b"\n"
+STRANGER = 4242  # a user and a group
+
+
+@pytest.fixture
+def path(tmp_path: Path) -> Path:
+    """Return a log file that the next line rotates."""
+    full = tmp_path / "log"
+    full.write_bytes(FULL)
+    return full
+
+
+def append_line(path: Path) -> None:
+    with closing(LogFile(path, SMALL)) as file:
+        assert file.put([b"new\n"], never) == (1, None)
+
+
+def rotate(path: Path) -> os.stat_result:
+    append_line(path)
+    assert path.read_bytes() == b"new\n"
+    return path.stat()
+
+
+def read_files(directory: Path) -> dict[str, bytes]:
+    return {each.name: each.read_bytes() for each in directory.iterdir()}
+
+
+@pytest.mark.root
+@pytest.mark.parametrize("mode", [0o600, 0o640, 0o666])
+@pytest.mark.parametrize("name", ["log", "link"])
+def test_mode_owner_and_group_are_kept(path: Path, mode: int, name: str) -> None:
+    path.with_name("link").symlink_to(path)
+    path.chmod(mode)
+    if os.geteuid() == 0:
+        os.chown(path, STRANGER, STRANGER)
+    old = path.stat()
+    new = rotate(path.with_name(name))
+    assert (new.st_mode, new.st_uid, new.st_gid) == (old.st_mode, old.st_uid, old.st_gid)
+
+
+@pytest.mark.root
+def test_a_refused_chown_opens_the_log_to_no_other_group(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path.chmod(0o640)
+    is_root = os.geteuid() == 0
+    if is_root:
+        os.chown(path, STRANGER, STRANGER)
+    monkeypatch.setattr(os, "fchown", Mock(side_effect=PermissionError))
+    assert rotate(path).st_mode & 0o777 == (0o600 if is_root else 0o640)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
+def test_an_acl_is_kept(path: Path) -> None:
+    # (tag, rights, id) for user::rw-, user:STRANGER:r--, group::---, mask::r-- and other::---
+    entries = [(1, 6, -1), (2, 4, STRANGER), (4, 0, -1), (16, 4, -1), (32, 0, -1)]
+    acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
+    os.setxattr(path, "system.posix_acl_access", acl)
+    rotate(path)
+    assert os.getxattr(path, "system.posix_acl_access") == acl
+
+
+@pytest.mark.parametrize(("is_created", "mode"), [(False, 0o660), (True, 0o600)])
+def test_logrotate_decides_the_mode_only_if_it_creates_the_file(
+    path: Path, is_created: bool, mode: int
+) -> None:
+    path.chmod(0o660)
+    with closing(LogFile(path)) as file:
+        path.rename(path.with_name("moved"))
+        if is_created:
+            path.touch(0o600)
+        file.reopen()
+        file.put([b"new\n"], never)
+    assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"new\n", mode)
+
+
+def test_a_truncated_file_is_as_old_as_its_new_first_line(path: Path) -> None:
+    clock = Clock()
+    with closing(LogFile(path, LogSettings(rotate_max_age_s=100), clock)) as file:
+        clock.now += 100
+        os.truncate(path, 0)
+        file.put([b"a\n"], never)
+        file.put([b"b\n"], never)
+    assert read_files(path.parent) == {"log": b"a\nb\n"}
+
+
+@pytest.mark.parametrize(
+    ("module", "step"), [(fcntl, "flock"), (os, "replace"), (os, "open"), (os, "fchmod")]
+)
+def test_a_second_node_may_write_before_any_step_of_a_rotation(
+    path: Path, monkeypatch: pytest.MonkeyPatch, module: object, step: str
+) -> None:
+    path.chmod(0o660)
+    path.with_name("log.1").write_bytes(b"old\n")
+    original = getattr(module, step)
+
+    def interrupt(*arguments: object) -> object:
+        monkeypatch.setattr(module, step, original)
+        second.put([b"second\n"], never)
+        return original(*arguments)
+
+    with closing(LogFile(path, SMALL)) as first, closing(LogFile(path, SMALL)) as second:
+        monkeypatch.setattr(module, step, interrupt)
+        first.put([b"first\n"], never)
+    files = read_files(path.parent)
+    assert files.keys() == {"log", "log.1", "log.2"}
+    assert files["log.2"] + files["log.1"] + files["log"] == b"old\n" + FULL + b"second\nfirst\n"
+    assert path.stat().st_mode & 0o777 == 0o660
+
+
+def test_a_file_system_without_locks_or_modes_rotates(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fcntl, "flock", Mock(side_effect=OSError(errno.ENOLCK, "no locks")))
+    monkeypatch.setattr(os, "fchmod", Mock(side_effect=PermissionError))
+    append_line(path)
+    assert read_files(path.parent) == {"log": b"new\n", "log.1": FULL}
+
+
+def test_a_link_to_an_inherited_descriptor_is_not_rotated(path: Path) -> None:
+    link = path.with_name("link")
+    with path.open("ab") as inherited:
+        link.symlink_to(f"/dev/fd/{inherited.fileno()}")
+        append_line(link)
+        link.unlink()
+    assert read_files(path.parent) == {"log": FULL + b"new\n"}
