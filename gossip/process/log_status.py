@@ -8,7 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Mapping
 
-from gossip.common.config.sinks import is_local_sink, parse_sink
+from gossip.common.config.sinks import is_local_sink, list_sinks
 from gossip.core.events import Event
 from gossip.core.settings import LogSettings
 from gossip.core.text import printable
@@ -53,8 +53,7 @@ class SinkStatus:
 
 def logs_to_stdio(log: LogSettings) -> bool:
     """Return whether warnings are logged to stdout or stderr, where a separate one would be a duplicate."""
-    streams = [sink for sink in map(parse_sink, log.sinks) if sink.kind in ("stdout", "stderr")]
-    return log.file in ("-", "/dev/stdout", "/dev/stderr") or any(sink.level != "error" for sink in streams)
+    return any(sink.stream_fd is not None and sink.level != "error" for _, sink in list_sinks(log))
 
 
 class LogLossWatch:

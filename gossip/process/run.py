@@ -97,6 +97,7 @@ def run_node(
         shell=shell,
         until_eof=until_eof,
         is_embedded=is_embedded,
+        rotates_log_file=reread.loaded.rotates_log_file,
         warnings=warnings,
         on_stop_signal=address_watch.cancel_restart,
     )
@@ -112,6 +113,7 @@ def run_daemons(
     shell: bool,
     until_eof: bool = False,
     is_embedded: bool = False,
+    rotates_log_file: bool = False,
     file: ConfigPaths = None,
     warnings: Sequence[str] = (),
     on_stop_signal: Callable[[], None] = lambda: None,
@@ -138,7 +140,11 @@ def run_daemons(
         stderr = opened.enter_context(queue_standard_error())
         try:
             router = open_log_router(
-                settings, no_shell=no_shell, at_terminal=at_terminal, above_prompt=above_prompt
+                settings,
+                no_shell=no_shell,
+                at_terminal=at_terminal,
+                above_prompt=above_prompt,
+                rotates_log_file=rotates_log_file,
             )
             log = _open_event_log(opened, router, settings)
             _warn(log, settings, {text: ConfigWarning(text) for text in warnings})

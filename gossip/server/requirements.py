@@ -20,7 +20,7 @@ from gossip.common.config.data_dir import make_private_directory
 from gossip.common.config.hooks import parse_hook
 from gossip.common.config.loader import get_setting_value
 from gossip.common.config.receivers import parse_receiver
-from gossip.common.config.sinks import Sink, needs_spool, parse_sink
+from gossip.common.config.sinks import Sink, list_sinks, needs_spool, parse_sink
 from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.password_redaction import redact_passwords
 from gossip.common.util.paths import expand_path
@@ -29,7 +29,6 @@ from gossip.core.redaction import format_setting
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import describe_error, printable
 from gossip.server.log.catalogue import check_event_names
-from gossip.server.log.writer import STREAM_PATHS
 from gossip.server.net.server import parse_listen_address
 
 _SERVERS = ("node.listen", "http.listen", "dns.listen")  # all of them listen on TCP
@@ -55,12 +54,9 @@ def find_contradictions(settings: Settings, unknown_keys: Collection[str] = ()) 
 def find_start_faults(settings: Settings, provided: Sequence[Path] = ()) -> Iterator[str]:
     """Yield a line for each path that prevents a start here, once the `provided` directories exist."""
     created = [*_list_own_directories(settings), *provided]
-    file_problem = partial(_file_problem, created=created)
-    if (file := settings.log.file) not in ("", "-"):
-        yield from _check("log.file", file, file_problem)
-    for sink in map(parse_sink, settings.log.sinks):
-        if sink.kind == "file":
-            yield from _check("log.sinks", sink.target, file_problem)
+    for key, sink in list_sinks(settings.log):
+        if sink.kind == "file" and sink.stream_fd is None:
+            yield from _check(key, sink.target, partial(_file_problem, created=created))
     for key, directory in _find_directory_settings(settings):
         yield from _check(key, directory, _directory_problem)
     if (socket := settings.control.socket) not in ("", "auto"):  # the node can run without the default one
@@ -127,9 +123,9 @@ def _find_directory_settings(settings: Settings) -> Iterator[tuple[str, str]]:
 def _list_own_directories(settings: Settings) -> list[Path]:
     """Return the data and spool directories, and those below them that hold a log file or the socket."""
     own = [_absolute(directory) for _, directory in _find_directory_settings(settings)]
-    files = [sink.target for sink in map(parse_sink, settings.log.sinks) if sink.kind == "file"]
-    files += [settings.log.file, settings.control.socket]
-    parents = [_absolute(file).parent for file in files if file not in ("", "-", "auto")]
+    files = [sink.target for _, sink in list_sinks(settings.log) if sink.kind == "file"]
+    files.append(settings.control.socket)
+    parents = [_absolute(file).parent for file in files if file not in ("", "auto")]
     return [*own, *(parent for parent in parents if any(map(parent.is_relative_to, own)))]
 
 
@@ -174,8 +170,6 @@ def _why_unwritable(directory: Path, created: Sequence[Path]) -> str:
 
 def _file_problem(text: str, created: Sequence[Path]) -> str:
     """Return why the log file at this path could not be opened for writing, or ""."""
-    if text in STREAM_PATHS:
-        return ""
     path = Path(text).expanduser()
     mode = _file_mode(path)
     if stat.S_ISDIR(mode) or _will_be_created(path, created):

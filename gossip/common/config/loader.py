@@ -150,6 +150,18 @@ class LoadedConfig(NamedTuple):
     awaited_keys: Collection[str]
     blank_files: frozenset[str]
 
+    @property
+    def rotates_log_file(self) -> bool:
+        """Whether the sources name a limit for log files. Without one, `log.file` keeps all its events.
+
+        A copy of `gossipd settings` lists every default, although its user has chosen no limit.
+        """
+        keys = {"log.rotate_max_bytes", "log.rotate_max_age_s", "log.rotate_keep"}
+        given = {key: get_setting_value(self.settings, key) for key in keys if key in self.origins}
+        if given == {key: get_setting_value(Settings(), key) for key in keys}:
+            return False
+        return bool(given.get("log.rotate_max_bytes") or given.get("log.rotate_max_age_s"))
+
 
 class PartialConfigError(ConfigError):
     """All files could be read, but some values are invalid.
@@ -543,7 +555,7 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
     if settings.adversary.on and (refused := find_unmet_requirement(settings, settings.adversary.strategy)):
         own = (f"adversary.{name}" for name in AdversarySettings.__struct_fields__)
         yield dict.fromkeys([*own, "node.listen", "node.advertise"], f"expected {refused}")
-    # A file sink rotates its file, so lines that `log.file` wrote to the same file afterwards would be lost.
+    # The file would receive every event twice.
     for sink in log.sinks if log.file not in ("", "-") else ():
         if sink_identity(sink) == file_identity(log.file):
             both = f"log.file = {format_value(log.file)} is also used by the sink {format_value(sink)}"

@@ -1,4 +1,4 @@
-"""Parse `log.sinks`: the URLs of the destinations that receive events in addition to `log.file`.
+"""Parse the log's destinations: the URLs in `log.sinks`, and `log.file`, which is one more sink.
 
 A sink's options are in the query: `syslog+udp://10.0.0.9:514?facility=local3`. With `http` and `https` the
 query belongs to the collector, so the options follow a `#`, which is never sent. Values are
@@ -23,7 +23,7 @@ from msgspec import Struct
 from gossip.common.config.urls import parse_url
 from gossip.common.util.formatting import abbreviate, format_choices, format_value
 from gossip.core.redaction import redact_secrets
-from gossip.core.settings import LEVELS
+from gossip.core.settings import LEVELS, LogSettings
 
 FACILITIES: Final = (
     *("kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp"),
@@ -32,6 +32,7 @@ FACILITIES: Final = (
 )
 LOCAL_KINDS: Final = ("stdout", "stderr", "file")
 OTLP_PATH: Final = "/v1/logs"
+_STREAM_FDS: Final = {"stdout": 1, "file:/dev/stdout": 1, "stderr": 2, "file:/dev/stderr": 2}
 _EVERY_SINK = frozenset({"level"})
 _STREAM = _EVERY_SINK | {"confirm", "confirm_s"}
 _SYSLOG = _EVERY_SINK | {"facility", "app"}
@@ -103,6 +104,15 @@ class Sink(Struct, frozen=True):
         return self.kind in LOCAL_KINDS
 
     @property
+    def stream_fd(self) -> int | None:
+        """The descriptor of the standard stream that the sink names, if any.
+
+        /dev/stdout and /dev/stderr count, because Linux cannot open them again if they are sockets, as under
+        systemd, or another user's pipes, as in some containers.
+        """
+        return _STREAM_FDS.get(self.name)
+
+    @property
     def is_tls(self) -> bool:
         return self.kind.endswith(("tls", "https"))
 
@@ -153,6 +163,14 @@ class Sink(Struct, frozen=True):
     def option_values(self, name: str) -> Sequence[str]:
         """Return all values given for a repeatable option."""
         return [value for given, value in self.options if given == name]
+
+
+def list_sinks(log: LogSettings) -> list[tuple[str, Sink]]:
+    """Return every destination in the settings, each after the key of the setting that names it."""
+    sinks = [("log.sinks", parse_sink(text)) for text in log.sinks]
+    if log.file:
+        sinks.insert(0, ("log.file", Sink("stdout") if log.file == "-" else Sink("file", target=log.file)))
+    return sinks
 
 
 def parse_sink(text: str) -> Sink:

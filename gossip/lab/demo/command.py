@@ -21,7 +21,7 @@ import gevent
 from gevent.event import Event as Flag
 from msgspec.structs import replace
 
-from gossip.common.config.loader import ConfigError, SettingsLoader, format_assignment, with_values
+from gossip.common.config.loader import ConfigError, ConfigSource, format_assignment, with_values
 from gossip.common.util.program import program_command
 from gossip.common.util.progress import ProgressLine
 from gossip.core import events as ev
@@ -56,7 +56,7 @@ _ALERT_RECEIVER = "exec:true"  # accepts every alert, which the web UI then show
 
 
 def run_demo(
-    settings: Settings, reread: SettingsLoader, nodes: int, liars: int, change_every_s: float | None
+    settings: Settings, reread: ConfigSource, nodes: int, liars: int, change_every_s: float | None
 ) -> int:
     """Run the cluster and the first node's shell until the user stops it, and return the exit status.
 
@@ -73,6 +73,7 @@ def run_demo(
         demo.build,
         demo.format_banner,
         shell=True,
+        rotates_log_file=reread.loaded.rotates_log_file,
         warnings=prepare_start(demo.node_settings[0]),
         narrate=demo.narrate,
         open_site=demo.open_site,
@@ -83,7 +84,7 @@ class _Demo:
     """The nodes of a demo, and the callbacks through which `run_daemons` builds and presents them."""
 
     def __init__(
-        self, settings: Settings, reread: SettingsLoader, nodes: int, liars: int, change_every_s: float | None
+        self, settings: Settings, reread: ConfigSource, nodes: int, liars: int, change_every_s: float | None
     ) -> None:
         self._settings = settings
         self._reread = reread

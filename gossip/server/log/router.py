@@ -5,8 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -14,20 +13,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import gevent
 
 from gossip.common.config.loader import advertised_address
-from gossip.common.config.sinks import Sink, parse_sink, sink_display_names
+from gossip.common.config.sinks import Sink, list_sinks, sink_display_names
 from gossip.core.settings import LogSettings, Settings
 from gossip.core.text import describe_error, printable
 from gossip.server.log.daemon_events import ShippingFailed, ShippingResumed
+from gossip.server.log.destinations import LogFile
 from gossip.server.log.local_format import LineFormat, choose_line_format
 from gossip.server.log.sink_levels import VERBOSE_MARK, is_wanted
-from gossip.server.log.writer import (
-    LineSink,
-    LogOpenError,
-    LogWriter,
-    open_file_writer,
-    open_log_writer,
-    open_standard_stream,
-)
+from gossip.server.log.writer import LineSink, LogOpenError, LogWriter
 
 if TYPE_CHECKING:
     from gossip.server.log.ship.shipper import Emit, Shipper, ShipperView
@@ -128,33 +121,35 @@ class _ReformattingSink:
 
 
 def open_log_router(
-    settings: Settings, *, no_shell: bool, at_terminal: bool, above_prompt: LineSink | None
+    settings: Settings,
+    *,
+    no_shell: bool,
+    at_terminal: bool,
+    above_prompt: LineSink | None,
+    rotates_log_file: bool = False,
 ) -> LogRouter | None:
-    """Open the destinations in `log.file` and `log.sinks`, or return None if there are none.
+    """Open the destinations in `log.file` and `log.sinks`. Raises LogOpenError.
 
-    `above_prompt`, if given, replaces the destinations that would write over the
-    shell's prompt. Shipping starts only with `LogRouter.start_shipping`. Raises LogOpenError.
+    Without any, the log goes to standard output if there is no shell, and to standard error if commands are
+    piped in. A shell at a terminal has no default log, so the result is None.
+
+    `above_prompt`, if given, replaces the destinations that would write over the shell's prompt.
+    `rotates_log_file` applies the limits of `file:` sinks to `log.file` too. Shipping starts only with
+    `LogRouter.start_shipping`.
     """
     log = settings.log
-    sinks = [parse_sink(text) for text in log.sinks]
+    sinks = list_sinks(log)
+    if not sinks and (no_shell or not at_terminal):
+        sinks = [("log.file", Sink("stdout" if no_shell else "stderr"))]
     routes: list[_Route] = []
     if above_prompt is not None:
         prompt_sink = _ReformattingSink(above_prompt, choose_line_format(log.format))
         routes.append(_Route(prompt_sink, find_terminal_levels(log) or {""}))
-    if (log.file or not sinks) and not (above_prompt is not None and is_on_terminal(log.file)):
-        with _translate_open_errors(f'log.file = "{printable(log.file)}"'):
-            writer = open_log_writer(
-                log.file,
-                no_shell=no_shell,
-                at_terminal=at_terminal,
-                max_events=log.buffer_max_events,
-                log_format=log.format,
-            )
-        routes += [] if writer is None else [_Route(writer)]
-    for sink in sinks:
-        if sink.is_local and not (above_prompt is not None and is_on_terminal(sink.name)):
-            routes.append(_Route(_open_local_sink(sink, log), {sink.level}))
-    remote = [sink for sink in sinks if not sink.is_local]
+    for key, sink in sinks:
+        if sink.is_local and not (above_prompt is not None and _is_on_terminal(sink)):
+            writer = _open_local_sink(key, sink, log, rotates=rotates_log_file or key == "log.sinks")
+            routes.append(_Route(writer, {sink.level}))
+    remote = [sink for _, sink in sinks if not sink.is_local]
     if not remote:
         return LogRouter(routes) if routes else None
     from gossip.server.log.ship.spool import Spool, adopt_former_spools, remove_stale_offsets
@@ -185,21 +180,18 @@ def open_log_router(
     return LogRouter(routes, spool, shippers)
 
 
-def _open_local_sink(sink: Sink, log: LogSettings) -> LogWriter:
-    """Open a `file:`, `stdout` or `stderr` sink. Raises LogOpenError."""
-    with _translate_open_errors(f'log.sinks: "{printable(sink.name)}"'):
-        if sink.kind == "file":
-            return open_file_writer(sink.target, log.buffer_max_events, rotation=log)
-        return open_standard_stream(sink.kind, log.buffer_max_events, log.format)
-
-
-@contextmanager
-def _translate_open_errors(what: str) -> Iterator[None]:
-    """Re-raise an error from opening a destination as a LogOpenError that names `what`."""
+def _open_local_sink(key: str, sink: Sink, log: LogSettings, *, rotates: bool) -> LogWriter:
+    """Open a file or a standard stream that the setting `key` names. Raises LogOpenError."""
+    fd = sink.stream_fd
+    # Programs read a `file:` sink while a person reads the console format elsewhere.
+    log_format = "json" if key == "log.sinks" and sink.kind == "file" else log.format
+    line_format = choose_line_format(log_format, fd)
     try:
-        yield
+        destination = LogFile(sink.target, log if rotates else None) if fd is None else os.dup(fd)
+        return LogWriter(destination, log.buffer_max_events, name=sink.name, line_format=line_format)
     except (OSError, RuntimeError) as error:  # RuntimeError: there is no such ~user
-        raise LogOpenError(f"{what}: cannot be opened ({describe_error(error)})") from None
+        where = f'{key} = "{log.file}"' if key == "log.file" else f'{key}: "{sink.name}"'
+        raise LogOpenError(f"{printable(where)}: cannot be opened ({describe_error(error)})") from None
 
 
 def spool_directory(settings: Settings) -> Path:
@@ -211,22 +203,16 @@ def spool_directory(settings: Settings) -> Path:
 
 def find_terminal_levels(log: LogSettings) -> set[str]:
     """Return the `Sink.level` of each destination that writes to the same terminal as standard output."""
-    sinks = [sink for sink in map(parse_sink, log.sinks) if sink.is_local and is_on_terminal(sink.name)]
-    return {sink.level for sink in sinks} | ({""} if is_on_terminal(log.file) else set())
+    return {sink.level for _, sink in list_sinks(log) if sink.is_local and _is_on_terminal(sink)}
 
 
-def is_on_terminal(file: str) -> bool:
-    """Return whether a `log.file` or local sink writes to the same terminal as standard output.
-
-    Assumes that standard output is a terminal.
-    """
-    if file == "":
-        return False
-    if file in ("-", "stdout"):
+def _is_on_terminal(sink: Sink) -> bool:
+    """Return whether a local sink writes to the terminal, given that standard output is one."""
+    if sink.kind == "stdout":
         return True
-    if file == "stderr":
+    if sink.kind == "stderr":
         return sys.stderr is not None and sys.stderr.isatty()
     try:
-        return os.path.samefile(os.path.expanduser(file.removeprefix("file:")), sys.stdout.fileno())
+        return os.path.samefile(os.path.expanduser(sink.target), sys.stdout.fileno())
     except (OSError, ValueError):  # no such file yet
         return False

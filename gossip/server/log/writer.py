@@ -9,7 +9,6 @@
 
 from __future__ import annotations
 
-import os
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import islice
@@ -19,14 +18,12 @@ import gevent
 from gevent import Greenlet
 from gevent.event import Event as Flag
 
-from gossip.core.settings import LogSettings
-from gossip.server.log.destinations import DescriptorDestination, Destination, LogFile
-from gossip.server.log.local_format import LineFormat, choose_line_format, keep_json
+from gossip.server.log.destinations import DescriptorDestination, Destination
+from gossip.server.log.local_format import LineFormat, keep_json
 from gossip.server.log.worker_thread import WorkerThread
 
 _BATCH_LINES = 512  # a round trip to the thread costs about 40 us, so lines are batched
 _RETRY_S = 1.0
-STREAM_PATHS = {"/dev/stdout": 1, "/dev/stderr": 2}
 
 
 class LineSink(Protocol):
@@ -183,38 +180,3 @@ class LogWriter:
             item = self._queue.popleft()
             self.dropped += isinstance(item, bytes)
             self._unreported += 1 if isinstance(item, bytes) else item
-
-
-def open_standard_stream(name: str, max_events: int, log_format: str) -> LogWriter:
-    """Return a writer for "stdout" or "stderr". `log_format` is a value of `log.format`."""
-    fd = 1 if name == "stdout" else 2
-    return LogWriter(os.dup(fd), max_events, name=name, line_format=choose_line_format(log_format, fd))
-
-
-def open_file_writer(
-    path: str, max_events: int, log_format: str = "json", rotation: LogSettings | None = None
-) -> LogWriter:
-    """Return a writer that appends to a file, and rotates it if `rotation` is given. Raises OSError.
-
-    /dev/stdout and /dev/stderr stand for the inherited descriptors. Linux cannot open them again if they are
-    sockets, as under systemd, or another user's pipes, as in some containers.
-    """
-    fd = STREAM_PATHS.get(path)
-    destination = LogFile(path, rotation) if fd is None else os.dup(fd)
-    line_format = choose_line_format(log_format, fd)
-    return LogWriter(destination, max_events, name=f"file:{path}", line_format=line_format)
-
-
-def open_log_writer(
-    file: str, *, no_shell: bool, at_terminal: bool, max_events: int, log_format: str = "json"
-) -> LogWriter | None:
-    """Open the destination that `log.file` names, or return None if nothing is logged. Raises OSError.
-
-    "" means standard output without a shell, standard error when commands are piped in, and no log when the
-    shell is at a terminal. "-" means standard output. Anything else is the path of a file to append to.
-    """
-    if file == "" and at_terminal and not no_shell:
-        return None
-    if file in ("", "-"):
-        return open_standard_stream("stdout" if file or no_shell else "stderr", max_events, log_format)
-    return open_file_writer(file, max_events, log_format)

@@ -13,8 +13,9 @@ import pytest
 from gossip.core import events as ev
 from gossip.core.settings import ControlSettings, LogSettings, Settings
 from gossip.server.log import daemon_events
+from gossip.server.log.destinations import LogFile
 from gossip.server.log.logger import EventLog
-from gossip.server.log.writer import LogWriter, open_log_writer
+from gossip.server.log.writer import LogWriter
 from tests.support.control_socket import control_sockets
 from tests.support.core.harness import A as PEER
 from tests.support.daemons import RunningDaemon, StartDaemon
@@ -164,8 +165,7 @@ def test_control_socket_uses_the_current_client_limit(path: Path) -> None:
 
 @pytest.fixture
 def writer(tmp_path: Path) -> Iterator[LogWriter]:
-    opened = open_log_writer(str(tmp_path / "log"), no_shell=False, at_terminal=True, max_events=1000)
-    assert opened is not None
+    opened = LogWriter(LogFile(tmp_path / "log"), 1000)
     yield opened
     opened.close(5)
 

@@ -34,8 +34,9 @@ from gossip.server.log.daemon_events import (
     ListenerExhausted,
     NodeStopped,
 )
+from gossip.server.log.destinations import LogFile
 from gossip.server.log.logger import EventLog, create_event_log, format_timestamp
-from gossip.server.log.writer import open_log_writer
+from gossip.server.log.writer import LogWriter
 from tests.support.log.recording_sink import RecordingSink
 from tests.support.polling import wait_until
 
@@ -46,8 +47,7 @@ EXHAUSTED = ListenerExhausted("too many open files")
 def logged(tmp_path: Path, *events: Event, level: str = "debug") -> list[dict[str, object]]:
     """Return the lines that a node logs for events, as objects."""
     path = tmp_path / "log.json"
-    writer = open_log_writer(str(path), no_shell=False, at_terminal=True, max_events=1000)
-    assert writer is not None
+    writer = LogWriter(LogFile(path), 1000)
     log = EventLog(writer, level).bind("127.0.0.1:5001")
     for event in events:
         log.emit(event)

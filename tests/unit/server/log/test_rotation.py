@@ -13,6 +13,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from gossip.common.config.loader import load_config
+from gossip.common.config.reference import REFERENCE_FILE
 from gossip.core.settings import LogSettings
 from gossip.server.log.destinations import LogFile
 from tests.unit.server.log.test_destinations import Clock, never
@@ -90,6 +92,21 @@ def test_logrotate_decides_the_mode_only_if_it_creates_the_file(
         file.reopen()
         file.put([b"new\n"], never)
     assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"new\n", mode)
+
+
+@pytest.mark.parametrize(
+    ("file", "sets", "rotates"),
+    [
+        (None, [], False),
+        (None, ["log.rotate_keep=9", "log.rotate_max_age_s=0"], False),
+        (None, ["log.rotate_max_bytes=64 MiB"], True),
+        (None, ["log.rotate_max_age_s=7d"], True),
+        (str(REFERENCE_FILE), [], False),
+        (str(REFERENCE_FILE), ["log.rotate_max_bytes=4096"], True),
+    ],
+)
+def test_which_settings_name_a_limit(file: str | None, sets: list[str], rotates: bool) -> None:
+    assert load_config(file, sets).rotates_log_file == rotates
 
 
 def test_a_truncated_file_is_as_old_as_its_new_first_line(path: Path) -> None:

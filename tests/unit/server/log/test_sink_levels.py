@@ -144,4 +144,5 @@ def test_no_level_hides_a_loss_or_a_damaged_line() -> None:
 
 def test_warnings_are_printed_if_the_level_of_standard_output_hides_them() -> None:
     assert logs_to_stdio(with_sinks("stdout?level=warning").log)
+    assert logs_to_stdio(with_sinks("file:/dev/stderr").log)
     assert not logs_to_stdio(with_sinks("stdout?level=error").log)

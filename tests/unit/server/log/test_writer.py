@@ -21,12 +21,28 @@ import pytest
 from gossip.server.log.daemon_events import SnapshotDamaged
 from gossip.server.log.destinations import DescriptorDestination, Destination, LogFile
 from gossip.server.log.logger import EventLog
+from gossip.server.log.router import LogOpenError, LogRouter, open_log_router
 from gossip.server.log.worker_thread import WorkerThread
-from gossip.server.log.writer import LogWriter, open_file_writer, open_log_writer
+from gossip.server.log.writer import LogWriter
+from tests.support.log.collectors import with_sinks
 from tests.support.peers import WAIT_TIMEOUT_S
 from tests.support.polling import wait_until
 
 ROOT = Path(__file__).parents[4]
+
+
+def open_log_file(file: str) -> LogRouter | None:
+    return open_log_router(with_sinks(file=file), no_shell=False, at_terminal=True, above_prompt=None)
+
+
+def code_that_opens(file: str, *, no_shell: bool = True, at_terminal: bool = False) -> str:
+    """Return the first lines of a program, which open this `log.file` as `writer`."""
+    return (
+        "from gossip.core.settings import LogSettings, Settings\n"
+        "from gossip.server.log.router import open_log_router\n"
+        f"settings = Settings(log=LogSettings({file=}))\n"
+        f"writer = open_log_router(settings, {no_shell=}, {at_terminal=}, above_prompt=None)\n"
+    )
 
 
 @pytest.fixture
@@ -152,7 +168,7 @@ def test_a_named_pipe_recovers_with_its_reader_although_no_event_follows(
     path = tmp_path / "pipe"
     os.mkfifo(path)
     reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
-    writer = open_file_writer(str(path), 100)
+    writer = LogWriter(LogFile(path), 100)
     failures = []
     writer.watch_failures(failures.append)
     os.close(reader)
@@ -206,10 +222,10 @@ def test_a_line_that_a_full_disk_cut_is_finished_later(tmp_path: Path) -> None:
 def _written(file: str, events: int, limit: int, stdout: int | None = None) -> None:
     """Log to a file, or to standard output, in a process whose files may not grow beyond a limit."""
     code = (
+        f"{code_that_opens(file)}"
+        "writer.render_dropped = lambda count: b'dropped\\n'\n"
         "import resource, signal; signal.signal(signal.SIGXFSZ, signal.SIG_IGN)\n"
         f"resource.setrlimit(resource.RLIMIT_FSIZE, ({limit}, resource.RLIM_INFINITY))\n"
-        "from gossip.server.log.writer import open_log_writer\n"
-        f"writer = open_log_writer({file!r}, no_shell=True, at_terminal=False, max_events=1000)\n"
         f"for number in range({events}): writer.write(b'%062d\\n' % number)\n"
         "writer.close(60)"
     )
@@ -258,13 +274,12 @@ def test_a_non_blocking_descriptor_is_waited_for(pipe: tuple[int, int]) -> None:
     assert [line["number"] for line in reader.lines()] == list(range(1000))
 
 
-STALLED = """
+STALLED = f"""
 from gevent import monkey; monkey.patch_all()
 import gevent
 from gossip.server.log.logger import EventLog
-from gossip.server.log.writer import open_log_writer
 from gossip.server.log.daemon_events import NodeStopped
-writer = open_log_writer("", no_shell=True, at_terminal=False, max_events=10_000)
+{code_that_opens("")}
 log = EventLog(writer, "info").bind("n")
 for number in range(10_000):
     log.emit(NodeStopped(number, 0))
@@ -295,7 +310,7 @@ def test_the_path_of_a_standard_stream_reaches_the_journals_socket(
         original = os.dup(fd)
         os.dup2(stream.fileno(), fd)
         try:
-            writer = open_file_writer(path, 16)
+            writer = open_log_file(path)
         finally:
             os.dup2(original, fd)
             os.close(original)
@@ -305,32 +320,21 @@ def test_the_path_of_a_standard_stream_reaches_the_journals_socket(
 
 
 def test_destinations(tmp_path: Path) -> None:
-    assert open_log_writer("", no_shell=False, at_terminal=True, max_events=16) is None
-    for file, no_shell, at_terminal in (("", True, False), ("", False, False), ("-", False, True)):
-        writer = open_log_writer(file, no_shell=no_shell, at_terminal=at_terminal, max_events=16)
-        assert writer is not None
-        writer.close(WAIT_TIMEOUT_S)
-    with pytest.raises(FileNotFoundError):
-        open_log_writer(str(tmp_path / "no" / "log"), no_shell=False, at_terminal=True, max_events=16)
+    assert open_log_file("") is None
+    with pytest.raises(LogOpenError, match=r'log\.file = ".*/no/log": cannot be opened'):
+        open_log_file(str(tmp_path / "no" / "log"))
     os.mkfifo(tmp_path / "fifo")
-    with pytest.raises(OSError):
-        open_log_writer(str(tmp_path / "fifo"), no_shell=False, at_terminal=True, max_events=16)
+    with pytest.raises(LogOpenError, match="the named pipe has no reader"):
+        open_log_file(str(tmp_path / "fifo"))
 
 
 @pytest.mark.parametrize(
-    ("arguments", "stream"),
-    [
-        ('"", no_shell=True, at_terminal=True', "stdout"),
-        ('"", no_shell=False, at_terminal=False', "stderr"),
-        ('"-", no_shell=False, at_terminal=True', "stdout"),
-    ],
+    ("file", "no_shell", "at_terminal", "stream"),
+    [("", True, True, "stdout"), ("", False, False, "stderr"), ("-", False, True, "stdout")],
 )
-def test_the_standard_streams(arguments: str, stream: str) -> None:
-    code = (
-        "from gossip.server.log.writer import open_log_writer\n"
-        f"writer = open_log_writer({arguments}, max_events=16)\n"
-        "writer.write(b'{}\\n'); writer.close(60)"
-    )
+def test_the_standard_streams(file: str, no_shell: bool, at_terminal: bool, stream: str) -> None:
+    code = code_that_opens(file, no_shell=no_shell, at_terminal=at_terminal)
+    code += "writer.write(b'{}\\n'); writer.close(60)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, cwd=ROOT, check=True)
     assert {"stdout": done.stdout, "stderr": done.stderr} == {"stdout": b"", "stderr": b""} | {
         stream: b"{}\n"
