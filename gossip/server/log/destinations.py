@@ -59,6 +59,9 @@ class DescriptorDestination(Destination):
             except OSError as error:
                 return done, error
             rest, failure = _write_all(self._fd, data, stopped)
+            if not rest:
+                done += len(chunk)
+                continue
             sent = len(data) - len(rest)
             for line in chunk:
                 if sent <= 0:
@@ -66,8 +69,7 @@ class DescriptorDestination(Destination):
                 done += 1
                 self._unfinished_line = line[sent:]
                 sent -= len(line)
-            if rest:
-                return done, failure
+            return done, failure
 
     def close(self) -> None:
         os.close(self._fd)
@@ -222,12 +224,12 @@ def _missing_newline(fd: int, name: str | Path) -> bytes:
 
 def _next_chunk(lines: Sequence[bytes], start: int) -> Sequence[bytes]:
     """Return lines from `start` up to PIPE_BUF bytes, which a pipe writes atomically, or one longer line."""
-    end = start + 1
     size = len(lines[start])
-    while end < len(lines) and size + len(lines[end]) <= select.PIPE_BUF:
+    for end in range(start + 1, len(lines)):
         size += len(lines[end])
-        end += 1
-    return lines[start:end]
+        if size > select.PIPE_BUF:
+            return lines[start:end]
+    return lines[start:]
 
 
 def _write_all(fd: int, data: bytes, stopped: Callable[[], bool]) -> tuple[bytes, OSError | None]:

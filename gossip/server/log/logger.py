@@ -17,7 +17,6 @@ Insert the processor before the renderer, which comes last, and add the key to t
 
 from __future__ import annotations
 
-import logging
 import os
 import re
 import time
@@ -31,7 +30,7 @@ from typing import Any
 import gevent
 import msgspec
 import structlog
-from structlog.typing import EventDict, FilteringBoundLogger, Processor
+from structlog.typing import EventDict, Processor
 
 from gossip.common.config.sinks import parse_sink
 from gossip.common.util.terminal import json_escape
@@ -46,7 +45,6 @@ from gossip.server.log.writer import LineSink
 CallLater = Callable[[float, Callable[[], None]], Any]  # returns a timer with a `stop` method
 
 _EVENT_KEY = "_event"  # holds the Event object until `add_fields`; no static field can have this name
-_LEVEL_NUMBERS = {level: logging.getLevelNamesMapping()[level.upper()] for level in LEVELS}
 
 
 class _Window(msgspec.Struct):
@@ -242,11 +240,11 @@ class NodeLog:
             self._output,
             self.processors,
             # `emit` filters by level, before it counts an event as a repeat.
-            wrapper_class=structlog.make_filtering_bound_logger(logging.NOTSET),
+            wrapper_class=structlog.BoundLogger,
             context_class=dict,
         )
         # These keys come first in every line, in this order; the processors fill in the missing values.
-        self._logger: FilteringBoundLogger = logger.bind(
+        self._logger: structlog.BoundLogger = logger.bind(
             ts=None, level=None, event=None, node=node, id=None, **log.fields
         )
         self.sampler = RepeatSampler(*log.sampling)
@@ -288,7 +286,7 @@ class NodeLog:
     def _write(self, spec: EventSpec, event: Event, repeated: int | None = None) -> None:
         level = get_log_level(event)
         self._output.is_verbose = self._log.is_verbose(spec.module, level)
-        self._logger.log(_LEVEL_NUMBERS[level], spec.name, _event=event, repeated=repeated)
+        getattr(self._logger, level)(spec.name, _event=event, repeated=repeated)
 
     def _add_id(self, _: object, __: str, event_dict: EventDict) -> EventDict:
         """Processor: give the line its `id`, with the next line number."""
