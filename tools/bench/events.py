@@ -6,19 +6,26 @@ Run as `python -m tools.bench.events TCP_PORT HTTP_PORT`, this module is the log
 
 from __future__ import annotations
 
+import logging
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
+from statistics import mean
 from time import process_time
-from typing import Any
+from typing import Any, BinaryIO
 
 import gevent
+import msgspec
+import structlog
 from gevent import socket
 from gevent.event import Event
 from gevent.pywsgi import WSGIServer
 from gevent.server import StreamServer
+from structlog.typing import FilteringBoundLogger
 
 from gossip.common.config.loader import load_settings
 from gossip.core import events as ev
@@ -29,7 +36,7 @@ from gossip.core.wire.reply import ReplyEnd
 from gossip.features.http.metrics import EventMetrics
 from gossip.lab.load.target import HOST, free_ports
 from gossip.server.daemon import Daemon
-from gossip.server.log.logger import EventLog, NodeLog, create_event_log
+from gossip.server.log.logger import EventLog, create_event_log
 from gossip.server.log.router import open_log_router
 from tools.bench.rows import (
     BenchRow,
@@ -37,16 +44,17 @@ from tools.bench.rows import (
     format_core_share,
     format_us,
     row_with_baseline,
-    row_with_limit,
 )
 from tools.bench.servers import BenchError, run_helper_process, run_in_new_process
 
-_ROUNDS = 15
-_WRITTEN_PER_ROUND = 2_000
-_FILTERED_PER_ROUND = 50_000
-_WRITTEN_MAX_S = 20e-6
-_FILTERED_MAX_S = 0.3e-6
-_COUNTED_SHARE = 0.25  # counting an event may cost this share of logging it
+_ROUNDS = 31
+_EVENTS_PER_ROUND = 1_000
+_SKIPPED_PER_ROUND = 20_000
+_WRITTEN_RATIO = 1.3  # on top of structlog's work, a node converts the fields, numbers the line and queues it
+# Every event is counted, also where the log is turned down to save CPU time. The budget is a quarter of what
+# rendering cost in 0.10.0, which was about 1.2 times today's cost.
+_COUNTED_SHARE = 0.3
+_NODE = "127.0.0.1:5001"
 _PEER = Address("10.0.0.2", 7000)
 _FINISHED = ev.PullFinished(
     _PEER, ev.RequestPurpose.ROUND, 1.031, 56_000, 1000, 1, {RejectReason.FUTURE: 1}, ReplyEnd.CLOSED
@@ -71,49 +79,97 @@ class _NullOutput:
 
 
 def measure() -> list[BenchRow]:
-    """Measure the CPU time per event of the log and of the metrics counters, without any I/O."""
-    logs = create_event_log(_NullOutput(), LogSettings())
-    log = logs.bind("127.0.0.1:5001").emit
-    written = _time_rounds(log, _FINISHED, _WRITTEN_PER_ROUND)
-    repeated = _time_rounds(log, _FAILED, _WRITTEN_PER_ROUND)
-    filtered = _time_rounds(log, _RESTAMPED, _FILTERED_PER_ROUND)
-    logs.close()
-    count = EventMetrics(lambda: 1_700_000_003.5).handle_event
-    log_all = EventLog(_NullOutput(), "debug").bind("bench").emit
-    counted, logged = (
+    """Measure the CPU time per event of the log and of the metrics counters."""
+    return [_measure_writing(), *_measure_omitting(), _measure_counting()]
+
+
+def _create_bare_logger(file: BinaryIO) -> FilteringBoundLogger:
+    """Return structlog at its fastest, with the node's JSON encoder and the keys that begin each line."""
+    encode = msgspec.json.Encoder().encode
+    logger: FilteringBoundLogger = structlog.wrap_logger(
+        structlog.BytesLogger(file),
         [
-            spent / len(_SAMPLE_EVENTS)
-            for spent in _time_rounds(lambda take: [*map(take, _SAMPLE_EVENTS)], take, _WRITTEN_PER_ROUND)
-        ]
-        for take in (count, log_all)
+            structlog.processors.TimeStamper("iso", key="ts"),
+            structlog.processors.add_log_level,
+            structlog.processors.JSONRenderer(lambda event_dict, **_: encode(event_dict)),
+        ],
+        wrapper_class=structlog.make_filtering_bound_logger(logging.INFO),
     )
-    label = "CPU time to count an event for /metrics"
+    return logger.bind(node=_NODE, id=f"{_NODE}/1a283508c92efaa/100")
+
+
+def _prepare_bare_event(file: BinaryIO) -> Callable[[], object]:
+    """Return a function that has bare structlog write the fields of `_FINISHED`, converted in advance."""
+    return partial(_create_bare_logger(file).info, _FINISHED.log_name, **ev.to_json_fields(_FINISHED))
+
+
+def _measure_writing() -> BenchRow:
+    """Compare bursts of events on their whole way into a file, including the writer's thread."""
+    written = []
+    bare = []
+    with tempfile.TemporaryDirectory() as directory, Path(directory, "bare").open("ab") as file:
+        settings = load_settings(sets=[f"log.sinks=file:{directory}/events"])
+        for _ in range(_ROUNDS):
+            router = open_log_router(settings, no_shell=True, at_terminal=False, above_prompt=None)
+            assert router is not None
+            log = create_event_log(router, settings.log).bind(_NODE)
+            emit_s = _time_calls(partial(log.emit, _FINISHED))
+            drain_s = _time_calls(partial(router.close, _DRAIN_TIMEOUT_S), 1)
+            if router.dropped:
+                raise BenchError(f"the log in {directory} dropped {router.dropped} events")
+            written.append(emit_s + drain_s / _EVENTS_PER_ROUND)
+            bare.append(_time_calls(_prepare_bare_event(file)))
+    label = "CPU time to log an event to a file, in a burst"
+    return row_with_baseline(label, written, bare, format_us, "with bare structlog", _WRITTEN_RATIO)
+
+
+def _measure_omitting() -> list[BenchRow]:
+    """Compare the events that produce no line with one that does."""
+    logs = create_event_log(_NullOutput(), LogSettings())
+    emit = logs.bind(_NODE).emit
+    rendered = []
+    repeated = []
+    skipped = []
+    for _ in range(_ROUNDS):
+        rendered.append(_time_calls(partial(emit, _FINISHED)))
+        repeated.append(_time_calls(partial(emit, _FAILED)))
+        skipped.append(_time_calls(partial(emit, _RESTAMPED), _SKIPPED_PER_ROUND))
+    logs.close()
+    baseline = "to render an event"
     return [
-        row_with_limit("CPU time to log an event", written, _WRITTEN_MAX_S, format_us),
+        row_with_baseline("CPU time to suppress a repeated event", repeated, rendered, format_us, baseline),
+        # No target: one dictionary lookup costs little more than the loop that measures it.
         row_with_baseline(
-            "CPU time to suppress a repeated event", repeated, written, format_us, "to log an event"
+            "CPU time to skip an event below the log level", skipped, rendered, format_us, baseline
         ),
-        row_with_limit("CPU time to skip an event below the log level", filtered, _FILTERED_MAX_S, format_us),
-        row_with_baseline(label, counted, logged, format_us, "to log it", _COUNTED_SHARE),
     ]
 
 
-def _time_rounds(function: Callable[[Any], object], argument: object, number: int) -> list[float]:
-    """Call `function(argument)` `number` times per round, and return each round's CPU seconds per call."""
-    spent = []
+def _measure_counting() -> BenchRow:
+    count = EventMetrics(lambda: 1_700_000_003.5).handle_event
+    emit = EventLog(_NullOutput(), "debug").bind(_NODE).emit
+    counted = []
+    rendered = []
     for _ in range(_ROUNDS):
-        began = process_time()
-        for _ in range(number):
-            function(argument)
-        spent.append((process_time() - began) / number)
-    return spent
+        counted.append(mean(_time_calls(partial(count, event)) for event in _SAMPLE_EVENTS))
+        rendered.append(mean(_time_calls(partial(emit, event)) for event in _SAMPLE_EVENTS))
+    label = "CPU time to count an event for /metrics"
+    return row_with_baseline(label, counted, rendered, format_us, "to render it", _COUNTED_SHARE)
+
+
+def _time_calls(function: Callable[[], object], number: int = _EVENTS_PER_ROUND) -> float:
+    """Call `function` `number` times, and return the CPU seconds of all threads per call."""
+    began = process_time()
+    for _ in range(number):
+        function()
+    return (process_time() - began) / number
 
 
 # A node that logs 1,000 events a second, and ships them to a collector on this host.
 
 _RATE = 1000
 _DURATION_S = 10.0
-_SHIPPED_MAX = 0.1  # of a core
+_SHIPPED_RATIO = 2.0  # a shipped event is written twice: to the spool, and to the collector
 _STEP_S = 0.01
 _DRAIN_TIMEOUT_S = 30.0  # a TCP sink confirms its last events after 8 s
 _POLL_S = 0.05
@@ -123,15 +179,24 @@ def measure_shipping(directory: Path) -> list[BenchRow]:
     """Measure a node's CPU share while it logs to a file, to syslog over TCP, and over HTTP."""
     label = f"CPU of a node that logs {_RATE:,} events per second"
     with run_collector() as (tcp, http):
-        nowhere = measure_cpu_share()
-        into_file = measure_cpu_share(f"log.file={directory / 'events.jsonl'}")
+        bare = [run_in_new_process(_run_bare_logger, _DURATION_S, directory / "bare.jsonl")]
+        into_file = [measure_cpu_share(f"log.file={directory / 'events.jsonl'}")]
+        # No target: the node wakes a thread for every few events, so that a stalled disk cannot stop gossip.
+        # Bare structlog blocks instead, and runs no node.
         rows = [
-            row_with_baseline(f"{label} to a file", [into_file], [nowhere], format_core_share, "with no log")
+            row_with_baseline(f"{label} to a file", into_file, bare, format_core_share, "for bare structlog")
         ]
         for sink in (f"syslog+tcp://{HOST}:{tcp}", f"http://{HOST}:{http}/in"):
             kind = sink.partition(":")[0]
             shipped = [measure_cpu_share(f"log.sinks={sink}", f"log.spool_dir={directory / kind}")]
-            row = row_with_limit(f"{label} to a collector ({kind})", shipped, _SHIPPED_MAX, format_core_share)
+            row = row_with_baseline(
+                f"{label} to a collector ({kind})",
+                shipped,
+                into_file,
+                format_core_share,
+                "to a file",
+                _SHIPPED_RATIO,
+            )
             rows.append(for_manual(row) if kind == "http" else row)
     return rows
 
@@ -162,7 +227,7 @@ def _run_logging_node(for_s: float, sets: Sequence[str]) -> tuple[int, float, in
     if router is not None:
         router.start_shipping(log.emit)
     before_s = process_time()
-    logged = _log_events(log, for_s)
+    logged = _log_events(partial(log.emit, _FINISHED), for_s)
     used_s = process_time() - before_s
     until = time.monotonic() + _DRAIN_TIMEOUT_S
     while True:
@@ -176,14 +241,20 @@ def _run_logging_node(for_s: float, sets: Sequence[str]) -> tuple[int, float, in
     return logged, used_s, sent
 
 
-def _log_events(log: NodeLog, for_s: float) -> int:
+def _run_bare_logger(for_s: float, path: Path) -> float:
+    """Return the share of a core that bare structlog uses to log at the same rate as the node."""
+    with path.open("ab") as file:
+        return _time_calls(partial(_log_events, _prepare_bare_event(file), for_s), 1) / for_s
+
+
+def _log_events(emit: Callable[[], object], for_s: float) -> int:
     """Emit `_RATE` events per second for `for_s` seconds, and return how many were emitted."""
     began = time.monotonic()
     logged = 0
     while (passed_s := time.monotonic() - began) < for_s:
         due = int(passed_s * _RATE)
         for _ in range(due - logged):
-            log.emit(_FINISHED)
+            emit()
         logged = max(logged, due)
         gevent.sleep(_STEP_S)
     return logged
