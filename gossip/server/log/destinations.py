@@ -15,7 +15,7 @@ from typing import Protocol
 from gevent.monkey import get_original
 
 from gossip.core.settings import LogSettings
-from gossip.server.log.rotation import copy_permissions, lock_rotation, names_descriptor, shift_files
+from gossip.server.log.rotation import create_successor, lock_rotation, names_descriptor, shift_files
 from gossip.server.log.ship.event_header import parse_event_header, parse_timestamp_ns
 
 
@@ -33,6 +33,7 @@ class Destination(Protocol):
         """Release the destination's resources."""
 
 
+_CREATE_ATTEMPTS = 5  # another node may rotate a new file before this node has opened it
 _POLL_MS = 100  # how often a thread that waits for a non-blocking descriptor checks whether to stop
 # gevent's own would start a second hub in the thread. os.write is never patched.
 _native_poll: Callable[[], select.poll] = get_original("select", "poll")
@@ -170,13 +171,15 @@ class LogFile(DescriptorDestination):
         """Return a new, non-blocking descriptor for the path. Raises OSError."""
         # With O_NONBLOCK, a named pipe without a reader is an error instead of a hang.
         flags = os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
+        mode = 0o644 if self._fd < 0 else os.fstat(self._fd).st_mode & 0o777
         if self._fd >= 0 and self._is_regular and os.path.realpath(self._path) == str(self._target):
-            with suppress(FileExistsError):  # a file that logrotate has created keeps its own permissions
-                fd = os.open(self._target, flags | os.O_CREAT | os.O_EXCL, 0o600)
-                copy_permissions(self._fd, fd)
-                return fd
+            with suppress(OSError):  # without hard links, the file is created below
+                for _ in range(_CREATE_ATTEMPTS):
+                    with suppress(FileNotFoundError):
+                        return os.open(self._path, flags)
+                    create_successor(self._target, self._fd)
         try:
-            return os.open(self._path, flags | (os.O_CREAT if self._is_regular else 0), 0o644)
+            return os.open(self._path, flags | (os.O_CREAT if self._is_regular else 0), mode)
         except OSError as error:
             if error.errno == errno.ENXIO and self._path.is_fifo():
                 raise OSError(errno.ENXIO, "the named pipe has no reader") from None

@@ -52,7 +52,24 @@ def shift_files(path: Path, keep: int) -> None:
         os.replace(names[number - 1], names[number])
 
 
-def copy_permissions(old_fd: int, new_fd: int) -> None:
+def create_successor(path: Path, old_fd: int) -> None:
+    """Create an empty file with the permissions of an open one, unless `path` exists. Raises OSError.
+
+    The file gets its name last. Otherwise a log agent could be refused, and another node could fill and
+    rotate the file, and so pass unfinished permissions on to all later files.
+    """
+    temporary = path.with_name(f".gossipd-{os.urandom(8).hex()}")
+    fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    try:
+        _copy_permissions(old_fd, fd)
+        with suppress(FileExistsError):  # logrotate or another node was faster
+            os.link(temporary, path)
+    finally:
+        os.close(fd)
+        temporary.unlink()
+
+
+def _copy_permissions(old_fd: int, new_fd: int) -> None:
     """Give a new file the group, mode, ACL and owner of the old one, as far as this process may."""
     old = os.fstat(old_fd)
     new = os.fstat(new_fd)

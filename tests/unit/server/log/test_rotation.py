@@ -131,6 +131,7 @@ def test_a_second_node_may_write_before_any_step_of_a_rotation(
 
     def interrupt(*arguments: object) -> object:
         monkeypatch.setattr(module, step, original)
+        assert not path.exists() or path.stat().st_mode & 0o777 == 0o660
         second.put([b"second\n"], never)
         return original(*arguments)
 
@@ -143,9 +144,12 @@ def test_a_second_node_may_write_before_any_step_of_a_rotation(
     assert path.stat().st_mode & 0o777 == 0o660
 
 
-def test_a_file_system_without_locks_or_modes_rotates(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_system_without_locks_modes_or_links_rotates(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(fcntl, "flock", Mock(side_effect=OSError(errno.ENOLCK, "no locks")))
     monkeypatch.setattr(os, "fchmod", Mock(side_effect=PermissionError))
+    monkeypatch.setattr(os, "link", Mock(side_effect=PermissionError))
     append_line(path)
     assert read_files(path.parent) == {"log": b"new\n", "log.1": FULL}
 
