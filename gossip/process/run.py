@@ -158,12 +158,7 @@ def run_daemons(
             _start_daemons(daemons, started)
             first_log = log.bind(str(first.address))
             first.register(Feature(on_settings=lambda changed: log.apply_settings(changed.log)))
-            wiring.open_programs(first, settings)
-            if http := wiring.open_http(first, settings, first_log, router, open_site):
-                settings = with_values(settings, [("http.listen", http.address)])
-            wiring.open_dns(first, settings, first_log)
-            wiring.open_control_socket(first, settings, first_log, is_required=until_eof)
-            wiring.open_systemd_notifier(first, first_log)
+            settings = _open_features(first, settings, first_log, router, open_site, until_eof=until_eof)
         except (LogOpenError, SnapshotStoreError, StartError) as error:
             return _abort_start(error, started, opened)
         # The nodes shut down first, so that the servers can answer "it is stopping" until the end.
@@ -189,6 +184,25 @@ def _open_event_log(opened: ExitStack, router: LogRouter | None, settings: Setti
     log = create_event_log(router, settings.log)
     opened.callback(log.close)
     return log
+
+
+def _open_features(
+    daemon: Daemon,
+    settings: Settings,
+    log: NodeLog,
+    router: LogRouter | None,
+    open_site: Callable[[], WebSite] | None,
+    *,
+    until_eof: bool,
+) -> Settings:
+    """Open the features that a process has only once. Return the settings with the actual HTTP address."""
+    wiring.open_programs(daemon, settings)
+    if http := wiring.open_http(daemon, settings, log, router, open_site):
+        settings = with_values(settings, [("http.listen", http.address)])
+    wiring.open_dns(daemon, settings, log)
+    wiring.open_control_socket(daemon, settings, log, is_required=until_eof)
+    wiring.open_systemd_notifier(daemon, log)
+    return settings
 
 
 def _abort_start(error: Exception, started: Sequence[Daemon], opened: ExitStack) -> int:
