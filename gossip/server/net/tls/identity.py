@@ -96,7 +96,7 @@ class TlsIdentity(Struct, frozen=True):
             return self
         remaining = (pair for pair in self.credentials.retiring_cas if pair[0] != peer_cert.issuer)
         cas = tuple(ca for ca in self.credentials.cas if ca not in retired)
-        return _build_identity(replace(self.credentials, cas=cas, retiring_cas=tuple(remaining)))
+        return build_identity(replace(self.credentials, cas=cas, retiring_cas=tuple(remaining)))
 
     def new_endpoint(
         self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *, is_server: bool
@@ -123,7 +123,7 @@ def load_identity(settings: TlsSettings, host: str) -> TlsIdentity:
         raise TlsFileError(replaced)
     credentials = read_credentials(settings, host)
     try:
-        identity = _build_identity(credentials)
+        identity = build_identity(credentials)
         _self_test(identity)
     except ssl.SSLError as error:
         if error.reason in _KEY_MISMATCH:
@@ -146,7 +146,7 @@ def load_identity(settings: TlsSettings, host: str) -> TlsIdentity:
     return identity
 
 
-def _build_identity(credentials: Credentials) -> TlsIdentity:
+def build_identity(credentials: Credentials) -> TlsIdentity:
     """Build the client and server contexts for `credentials`. Raise ssl.SSLError if OpenSSL rejects them."""
     cas = tuple(ca.parsed for ca in credentials.cas)
     trusted = frozenset(
