@@ -238,9 +238,8 @@ def summarize_cluster(
         ):  # outages come before the other errors
             summary = _summarize_outage(now, hosts)
         else:
-            detail = member_text.end_sentence(first.detail) if first.detail else ""
             title = "Not ready" if first.severity == "critical" else "Needs attention"
-            summary = ClusterSummary(f"{first.summary}.", [outage_text.capitalize_first(detail)], title)
+            summary = ClusterSummary(f"{first.summary}.", [_format_sentence(first.detail, now)], title)
         not_ready = ["The node is not ready."] if first.severity == "critical" else []
         detail_sentences = [*filter(None, summary.detail), *not_ready]
         summary = replace(summary, detail=detail_sentences, is_unhealthy=True, remedy=first.remedy)
@@ -280,12 +279,9 @@ def _summarize_outage(now: ClusterState, hosts: Mapping[str, HostRow]) -> Cluste
     roles = {view.tags.get("role") for view in views}  # with one role, its sentence already gives the total
     is_reduced = works < len(hosts) and any(each.kind != OutageKind.STOPPED for each in now.outages)
     shows_total = (len(roles) > 1 or None in roles) and is_reduced
-    begins_with_name = first.kind != OutageKind.STOPPED and len(first.hosts) > 1 and not first.failure_domains
     total = f"{works} of {len(hosts)} hosts {'is' if works == 1 else 'are'} still in service."
     detail = [
-        member_text.end_sentence(which if begins_with_name else outage_text.capitalize_first(which))
-        if which
-        else "",
+        _format_sentence(which, now),
         outage_text.format_host_details(first),
         *outage_text.format_remaining_capacity(now.outages, views),
         total if shows_total else "",
@@ -295,3 +291,12 @@ def _summarize_outage(now: ClusterState, hosts: Mapping[str, HostRow]) -> Cluste
     )
     title = ", ".join(f"{number} {word}" for word, number in counts.items()) or "Needs attention"
     return ClusterSummary(f"{headline}.", detail, f"{title}: {outage_text.format_affected(first)}")
+
+
+def _format_sentence(text: str, now: ClusterState) -> str:
+    """Make `text` a sentence. Capitalise only a plain word: not a member's name, `db.lan` or `tls.cert`."""
+    word = text.removesuffix(".").partition(" ")[0]
+    names = ((view.name or "").partition(" ")[0] for view in (*now.members, *now.tombstones))
+    if word.isalpha() and word not in names:
+        text = outage_text.capitalize_first(text)
+    return text and member_text.end_sentence(text)

@@ -8,7 +8,6 @@ export const DAY = 24 * HOUR;
 export const byId = (id) => document.getElementById(id);
 export const formatNumber = (value) => value.toLocaleString("en");
 export const count = (value, unit) => `${formatNumber(value)} ${unit}${value === 1 ? "" : "s"}`;
-export const capitalize = (text) => text.slice(0, 1).toUpperCase() + text.slice(1);
 export const joinWithAnd = (words) => (words.length < 2 ? words.join() : `${words.slice(0, -1).join(", ")} and ${words.at(-1)}`);
 export const linkTo = (hostId) => `#${encodeURI(hostId)}`;
 export const formatClock = (at) => new Date(at * 1000).toISOString().slice(11, 16);

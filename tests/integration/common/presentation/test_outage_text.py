@@ -380,3 +380,16 @@ def test_an_ambiguous_name_comes_with_the_address() -> None:
     node = Node([new])
     node.gone.append(replace(old, status="left"))
     assert format_alert(node).startswith(f"m5 (role web, 10.0.0.6:5001) has been dead {T}: no response. ")
+
+
+@pytest.mark.parametrize(
+    ("found", "sentence"),
+    [
+        (dead(5, 6, 7, 8), "m5, m6, m7, m8."),
+        ([failing(5, web="db.lan is down")], "db.lan is down."),
+        ([replace(failing(5, web="vega is full"), name="vega")], "vega is full."),
+        ([failing(5, web="disk is full")], "Disk is full."),
+    ],
+)
+def test_a_name_keeps_its_case_at_the_start_of_a_sentence(found, sentence):
+    assert summarize_page(Node(found), WALL).detail[0] == sentence
