@@ -25,6 +25,7 @@ from gossip.features.shell.redirection import complete_file_name
 from gossip.features.shell.remote import Shell
 from gossip.server.commands.completion import Suggestion
 from gossip.server.commands.registry import LINE_MAX, parse_line
+from gossip.server.commands.tokens import scan_tokens
 
 _INPUTRC_MAX_BYTES = 1024 * 1024
 _INPUTRC_TIMEOUT_S = 3.0  # the home directory may be on a hung file system
@@ -117,8 +118,14 @@ def _complete_on_tab(buffer: Buffer) -> None:
     if buffer.complete_state is not None:
         buffer.complete_next()
         return
+    typed_at = buffer.cursor_position
+    for token in scan_tokens(buffer.text, is_unfinished=True):
+        if not token.is_operator and token.start <= buffer.cursor_position < token.end:
+            buffer.cursor_position = token.end  # complete the whole word, or its end would be doubled
     completions = _completions(buffer)
     if len(completions) == 1 and len(completions[0].text.rstrip()) == -completions[0].start_position:
+        if buffer.cursor_position != typed_at:
+            return
         # The word is complete, so show what can come next.
         buffer.insert_text(" ")
         completions = _completions(buffer)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from prompt_toolkit import PromptSession
@@ -10,7 +12,9 @@ from prompt_toolkit.input import create_pipe_input
 from prompt_toolkit.output import DummyOutput
 
 from gossip.features.shell.history import HistorySearch
-from gossip.features.shell.keys import prompt_key_bindings, uses_vi_keys
+from gossip.features.shell.keys import MenuCompleter, prompt_key_bindings, uses_vi_keys
+from gossip.server.commands.line_completion import complete_line
+from tests.support.fake_node import FakeNodeApi
 from tests.support.library import run_async_in_thread
 
 
@@ -45,5 +49,33 @@ def test_changing_a_word_in_vi_mode_leaves_the_space_after_it(keys: str) -> None
             )
             terminal.send_text(f"membres role=web\x1b{keys}\r")
             assert await session.prompt_async() == "members role=web"
+
+    run_async_in_thread(typed())
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "line"),
+    [
+        ("mem", "bers", "members"),
+        ("mem", "be role=web", "members role=web"),
+        ("members --j", "son|wc", "members --json|wc"),
+        ("mem", "|wc", "members|wc"),
+    ],
+)
+def test_tab_inside_a_word_completes_the_whole_word(before, after, line):
+    async def typed() -> None:
+        search = HistorySearch()
+        with create_pipe_input() as terminal:
+            session = PromptSession(
+                input=terminal,
+                output=DummyOutput(),
+                key_bindings=prompt_key_bindings(search, lambda: None),
+                completer=MenuCompleter(
+                    SimpleNamespace(complete=partial(complete_line, FakeNodeApi())), search
+                ),
+                complete_while_typing=False,
+            )
+            terminal.send_text(before + after + "\x02" * len(after) + "\t\r")
+            assert await session.prompt_async() == line
 
     run_async_in_thread(typed())
