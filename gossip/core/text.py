@@ -20,7 +20,8 @@ _INVISIBLE = (
 _RTL_WORD = r"[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\U00010800-\U00010fff\U0001e800-\U0001efff]+"
 _RTL_RUN = rf"{_RTL_WORD}(?:[ ._-]{_RTL_WORD})*"
 _SURROGATE = r"[\ud800-\udfff]"  # Python's stand-ins for bytes that are not valid UTF-8
-_SECOND_TAG = re.compile(r"(?:[,;&]\s*|\s+)(?=[A-Za-z][\w.-]*=)")
+TAG_SEPARATORS = ",;&"  # users put them between tags, but they are valid in a value
+_SECOND_TAG = re.compile(rf"(?:[{TAG_SEPARATORS}]\s*|\s+)(?=[A-Za-z][\w.-]*=)")
 
 
 def normalize_text(text: str) -> str:

@@ -1,11 +1,12 @@
-"""Detect common typos: misspelt names, two tags in one, `:` for `=`, and typographic quotes."""
+"""Detect common typos: misspelt names, separators in tags, `:` for `=`, and typographic quotes."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable
 from typing import Final
 
-from gossip.core.text import printable, split_at_second_tag
+from gossip.core.text import TAG_SEPARATORS, normalize_text, printable, split_at_second_tag
 
 TYPOGRAPHIC_QUOTES: Final = frozenset(
     "“”„‟‘’‚‛«»‹›`´′″＂＇"
@@ -25,18 +26,44 @@ def did_you_mean(suggestion: str, otherwise: str = "") -> str:
     return f"did you mean {suggestion}?" if suggestion else otherwise
 
 
-def find_tag_typo(tag: str) -> str:
-    """Return a hint if the tag or tag filter `KEY=VALUE` looks mistyped, otherwise ""."""
-    name, equals, value = tag.partition("=")
+def find_tag_typo(tag: str, prefix: str | None = None) -> str:
+    """Return a hint if the tag or tag filter `KEY=VALUE` looks mistyped, otherwise "".
+
+    `prefix` precedes each tag in the user's command: "--tag " or "". With None, the hint suits any syntax.
+    """
+    name, equals, value = map(normalize_text, tag.partition("="))
     if (not equals and ":" in name) or value.startswith("="):
         return "a tag is written KEY=VALUE, such as role=web"
     for text in (tag, name, value):
-        if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'":
+        if _is_quoted(text):
             return f"the quotes {text[0]} are taken literally; remove them"
-    if two := split_at_second_tag(value):
-        both = f"--tag {name}={two[0]} --tag {two[1]}"
-        return f"this is a single tag; for two tags, write {printable(both, 160)}"
+    intended = _split_tags(name, value)
+    if prefix is not None:
+        advice = "write " + printable(" ".join(prefix + each for each in intended), 160)
+    else:
+        advice = f"give {printable(' and '.join(intended), 160)} separately" if intended[1:] else "remove it"
+    if intended[1:]:
+        return f"this is a single tag; for {'several' if intended[2:] else 'two'} tags, {advice}"
+    if value.endswith(tuple(TAG_SEPARATORS)):
+        return f'the final "{value[-1]}" is part of the value; {advice}'
+    if name.startswith(tuple(TAG_SEPARATORS)):
+        return f'the "{name[0]}" is part of the key {printable(name, 160)}; tags need no separator'
     return find_quote_typo(name) or find_quote_typo(value)
+
+
+def _split_tags(name: str, value: str) -> list[str]:
+    """Return each `KEY=VALUE` that a tag seems to consist of, without separators and quoted for a shell."""
+    tags = []
+    while name:
+        first, rest = split_at_second_tag(value) or (value, "")
+        first = first.rstrip(f"{TAG_SEPARATORS} ")
+        tags.append(f"{name}={first if not first or _is_quoted(first) else shlex.quote(first)}")
+        name, _, value = rest.partition("=")
+    return tags
+
+
+def _is_quoted(text: str) -> bool:
+    return len(text) > 1 and text[0] == text[-1] and text[0] in "\"'"
 
 
 def find_quote_typo(text: str) -> str:

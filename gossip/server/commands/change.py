@@ -159,8 +159,10 @@ def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResul
         except ValueError as error:
             raise CommandError(str(error)) from None
     text_line = as_text.format_tags(tags) or "this node has no tags; tags role=db sets one"
-    result = _change_result(json, text_line, {"tags": dict(tags)}, unsaved=node.save() if args else "")
-    warnings = [f"warning: {typo}" for typo in map(find_tag_typo, args) if typo and not json]
+    typos = [typo for text in args if (typo := find_tag_typo(text, ""))]
+    fields: as_json.JsonObject = {"tags": dict(tags), **({"warnings": typos} if typos else {})}
+    result = _change_result(json, text_line, fields, unsaved=node.save() if args else "")
+    warnings = [f"warning: {typo}" for typo in typos if not json]
     return replace(result, lines=(*result.lines, *warnings))
 
 

@@ -130,7 +130,7 @@ def _ask(
 
 def _no_match_error(tag: Sequence[str]) -> CommandError:
     """Return the error for `--tag` filters that match no member, pointing out a likely typo."""
-    typo = next(filter(None, map(find_tag_typo, tag)), "")
+    typo = next(filter(None, (find_tag_typo(each, "--tag ") for each in tag)), "")
     message = f"no member has {_format_tag_filters(tag)}"
     return CommandError(f"{message}: {typo}" if typo else message)
 

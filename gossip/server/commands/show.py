@@ -148,7 +148,8 @@ def _members(
         members = select_members(members, text) or [
             view for view in in_slices(members) if _has_health(view, text)
         ]
-    if not members and (typo := next(filter(None, [find_quote_typo(name), *map(find_tag_typo, tag)]), "")):
+    typos = (find_tag_typo(each, "--tag ") for each in tag)
+    if not members and (typo := next(filter(None, [find_quote_typo(name), *typos]), "")):
         wanted = " and ".join(map(as_text.escape_input, filter(None, [name, *tag])))
         raise UsageError(f"no member has {wanted}: {typo}")
     yield_if_due()
