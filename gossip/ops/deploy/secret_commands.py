@@ -22,6 +22,7 @@ from gossip.common.config.secret_file import format_secrets, next_rotation_step,
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.util.formatting import abbreviate
 from gossip.common.util.terminal import print_lines, print_note
+from gossip.common.util.typos import find_tag_typo
 from gossip.core.text import normalize_text, split_key_value
 from gossip.core.wire.address import split_host_port
 from gossip.core.wire.binding import Binding, parse_binding
@@ -129,6 +130,8 @@ def _build_binding(name: str | None, tags: Sequence[str]) -> Binding:
         pair = split_key_value(text)
         if pair is None:
             raise ConfigError(f"expected --tag KEY=VALUE, such as --tag role=db; found {abbreviate(text)}")
+        if typo := find_tag_typo(text, "--tag "):
+            print_note(f"warning: {typo}")
         uris += Binding(tags={pair[0]: validate_setting(f"tags.{pair[0]}", pair[1])}).uris
     try:
         binding = parse_binding(uris)

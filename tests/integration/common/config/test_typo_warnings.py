@@ -7,9 +7,11 @@ import pytest
 from gossip.cli import main
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.loader import load_settings
+from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.common.util.typos import find_tag_typo
 from gossip.core.wire.address import Address
 from gossip.server.commands.registry import run_command
+from gossip.testing import World
 from tests.support.fake_node import FakeNodeApi
 
 
@@ -23,6 +25,7 @@ from tests.support.fake_node import FakeNodeApi
         ("role==web", "a tag is written KEY=VALUE, such as role=web"),
         ('role="web"', 'the quotes " are taken literally; remove them'),
         ("'role=web'", "the quotes ' are taken literally; remove them"),
+        (",zone=a", 'the "," is part of the key ,zone; tags need no separator'),
         ("role=web", ""),
         ("role=a,b,c", ""),
         ("query=SELECT a=1", "this is a single tag; for two tags, write --tag query=SELECT --tag a=1"),
@@ -31,7 +34,7 @@ from tests.support.fake_node import FakeNodeApi
     ],
 )
 def test_typos_in_tags(tag: str, slip: str) -> None:
-    assert find_tag_typo(tag) == slip
+    assert find_tag_typo(tag, "--tag ") == slip
 
 
 @pytest.mark.parametrize(
@@ -43,6 +46,7 @@ def test_typos_in_tags(tag: str, slip: str) -> None:
             ['allow = "10.0.0.0/8" is in the [tags] section; did you mean gossip.allow?'],
         ),
         (["tags.allow=yes"], []),
+        (["tags.a=b;"], ['tags.a = "b;": the final ";" is part of the value; remove it']),
         (
             ["tags.interval_s=3"],
             ['interval_s = "3" is in the [tags] section; did you mean gossip.interval_s?'],
@@ -51,7 +55,7 @@ def test_typos_in_tags(tag: str, slip: str) -> None:
         (["tags.state=ready", "tags.level=info", "tags.role=web"], []),
         (
             ["tags.a=b,c=d"],
-            ['tags.a = "b,c=d": this is a single tag; for two tags, write --tag a=b --tag c=d'],
+            ['tags.a = "b,c=d": this is a single tag; for two tags, give a=b and c=d separately'],
         ),
         (["node.name=‘web’"], ['node.name = "‘web’": ‘ is taken literally; quote with " or \'']),
         (
@@ -84,7 +88,7 @@ def test_a_typo_in_a_new_tag_is_reported() -> None:
     result = run_command(FakeNodeApi(), "tags role=db,zone=eu")
     assert result.lines == (
         "role=db,zone=eu",
-        "warning: this is a single tag; for two tags, write --tag role=db --tag zone=eu",
+        "warning: this is a single tag; for two tags, write role=db zone=eu",
     )
 
 
@@ -125,3 +129,30 @@ def test_a_node_is_joined_however_its_address_is_written(typed: str) -> None:
 
 def test_a_known_node_is_found_by_its_ip() -> None:
     assert run_command(FakeNodeApi(), "explain 128.84.213.13").lines[0].startswith("128.84.213.13:5678")
+
+
+@pytest.mark.parametrize(
+    ("typed", "intended"),
+    [
+        ("role=web;", {"role": "web"}),
+        ("role=web, zone=a", {"role": "web", "zone": "a"}),
+        ("role=web,zone=a,rack=1;", {"role": "web", "zone": "a", "rack": "1"}),
+        ('note="new disk";', {"note": "new disk"}),
+        ('note="new disk, "', {"note": "new disk"}),
+    ],
+)
+def test_the_advice_about_a_separator_works(typed, intended):
+    node = FakeNodeApi()
+    _, warning = run_command(node, f"tags {typed}").lines
+    assert '"warnings"' in run_command(node, f"tags --json {typed}").lines[0]
+    assert len(run_command(node, f"tags {warning.partition(' write ')[2]}").lines) == 1
+    assert node.own_tags == intended
+
+
+def test_a_pass_and_the_library_warn_of_a_separator(tmp_path, capsys, caplog):
+    secret = tmp_path / "secret"
+    secret.write_text(format_secrets([generate_secret()]))
+    assert main.main(["pass", "127.0.0.1", "--secret", str(secret), "--tag", "role=web,"]) == 0
+    assert "write --tag role=web\n" in capsys.readouterr().err
+    World().join("one").set_tags(role="web,")
+    assert 'the final "," is part of the value' in caplog.text
