@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 
 from gossip.common.util.terminal import make_encodable
 
@@ -22,8 +23,9 @@ class ProgressLine:
         """Replace the line by `text`. An empty text clears the line."""
         if self.is_terminal and text != self._current_text:
             self._current_text = text
-            sys.stderr.write(_CLEAR_LINE + make_encodable(text, sys.stderr.encoding))
-            sys.stderr.flush()
+            with suppress(OSError):  # the terminal has gone, but the results may go to a file
+                sys.stderr.write(_CLEAR_LINE + make_encodable(text, sys.stderr.encoding))
+                sys.stderr.flush()
 
 
 def format_progress_bar(share: float, text: str) -> str:

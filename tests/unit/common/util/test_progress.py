@@ -1,0 +1,18 @@
+"""The progress bar of long commands."""
+
+import io
+import os
+import sys
+
+from gossip.common.util.progress import ProgressLine
+
+
+def test_a_closed_terminal_does_not_end_the_command(monkeypatch):
+    emulator, terminal = os.openpty()
+    with io.TextIOWrapper(io.FileIO(terminal, "w"), "utf-8") as stderr, monkeypatch.context() as patch:
+        patch.setattr(sys, "stderr", stderr)
+        line = ProgressLine()
+        line.draw("half")
+        assert os.read(emulator, 100)
+        os.close(emulator)
+        line.draw("")
