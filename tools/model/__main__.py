@@ -9,12 +9,12 @@
 from __future__ import annotations
 
 import argparse
-import os
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from itertools import groupby
 from typing import Literal, NamedTuple
 
+from gossip.common.util.cores import count_usable_cores
 from gossip.common.util.terminal import print_lines
 from tools.model.replay import replay
 from tools.model.spin import ModelError, SearchResult, Step, search, simulate
@@ -116,7 +116,7 @@ def main() -> int:
     runs = parser.parse_args().runs
     failures = 0
     # The searches are separate processes. Replays patch the core, so they run one at a time.
-    with ThreadPoolExecutor(os.cpu_count()) as pool:
+    with ThreadPoolExecutor(count_usable_cores()) as pool:
         searches = [pool.submit(search, check.model, check.switches.split()) for check in CHECKS]
         for check, pending in zip(CHECKS, searches, strict=True):
             try:

@@ -22,6 +22,7 @@ from itertools import takewhile
 from operator import eq
 from pathlib import Path
 
+from gossip.common.util.cores import count_usable_cores
 from gossip.common.util.terminal import print_lines
 
 _MUTANTS_DIR = Path(".mutate")
@@ -124,7 +125,7 @@ def _remove_deleted_files() -> None:
 def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="make mutate", description="Mutation tests of the trust checks.")
     parser.add_argument("paths", nargs="*", type=Path, help="test only these files or directories, afresh")
-    parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="mutants to test at the same time")
+    parser.add_argument("--jobs", type=int, default=count_usable_cores(), help="mutants to test at once")
     parser.add_argument("--report", action="store_true", help="report the stored results without testing")
     args = parser.parse_args(argv)
     for path in args.paths:

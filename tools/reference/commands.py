@@ -31,7 +31,6 @@ from tools.reference.markdown import (
 PAGE_FILE: Final = DOCS_DIR / "COMMANDS.md"
 
 _MODES: Final = {"sim": ("--scorecard",)}  # options that select a separate parser
-_CORES: Final = 987_654  # stands in for this host's core count, which a help text may give as a default
 _HELP_REFERENCE: Final = re.compile(r"`([\w -]+) --help`")  # becomes a link to that command's section
 _SHELL_HEADINGS: Final = {
     READ_ONLY: "Read-only commands",
@@ -64,10 +63,7 @@ def capture_parser(argv: Sequence[str]) -> CommandLineParser:
     def intercept(parser: CommandLineParser, *_: object) -> NoReturn:
         raise _InterceptedError(parser)
 
-    with (
-        mock.patch.object(CommandLineParser, "parse_known_args", intercept),
-        mock.patch("os.cpu_count", return_value=_CORES),
-    ):
+    with mock.patch.object(CommandLineParser, "parse_known_args", intercept):
         try:
             main([*argv, "--help"])
         except _InterceptedError as intercepted:
@@ -91,7 +87,7 @@ def render_page() -> str:
     for group, heading in _SHELL_HEADINGS.items():
         lines += [f"### {heading}", ""]
         lines += _render_shell_commands([spec for spec in sorted_commands() if spec.group == group])
-    text = join_page(lines).replace(str(_CORES), "one per core")
+    text = join_page(lines)
     return _HELP_REFERENCE.sub(lambda found: link(code(found[1]), f"gossipd {found[1]}"), text)
 
 

@@ -12,6 +12,7 @@ from threading import Thread
 
 from gossip.common.config.loader import ConfigError
 from gossip.common.usage.arguments import bounded_int
+from gossip.common.util.cores import count_usable_cores
 from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.program import install_extra_command
 
@@ -19,9 +20,8 @@ from gossip.common.util.program import install_extra_command
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add `--jobs` and `--dask`, the options for `create_executor`. Neither affects the results."""
     add = parser.add_argument
-    jobs = os.cpu_count() or 1
-    many = f"how many runs at once (default {jobs})"
-    add("--jobs", metavar="N", type=bounded_int(1, 1024), default=jobs, help=many)
+    many = "how many runs at once (default: one per usable core)"
+    add("--jobs", metavar="N", type=bounded_int(1, 1024), default=count_usable_cores(), help=many)
     add("--dask", metavar="ADDRESS", help="run on the Dask cluster with this scheduler")
 
 
