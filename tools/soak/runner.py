@@ -38,6 +38,7 @@ from gossip.core.settings import PullSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import decode_reply
 from gossip.core.wire.reply import RequestFailure
+from gossip.lab.load.command import catch_stop_signals
 from gossip.lab.load.options import positive_seconds
 from gossip.lab.load.replies import DECODE_RULES
 from gossip.lab.load.target import HOST, TargetError, free_ports
@@ -335,8 +336,7 @@ def main(argv: Sequence[str]) -> int:
     if read_usage(os.getpid()) is None:
         return _fail("the soak test reads memory from /proc; run it on Linux")
     interrupted = Event()
-    stop_signals = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-    handlers = [gevent.signal_handler(number, interrupted.set) for number in stop_signals]
+    handlers = catch_stop_signals(interrupted)
     directory = Path(tempfile.mkdtemp(prefix="gossipd-soak-"))
     nodes: list[SoakNode] = []
     try:

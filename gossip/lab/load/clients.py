@@ -14,24 +14,26 @@ from contextlib import closing, contextmanager, suppress
 from itertools import cycle
 from random import Random
 from time import monotonic
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import gevent
 from gevent import socket
 
-from gossip.common.util.system import defer_handshake_ack
+from gossip.common.util.system import bind_source_ip, defer_handshake_ack
 from gossip.core.settings import PullSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK
-from gossip.core.wire.reply import ReplyEnd, RequestFailure
+from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
 from gossip.lab.load.replies import EMPTY_DIGEST_PULL, ReplyChecker, next_pull_request
 from gossip.lab.load.tally import BadReply, RequestError, Tally
-from gossip.server.net.client import send_request_via, start_connecting
+from gossip.server.net.client import send_request, send_request_via, start_connecting
 from gossip.server.net.connection import Connection
+from gossip.server.net.tls.errors import TlsReason
 
 if TYPE_CHECKING:
-    from gossip.server.net.tls.policy import Transport
+    from gossip.lab.load.tls_transport import ClientTls
 
+HTTP_PROBLEM = "speaks HTTP: give the node's gossip port (node.listen), or test HTTP with a tool such as wrk"
 _CHUNK = 65_536
 _TABLE_MAX = 64 * 1024 * 1024
 _SMALL_BUFFER = 2048  # so that the target, not the kernel, has to hold the table
@@ -46,23 +48,13 @@ _FLOOD_PAUSE_S = 0.1
 _LINGER_RESET = struct.pack("ii", 1, 0)  # SO_LINGER with a timeout of 0: close() sends a reset
 
 
-class ClientCredentials(NamedTuple):
-    """A client's TLS key and certificate, and the CAs that it trusts, all in PEM."""
-
-    key_and_certificate: str
-    trusted_cas: str
-
-
 class LoadContext:
     """The state shared by all clients of one process: the target, transport, reply checkers and tally.
 
-    `pull_request` is the `#pull` line that anti-entropy clients send next. The constructor raises TargetError
-    if the credentials cannot be used.
+    `pull_request` is the `#pull` line that anti-entropy clients send next.
     """
 
-    def __init__(
-        self, target: Address, timeout_s: float, rng: Random, credentials: ClientCredentials | None = None
-    ) -> None:
+    def __init__(self, target: Address, timeout_s: float, rng: Random, tls: ClientTls | None = None) -> None:
         self.target = target
         self.family = socket.AF_INET6 if target.is_ipv6 else socket.AF_INET
         self.timeout_s = timeout_s
@@ -71,11 +63,9 @@ class LoadContext:
         self.pull_request = EMPTY_DIGEST_PULL
         self.rubbish_prefixes = cycle(_RUBBISH_PREFIXES)  # in turn, so that a short load has every kind
         self.tally = Tally()
-        self.transport: Transport | None = None
-        if credentials is not None:
-            from gossip.lab.load.tls_transport import make_tls_transport  # deferred: only TLS needs it
-
-            self.transport = make_tls_transport(*credentials)
+        self.transport = tls.make_transport() if tls else None
+        self.source_ip = tls.source_ip if tls else None
+        self._may_fall_back = tls is not None and tls.is_optional
         # Unlike a node, wait out a pause within a reply, and read a table of any number of lines.
         self._limits = PullSettings(quiet_s=timeout_s, max_bytes=_TABLE_MAX, max_lines=sys.maxsize)
 
@@ -86,8 +76,13 @@ class LoadContext:
         reply reaches 64 MiB.
         """
         deadline = monotonic() + self.timeout_s
-        result = send_request_via(self.target, self.transport, request, b"", self._limits, deadline, None)
+        result = send_request_via(
+            self.target, self.transport, request, b"", self._limits, deadline, self.source_ip
+        )
         if isinstance(result, RequestFailure):
+            if result.reason == TlsReason.PLAIN_PEER and self._may_fall_back:
+                self.transport = None
+                return self.exchange(request)
             raise RequestError(result)
         self.tally.received += len(result.data)
         if result.end is ReplyEnd.CLOSED:
@@ -95,6 +90,12 @@ class LoadContext:
         if result.end is ReplyEnd.MAX_BYTES:
             raise BadReply("endless")
         raise RequestError(RequestFailure(str(result.end)))
+
+
+def speaks_http(target: Address, timeout_s: float) -> bool:
+    """Return whether `target` answers an HTTP request. Try a pull first: legacy peers must get no data."""
+    reply = send_request(target, b"HEAD / HTTP/1.0\r\n\r", b"HTTP/", PullSettings(), timeout_s, None)
+    return isinstance(reply, RawReply) and reply.data.startswith(b"HTTP/")
 
 
 # Clients that pull.
@@ -204,6 +205,8 @@ def _connect(load: LoadContext, receive_buffer: int = 0, *, sends_first: bool = 
     """
     sock = socket.socket(load.family, socket.SOCK_STREAM)
     try:
+        if load.source_ip:
+            bind_source_ip(sock, load.source_ip)
         if sends_first:
             defer_handshake_ack(sock)
         if receive_buffer:

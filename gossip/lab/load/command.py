@@ -1,7 +1,7 @@
 """`python gossipd.py load`: run a load test, a ramp or a comparison of versions, and print the report.
 
-Exit status: 0 if no pull failed, 1 if some failed or the node is unreachable, 2 for invalid arguments, 3 if
-an `--expect` limit was missed or was given for a test that is incomplete.
+Exit status: 0 if no pull failed, 1 if some failed, a client process was killed or the node is unreachable,
+2 for invalid arguments, 3 if an `--expect` limit was missed or was given for a test that is incomplete.
 """
 
 from __future__ import annotations
@@ -40,8 +40,7 @@ def main(argv: Sequence[str]) -> int:
         )
         return 2
     interrupted = Event()
-    stop_signals = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-    handlers = [gevent.signal_handler(number, interrupted.set) for number in stop_signals]
+    handlers = catch_stop_signals(interrupted)
     try:
         run = _run_comparison if options.against else _run_load
         status, json_report, lines = run(options, interrupted)
@@ -54,6 +53,14 @@ def main(argv: Sequence[str]) -> int:
     now = datetime.now(UTC).isoformat(timespec="seconds")
     print_lines([json.dumps({"time": now, **json_report})] if options.as_json else lines)
     return status
+
+
+def catch_stop_signals(interrupted: Event) -> list[gevent.signal_handler]:
+    """Set `interrupted` on SIGINT, SIGTERM and, except under `nohup`, SIGHUP. Return the handlers."""
+    numbers = [signal.SIGINT, signal.SIGTERM]
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+        numbers.append(signal.SIGHUP)
+    return [gevent.signal_handler(number, interrupted.set) for number in numbers]
 
 
 _CommandResult = tuple[int, Mapping[str, object], Sequence[str]]  # exit status, JSON report, text report
@@ -78,12 +85,14 @@ def _run_comparison(options: LoadOptions, interrupted: Event) -> _CommandResult:
     """Run `load --against` with a progress bar. Raise TargetError if a version cannot be started."""
     paint = make_progress_callback(compare.ROUNDS)
     paint(0, 0.0)
-    comparisons, errors, notes = compare.compare_versions(
+    comparisons, errors, notes, error = compare.compare_versions(
         options, options.against, interrupted, lambda done: paint(done, 0.0)
     )
     paint(compare.ROUNDS, 0.0)
+    if error:
+        notes.insert(0, error)
     return (
-        1 if errors.baseline or errors.current else 0,
+        1 if error or errors.baseline or errors.current else 0,
         compare.comparison_to_json(options.against, comparisons, errors)
         | {"interrupted": interrupted.is_set(), "notes": notes},
         [

@@ -103,20 +103,30 @@ class FailedPulls(NamedTuple):
 
 def compare_versions(
     options: LoadOptions, against: str, interrupted: Event, on_round_done: Callable[[int], None]
-) -> tuple[dict[str, MetricComparison], FailedPulls, list[str]]:
+) -> tuple[dict[str, MetricComparison], FailedPulls, list[str], str]:
     """Load-test this version and `against` (a directory or a commit); return metrics, failures and notes.
 
-    `on_round_done` receives the number of finished rounds. After an interrupt, only finished rounds count.
-    Metrics that could not be measured are omitted. Raise TargetError if a version cannot be found or started.
+    The last result is the error that ended the comparison early, or "". Only finished rounds count, and
+    `on_round_done` receives their number. Metrics that could not be measured are omitted. Raise TargetError
+    if a version cannot be found or started.
     """
     rounds: list[Sequence[dict[str, float]]] = []
     failures = FailedPulls(Counter(), Counter())
     summaries: list[list[LoadSummary]] = []
+    error = ""
     with checkout_version(against) as other:
         for number in range(ROUNDS):
             step = -1 if number % 2 else 1  # alternate which version runs first
-            results = _run_round(options, (other, GOSSIPD_SCRIPT)[::step], interrupted)[::step]
-            if interrupted.is_set():
+            try:
+                results = _run_round(options, (other, GOSSIPD_SCRIPT)[::step], interrupted)[::step]
+            except TargetError as problem:
+                if not rounds:
+                    raise
+                error = str(problem)
+                break
+            if lost := [summary for summary, _ in results if summary.lost_workers]:
+                error = find_notes(lost[0])["generator_lost"]
+            if error or interrupted.is_set():
                 break
             rounds.append([_metrics(summary, cost_us) for summary, cost_us in results])
             summaries.append([summary for summary, _ in results])
@@ -132,7 +142,7 @@ def compare_versions(
         ]
         if pairs:
             comparisons[name] = MetricComparison(*zip(*pairs, strict=True))
-    return comparisons, failures, collect_notes(against, summaries)
+    return comparisons, failures, collect_notes(against, summaries), error
 
 
 def collect_notes(against: str, rounds: Sequence[Sequence[LoadSummary]]) -> list[str]:
@@ -160,7 +170,10 @@ def _run_round(
     commands = [gossipd_command(program=program) for program in programs]
     with spawn(command=commands[0]) as one, spawn(command=commands[1]) as two:
         summaries = [run_load(turn, address, pid, interrupted) for address, pid in (one, two)]
-        costs_us = (0.0, 0.0) if interrupted.is_set() else _measure_cpu_us(options, (one, two))
+        try:
+            costs_us = (0.0, 0.0) if interrupted.is_set() else _measure_cpu_us(options, (one, two))
+        except OSError as error:
+            raise TargetError(f"a node has exited, or cannot be measured ({error.strerror})") from None
     return list(zip(summaries, costs_us, strict=True))
 
 
@@ -193,7 +206,7 @@ def _measure_cpu_us(options: LoadOptions, nodes: Sequence[tuple[Address, int]]) 
 
 def _burst_costs_us(options: LoadOptions, address: Address, pid: int) -> Iterator[float]:
     """Send a node one burst of simultaneous requests per iteration, and yield its CPU µs per request."""
-    load = LoadContext(address, options.timeout_s, Random())
+    load = LoadContext(address, options.timeout_s, Random(), options.tls)
     counts = distribute_clients(options.clients, min(options.total_clients, _BURST_MAX))
     kinds = [kind for kind, count in counts.items() for _ in range(count)]
     clients: dict[int, Greenlet] = {}

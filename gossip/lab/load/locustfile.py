@@ -5,21 +5,34 @@ Each pull is one Locust request. As in `load`, misbehaving clients count towards
 
 from __future__ import annotations
 
-from functools import cache
+from argparse import SUPPRESS
+from functools import cache, partial
 from random import Random
 from time import monotonic
 from typing import Any
 
 import gevent
+from gevent.lock import Semaphore
 from locust import User, events, task
 from locust.env import Environment
 
+from gossip.common.config.errors import ConfigError
 from gossip.common.usage.arguments import CommandLineParser
-from gossip.core.wire.address import Address
-from gossip.lab.load.clients import CLIENT_KINDS, PULLING_CLIENTS, LoadContext
+from gossip.lab.load.clients import CLIENT_KINDS, HTTP_PROBLEM, PULLING_CLIENTS, LoadContext, speaks_http
 from gossip.lab.load.locust_precision import keep_fractions_of_milliseconds
-from gossip.lab.load.options import add_client_arguments, distribute_clients, parse_mix, parse_target
+from gossip.lab.load.options import (
+    add_client_arguments,
+    add_credential_arguments,
+    distribute_clients,
+    parse_mix,
+    parse_target,
+    prepare_tls,
+    read_tls_settings,
+)
 from gossip.lab.load.tally import ERROR_PAUSE_S, BadReply, error_reason
+
+_PREPARING = Semaphore()  # otherwise every user would resolve the host and read the secret at once
+_speaks_http = cache(speaks_http)
 
 
 class Client(User):
@@ -29,9 +42,8 @@ class Client(User):
     kind: str
 
     def on_start(self) -> None:
-        self._load = _shared_context(
-            _parse_environment(self.environment), self.environment.parsed_options.timeout_s
-        )
+        with _PREPARING:
+            self._load = _shared_context(self.environment)
 
     @task
     def act(self) -> None:
@@ -43,11 +55,14 @@ class Client(User):
         except (OSError, BadReply) as error:
             problem = error_reason(error)
         if self.kind in PULLING_CLIENTS:
+            last_valid = self._load.checkers[self.kind].last_valid
+            if not last_valid and _speaks_http(self._load.target, self._load.timeout_s):
+                problem = f"{self._load.target} {HTTP_PROBLEM}"
             self.environment.events.request.fire(
                 request_type="pull",
                 name=self.kind,
                 response_time=None if problem else 1000 * (monotonic() - began),
-                response_length=0 if problem else len(self._load.checkers[self.kind].last_valid),
+                response_length=0 if problem else len(last_valid),
                 exception=problem,
                 context={},
             )
@@ -61,16 +76,13 @@ globals().update(CLIENTS)
 
 
 @cache
-def _shared_context(target: Address, timeout_s: float) -> LoadContext:
-    """Return the LoadContext that this process's users share."""
-    return LoadContext(target, timeout_s, Random())
-
-
-def _parse_environment(environment: Environment) -> Address:
-    """Return the target's address. Raise ValueError if the host or mix (argument or web form) is wrong."""
+def _shared_context(environment: Environment) -> LoadContext:
+    """Return the LoadContext of this process's users. Raise ValueError or ConfigError for a wrong option."""
     options: Any = environment.parsed_options
     parse_mix(options.mix)
-    return parse_target("--host", environment.host or "", allow_remote=options.allow_remote)
+    target = parse_target("--host", environment.host or "", allow_remote=options.allow_remote)
+    tls = read_tls_settings(getattr(options, "secret", ()), getattr(options, "set", ()))
+    return LoadContext(target, options.timeout_s, Random(), prepare_tls(tls, target))
 
 
 def check_arguments(environment: Environment, **_: object) -> None:
@@ -78,8 +90,8 @@ def check_arguments(environment: Environment, **_: object) -> None:
     options: Any = environment.parsed_options
     if not options.worker:
         try:
-            _parse_environment(environment)
-        except ValueError as error:
+            _shared_context(environment)
+        except (ValueError, ConfigError) as error:
             CommandLineParser().error(str(error))
 
 
@@ -95,5 +107,10 @@ def assign_weights(environment: Environment, **_: object) -> None:
 
 keep_fractions_of_milliseconds()
 events.init_command_line_parser.add_listener(add_client_arguments)
+# Without a default, because the master's default would replace the credentials that a worker was given.
+events.init_command_line_parser.add_listener(
+    partial(add_credential_arguments, default=SUPPRESS, include_in_web_ui=False)
+)
 events.init.add_listener(check_arguments)
 events.test_start.add_listener(assign_weights)
+events.test_start.add_listener(lambda **_: _shared_context.cache_clear())  # the web form may change options

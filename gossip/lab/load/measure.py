@@ -25,9 +25,10 @@ from gossip.client.subprocesses import GOSSIPD_SCRIPT
 from gossip.common.util.progress import ProgressLine, format_progress_bar
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK
-from gossip.lab.load.clients import CLIENT_KINDS, PULLING_CLIENTS, LoadContext
+from gossip.lab.load.clients import CLIENT_KINDS, HTTP_PROBLEM, PULLING_CLIENTS, LoadContext, speaks_http
+from gossip.lab.load.replies import ReplyChecker
 from gossip.lab.load.summary import Baseline, LoadOptions, LoadSummary, ServerUsage
-from gossip.lab.load.tally import OVERLOADED, UNANSWERED, BadReply, Tally, error_reason
+from gossip.lab.load.tally import UNANSWERED, BadReply, RequestError, Tally
 from gossip.lab.load.target import TargetError
 from gossip.lab.load.usage import read_listen_overflows, read_usage
 from gossip.lab.load.worker import WorkerJob
@@ -49,6 +50,7 @@ def run_load(options: LoadOptions, target: Address, pid: int | None, interrupted
     baseline = run_preflight(options, target, interrupted)
     overflows = read_listen_overflows()
     tallies = [Tally()]
+    lost_workers: list[int] = []
     if interrupted.is_set() and baseline.pull_s is None:  # the preflight pull stands in for the test
         tallies[0].count_start("honest")
         tallies[0].count_error("honest", UNANSWERED)
@@ -58,7 +60,7 @@ def run_load(options: LoadOptions, target: Address, pid: int | None, interrupted
         line = ProgressLine()
         painter = gevent.spawn(_draw_progress, line, options, tallies) if line.is_terminal else None
         try:
-            _run_workers(jobs, tallies, interrupted)
+            lost_workers = _run_workers(jobs, tallies, interrupted)
         finally:
             if painter:
                 painter.kill()
@@ -83,6 +85,7 @@ def run_load(options: LoadOptions, target: Address, pid: int | None, interrupted
         baseline=baseline,
         listen_overflows=0 if server is None else read_listen_overflows() - overflows,
         has_node_exited=server is not None and read_usage(pid) is None,
+        lost_workers=lost_workers,
     )
 
 
@@ -99,51 +102,58 @@ def _split_into_jobs(options: LoadOptions, target: Address, pid: int | None) -> 
     return jobs
 
 
-def _run_workers(jobs: Sequence[WorkerJob], tallies: list[Tally], interrupted: Event) -> None:
+def _run_workers(jobs: Sequence[WorkerJob], tallies: list[Tally], interrupted: Event) -> list[int]:
     """Run each job in a subprocess, storing its latest tally at the same index of `tallies`.
 
-    Return when all workers have finished, or shortly after an interrupt. Raise RuntimeError if a worker
-    crashes.
+    Wait until all workers have finished, or shortly after an interrupt. Return the exit statuses of those
+    that failed. Raise TargetError if a worker cannot start.
     """
-    processes = [
-        subprocess.Popen(
-            [sys.executable, "-c", "from gossip.lab.load.worker import run_worker; run_worker()"],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            cwd=GOSSIPD_SCRIPT.parent,
-            start_new_session=True,  # Ctrl-C reaches only this process, which stops the workers
-        )
-        for _ in jobs
-    ]
+    processes: list[subprocess.Popen] = []
+    readers: list[Greenlet] = []
 
-    def read(index: int) -> None:
-        """Store each tally that worker `index` writes, until EOF."""
+    def read(index: int) -> int:
+        """Store each tally that worker `index` writes, and return the worker's exit status."""
         while True:
             try:
                 latest = pickle.load(processes[index].stdout)
-            except EOFError:
-                return
+            except (EOFError, pickle.UnpicklingError):  # a killed worker may leave half a tally
+                return int(processes[index].wait())
             latest.seconds = tallies[index].seconds | latest.seconds  # a worker forgets past seconds
             tallies[index] = latest
 
-    for process, job in zip(processes, jobs, strict=True):
-        process.stdin.write(pickle.dumps(job))
-        process.stdin.flush()
-    readers = [gevent.spawn(read, index) for index in range(len(jobs))]
     try:
+        processes.extend(_start_worker() for _ in jobs)
+        for index, process in enumerate(processes):
+            with suppress(BrokenPipeError):  # the reader reports a dead worker
+                process.stdin.write(pickle.dumps(jobs[index]))
+                process.stdin.flush()
+            readers.append(gevent.spawn(read, index))
         done = gevent.spawn(gevent.joinall, readers, raise_error=True)
         gevent.wait([done, interrupted], count=1)
         for process in processes:
-            process.stdin.close()
-        done.join(_INTERRUPT_GRACE_S if interrupted.is_set() else None)
-        if not interrupted.is_set() and any(process.wait() for process in processes):
-            raise RuntimeError("a load worker crashed; see its error above")
+            with suppress(BrokenPipeError):
+                process.stdin.close()
+        done.join(_INTERRUPT_GRACE_S)
+        return [reader.get() for reader in readers if reader.ready() and reader.get()]
     finally:
         gevent.killall(readers)
         for process in processes:
             process.kill()
             process.wait()
             process.stdout.close()
+
+
+def _start_worker() -> subprocess.Popen:
+    try:
+        return subprocess.Popen(
+            [sys.executable, "-c", "from gossip.lab.load.worker import run_worker; run_worker()"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            cwd=GOSSIPD_SCRIPT.parent,
+            start_new_session=True,  # Ctrl-C reaches only this process, which stops the workers
+        )
+    except OSError as error:
+        raise TargetError(f"cannot start a client process ({error.strerror}); lower --processes") from None
 
 
 def _draw_progress(line: ProgressLine, options: LoadOptions, tallies: Sequence[Tally]) -> None:
@@ -168,6 +178,8 @@ class _Attempt(NamedTuple):
 
     duration_s: float
     error: str = ""
+    is_node: bool = False  # only a node would have answered like this
+    detail: str | None = None
 
 
 def run_preflight(options: LoadOptions, target: Address, interrupted: Event) -> Baseline:
@@ -176,7 +188,7 @@ def run_preflight(options: LoadOptions, target: Address, interrupted: Event) -> 
     An invalid reply or overload is left for the load test to report. So is a slow reply, if waiting for the
     timeout would take longer than the test.
     """
-    load = LoadContext(target, options.timeout_s, Random(), options.credentials)
+    load = LoadContext(target, options.timeout_s, Random(), options.tls)
     is_short = options.duration_s is not None and options.duration_s < options.timeout_s
     has_pulls = any(kind in PULLING_CLIENTS for kind in options.clients)
 
@@ -191,19 +203,25 @@ def run_preflight(options: LoadOptions, target: Address, interrupted: Event) -> 
         silent_s = _WAIT_S if silent is None else silent.duration_s
         was_slow = "honest" in options.mix and silent_s >= _HELLO_WAIT_MIN_S
         waits_for_hello = False
-        if options.credentials is None and (has_hung or was_slow):
+        if options.tls is None and (has_hung or was_slow):
             requests.append(gevent.spawn(_attempt, load, ASK))
             if asked := wait_for(requests[1], _WAIT_S):
                 if asked.error == TlsReason.REQUIRED:
-                    raise _explain(target, asked.error)
-                waits_for_hello = not asked.error and silent_s > _HELLO_WAIT_FACTOR * asked.duration_s
+                    raise _explain(target, asked)
+                waits_for_hello = asked.is_node and silent_s > _HELLO_WAIT_FACTOR * asked.duration_s
+        if not any(each.ready() and each.get().is_node for each in requests):
+            http = gevent.spawn(speaks_http, target, options.timeout_s)
+            requests.append(http)
+            gevent.wait([http, interrupted], _WAIT_S if is_short else None, count=1)
+            if http.value:
+                raise TargetError(f"{target} {HTTP_PROBLEM}")
         silent = wait_for(requests[0], 0 if is_short and has_pulls else None)
     finally:
         gevent.killall(requests)
     if silent is None:
         return Baseline(None, waits_for_hello)
     if silent.error and not (waits_for_hello and silent.error == "timeout"):  # the report explains that
-        raise _explain(target, silent.error)
+        raise _explain(target, silent)
     return Baseline(silent.duration_s, waits_for_hello)
 
 
@@ -211,20 +229,23 @@ def _attempt(load: LoadContext, request: bytes) -> _Attempt:
     """Send one request line, or b"" for the legacy table."""
     began = monotonic()
     try:
-        with suppress(BadReply):
-            load.exchange(request)
-    except OSError as error:
-        if error_reason(error) != OVERLOADED:
-            return _Attempt(monotonic() - began, error_reason(error))
-    return _Attempt(monotonic() - began)
+        reply = load.exchange(request)
+    except BadReply:
+        reply = b""
+    except RequestError as error:
+        reason = "" if error.failure.is_shed else error.failure.reason
+        is_node = error.failure.is_shed or reason == TlsReason.REQUIRED
+        return _Attempt(monotonic() - began, reason, is_node, error.failure.detail)
+    return _Attempt(monotonic() - began, is_node=ReplyChecker().find_problem(reply) is None)
 
 
-def _explain(target: Address, reason: str) -> TargetError:
+def _explain(target: Address, attempt: _Attempt) -> TargetError:
     """Return the error for a target that cannot be tested, with the remedy if the reason shows one."""
     remedies: dict[str, str] = {
-        TlsReason.REQUIRED: "it requires TLS, so give its cluster's secret with --secret FILE",
+        TlsReason.REQUIRED: "it requires TLS, so give its cluster's secret with --secret FILE, "
+        "or tls.mode, tls.cert, tls.key and tls.ca with --set or --config",
         TlsReason.OTHER_SECRET: "give its cluster's secret with --secret FILE",
-        TlsReason.PLAIN_PEER: "it has no TLS, so omit --secret and unset GOSSIPD_SECRET_FILE",
+        TlsReason.PLAIN_PEER: "it has no TLS, so omit --secret and [tls], and unset GOSSIPD_SECRET_FILE",
     }
-    remedy = f": {remedies[reason]}" if reason in remedies else ""
-    return TargetError(f"{target} doesn't answer ({reason}){remedy}")
+    remedy = remedies.get(attempt.error, attempt.detail)
+    return TargetError(f"{target} doesn't answer ({attempt.error})" + (f": {remedy}" if remedy else ""))

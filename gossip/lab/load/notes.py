@@ -38,7 +38,14 @@ def _about_generator(summary: LoadSummary) -> _Candidates:
     if used > BUSY_SHARE:
         spent = f"used {used:.0%} of a core, so the node may be faster than this."
     exhausted = ", ".join(summary.local_failures)
+    endings = {f"killed by signal {-status}" if status < 0 else "crashed" for status in summary.lost_workers}
     return {
+        "generator_lost": (
+            summary.lost_workers,
+            f"{len(summary.lost_workers)} of {len(summary.worker_tallies)} client processes ended early "
+            f"({', '.join(sorted(endings))}): these results are partial. "
+            "If memory ran out, use fewer --clients or --processes.",
+        ),
         "generator_busy": (summary.was_generator_busy, f"The clients were the bottleneck: they {spent}"),
         "generator_paused": (
             summary.has_generator_paused,

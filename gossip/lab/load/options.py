@@ -4,21 +4,37 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
-from gossip.common.addressing.own_address import detect_own_ip
-from gossip.common.config.loader import load_settings
+from gossip.common.config.files import ConfigPaths
+from gossip.common.config.loader import SETTINGS, ConfigError, load_settings
 from gossip.common.config.setting_types import parse_seconds
-from gossip.common.control.sockets import SocketError, find_node_address
+from gossip.common.control.sockets import AmbiguousNodeError, SocketError, find_node_address
 from gossip.common.usage.arguments import CommandLineParser, bounded_int
-from gossip.core.wire.address import Address, AddressError, parse_user_address
-from gossip.lab.load.clients import CLIENT_KINDS, MISBEHAVING_CLIENTS, PULLING_CLIENTS, ClientCredentials
+from gossip.common.util.cores import count_usable_cores
+from gossip.core.settings import PullSettings, TlsSettings
+from gossip.core.text import describe_error
+from gossip.core.wire.address import (
+    DEFAULT_PORT,
+    Address,
+    normalize_host_port,
+    normalize_ip_port,
+)
+from gossip.core.wire.reply import RawReply
+from gossip.lab.load.clients import CLIENT_KINDS, MISBEHAVING_CLIENTS, PULLING_CLIENTS
 from gossip.lab.load.summary import MS_PER_UNIT, Expectation, LoadOptions
+from gossip.lab.load.target import HOST
+from gossip.server.net.client import send_request
+from gossip.server.net.resolver import resolve
+from gossip.server.net.tls.errors import TlsReason
 
+if TYPE_CHECKING:
+    from gossip.lab.load.tls_transport import ClientTls
+
+_CONNECT_TIMEOUT_S = 2.0  # for each address of a host name
 _DEFAULT_PULLS = 100_000
 _DEFAULT_MEMBERS = 250
 _EPILOG = f"""\
@@ -76,7 +92,7 @@ def parse_options(argv: Sequence[str]) -> LoadOptions:
     args = parser.parse_args(argv)
     try:
         return _build_options(args)
-    except ValueError as error:
+    except (ValueError, ConfigError) as error:
         parser.error(str(error))
 
 
@@ -90,12 +106,10 @@ def _build_parser() -> argparse.ArgumentParser:
     )
     add = parser.add_argument
     many = bounded_int(1, 2**63)
-    add("target", nargs="?", metavar="TARGET", help="a node's address, or the name of a node on this host")
+    add("target", nargs="?", metavar="TARGET", help="an address as for --join, or the name of a local node")
     add("--spawn", action="store_true", help="start a temporary node and test it")
     members = f"members in the spawned node's table (default {_DEFAULT_MEMBERS})"
     add("--members", type=bounded_int(1, 100_000), metavar="N", help=members)
-    setting = "a setting for the spawned node; repeatable"
-    add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help=setting)
     clients = "number of concurrent clients (default 1000)"
     add("--clients", type=bounded_int(1, 1_000_000), default=1000, metavar="N", help=clients)
     length = parser.add_mutually_exclusive_group()
@@ -110,15 +124,17 @@ def _build_parser() -> argparse.ArgumentParser:
         help="start R pulls per second, whether or not the node keeps up",
     )
     add("--warmup-s", type=float, default=0.0, metavar="S", help="warm up for S seconds before measuring")
-    processes = "run the clients in N processes (default: one per core)"
-    add("--processes", type=bounded_int(1, 1000), default=os.cpu_count() or 1, metavar="N", help=processes)
+    processes = "run the clients in N processes (default: one per usable core)"
+    add("--processes", type=bounded_int(1, 1000), default=count_usable_cores(), metavar="N", help=processes)
     ramp = "raise the rate from --rate, in steps of --duration-s, until the node cannot keep up"
     add("--ramp", action="store_true", help=ramp)
     against = "test this version and another alternately, and report significant differences"
     add("--against", metavar="COMMIT|FOLDER", default="", help=against)
     expect = "exit with status 3 unless this limit is met, such as 'p99<20ms' or 'rate>5000'; repeatable"
     add("--expect", type=_parse_expectation, metavar="LIMIT", action="append", default=[], help=expect)
-    add("--secret", metavar="FILE", help="the secret of the node's cluster, or a pass")
+    config = "a node's settings file or directory, whose [tls] the clients use; repeatable"
+    add("-c", "--config", metavar="FILE", action="append", help=config)
+    add_credential_arguments(parser, default=[])
     add_client_arguments(parser)
     add("--json", action="store_true", help="print the summary as one JSON object")
     return parser
@@ -133,8 +149,16 @@ def add_client_arguments(parser: argparse.ArgumentParser) -> None:
     add("--allow-remote", action="store_true", help="allow a TARGET on another host")
 
 
+def add_credential_arguments(parser: argparse.ArgumentParser, **common: Any) -> None:
+    """Add `--secret` and `--set` for `load` and the locustfile, passing `common` to `add_argument`."""
+    secret = "the secret of the node's cluster, or a pass"
+    parser.add_argument("--secret", metavar="FILE", action="append", help=secret, **common)
+    setting = "a tls setting for the clients, or any setting for a spawned node; repeatable"
+    parser.add_argument("--set", metavar="SECTION.KEY=VALUE", action="append", help=setting, **common)
+
+
 def _build_options(args: argparse.Namespace) -> LoadOptions:
-    """Build LoadOptions from parsed arguments. Raise ValueError if they conflict or the secret is bad."""
+    """Build LoadOptions from parsed arguments. Raise ValueError or ConfigError if they are invalid."""
     if not 0 <= args.warmup_s < float("inf"):
         raise ValueError(f"--warmup-s: expected a number from 0 up, found {args.warmup_s}")
     pulls = args.pulls if args.pulls is not None or args.duration_s is not None else _DEFAULT_PULLS
@@ -145,8 +169,9 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
         other = "" if needs_pulls else ", or give --duration-s"
         raise ValueError(f"no client in --mix {args.mix!r} completes pulls: add honest=1{other}")
     target = _validate_target(args)
-    secret = "" if args.against else args.secret or next(iter(load_settings().tls.secret), "")
-    own_settings = [f"tls.secret={json.dumps(secret)}"] if secret and target is None else []
+    tls = _choose_tls_settings(args)
+    secrets = json.dumps(tls.secret[0] if len(tls.secret) == 1 else tls.secret)
+    own_settings = [f"tls.secret={secrets}"] if tls.secret and target is None else []
     return LoadOptions(
         target=target,
         mix=mix,
@@ -163,20 +188,35 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
         against=args.against,
         is_ramp=args.ramp,
         as_json=args.json,
-        credentials=_load_credentials(secret, target) if secret else None,
+        tls=prepare_tls(tls, target or Address(HOST, DEFAULT_PORT)),
     )
 
 
-def _load_credentials(secret: str, target: Address | None) -> ClientCredentials:
-    """Return TLS credentials for this host from a file with a secret or a pass. Raise ValueError."""
-    from gossip.server.net.tls.files import TlsFileError, export_pem  # deferred: only TLS needs it
+def _choose_tls_settings(args: argparse.Namespace) -> TlsSettings:
+    """Return the clients' TLS settings. Those of a spawned node apply to them only if it requires TLS."""
+    if args.target:
+        return read_tls_settings(args.secret, args.set, args.config)
+    sets = [text for text in args.set if text.startswith("tls.")]
+    if args.against and not (args.secret or sets):  # a comparison ignores GOSSIPD_SECRET_FILE
+        return TlsSettings()
+    of_node = read_tls_settings(args.secret, sets)
+    return of_node if of_node.mode == "require" else read_tls_settings(args.secret, ())
 
-    try:
-        return ClientCredentials(
-            *export_pem(secret, "127.0.0.1" if target is None else detect_own_ip([str(target)]))
-        )
-    except TlsFileError as error:
-        raise ValueError(str(error)) from None
+
+def read_tls_settings(secrets: Sequence[str], sets: Sequence[str], files: ConfigPaths = None) -> TlsSettings:
+    """Return [tls] as a node with these `--secret`, `--set` and `--config` has it. Raise ConfigError."""
+    if not all(text.startswith("tls.") for text in sets):
+        raise ConfigError("--set: the clients take only tls settings; others need `load --spawn`")
+    return load_settings(files, sets, {"tls.secret": ("--secret", secrets)} if any(secrets) else {}).tls
+
+
+def prepare_tls(settings: TlsSettings, target: Address) -> ClientTls | None:
+    """Return the clients' credentials, or None if the settings have none. Raise ValueError."""
+    if settings.mode == "off":
+        return None
+    from gossip.lab.load.tls_transport import load_client_tls  # deferred: only TLS needs it
+
+    return load_client_tls(settings, target)
 
 
 def _validate_target(args: argparse.Namespace) -> Address | None:
@@ -184,9 +224,11 @@ def _validate_target(args: argparse.Namespace) -> Address | None:
 
     Raise ValueError if the arguments that select the mode conflict.
     """
+    if args.config and not args.target:
+        raise ValueError("--config needs a TARGET; configure a spawned node with --set")
     if args.against:
-        if args.target or args.ramp or args.pulls or args.expect or args.secret:
-            others = "TARGET, --ramp, --pulls, --expect and --secret"
+        if args.target or args.ramp or args.pulls or args.expect:
+            others = "TARGET, --ramp, --pulls and --expect"
             raise ValueError(f"--against starts both nodes itself, without {others}")
         return None
     if args.ramp and args.pulls:
@@ -195,31 +237,49 @@ def _validate_target(args: argparse.Namespace) -> Address | None:
         raise ValueError("give either a TARGET such as 127.0.0.1:5001 or --spawn")
     if args.spawn:
         return None
-    if args.members is not None or args.set:
-        raise ValueError("--members and --set need --spawn")
+    if args.members is not None:
+        raise ValueError("--members needs --spawn")
     return parse_target("TARGET", args.target, allow_remote=args.allow_remote)
 
 
 def parse_target(name: str, text: str, *, allow_remote: bool) -> Address:
-    """Parse an address, or look up one of the user's nodes by name; `name` is the argument's name in errors.
+    """Find one of the user's nodes by name, or resolve `text` as a seed. `name` is the argument's name.
 
-    Raise ValueError if that fails, or for an address other than loopback if `allow_remote` is false.
+    Of several addresses, return the first that accepts a connection. Without `allow_remote`, only loopback
+    addresses are tried. Raise ValueError if there is none.
     """
-    try:
-        target = parse_user_address(text)
-    except AddressError as error:
-        if not text or ":" in text:
-            raise ValueError(f"{name} {text!r}: {error}") from None
+    not_local = ""
+    address = normalize_ip_port(text)
+    if text and ":" not in address:
         try:
             return find_node_address(text, name)
-        except SocketError as lookup_error:
-            raise ValueError(f"{name} {text!r}: {error}, and {lookup_error}") from None
-    if not target.is_loopback and not allow_remote:
+        except AmbiguousNodeError as error:
+            raise ValueError(str(error)) from None
+        except SocketError as error:
+            not_local = f", and {error}"
+    try:
+        seed = normalize_host_port(address)
+        SETTINGS["node.join"].rule.check(seed)
+        found = resolve(seed)
+    except (OSError, ValueError) as error:
+        raise ValueError(f"{name} {text!r}: {describe_error(error)}{not_local}") from None
+    allowed = [each for each in found if allow_remote or each.is_loopback]
+    if not allowed:
         raise ValueError(
-            f"{name} {target} is not on this host (127.0.0.0/8 or [::1]): test only nodes that you own, "
+            f"{name} {found[0]} is not on this host (127.0.0.0/8 or [::1]): test only nodes that you own, "
             "and confirm that with --allow-remote"
         )
-    return target
+    return next(filter(_is_listening, allowed[:-1]), allowed[-1])
+
+
+def _is_listening(address: Address) -> bool:
+    """Test a port with a whole pull, because a legacy peer stops if a client disconnects early."""
+    result = send_request(address, b"", b"", PullSettings(), _CONNECT_TIMEOUT_S, None)
+    if isinstance(result, RawReply):
+        return True
+    return result.reason == TlsReason.REQUIRED or (
+        result.reason == "timeout" and not result.is_connect_timeout
+    )
 
 
 def parse_mix(text: str) -> dict[str, int]:

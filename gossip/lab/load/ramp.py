@@ -90,6 +90,10 @@ class Ramp(NamedTuple):
         return next((step for step in self.steps if not step.is_sustained), None)
 
     @property
+    def has_lost_worker(self) -> bool:
+        return any(step.summary.lost_workers for step in self.steps)
+
+    @property
     def notes(self) -> list[str]:
         """The notes of the step that ended the ramp, or else of the highest step."""
         if not self.steps:
@@ -107,7 +111,9 @@ class Ramp(NamedTuple):
         if not self.steps:
             return []
         best = next((step for step in reversed(self.steps) if step.is_sustained), self.steps[0])
-        is_complete = best.summary.is_complete and not (self.is_interrupted or self.error)
+        is_complete = best.summary.is_complete and not (
+            self.is_interrupted or self.error or self.has_lost_worker
+        )
         verdicts = []
         for limit in self.expected:
             missed = (
@@ -119,7 +125,7 @@ class Ramp(NamedTuple):
     @property
     def exit_status(self) -> int:
         """As for a single load test; also 1 if the target stopped answering."""
-        if self.error or any(step.summary.has_unexpected_failures for step in self.steps):
+        if self.error or any(step.summary.exit_status == 1 for step in self.steps):
             return 1
         return 0 if sum(each.is_met for each in self.verdicts) == len(self.expected) else 3
 
@@ -160,7 +166,7 @@ def run_ramp(options: LoadOptions, run: Callable[[LoadOptions], LoadSummary]) ->
         ramp = ramp._replace(steps=sorted(steps, key=lambda step: step.rate))
         sustained = ramp.max_sustained_rate
         failed = min((step.rate for step in steps if not step.is_sustained), default=0.0)
-        if not sustained:  # even the first rate is too much
+        if not sustained or summary.lost_workers:  # there is no range to bisect
             break
         if failed:
             bisections += 1
@@ -224,7 +230,7 @@ def _conclusion(ramp: Ramp) -> str:
     first_missed = ramp.first_missed
     if ramp.error:
         return f"The node kept up with {sustained}, and then stopped answering."
-    if ramp.is_interrupted or first_missed is None:
+    if ramp.is_interrupted or ramp.has_lost_worker or first_missed is None:
         return f"The test was interrupted; the node keeps up with at least {sustained}."
     if first_missed.summary.has_unexpected_failures:
         before = f" None failed at {sustained}." if ramp.max_sustained_rate else ""

@@ -7,14 +7,17 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from gossip.core.text import format_significant
 from gossip.core.wire.address import Address
-from gossip.lab.load.clients import PULLING_CLIENTS, ClientCredentials
+from gossip.lab.load.clients import PULLING_CLIENTS
 from gossip.lab.load.histogram import Histogram
 from gossip.lab.load.stalls import STALL_MIN_S
 from gossip.lab.load.tally import LOCAL_REASONS, UNANSWERED, Tally
+
+if TYPE_CHECKING:
+    from gossip.lab.load.tls_transport import ClientTls
 
 BUSY_SHARE: Final = 0.85
 _LATE_SHARE = 0.01
@@ -129,7 +132,7 @@ class LoadOptions:
     against: str
     is_ramp: bool
     as_json: bool
-    credentials: ClientCredentials | None = None
+    tls: ClientTls | None = None
 
     @property
     def total_clients(self) -> int:
@@ -163,6 +166,7 @@ class LoadSummary:
 
     server: None if the target's process could not be observed.
     listen_overflows: the connection attempts that full listen queues dropped, if the target is on this host.
+    lost_workers: the exit status of each worker that was killed (negative) or crashed.
     """
 
     target: str
@@ -173,6 +177,7 @@ class LoadSummary:
     baseline: Baseline = field(default_factory=Baseline)
     listen_overflows: int = 0
     has_node_exited: bool = False
+    lost_workers: Sequence[int] = ()
 
     @cached_property
     def total(self) -> Tally:
@@ -219,7 +224,8 @@ class LoadSummary:
     @property
     def is_complete(self) -> bool:
         """Whether the test ran to its end, and neither skipped nor abandoned a pull."""
-        return not (self.interrupted or self.outcomes.unfinished or self.count_failed(UNANSWERED))
+        is_cut_short = self.interrupted or self.lost_workers
+        return not (is_cut_short or self.outcomes.unfinished or self.count_failed(UNANSWERED))
 
     @property
     def verdicts(self) -> list[Verdict]:
@@ -237,8 +243,8 @@ class LoadSummary:
 
     @property
     def exit_status(self) -> int:
-        """1 if pulls failed and no `failed` limit was given, else 3 if a limit was missed, else 0."""
-        if self.has_unexpected_failures:
+        """1 after unexpected failures or the loss of a worker, else 3 if a limit was missed, else 0."""
+        if self.has_unexpected_failures or self.lost_workers:
             return 1
         return 0 if all(each.is_met for each in self.verdicts) else 3
 

@@ -1,44 +1,50 @@
-"""The load tester's TLS transport: a node's own handshake, with the credentials of `--secret`."""
+"""The load tester's TLS: a node's own credentials and handshake."""
 
 from __future__ import annotations
 
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from time import monotonic
+from typing import NamedTuple
 
 from gevent import socket
 
+from gossip.common.addressing.own_address import detect_own_ip
 from gossip.core.settings import TlsSettings
 from gossip.core.wire.address import Address
-from gossip.lab.load.target import HOST, TargetError
+from gossip.server.net.source_ip import choose_source_ip, source_ip_for
 from gossip.server.net.tls.connection import TlsConnection
-from gossip.server.net.tls.files import TlsFileError
-from gossip.server.net.tls.identity import load_identity
+from gossip.server.net.tls.files import Credentials, TlsFileError
+from gossip.server.net.tls.identity import build_identity, load_identity
 from gossip.server.net.tls.policy import Transport
 
 
-def make_tls_transport(key_and_certificate: str, trusted_cas: str) -> Transport:
-    """Return a transport that presents and trusts these PEM texts. Raise TargetError if they are unusable.
+class ClientTls(NamedTuple):
+    """What a client needs for TLS. Unlike an SSL context, it can be pickled for a worker."""
 
-    Unlike a node's `TlsPolicy`, the transport does not check which IPs the target's certificate covers, so a
-    node can be tested at any of its addresses.
-    """
-    with TemporaryDirectory(prefix="gossipd-load-") as directory:  # only its owner can enter it
-        own = Path(directory, "certificate.pem")
-        own.write_text(key_and_certificate, "ascii")
-        cas = Path(directory, "cas.pem")
-        cas.write_text(trusted_cas, "ascii")
-        try:
-            identity = load_identity(
-                TlsSettings(mode="require", cert=str(own), key=str(own), ca=str(cas)), HOST
-            )
-        except TlsFileError as error:
-            raise TargetError(f"--secret: its certificate cannot be used: {error}") from None
+    credentials: Credentials
+    source_ip: str | None
+    is_optional: bool  # tls.mode = "prefer"
 
-    def handshake(sock: socket.socket, _peer: Address, deadline: float) -> TlsConnection:
-        connection = TlsConnection(sock, identity, is_server=False)
-        connection.settimeout(deadline - monotonic())
-        connection.handshake()
-        return connection
+    def make_transport(self) -> Transport:
+        """Return a transport that, unlike a node's, accepts a trusted certificate at any address."""
+        identity = build_identity(self.credentials)
 
-    return handshake
+        def handshake(sock: socket.socket, _peer: Address, deadline: float) -> TlsConnection:
+            connection = TlsConnection(sock, identity, is_server=False)
+            connection.settimeout(deadline - monotonic())
+            connection.handshake()
+            return connection
+
+        return handshake
+
+
+def load_client_tls(settings: TlsSettings, target: Address) -> ClientTls:
+    """Read a secret, a pass or PEM files as a node does. Raise ValueError if they are unusable."""
+    own_ip = detect_own_ip([str(target)])
+    try:
+        identity = load_identity(settings, own_ip)
+    except TlsFileError as error:
+        raise ValueError(str(error)) from None
+    # A pass is valid only from its IPs, and on a host with several IPs the kernel may choose another.
+    covered = [] if own_ip in identity.cert.ips else sorted(identity.cert.ips)
+    sources = (source_ip_for(target, choose_source_ip("::", Address(ip, 0))) for ip in covered)
+    return ClientTls(identity.credentials, next(filter(None, sources), None), settings.mode == "prefer")

@@ -111,7 +111,7 @@ class Worker:
 
     def __init__(self, job: WorkerJob) -> None:
         self._options = job.options
-        self.load = LoadContext(job.target, self._options.timeout_s, Random(), self._options.credentials)
+        self.load = LoadContext(job.target, self._options.timeout_s, Random(), self._options.tls)
         self._stopped = gevent.spawn(socket.wait_read, sys.stdin.fileno())  # finishes at EOF
         self._pid = job.pid
         weights = {kind: weight for kind, weight in self._options.mix.items() if kind in PULLING_CLIENTS}

@@ -26,6 +26,7 @@ from gossip.core.wire.messages import BUCKETS, encode_pull
 from gossip.core.wire.record import sign_record
 from gossip.lab.load.clients import CLIENT_KINDS, PULLING_CLIENTS
 from gossip.lab.load.replies import EMPTY_DIGEST_PULL, ReplyChecker, next_pull_request
+from gossip.server.net.tls.secret import issue_pass
 from tests.support import launch, peers
 from tests.support.core.harness import ED, secret_of
 from tests.support.polling import wait_until
@@ -41,6 +42,7 @@ from tests.support.processes import (
     free_ports,
     starting,
 )
+from tests.support.tls import write_tls_files
 
 LOAD = [*GOSSIPD, "load"]
 RECORD = sign_record(Address(HOST, 5001), 1795400821123, 8, "", {}, "", secret_of(Address(HOST, 5001)), ED)
@@ -258,7 +260,7 @@ def test_only_clients_with_the_secret_can_pull_from_a_secured_node(tmp_path: Pat
         assert err == f"gossipd: {node.address} doesn't answer (tls_other_secret): {remedy}\n"
         status, out, err = end_load(start_load(node.address, "--duration-s", "100ms"))
         assert (status, out) == (1, "")
-        assert err == f"gossipd: {node.address} doesn't answer (tls_required): it requires TLS, so {remedy}\n"
+        assert f"{node.address} doesn't answer (tls_required): it requires TLS, so {remedy}" in err
 
 
 def test_a_table_of_several_tls_records_is_read_to_its_end(tmp_path: Path) -> None:
@@ -437,3 +439,70 @@ def test_more_clients_than_descriptors_gives_a_one_line_error() -> None:
     assert (status, out) == (2, "")
     assert err.count("\n") == 1
     assert "400 files" in err
+
+
+FEW = ("--clients", "1", "--pulls", "3")
+
+
+def certificate_options(directory: Path, mode: str = "require") -> list[str]:
+    files = write_tls_files(directory, mode=mode)
+    return [f"--set=tls.{key}={getattr(files, key)}" for key in ("mode", "cert", "key", "ca")]
+
+
+def test_the_clients_take_certificates_as_a_node_does(spawn, tmp_path):
+    options = certificate_options(tmp_path / "tls")
+    config = tmp_path / "tls.toml"
+    config.write_text("".join('{1} = "{2}"\n'.format(*each.split("=", 2)) for each in options))
+    node = spawn(HeadlessNode, free_ports(1)[0], *options)
+    node.wait_event("listener_started")
+    for args in ([node.address, *options], [node.address, f"--config={config}"], ["--spawn", *options]):
+        status, report = run_load(*args, *FEW)
+        assert (status, report["pulls"]) == (0, 3)
+
+
+def test_clients_that_prefer_tls_reach_a_plain_node(tmp_path):
+    with peers.FakePeer(peers.sends(TABLE)) as node:
+        status, report = run_load(str(node.address), *certificate_options(tmp_path, "prefer"), *FEW)
+    assert (status, report["pulls"]) == (0, 3)
+
+
+def test_the_clients_connect_from_the_ip_of_their_pass(spawn, tmp_path):
+    secrets = [generate_secret()]
+    (tmp_path / "secret").write_text(format_secrets(secrets))
+    (tmp_path / "pass").write_text(issue_pass(["127.0.0.2"], secrets))
+    node = spawn(HeadlessNode, free_ports(1)[0], "--secret", str(tmp_path / "secret"))
+    node.wait_event("listener_started")
+    status, report = run_load(node.address, "--secret", str(tmp_path / "pass"), *FEW)
+    assert (status, report["pulls"]) == (0, 3)
+
+
+def test_an_http_port_is_named_with_and_without_tls(spawn, tmp_path):
+    port, http = free_ports(2)
+    spawn(HeadlessNode, port, "--set", f"http.listen={HOST}:{http}").wait_event("control_opened")
+    for options in ([], certificate_options(tmp_path / "tls")):
+        status, out, err = end_load(start_load(f"http://{HOST}:{http}", *options, *FEW))
+        assert (status, out) == (1, "")
+        assert "speaks HTTP" in err and "tls" not in err.lower()
+
+
+def test_a_killed_worker_is_reported_and_a_hangup_under_nohup_is_ignored(tmp_path):
+    with closing(TableServer(lambda nth: TABLE)) as node:
+        load = subprocess.Popen(
+            ["nohup", *LOAD, node.address, "--clients", "1", "--rate", "50", "--duration-s", "600"],
+            env={**os.environ, "MARK": str(tmp_path)},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        try:
+            wait_until(lambda: node.callers > 10, "pulls")
+            load.send_signal(signal.SIGHUP)
+            before = node.callers
+            wait_until(lambda: node.callers > before + 10, "pulls after the hangup")
+            (worker,) = {*processes_with(f"MARK={tmp_path}")} - {str(load.pid)}
+            os.kill(int(worker), signal.SIGKILL)
+        finally:
+            status, out, err = end_load(load)
+    assert (status, err) == (1, "")
+    assert "killed by signal 9" in out and "pulls answered" in out and "interrupted" not in out

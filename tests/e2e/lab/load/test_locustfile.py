@@ -13,9 +13,10 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.lab.load.test_load import TABLE, TableServer
+from gossip.common.config.secret_file import format_secrets, generate_secret
+from tests.e2e.lab.load.test_load import TABLE, TableServer, certificate_options
 from tests.support.polling import wait_until
-from tests.support.processes import DEADLINE_S, ROOT
+from tests.support.processes import DEADLINE_S, ROOT, HeadlessNode, free_ports
 
 # Runs Locust with short reporting intervals, so that its files are up to date.
 QUICK = """
@@ -95,3 +96,24 @@ stats.StatsCSV(environment, [0.5]).requests_csv(csv.writer(sys.stdout))
     table, _, rows = done.stdout.partition("Type,Name")
     hint = f"update gossip/lab/load/locust_precision.py for this version of Locust\n{done.stderr}"
     assert " 0.432" in table and rows.splitlines()[1].endswith(",0.432"), hint
+
+
+@pytest.mark.parametrize("has_secret", [True, False], ids=["secret", "certificates"])
+def test_a_secured_node_is_reached(spawn, tmp_path, has_secret):
+    (tmp_path / "secret").write_text(format_secrets([generate_secret()]))
+    options = ["--secret", str(tmp_path / "secret")] if has_secret else certificate_options(tmp_path / "tls")
+    node = spawn(HeadlessNode, free_ports(1)[0], *options)
+    node.wait_event("listener_started")
+    rows = tmp_path / "run_stats.csv"
+    with locust(tmp_path, *HEADLESS, "--host", node.address, "--csv", str(tmp_path / "run"), *options) as run:
+        wait_until(lambda: rows.exists() and "honest" in rows.read_text(), (tmp_path / "err").read_text)
+        run.terminate()
+        run.wait(DEADLINE_S)
+    (results,) = json.loads((tmp_path / "out").read_text())
+    assert results["num_requests"] > results["num_failures"]
+
+
+def test_an_http_server_is_named(tmp_path):
+    with closing(TableServer(lambda nth: b"HTTP/1.1 400 Bad Request\r\n\r\n")) as server:
+        status, _ = measure(tmp_path, server.address, lambda: 100 * server.callers)
+    assert status == 1 and "speaks HTTP" in (tmp_path / "err").read_text()

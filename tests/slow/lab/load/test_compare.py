@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -9,11 +10,13 @@ from random import Random
 import pytest
 from gevent.event import Event
 
-from gossip.lab.load import compare
+from gossip.lab.load import command, compare
 from gossip.lab.load.clients import CLIENT_KINDS
 from gossip.lab.load.compare import ROUNDS, MetricComparison, checkout_version
 from gossip.lab.load.measure import run_load
 from gossip.lab.load.options import parse_options
+from gossip.lab.load.summary import LoadSummary
+from gossip.lab.load.tally import Tally
 from gossip.lab.load.target import TargetError
 from tests.support.processes import DEADLINE_S, ROOT, copy_program
 
@@ -54,7 +57,7 @@ def test_a_slower_listener_is_detected_by_its_cpu_time(
         ["--against", str(tmp_path), *few, "--mix", ",".join(f"{kind}=1" for kind in CLIENT_KINDS)]
     )
     done: list[int] = []
-    found, failures, _ = compare.compare_versions(options, options.against, Event(), done.append)
+    found, failures, _, _ = compare.compare_versions(options, options.against, Event(), done.append)
     assert done == [1]
     assert compare.format_failures("before", failures) == []
     failures.baseline["ask", "reset"] += 2
@@ -76,3 +79,20 @@ def test_another_version_is_a_directory_or_a_commit(tmp_path: Path) -> None:
     for neither in (str(tmp_path), "--output=x"):
         with pytest.raises(TargetError, match="expected a directory with gossipd"):
             checkout_version(neither).__enter__()
+
+
+@pytest.mark.parametrize("cause", ["killed by signal 9", "refused"])
+def test_a_comparison_that_fails_reports_its_finished_rounds(monkeypatch, capsys, cause):
+    lost = iter([[], [], [-9]])
+
+    def run_round(options, *_):
+        summary = LoadSummary("x", options, [Tally()], None, False, lost_workers=next(lost))
+        if summary.lost_workers and cause == "refused":
+            raise TargetError(cause)
+        return [(summary, 1.0)] * 2
+
+    monkeypatch.setattr(compare, "_run_round", run_round)
+    monkeypatch.setattr(command, "catch_stop_signals", lambda _: [])
+    assert command.main(["--against", str(ROOT), "--clients", "1", "--json"]) == 1
+    report = json.loads(capsys.readouterr().out)
+    assert report["rounds"] == 2 and cause in report["notes"][0]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-from pathlib import Path
 from random import Random
 
 import pytest
@@ -11,8 +10,9 @@ from msgspec.structs import replace
 
 from gossip.core.wire.address import Address
 from gossip.lab.load import clients
-from gossip.lab.load.clients import PULLING_CLIENTS, ClientCredentials, LoadContext
+from gossip.lab.load.clients import PULLING_CLIENTS, LoadContext
 from gossip.lab.load.tally import RequestError, error_reason
+from gossip.lab.load.tls_transport import load_client_tls
 from gossip.server.net.tls.connection import HANDSHAKE_CANCELED
 from tests.support.peers import WAIT_TIMEOUT_S, FakePeer, connect_client, reset, sends
 from tests.support.tls import HOST, TlsParty, running_tls_listener, write_tls_files
@@ -22,9 +22,7 @@ TABLE = b"127.0.0.1:5001,1795400821,8\n"
 
 @pytest.fixture
 def credentials(tmp_path):
-    files = write_tls_files(tmp_path / "client")
-    key, cert, ca = (Path(name).read_text("ascii") for name in (files.key, files.cert, files.ca))
-    return ClientCredentials(key + cert, ca)
+    return load_client_tls(write_tls_files(tmp_path / "client"), Address(HOST, 1))
 
 
 @pytest.fixture

@@ -18,6 +18,7 @@ def run(monkeypatch):
     now = 0.0
     monkeypatch.setattr(measure, "monotonic", lambda: now)
     monkeypatch.setattr(measure, "_WAIT_S", 0.2)
+    monkeypatch.setattr(measure, "speaks_http", lambda *_: False)
 
     def start(silent, ask):
         def exchange(_, request):
@@ -28,6 +29,7 @@ def run(monkeypatch):
             if isinstance(response, str):
                 raise RequestError(RequestFailure(response))
             now += response
+            return b"127.0.0.1:5001,1795400821,8\n"
 
         monkeypatch.setattr(LoadContext, "exchange", exchange)
         options = parse_options(["127.0.0.1:5001", "--duration-s", "0.1"])

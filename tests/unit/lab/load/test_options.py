@@ -13,7 +13,9 @@ from gossip.lab.load.options import distribute_clients, parse_mix, parse_options
 from gossip.lab.load.report import format_summary, summary_to_json
 from gossip.lab.load.summary import LoadSummary, ServerUsage
 from gossip.lab.load.tally import Tally
+from gossip.server.net import resolver
 from tests.support.config_helpers import refused_in_one_line
+from tests.support.peers import FakePeer, sends
 
 MIX = "honest=85,ask=4,pull=1,never_read=2,slow=2,rubbish=4,flood=2"
 
@@ -25,7 +27,9 @@ MIX = "honest=85,ask=4,pull=1,never_read=2,slow=2,rubbish=4,flood=2"
     [
         (["192.0.2.1:5001"], "--allow-remote"),
         (["[2001:db8::1]:5001"], "--allow-remote"),
-        (["example.org:5001"], "TARGET 'example.org:5001'"),
+        (["127.0.0.01:5001"], "TARGET '127.0.0.01:5001'"),
+        (["127.0.0.1:5001", "--set", "node.state=1"], "--spawn"),
+        (["--spawn", "--config", "/dev/null"], "--config needs a TARGET"),
         ([], "TARGET"),
         (["127.0.0.1:5001", "--spawn"], "--spawn"),
         (["127.0.0.1:5001", "--members", "5"], "--spawn"),
@@ -49,6 +53,24 @@ def test_refused_in_one_line(args: list[str], message: str, capsys: pytest.Captu
 def test_loopback_needs_no_permission() -> None:
     for target in ("127.0.0.1:5001", "127.200.0.1:5001", "[::1]:5001"):
         assert str(parse_options([target]).target) == target
+
+
+def resolve_names_to(monkeypatch, *ips):
+    monkeypatch.setattr(resolver, "lookup_host", lambda _, port: [((ip, port),) for ip in ips])
+
+
+def test_the_guard_applies_to_the_resolved_address(monkeypatch, capsys):
+    resolve_names_to(monkeypatch, "192.0.2.1")
+    assert "192.0.2.1:5001 is not on this host" in refused_in_one_line(parse_options, ["seed.test"], capsys)
+    assert str(parse_options(["seed.test", "--allow-remote"]).target) == "192.0.2.1:5001"
+    resolve_names_to(monkeypatch, "192.0.2.1", "127.0.0.1")
+    assert str(parse_options(["seed.test:7"]).target) == "127.0.0.1:7"
+
+
+def test_a_host_name_leads_to_the_address_that_listens(monkeypatch):
+    with FakePeer(sends(b"")) as node:
+        resolve_names_to(monkeypatch, "127.0.0.2", node.address.host, "127.0.0.3")
+        assert parse_options([f"seed.test:{node.address.port}"]).target == node.address
 
 
 # Client distribution and the report.

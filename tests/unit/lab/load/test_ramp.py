@@ -136,3 +136,10 @@ def test_a_ramp_does_not_blame_the_node_for_a_limit_of_the_clients(flaw, note):
     assert cause.startswith("At 100 pulls/s: ") and note in cause
     assert conclusion == "The clients could not reach 100 pulls/s; the node may be faster."
     assert ramp.to_json()["notes"] == [cause]
+
+
+def test_a_killed_worker_ends_the_ramp_without_blaming_the_node():
+    ramp = ramp_of(lambda options: replace(node()(options), lost_workers=[-9] if options.rate > 200 else []))
+    assert ([step.rate for step in ramp.steps], ramp.exit_status) == ([100, 150, 225], 1)
+    *_, note, conclusion = format_ramp(ramp)
+    assert "killed by signal 9" in note and "at least 150 pulls/s" in conclusion
