@@ -122,15 +122,6 @@ def credentials_from_secret(path: str, host: str) -> Credentials:
     )
 
 
-def export_pem(path: str, host: str) -> tuple[str, str]:
-    """Return two PEM texts for another TLS client: the key with its certificate, and the CAs to trust.
-
-    `path` is a secret or a pass, and `host` is the client's IP. Raise TlsFileError.
-    """
-    credentials = credentials_from_secret(path, host)
-    return credentials.key + encode_pem(credentials.chain), encode_pem(credentials.cas)
-
-
 def encode_pem(certificates: Sequence[LoadedCertificate]) -> str:
     """Return the certificates as concatenated PEM blocks."""
     return "".join(ssl.DER_cert_to_PEM_cert(each.der) for each in certificates)

@@ -10,7 +10,7 @@ from cryptography import x509
 from gossip.common.config.secret_file import ROTATION_UNFINISHED_COMMENT, format_secrets, generate_secret
 from gossip.core.settings import TlsSettings
 from gossip.server.net.tls.certificates import is_for_any_address, parse_secret_name
-from gossip.server.net.tls.files import TlsFileError, export_pem
+from gossip.server.net.tls.files import TlsFileError
 from gossip.server.net.tls.identity import load_identity
 from gossip.server.net.tls.parsing import parse_certificate, split_pass
 from gossip.server.net.tls.secret import derive_ca, issue_certificate, issue_pass
@@ -81,14 +81,6 @@ def test_a_pass_cannot_issue_certificates_and_a_secrets_ca_cannot_delegate():
     assert constraints(leaf) == (True, False, None)
     assert constraints(derive_ca(OLD)) == (True, True, 0)
     assert not leaf.cert.extensions.get_extension_for_class(x509.SubjectAlternativeName).critical
-
-
-def test_another_client_gets_the_key_and_certificate_of_a_pass_apart_from_its_cas(tmp_path):
-    text = issue_pass([HOST], [NEW, OLD])
-    (tmp_path / "pass").write_text(text)
-    own, cas = export_pem(str(tmp_path / "pass"), HOST)
-    assert split_pass(own + cas) == split_pass(text)
-    assert cas.count("BEGIN CERTIFICATE") == 2
 
 
 @pytest.mark.parametrize(
