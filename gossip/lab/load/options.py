@@ -17,12 +17,7 @@ from gossip.common.usage.arguments import CommandLineParser, bounded_int
 from gossip.common.util.cores import count_usable_cores
 from gossip.core.settings import PullSettings, TlsSettings
 from gossip.core.text import describe_error
-from gossip.core.wire.address import (
-    DEFAULT_PORT,
-    Address,
-    normalize_host_port,
-    normalize_ip_port,
-)
+from gossip.core.wire.address import DEFAULT_PORT, Address, normalize_host_port, normalize_ip_port
 from gossip.core.wire.reply import RawReply
 from gossip.lab.load.clients import CLIENT_KINDS, MISBEHAVING_CLIENTS, PULLING_CLIENTS
 from gossip.lab.load.summary import MS_PER_UNIT, Expectation, LoadOptions
@@ -277,9 +272,7 @@ def _is_listening(address: Address) -> bool:
     result = send_request(address, b"", b"", PullSettings(), _CONNECT_TIMEOUT_S, None)
     if isinstance(result, RawReply):
         return True
-    return result.reason == TlsReason.REQUIRED or (
-        result.reason == "timeout" and not result.is_connect_timeout
-    )
+    return result.reason in (TlsReason.REQUIRED, "timeout") and not result.is_connect_timeout
 
 
 def parse_mix(text: str) -> dict[str, int]:

@@ -362,8 +362,8 @@ def test_the_target_may_be_the_name_of_a_local_node(spawn, tmp_path) -> None:
     node = spawn(HeadlessNode, free_ports(1)[0], "--name", "loaded-1")
     node.wait_event("control_opened")
     command = [*LOAD, "--clients", "1", "--pulls", "4", "--json"]
-    found, missing = (
-        launch.run([*command, name], env=environment(tmp_path)) for name in ("loaded-1", "loaded-2")
+    found, missing = (  # with a space, the second name is not looked up in DNS
+        launch.run([*command, name], env=environment(tmp_path)) for name in ("loaded-1", "loaded 2")
     )
     assert json.loads(found.stdout)["target"] == node.address
     assert missing.returncode == 2 and "running: loaded-1" in missing.stderr
@@ -460,9 +460,10 @@ def test_the_clients_take_certificates_as_a_node_does(spawn, tmp_path):
         assert (status, report["pulls"]) == (0, 3)
 
 
-def test_clients_that_prefer_tls_reach_a_plain_node(tmp_path):
-    with peers.FakePeer(peers.sends(TABLE)) as node:
-        status, report = run_load(str(node.address), *certificate_options(tmp_path, "prefer"), *FEW)
+def test_clients_that_prefer_tls_reach_a_plain_node(spawn, tmp_path):
+    node = spawn(HeadlessNode, free_ports(1)[0])
+    node.wait_event("listener_started")
+    status, report = run_load(node.address, *certificate_options(tmp_path, "prefer"), *FEW)
     assert (status, report["pulls"]) == (0, 3)
 
 
