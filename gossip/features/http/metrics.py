@@ -7,8 +7,9 @@ choose their own names and checks, so the gauges that name them are capped.
 from __future__ import annotations
 
 import time
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from functools import partial
+from functools import cache, partial
 from itertools import islice, product
 from typing import TYPE_CHECKING, Any, Final, TypeVar, get_args
 
@@ -152,6 +153,8 @@ class EventMetrics:
     def __init__(self, clock: Callable[[], float] = time.time) -> None:
         self._clock = clock
         self._registry = CollectorRegistry()
+        # Increments wait here for the next scrape, because `Counter.inc` takes a lock at every call.
+        self._increments: defaultdict[Counter, int] = defaultdict(int)
         disable_created_metrics()  # type: ignore[no-untyped-call]
         self.loop_lag = self._histogram(
             "event_loop_lag_seconds",
@@ -165,11 +168,11 @@ class EventMetrics:
             **self._pull_handlers(),
             **self._state_handlers(),
             **{
-                kind: partial(_count_by_reason, self._counter(name, help_text, reason=reasons), reasons)
+                kind: partial(self._count_by_reason, self._counter(name, help_text, reason=reasons), reasons)
                 for kind, name, help_text, reasons in _BY_REASON
             },
             **{
-                kind: partial(_count_event, self._counter(name, help_text))
+                kind: partial(self._count_event, self._counter(name, help_text))
                 for kind, name, help_text in _EVENT_COUNTERS
             },
         }
@@ -187,7 +190,17 @@ class EventMetrics:
 
     def collect(self) -> Iterable[Metric]:
         """Yield all metric families; called by the registry at each scrape."""
+        while self._increments:
+            counter, amount = self._increments.popitem()
+            counter.inc(amount)
         return self._registry.collect()
+
+    def _count_event(self, counter: Counter, event: ev.Event) -> None:
+        self._increments[counter] += 1
+
+    def _count_by_reason(self, counter: Counter, reasons: Sequence[str], event: Any) -> None:
+        """Increment the series of `counter` that is labelled with the event's `reason`."""
+        self._increments[counter.labels(_label(event.reason, reasons))] += 1
 
     def _pull_handlers(self) -> dict[type[ev.Event], Callable[[Any], None]]:
         """Register the metrics about pulls, and return their handlers by event class."""
@@ -210,20 +223,25 @@ class EventMetrics:
             reason=tuple(map(str, RejectReason)),
         )
 
+        # `labels` validates its arguments under a lock, which costs more than the counting.
+        get_pulls = cache(pulls.labels)
+        get_durations = cache(durations.labels)
+        get_rejected = cache(rejected.labels)
+
         def finished(event: ev.PullFinished) -> None:
             """Count a pull that the peer answered, with its duration, size and rejected lines."""
-            pulls.labels(event.purpose, ANSWERED).inc()
-            durations.labels(ANSWERED).observe(event.duration_ms / 1000)
-            size.inc(event.bytes)
-            lines.inc(event.lines)
-            taken.inc(event.taken)
+            self._increments[get_pulls(event.purpose, ANSWERED)] += 1
+            get_durations(ANSWERED).observe(event.duration_ms / 1000)
+            self._increments[size] += event.bytes
+            self._increments[lines] += event.lines
+            self._increments[taken] += event.taken
             for reason, number in event.rejected.items():
-                rejected.labels(reason).inc(number)
+                self._increments[get_rejected(reason)] += number
 
         def failed(event: ev.PullFailed) -> None:
-            pulls.labels(event.purpose, _label(event.reason, FAILURES)).inc()
-            durations.labels(FAILED).observe(event.duration_ms / 1000)
-            size.inc(event.bytes)
+            self._increments[get_pulls(event.purpose, _label(event.reason, FAILURES))] += 1
+            get_durations(FAILED).observe(event.duration_ms / 1000)
+            self._increments[size] += event.bytes
 
         return {ev.PullFinished: finished, ev.PullFailed: failed}
 
@@ -241,7 +259,7 @@ class EventMetrics:
         )
 
         def changed(event: ev.StateChanged) -> None:
-            changes.inc()
+            self._increments[changes] += 1
             lag.observe(max(0.0, self._clock() - event.timestamp))
 
         return {ev.StateChanged: changed}
@@ -263,15 +281,6 @@ def _start_at_zero(metric: _Metric, labels: dict[str, Sequence[str]]) -> _Metric
     for values in product(*labels.values()) if labels else ():
         metric.labels(*values)
     return metric
-
-
-def _count_event(counter: Counter, event: ev.Event) -> None:
-    counter.inc()
-
-
-def _count_by_reason(counter: Counter, reasons: Sequence[str], event: Any) -> None:
-    """Increment the series of `counter` that is labelled with the event's `reason`."""
-    counter.labels(_label(event.reason, reasons)).inc()
 
 
 def _label(value: str, known: Sequence[str]) -> str:
