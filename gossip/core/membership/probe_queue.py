@@ -102,6 +102,7 @@ class ProbeQueue:
             reason: OrderedDict() for reason in ProbeReason
         }
         self._flows_of: dict[Address, list[FlowKey]] = {}
+        self._long_flows: dict[FlowKey, None] = {}  # those in which more than one probe waits
         self._taken: set[Address] = set()
         self._size = 0
         self._turn = 0
@@ -152,6 +153,8 @@ class ProbeQueue:
                 # A new flow goes first, so that a peer's first report does not wait behind a backlog.
                 self._flows[key] = flow
                 self._service_order[probe.reason].move_to_end(key, last=False)
+        if flow.waiting:
+            self._long_flows[key] = None
         flow.waiting[probe.subject] = probe
         if probe.reason is ProbeReason.INBOUND:
             # Newest first, so that earlier fake addresses cannot delay a node that connects now.
@@ -274,8 +277,9 @@ class ProbeQueue:
         if key[0] is ProbeReason.INBOUND and inbound_flows:
             fullest = next(reversed(inbound_flows))
         else:
-            waiting = (each for flows in self._service_order.values() for each in flows)
-            fullest = max(waiting, key=lambda each: len(self._flows[each].waiting))
+            # Each retry has a flow of its own. Comparing thousands of those would make a tick take seconds.
+            first = next(chain.from_iterable(self._service_order.values()))
+            fullest = max(self._long_flows, key=lambda each: len(self._flows[each].waiting), default=first)
             if fullest == key:
                 return False
         self._remove(next(reversed(self._flows[fullest].waiting)), fullest)
@@ -285,7 +289,9 @@ class ProbeQueue:
         """Remove and return the waiting probe of `subject` in the flow `key`."""
         flow = self._flows[key]
         probe = flow.waiting.pop(subject)
-        if not flow.waiting:
+        if len(flow.waiting) == 1:
+            del self._long_flows[key]
+        elif not flow.waiting:
             del self._service_order[key[0]][key]
         self._flows_of[subject].remove(key)
         if not self._flows_of[subject]:

@@ -229,6 +229,18 @@ def test_no_flood_exceeds_the_bounds(flood: list[tuple[Address | None, Address]]
     assert all(queued.count(source) <= 3 for source in (A, B, C, D))
 
 
+def test_adding_to_a_queue_that_is_full_of_retries_costs_the_same_at_any_size() -> None:
+    def count_calls_to_add(size: int) -> int:
+        queue = probe_queue(queue_max=size)
+        for number in range(size):
+            queue.add(pending_probe(nth_address(number), None, ProbeReason.RETRY))
+        calls = count_calls(lambda: queue.add(pending_probe(A, B)))
+        assert A in queue and len(queue) == size
+        return calls
+
+    assert count_calls_to_add(500) < 2 * count_calls_to_add(5)
+
+
 def test_a_full_queue_evicts_from_the_longest_flow() -> None:
     queue = probe_queue(queue_max=10, queue_max_per_source=10)
     for number in range(9):
