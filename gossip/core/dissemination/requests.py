@@ -220,16 +220,22 @@ class RequestScheduler:
     def launch(self, out: Output, now: Instant, build_pull: PullBuilder) -> None:
         """Add the due probes and retries to `out`, suspects first, as far as the limits allow."""
         self._probe_suspects(out, now)
-        if self._membership.tombstones.next_due() <= now.mono:
+        if self._next_retry_at() <= now.mono:
             self._membership.queue_due_retries(now, self)
         self._probe_queued(out, now, build_pull)
 
     def next_due(self, now: Instant) -> float:
         """Return when to call `launch` again. Probes that are waiting for a slot need no timer."""
         queue = max(self._blocked_until, self._membership.probe_queue.next_due())
-        return min(
-            queue, self._membership.detector.next_due(now.mono), self._membership.tombstones.next_due()
-        )
+        return min(queue, self._membership.detector.next_due(now.mono), self._next_retry_at())
+
+    def _next_retry_at(self) -> float:
+        """Return when the next scheduled retry is due, or infinity while the budget allows none.
+
+        After a mass departure, thousands of retries wait for the budget. Queueing each further one as it
+        falls due would scan them all, and send nothing.
+        """
+        return self._membership.tombstones.next_due() if self._legacy_budget.left > 0 else inf
 
     def _probe_suspects(self, out: Output, now: Instant) -> None:
         """Start the direct probes that the failure detector has scheduled."""
