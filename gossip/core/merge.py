@@ -103,7 +103,9 @@ class RecordMerger:
                 return [ev.CandidateDiscovered(client, "caller")]
             return membership.handle_report(client, "caller", now)
         if not tombstone.is_banned:
-            membership.queue_probe(PendingProbe(client, None, ProbeReason.RETRY, now.mono))
+            # With a record, the probe needs no legacy budget, for which thousands of retries may be waiting.
+            retry = PendingProbe(client, None, ProbeReason.RETRY, now.mono, record=tombstone.record)
+            membership.queue_probe(retry)
         return []
 
     def _revive_client(self, stream: Stream, lines: Sequence[bytes], now: Instant) -> list[ev.Event]:

@@ -12,6 +12,7 @@ from gossip.core.peers import Tombstone
 from gossip.core.settings import LiveSettings, Settings
 from gossip.core.states import MemberState, PeerProtocol
 from gossip.core.views.provenance import Provenance
+from gossip.core.wire.address import Address
 from gossip.core.wire.messages import encode_pull, encode_suspect
 from tests.support.core.harness import (
     REFUSED,
@@ -171,6 +172,40 @@ def test_long_departed_members_share_their_retries_but_a_seed_keeps_its_own() ->
             retried += [address] if now >= 3600 else []
     assert retried.count(A) > 82_800 / 810
     assert 0.05 < len(retried) / 82_800 < 0.15  # per second
+
+
+def after_mass_departure() -> tuple[NodeHarness, list[Address]]:
+    """Return a node and the members that left it 13 s ago. Most first retries still wait for the budget."""
+    world = NodeHarness(streams={"dialled": 0}, attention={"checks_per_round_joining": 4})
+    departed = [*map(nth_address, range(100))]
+    world.admit(B, *departed)
+    stream, _ = world.open_inbound(B)
+    world.apply_output(world.node.handle_start(world.now))
+    world.run(0.1)
+    world.failing = dict.fromkeys(departed, REFUSED)
+    world.apply_output(
+        world.receive(stream, *(world.record(each, age_s=0, leaving=True) for each in departed))
+    )
+    world.run(13)
+    return world, departed
+
+
+def test_retries_that_wait_for_the_budget_do_not_wake_the_node() -> None:
+    world, _ = after_mass_departure()
+    assert sum(isinstance(event, ev.RetryFailed) for _, event in world.events) >= 8
+    assert world.wakes < 15
+
+
+def test_a_member_that_returns_without_its_key_does_not_wait_behind_other_retries() -> None:
+    world, departed = after_mass_departure()
+    returning = departed[0]
+    del world.failing[returning]
+    world.replaced[returning] = [world.record(returning, age_s=0, life=1)]
+    stream, out = world.open_inbound(returning, life=1)
+    world.apply_output(out)
+    world.apply_output(world.receive(stream, *world.replaced[returning]))
+    world.run(0.5)
+    assert returning in world.accepted_records()
 
 
 def test_only_the_latest_forgotten_members_keep_their_audit_trail() -> None:
