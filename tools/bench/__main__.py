@@ -17,13 +17,13 @@ from time import monotonic
 from gossip.common.util import terminal
 from gossip.lab.load.target import TargetError
 from tools import doc_tables
-from tools.bench import discovery, events, fleet, idle, large_table, library, listener
-from tools.bench.rows import BenchRow, format_manual_table, format_table
+from tools.bench import discovery, events, fleet, idle, large_table, library, listener, tls
+from tools.bench.rows import BenchRow, format_manual_table, format_misses, format_table
 from tools.bench.servers import BenchError, compile_program
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run all benchmarks, print their table and return the exit status. A missed target is not an error."""
+    """Run all benchmarks, print their table and misses, and return the exit status. A miss is no error."""
     parser = argparse.ArgumentParser(prog="python -m tools.bench", description=__doc__)
     doc_tables.add_write_option(parser, "bench")
     page = parser.parse_args(argv).write
@@ -37,7 +37,7 @@ def main(argv: Sequence[str]) -> int:
     except (BenchError, TargetError, OSError, subprocess.CalledProcessError) as error:
         terminal.print_note(f"bench: {error}")
         return 1
-    terminal.print_lines([caption, "", format_table(rows)])
+    terminal.print_lines([caption, "", format_table(rows), "", format_misses(rows)])
     doc_tables.write_table(page, "bench", f"{doc_tables.describe_host()}\n\n{format_manual_table(rows)}")
     return 0
 
@@ -54,6 +54,7 @@ def _measure_all() -> list[BenchRow]:
             "a large member table": large_table.measure,
             "listing many members": fleet.measure_stalls,
             "serving clients": lambda: listener.measure(minimal, directory),
+            "TLS": lambda: tls.measure(directory),
             "stalled clients": listener.measure_stalled_clients,
             "the load generator": lambda: [listener.measure_load_generator(client)],
             "logging": events.measure,

@@ -7,6 +7,7 @@ opened, because in a real cluster an update also arrives from several neighbours
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
 import tempfile
@@ -36,35 +37,33 @@ from tools.bench.rows import (
     format_core_share,
     format_ms,
     row_with_baseline,
-    row_with_limit,
 )
-from tools.bench.servers import BenchError, run_helper_process
+from tools.bench.servers import BenchError, measure_cpu_s, run_helper_process
 from tools.launcher import DISCOVERY_BASELINE_VERSION, unpack_baseline
 
 _MEMBERS = 1000
 _RECORDS_PER_S = 200
 _SETTLE_S = 10.0  # per node; excludes start-up, the first round and the first snapshot
-_CPU_BUSY_MAX = 0.1
-_IDLE_RATIO_MAX = 1.05
+_IDLE_RATIO_MAX = 1.05  # features that are not in use should cost nothing
+_BUSY_RATIO_MAX = 1.2  # each update now also feeds the host changes, and the ratio varies by a tenth
 
 
 def measure(directory: Path, for_s: float = 60.0, pairs: int = 3) -> list[BenchRow]:
-    """Measure a node with many members while it receives signed updates, and idle beside a release."""
+    """Measure a node with many members beside a release: while they receive signed updates, and idle."""
     subject = f"a node with {_MEMBERS:,} members"
     release = f"in release {DISCOVERY_BASELINE_VERSION}"
     baseline = unpack_baseline(directory / DISCOVERY_BASELINE_VERSION, DISCOVERY_BASELINE_VERSION)
-    busy, _ = _measure_nodes([GOSSIPD_SCRIPT], _RECORDS_PER_S, for_s / 2)
+    busy, _ = _measure_nodes([GOSSIPD_SCRIPT, baseline], _RECORDS_PER_S, for_s / 3)
     idle, rss_mib = _measure_nodes([GOSSIPD_SCRIPT, baseline] * pairs, 0, for_s)
-    rows = [
-        row_with_baseline(f"{label} of {subject}", both[::2], both[1::2], formatter, release, _IDLE_RATIO_MAX)
-        for label, both, formatter in (
-            ("idle CPU", idle, format_core_share),
-            ("idle memory (RSS)", rss_mib, "{:.3g} MiB".format),
+    busy_label = f"CPU of {subject} that receives {_RECORDS_PER_S} updates per second"
+    return [
+        for_manual(row_with_baseline(label, both[::2], both[1::2], formatter, release, target))
+        for label, both, formatter, target in (
+            (f"idle CPU of {subject}", idle, format_core_share, _IDLE_RATIO_MAX),
+            (f"idle memory (RSS) of {subject}", rss_mib, "{:.3g} MiB".format, _IDLE_RATIO_MAX),
+            (busy_label, busy, format_core_share, _BUSY_RATIO_MAX),
         )
     ]
-    busy_label = f"CPU of {subject} that receives {_RECORDS_PER_S} updates per second"
-    rows.append(row_with_limit(busy_label, busy, _CPU_BUSY_MAX, format_core_share))
-    return [for_manual(row) for row in rows]
 
 
 def _measure_nodes(
@@ -89,7 +88,7 @@ def _measure_nodes(
 
 _READ_MEMBERS = 10_000
 _READ_REPEATS = 3
-_STALL_MAX_S = 0.02
+_STALL_RATIO_MAX = 0.4  # a longer pause means that some pass over all members is not time-sliced
 _TICK_S = 0.001
 _POLL_S = 0.01
 _COMMANDS = ("members", "members --json", "members 127.100.1.1")
@@ -119,19 +118,22 @@ def measure_stalls() -> list[BenchRow]:
         (http,) = free_ports(1)
         settings = (f"http.listen={HOST}:{http}", "streams.dialled=0")
         command = (sys.executable, "-c", _INSTRUMENTED_NODE, str(path))
-        readers: dict[str, Callable[..., None]] = {
+        readers: dict[str, Callable[..., object]] = {
             f"`{line}`": lambda line=line: _run_command(control, line) for line in _COMMANDS
         }
         readers |= {page: lambda page=page: _fetch_page(http, page) for page in _PAGES}
         # A new query each time, because the node keeps its answers.
         readers["/sd"] = lambda: _fetch_page(http, f"/sd?absent{monotonic()}=")
         with spawn_node(_READ_MEMBERS, 1, settings, signed=True, command=command, control=control):
+            members = json.loads(_run_command(control, "members --json"))
             rows = {
-                label: row_with_limit(
-                    f"longest pause of a node while it answers {label} with {_READ_MEMBERS:,} members",
-                    [_longest_stall_s(path, read) for _ in range(_READ_REPEATS)],
-                    _STALL_MAX_S,
-                    format_ms,
+                label: row_with_baseline(
+                    label=f"longest pause of a node while it answers {label} with {_READ_MEMBERS:,} members",
+                    samples=[_longest_stall_s(path, read) for _ in range(_READ_REPEATS)],
+                    baseline=[measure_cpu_s(json.dumps, members) for _ in range(_READ_REPEATS)],
+                    formatter=format_ms,
+                    baseline_name="for `json.dumps` of all members",
+                    target=_STALL_RATIO_MAX,
                 )
                 for label, read in readers.items()
             }
@@ -167,10 +169,10 @@ def record_stalls(file: str) -> None:
     gevent.spawn(tick)
 
 
-def _run_command(control: str, line: str) -> None:
-    """Run a shell command on the node with `gossipd call`, and discard the output."""
+def _run_command(control: str, line: str) -> bytes:
+    """Run a shell command on the node with `gossipd call`, and return the output."""
     command = gossipd_command("call", "--socket", control, *line.split())
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    return subprocess.check_output(command)
 
 
 def _fetch_page(port: int, page: str) -> None:

@@ -25,19 +25,17 @@ from tools.bench.rows import (
     format_ms,
     format_table,
     row_with_baseline,
-    row_with_limit,
 )
 from tools.bench.servers import BenchError
-from tools.launcher import BASELINE_VERSION, launch, node_command, unpack_baseline, write_credentials
+from tools.launcher import BASELINE_VERSION, launch, node_command, unpack_baseline
 
 _NODES = 5  # enough for four outbound streams each
 _SETTLE_S = 10.0
 _START_TIMEOUT_S = 60.0
 _POLL_S = 0.01
-_IDLE_CPU_RATIO_MAX = 1.3
-_START_CPU_RATIO_MAX = 2.0
-_RSS_MAX_MIB = 42
-_RSS_WITH_SECRET_MAX_MIB = 52
+# The same limits as in `make race`. Memory has its targets there, and in `fleet.py`.
+_IDLE_CPU_RATIO_MAX = 1.3  # an idle node still sends only heartbeats and one comparison per round
+_START_CPU_RATIO_MAX = 2.0  # a start is mostly imports, and a node should import only the features it uses
 
 
 def measure(directory: Path, nodes: int = _NODES, for_s: float = 30.0) -> list[BenchRow]:
@@ -46,7 +44,6 @@ def measure(directory: Path, nodes: int = _NODES, for_s: float = 30.0) -> list[B
     with (
         _run_cluster(GOSSIPD_SCRIPT, directory, nodes) as ours,
         _run_cluster(baseline, directory, nodes) as theirs,
-        _run_cluster(GOSSIPD_SCRIPT, directory, nodes, *write_credentials(directory)["secret"]) as secured,
     ):
         sleep(min(_SETTLE_S, for_s))
         before = {pid: read_cpu_s(pid) for pid in (*ours, *theirs)}
@@ -67,18 +64,14 @@ def measure(directory: Path, nodes: int = _NODES, for_s: float = 30.0) -> list[B
                 release,
                 _IDLE_CPU_RATIO_MAX,
             ),
-            row_with_limit("idle memory (RSS) of a node", read_rss_mib(list(ours)), _RSS_MAX_MIB, mib),
-            row_with_limit(
-                "idle memory (RSS) of a node with a secret",
-                read_rss_mib(list(secured)),
-                _RSS_WITH_SECRET_MAX_MIB,
-                mib,
+            row_with_baseline(
+                "idle memory (RSS) of a node", read_rss_mib([*ours]), read_rss_mib([*theirs]), mib, release
             ),
         ]
 
 
 @contextmanager
-def _run_cluster(program: Path, directory: Path, nodes: int, *options: str) -> Iterator[dict[int, float]]:
+def _run_cluster(program: Path, directory: Path, nodes: int) -> Iterator[dict[int, float]]:
     """Run a cluster of the script `program`. Yield the CPU seconds that each pid needed to start."""
     addresses = [f"{HOST}:{port}" for port in free_ports(nodes)]
     start_cpu_s = {}
@@ -86,7 +79,7 @@ def _run_cluster(program: Path, directory: Path, nodes: int, *options: str) -> I
         for address in addresses:
             log = directory / f"{address}.jsonl"
             seed = "" if address == addresses[0] else addresses[0]
-            command = node_command(address, seed, options=options, program=program)
+            command = node_command(address, seed, program=program)
             node = stack.enter_context(launch(command, stdout=log, cwd=directory))
             stack.callback(node.kill)
             _wait_until_listening(node, log)

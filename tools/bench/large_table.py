@@ -23,8 +23,8 @@ from gossip.core.wire.reply import RawReply, ReplyEnd, ReplyReader
 from gossip.lab.load.target import synthetic_members, synthetic_record
 from gossip.lab.load.usage import read_usage
 from gossip.server.net.signatures import Ed25519
-from tools.bench.rows import BenchRow, for_manual, format_ms, row_with_limit, row_without_target
-from tools.bench.servers import BenchError, run_in_new_process
+from tools.bench.rows import BenchRow, for_manual, format_ms, row_with_baseline, row_without_target
+from tools.bench.servers import BenchError, measure_cpu_s, run_in_new_process
 
 _MEMBERS = 10_000
 _PULLS = 40
@@ -36,6 +36,7 @@ _OWN = Address("127.0.0.1", 5001)
 _RSS_MEMBERS = 20_000
 _RECORDS_PER_REPLY = 500
 _ROUNDS_MAX = 2000
+_MERGE_RATIO_MAX = 2.5  # known lines are only looked up; parsing them would cost many times as much
 
 
 def measure() -> list[BenchRow]:
@@ -44,16 +45,14 @@ def measure() -> list[BenchRow]:
         _OWN, [PersistedMember(entry, None, "bench") for entry in synthetic_members(_MEMBERS, _NOW)]
     )
     rows = []
-    for label, changed, limit_s in (("unchanged", 0, 0.004), (f"with {_CHANGED} changes", _CHANGED, 0.005)):
-        spent = [_time_legacy_pull(node, changed, number) for number in range(_PULLS)]
-        rows.append(
-            row_with_limit(
-                f"CPU time to merge a Pygossip table of {_MEMBERS:,} members, {label}",
-                spent,
-                limit_s,
-                format_ms,
-            )
-        )
+    for kind, changed in ("unchanged", 0), (f"with {_CHANGED} changes", _CHANGED):
+        spent = []
+        floor = []
+        for number in range(_PULLS):
+            spent.append(_time_legacy_pull(node, changed, number))
+            floor.append(_time_finding_new_lines(node.table.legacy.render()))
+        label = f"CPU time to merge a Pygossip table of {_MEMBERS:,} members, {kind}"
+        rows.append(row_with_baseline(label, spent, floor, format_ms, "to find new lines", _MERGE_RATIO_MAX))
     label = f"memory per member, in a cluster of {_RSS_MEMBERS:,}"
     memory = row_without_target(label, [run_in_new_process(_rss_per_member) / 1024], "{:.1f} KiB".format)
     return [*rows, _measure_anti_entropy(), for_manual(memory)]
@@ -66,6 +65,12 @@ def _make_node(address: Address, members: Sequence[PersistedMember]) -> Node:
     node = Node(settings, address, Random(1), Ed25519(), Instant(_NOW, 0.0), snapshot)
     node.membership.assume_alive()
     return node
+
+
+def _time_finding_new_lines(table: bytes) -> float:
+    """Return the CPU seconds for the least that a merge must do: split a table, and look up each line."""
+    known = set(table.split(b"\n"))
+    return measure_cpu_s(lambda: set(table.split(b"\n")) - known)
 
 
 def _time_legacy_pull(node: Node, changed: int, number: int) -> float:

@@ -25,7 +25,6 @@ from tools.bench.rows import (
     format_table,
     format_us,
     row_with_baseline,
-    row_with_limit,
     row_without_target,
 )
 from tools.bench.servers import BenchError
@@ -35,8 +34,7 @@ _STARTS = 5
 _MEMBERS = 1000
 _KEYS = 100
 _ROUNDS = 9
-_MEMBERS_CALL_MAX_S = 0.000_01
-_OWNER_CALL_MAX_S = 0.000_1
+_CACHED_RATIO_MAX = 0.05  # a program calls these at each request, so they must not visit all members
 
 
 def measure(python: Path = KINSHIP_PYTHON, starts: int = _STARTS) -> list[BenchRow]:
@@ -48,6 +46,9 @@ def measure(python: Path = KINSHIP_PYTHON, starts: int = _STARTS) -> list[BenchR
     cluster = _make_large_cluster()
     cluster.members(role="cache")  # fills the cache for this tag filter
     listed = _time_calls(lambda _: cluster.members(role="cache"))
+    members = cluster.members()
+    filtered = _time_calls(lambda _: [each for each in members if each.tags["role"] == "cache"])
+    listing = f"`members(role=...)` among {_MEMBERS:,} members, cached"
     new = _time_calls(cluster.owner, name="")
     cached = _time_calls(cluster.owner)
     among = f"`owner(key)` among {_MEMBERS:,} members"
@@ -60,13 +61,8 @@ def measure(python: Path = KINSHIP_PYTHON, starts: int = _STARTS) -> list[BenchR
             format_ms,
             name,
         ),
-        row_with_limit(
-            f"`members(role=...)` among {_MEMBERS:,} members, cached",
-            [listed],
-            _MEMBERS_CALL_MAX_S,
-            format_us,
-        ),
-        row_with_limit(f"{among}, cached", [cached], _OWNER_CALL_MAX_S, format_us),
+        row_with_baseline(listing, [listed], [filtered], format_us, "to filter them", _CACHED_RATIO_MAX),
+        row_with_baseline(f"{among}, cached", [cached], [new], format_us, "for a new key", _CACHED_RATIO_MAX),
         row_with_baseline(f"{among}, a new key", [new], [kinship["owner"]], format_us, name),
     ]
 

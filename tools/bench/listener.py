@@ -1,6 +1,6 @@
 """Benchmarks of the listener: CPU per request, the cost of clients that never read, and the speed of `load`.
 
-The baselines are a minimal server and a minimal client in C.
+The baselines are gevent's bare `StreamServer`, and a minimal server and client in C.
 """
 
 from __future__ import annotations
@@ -16,59 +16,68 @@ from time import monotonic, sleep
 from gossip.client.subprocesses import gossipd_command
 from gossip.common.util.system import raise_open_files_limit
 from gossip.lab.load.usage import read_usage
-from tools.bench.rows import BenchRow, for_manual, format_ms, format_us, row_with_baseline, row_with_limit
+from tools.bench.bare_servers import BARE_SERVER_COMMAND
+from tools.bench.rows import BenchRow, for_manual, format_ms, format_us, row_with_baseline
 from tools.bench.servers import (
     BenchError,
     BenchServer,
     cpu_s_per_request,
     fetch_table,
     measure_latencies_s,
-    run_c_server,
+    run_baseline_server,
     run_node,
 )
 
-_ROUNDS = 15
+_ROUNDS = 11
+# The members in the table, the requests per round, and how many of those are open at a time.
+_CASES = ((3, 640, 64), (250, 640, 64), (10_000, 160, 16), (3, 320, 1))
 _STALLED_CLIENTS = 10_000
 _TABLE_MEMBERS = 10_000
 _TIMED_PULLS = 1500
 _RECEIVE_BUFFER = 4096
 _TIMEOUT_S = 20.0
-_TURNS = 12
+_TURNS = 7
 _TURN_S = 1.0
 _CLIENTS = 50
 _MANUAL_MEMBERS_MIN = 250  # smaller tables cost about the same
 
+# Limits, deadlines and the table's lookup may add this much to gevent's own cost. The ratio to C has no
+# target, because it mostly compares the host's interpreter with its kernel.
+_BARE_RATIO_MAX = 1.3
+_STALLED_LATENCY_RATIO_MAX = 5.0  # a p99 is noisy, but any work for each stalled client would cost far more
+_STALLED_TABLE_SHARE_MAX = 0.05  # a stalled client needs a greenlet and a socket, but no copy of the table
+_LOAD_RATIO_MIN = 0.65  # a slower load generator would measure itself rather than the node
+
 
 def measure(minimal: Path, directory: Path) -> list[BenchRow]:
-    """Compare a node's CPU time per legacy pull with that of the C server `minimal`, at several sizes."""
+    """Compare a node's CPU time per legacy pull with a bare `StreamServer` and the C server `minimal`."""
     rows = []
-    for members, requests, burst, target in (
-        (3, 640, 64, 1.7),
-        (250, 640, 64, 1.7),
-        (10_000, 160, 16, 2.3),
-        (3, 320, 1, None),
-    ):
-        baseline, ours = _measure_rounds(minimal, directory / f"table-{members}", members, requests, burst)
+    for members, requests, burst in _CASES:
+        in_c, bare, ours = _measure_rounds(minimal, directory / f"table-{members}", members, requests, burst)
         pattern = "one at a time" if burst == 1 else f"{burst} at a time"
         label = f"CPU time to send a table of {members:,} members to a client, {pattern}"
-        row = row_with_baseline(label, ours, baseline, format_us, "for a minimal server in C", target)
+        row = row_with_baseline(label, ours, bare, format_us, "for a bare StreamServer", _BARE_RATIO_MAX)
         rows.append(for_manual(row) if members >= _MANUAL_MEMBERS_MIN else row)
+        rows.append(row_with_baseline(label, ours, in_c, format_us, "for a minimal server in C"))
     return rows
 
 
 def _measure_rounds(
     minimal: Path, table: Path, members: int, requests: int, burst: int
 ) -> Sequence[Sequence[float]]:
-    """Return two series of CPU seconds per request: that of the C server, and that of a node.
+    """Return three series of CPU seconds per request: of the C server, a bare `StreamServer` and a node.
 
-    Both serve the same bytes, through the file `table`. They take turns, so that other load on the host
-    affects both alike.
+    All serve the same bytes, through the file `table`. They take turns, so that other load on the host
+    affects them alike.
     """
     with run_node(members) as ours:
         table.write_bytes(fetch_table(ours))
         size = table.stat().st_size
-        with run_c_server(minimal, table) as c_server:
-            servers = (c_server, ours)
+        with (
+            run_baseline_server([str(minimal)], table) as c_server,
+            run_baseline_server(BARE_SERVER_COMMAND, table) as bare,
+        ):
+            servers = (c_server, bare, ours)
             rounds = [
                 [cpu_s_per_request(each, size, requests, burst) for each in servers] for _ in range(_ROUNDS)
             ]
@@ -109,13 +118,17 @@ def measure_stalled_clients() -> list[BenchRow]:
         after = _p99(server, size)
     label = f"p99 latency of reading {_TABLE_MEMBERS:,} members"
     baseline = "without stalled clients"
-    memory = row_with_limit(
-        "memory per client that stops reading", [bytes_per_client / 1024], 15, "{:.3g} KiB".format
+    memory = row_with_baseline(
+        label="memory per client that stops reading",
+        samples=[bytes_per_client / 1024],
+        baseline=[size / 1024],
+        formatter="{:.3g} KiB".format,
+        baseline_name="for its reply",
+        target=_STALLED_TABLE_SHARE_MAX,
     )
+    crowded = f"{label}, beside {still:,} stalled clients"
     return [
-        row_with_baseline(
-            f"{label}, beside {still:,} stalled clients", [meanwhile], [before], format_ms, baseline, 5.0
-        ),
+        row_with_baseline(crowded, [meanwhile], [before], format_ms, baseline, _STALLED_LATENCY_RATIO_MAX),
         row_with_baseline(f"{label}, after those clients have left", [after], [before], format_ms, baseline),
         for_manual(memory),
     ]
@@ -173,7 +186,7 @@ def measure_load_generator(client: Path, rounds: int = _TURNS, for_s: float = _T
             ours.append(json.loads(found)["pulls_per_s"])
     label = f"pull rate that `gossipd load` reaches with {_CLIENTS} clients"
     formatter = "{:,.0f} per second".format
-    return row_with_baseline(label, ours, theirs, formatter, "with a client in C", target=0.65, sign=">=")
+    return row_with_baseline(label, ours, theirs, formatter, "with a client in C", _LOAD_RATIO_MIN, sign=">=")
 
 
 def _run_for_output(*command: str) -> str:

@@ -1,7 +1,8 @@
 """The result tables of `make bench`.
 
-The terminal shows every result with its target, which is either a fixed limit or a ratio to a baseline from
-the same run. The manual shows only the results marked by `for_manual`, without targets.
+The terminal shows every result, and then the missed targets. A target is a ratio to a baseline from the same
+run, so that it holds on any host; a comment beside its constant gives the reason. The manual shows only the
+results marked by `for_manual`, without targets.
 """
 
 from __future__ import annotations
@@ -95,6 +96,15 @@ def for_manual(row: BenchRow) -> BenchRow:
 def format_table(rows: Sequence[BenchRow]) -> str:
     """Return the terminal's table: every result, with its baseline and target."""
     return "\n".join(markdown_table(_HEAD, (row.cells for row in rows)))
+
+
+def format_misses(rows: Sequence[BenchRow]) -> str:
+    """Return the number of missed targets, followed by the table of those rows."""
+    targets = [row for row in rows if row.target is not None]
+    missed = [row for row in targets if not row.is_met]
+    if not missed:
+        return f"All {len(targets)} targets were met."
+    return f"Missed {len(missed)} of {len(targets)} targets:\n\n{format_table(missed)}"
 
 
 def format_manual_table(rows: Sequence[BenchRow]) -> str:

@@ -1,4 +1,4 @@
-"""Start the servers under test (a node, and a minimal server in C), and send them requests."""
+"""Start the servers under test (a node, and its baselines), and send them requests."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ import os
 import shutil
 import socket
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
 from multiprocessing import get_context
 from pathlib import Path
-from time import perf_counter
+from time import perf_counter, process_time
 from typing import NamedTuple, TypeVar
 
 from gossip.core.wire.address import Address
@@ -49,6 +49,13 @@ def run_in_new_process(function: Callable[..., T], *arguments: object) -> T:
         return pool.submit(function, *arguments).result()
 
 
+def measure_cpu_s(function: Callable[..., object], *arguments: object) -> float:
+    """Call `function` once, and return the CPU seconds that this process used meanwhile."""
+    began = process_time()
+    function(*arguments)
+    return process_time() - began
+
+
 def compile_program(name: str, directory: Path) -> Path:
     """Compile `name`.c from this package into `directory`, and return the executable's path.
 
@@ -76,12 +83,12 @@ def run_node(
 
 
 @contextmanager
-def run_c_server(program: Path, table: Path) -> Iterator[BenchServer]:
-    """Run the compiled minimal.c on its own core, serving the contents of the file `table`."""
+def run_baseline_server(command: Sequence[str], table: Path) -> Iterator[BenchServer]:
+    """Run minimal.c or `bare_servers.py` on its own core, serving the contents of the file `table`."""
     address = Address(HOST, *free_ports(1))
     with (
-        run_helper_process(str(program), str(address.port), str(table)) as pid,
-        _on_separate_cores(BenchServer("C", address, pid)) as server,
+        run_helper_process(*command, str(address.port), str(table)) as pid,
+        _on_separate_cores(BenchServer(command[-1], address, pid)) as server,
     ):
         yield server
 
@@ -164,6 +171,8 @@ def _burst(server: BenchServer, size: int, burst: int) -> None:
                 received += len(chunk)
             if received != size:
                 raise BenchError(f"{server.name} sent {received} of {size} bytes")
+    except TimeoutError:
+        raise BenchError(f"{server.name} sent no table of {size} bytes within {_TIMEOUT_S:g} s") from None
     finally:
         for sock in sockets:
             sock.close()

@@ -14,14 +14,14 @@ from tests.support.processes import ROOT
 from tools import doc_tables
 from tools.bench import discovery, events, fleet, idle, library, listener, tls
 from tools.bench.__main__ import main
-from tools.bench.rows import BenchRow, for_manual, format_ms, format_table, row_with_limit
+from tools.bench.rows import BenchRow, for_manual, format_misses, format_table
 from tools.bench.servers import (
     BenchError,
     compile_program,
     cpu_s_per_request,
     fetch_table,
     measure_latencies_s,
-    run_c_server,
+    run_baseline_server,
     run_node,
 )
 
@@ -43,20 +43,20 @@ def test_the_terminal_shows_each_row_with_its_range_and_verdict() -> None:
     rows = [
         BenchRow("a", "3 µs", "2 µs in C", (1.4, 1.2, 9.0), 1.3),
         BenchRow("b", "1", "2", (0.5,)),
-        row_with_limit("c", [0.003], 0.004, format_ms),
+        BenchRow("c", "3", "4", (0.75,), 0.5, ">="),
     ]
     assert format_table(rows).split("\n")[2:] == [
         "| a | 3 µs | 2 µs in C | 1.4 (1.2 to 9) | at most 1.3 times as much | MISSED |",
         "| b | 1 | 2 | 0.5 |  |  |",
-        "| c | 3.00 ms |  |  | at most 4.00 ms | met |",
+        "| c | 3 | 4 | 0.75 | at least 0.5 times as much | met |",
     ]
 
 
 def test_the_manual_gets_the_chosen_results_without_their_targets(tmp_path, monkeypatch, capsys):
     rows = [
-        for_manual(row_with_limit("far below its limit", [0.001], 0.004, format_ms)),
+        for_manual(BenchRow("far below its limit", "1.00 ms", "4.00 ms in C", (0.25,), 1.2)),
         for_manual(BenchRow("above its limit", "5 µs", "4 µs in C", (1.25,), 1.2)),
-        row_with_limit("not chosen", [0.005], 0.004, format_ms),
+        BenchRow("not chosen", "5 µs", "4 µs in C", (1.25,)),
     ]
     monkeypatch.setattr("tools.bench.__main__._measure_all", lambda: rows)
     page = tmp_path / "page.md"
@@ -70,7 +70,21 @@ def test_the_manual_gets_the_chosen_results_without_their_targets(tmp_path, monk
         "| far below its limit | 1.00 ms |",
         "| above its limit | 5 µs |",
     ]
-    assert format_table(rows) in capsys.readouterr().out
+    misses = f"Missed 1 of 2 targets:\n\n{format_table(rows[1:2])}"
+    assert capsys.readouterr().out.endswith(f"{format_table(rows)}\n\n{misses}\n")
+
+
+def test_a_run_without_a_miss_is_reported_in_one_line() -> None:
+    assert format_misses([BenchRow("a", "3 µs", "2 µs", (1.5,), 2.0)] * 2) == "All 2 targets were met."
+
+
+@needs_compiler
+def test_serving_is_judged_beside_a_bare_stream_server(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(listener, "_ROUNDS", 1)
+    monkeypatch.setattr(listener, "_CASES", [(3, 8, 4)])
+    bare, in_c = listener.measure(compile_program("minimal", tmp_path), tmp_path)
+    assert "StreamServer" in bare.baseline and bare.ratio > 0
+    assert (bare.target, in_c.target) == (1.3, None)
 
 
 @needs_compiler
@@ -78,7 +92,7 @@ def test_node_and_c_server_send_the_same_bytes_and_use_cpu(tmp_path: Path) -> No
     table = tmp_path / "table"
     with run_node(20) as ours:
         table.write_bytes(fetch_table(ours))
-        with run_c_server(compile_program("minimal", tmp_path), table) as c_server:
+        with run_baseline_server([str(compile_program("minimal", tmp_path))], table) as c_server:
             assert fetch_table(c_server) == fetch_table(ours)
             for server in (ours, c_server):
                 size = len(fetch_table(server))
@@ -106,7 +120,7 @@ def test_cpu_and_memory_are_measured_in_a_synthetic_fleet(monkeypatch, tmp_path)
 
 def test_idle_nodes_are_measured_beside_the_released_version(tmp_path: Path) -> None:
     rows = idle.measure(tmp_path, nodes=2, for_s=1.2)  # an idle node wakes once a second
-    assert [row.target for row in rows] == [2.0, 1.3, 1.0, 1.0]
+    assert [row.target for row in rows] == [2.0, 1.3, None]
     assert all(row.ratio > 0 for row in rows)
 
 
@@ -192,6 +206,5 @@ def test_event_loop_stalls_are_measured(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def test_tls_cost_is_measured_at_both_ends(tmp_path: Path) -> None:
-    rows = tls.measure(tmp_path, rounds=1, calls=3)
-    assert [row.label.partition(",")[0] for row in rows] == ["server", "client"]
-    assert all(row.ratio > 1 for row in rows)
+    (row,) = tls.measure(tmp_path, rounds=1, calls=3)
+    assert "bare `ssl`" in row.baseline and row.ratio > 0
