@@ -20,7 +20,7 @@ from gossip.lab.load.target import HOST, process_group
 BASELINE_VERSION: Final = "0.5.1"  # the reference for idle cost and speed
 DETECTION_BASELINE_VERSION: Final = "0.8.0"  # the reference for failure detection and memory
 BASELINE_COMMITS: Final = {BASELINE_VERSION: "22c545da", DETECTION_BASELINE_VERSION: "5e872c5a"}
-DISCOVERY_BASELINE_VERSION: Final = "0.9.0"  # the reference for the idle cost of a large cluster
+DISCOVERY_BASELINE_VERSION: Final = "0.9.0"  # the reference for `make bench`
 _COMMITS: Final = BASELINE_COMMITS | {DISCOVERY_BASELINE_VERSION: "1f04671e"}
 _ARCHIVES: Final = GOSSIPD_SCRIPT.parent / "tests/compat/released"
 

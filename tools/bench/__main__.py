@@ -60,7 +60,7 @@ def _measure_all() -> list[BenchRow]:
             "logging": events.measure,
             "log shipping": lambda: events.measure_shipping(directory),
             "the library": library.measure,
-            "idle nodes, compared with release 0.5.1": lambda: idle.measure(directory),
+            "idle nodes": lambda: idle.measure(directory),
         }
         rows: list[BenchRow] = []
         for label, measure in benchmarks.items():

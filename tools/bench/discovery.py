@@ -34,7 +34,7 @@ _BATCH = 100
 _DRAIN_WINDOW_S = 2.0  # long enough for any work that a drain defers
 _DRAIN_RATIO_MAX = 3.0  # only the snapshot, which a drain saves, may grow with the cluster
 _ANSWER_RATIO_MAX = 1.5  # a cached answer does not depend on the cluster; the margin is for noise
-_CONSUL_RATIO_MAX = 0.2  # Consul builds each answer anew, while a node sends a cached one
+_CONSUL_RATIO_MAX = 0.2  # Consul rebuilds each answer, while a node sends a cached one
 _ALONE = "for the service alone"
 
 

@@ -49,7 +49,7 @@ _BUSY_RATIO_MAX = 1.2  # each update now also feeds the host changes, and the ra
 
 
 def measure(directory: Path, for_s: float = 60.0, pairs: int = 3) -> list[BenchRow]:
-    """Measure a node with many members beside a release: while they receive signed updates, and idle."""
+    """Measure a node with many members beside a release: while both receive signed updates, and idle."""
     subject = f"a node with {_MEMBERS:,} members"
     release = f"in release {DISCOVERY_BASELINE_VERSION}"
     baseline = unpack_baseline(directory / DISCOVERY_BASELINE_VERSION, DISCOVERY_BASELINE_VERSION)

@@ -1,4 +1,4 @@
-"""Benchmark idle nodes beside those of 0.5.1: `python -m tools.bench.idle`.
+"""Benchmark idle nodes beside those of 0.9.0: `python -m tools.bench.idle`.
 
 Small clusters of both versions run at the same time with default settings, so that other load on the host
 affects both alike.
@@ -11,8 +11,8 @@ import subprocess
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from itertools import cycle
 from pathlib import Path
-from statistics import mean
 from time import monotonic, sleep
 
 from gossip.client.subprocesses import GOSSIPD_SCRIPT
@@ -27,59 +27,50 @@ from tools.bench.rows import (
     row_with_baseline,
 )
 from tools.bench.servers import BenchError
-from tools.launcher import BASELINE_VERSION, launch, node_command, unpack_baseline
+from tools.launcher import DISCOVERY_BASELINE_VERSION, launch, node_command, unpack_baseline
 
 _NODES = 5  # enough for four outbound streams each
 _SETTLE_S = 10.0
 _START_TIMEOUT_S = 60.0
 _POLL_S = 0.01
-# The same limits as in `make race`. Memory has its targets there, and in `fleet.py`.
-_IDLE_CPU_RATIO_MAX = 1.3  # an idle node still sends only heartbeats and one comparison per round
-_START_CPU_RATIO_MAX = 2.0  # a start is mostly imports, and a node should import only the features it uses
+# Features that are not in use should cost nothing, so the margins are only for noise. `make race` has the
+# comparison with 0.5.1.
+_CPU_RATIO_MAX = 1.15
+_RSS_RATIO_MAX = 1.05
 
 
 def measure(directory: Path, nodes: int = _NODES, for_s: float = 30.0) -> list[BenchRow]:
     """Measure the CPU time to start, and the CPU and memory of an idle node without a shell."""
-    baseline = unpack_baseline(directory / BASELINE_VERSION)
-    with (
-        _run_cluster(GOSSIPD_SCRIPT, directory, nodes) as ours,
-        _run_cluster(baseline, directory, nodes) as theirs,
-    ):
+    baseline = unpack_baseline(directory / DISCOVERY_BASELINE_VERSION, DISCOVERY_BASELINE_VERSION)
+    with _run_clusters([GOSSIPD_SCRIPT, baseline], directory, nodes) as start_cpu_s:
+        pids = [*start_cpu_s]
         sleep(min(_SETTLE_S, for_s))
-        before = {pid: read_cpu_s(pid) for pid in (*ours, *theirs)}
+        before = {pid: read_cpu_s(pid) for pid in pids}
         sleep(for_s)
-        idle = [[mean(read_cpu_s(pid) - before[pid] for pid in pids) / for_s] for pids in (ours, theirs)]
-        start = [list(cluster.values()) for cluster in (ours, theirs)]
-        release = f"in release {BASELINE_VERSION}"
-        mib = "{:.3g} MiB".format
-        return [
-            row_with_baseline(
-                "CPU time to start a node", start[0], start[1], format_ms, release, _START_CPU_RATIO_MAX
-            ),
-            row_with_baseline(
-                "idle CPU of a node",
-                idle[0],
-                idle[1],
-                format_core_share,
-                release,
-                _IDLE_CPU_RATIO_MAX,
-            ),
-            row_with_baseline(
-                "idle memory (RSS) of a node", read_rss_mib([*ours]), read_rss_mib([*theirs]), mib, release
-            ),
-        ]
+        idle = [(read_cpu_s(pid) - before[pid]) / for_s for pid in pids]
+        rss_mib = read_rss_mib(pids)
+    release = f"in release {DISCOVERY_BASELINE_VERSION}"
+    return [
+        row_with_baseline(label, both[::2], both[1::2], formatter, release, target)
+        for label, both, formatter, target in (
+            ("CPU time to start a node", [*start_cpu_s.values()], format_ms, _CPU_RATIO_MAX),
+            ("idle CPU of a node", idle, format_core_share, _CPU_RATIO_MAX),
+            ("idle memory (RSS) of a node", rss_mib, "{:.3g} MiB".format, _RSS_RATIO_MAX),
+        )
+    ]
 
 
 @contextmanager
-def _run_cluster(program: Path, directory: Path, nodes: int) -> Iterator[dict[int, float]]:
-    """Run a cluster of the script `program`. Yield the CPU seconds that each pid needed to start."""
-    addresses = [f"{HOST}:{port}" for port in free_ports(nodes)]
+def _run_clusters(programs: Sequence[Path], directory: Path, nodes: int) -> Iterator[dict[int, float]]:
+    """Run a cluster of each script, starting their nodes in turns. Yield each pid's CPU seconds to start."""
+    seeds: dict[Path, str] = {}
     start_cpu_s = {}
     with ExitStack() as stack:
-        for address in addresses:
+        for program, port in zip(cycle(programs), free_ports(nodes * len(programs))):
+            address = f"{HOST}:{port}"
             log = directory / f"{address}.jsonl"
-            seed = "" if address == addresses[0] else addresses[0]
-            command = node_command(address, seed, program=program)
+            command = node_command(address, seeds.get(program, ""), program=program)
+            seeds.setdefault(program, address)
             node = stack.enter_context(launch(command, stdout=log, cwd=directory))
             stack.callback(node.kill)
             _wait_until_listening(node, log)

@@ -120,7 +120,7 @@ def test_cpu_and_memory_are_measured_in_a_synthetic_fleet(monkeypatch, tmp_path)
 
 def test_idle_nodes_are_measured_beside_the_released_version(tmp_path: Path) -> None:
     rows = idle.measure(tmp_path, nodes=2, for_s=1.2)  # an idle node wakes once a second
-    assert [row.target for row in rows] == [2.0, 1.3, None]
+    assert [row.target for row in rows] == [1.15, 1.15, 1.05]
     assert all(row.ratio > 0 for row in rows)
 
 
