@@ -11,7 +11,9 @@ Autoscaling leaves thousands of tombstones of members that left for good. Once t
 limit, they share one retry per `blacklist_base_s`. A member that returns contacts the cluster itself.
 
 A seed may not: the first node of a cluster has no seeds of its own. So whether it died or left, a seed is
-retried at least every `blacklist_base_s` on average.
+retried at least every `blacklist_base_s` on average. While it may be restarting, the cluster retries it
+several times per second, because a seed without data soon assumes that its cluster is new
+(`dissemination/initial_sync.py`).
 
 See PROTOCOL.md, section 4. Times are monotonic seconds.
 """
@@ -47,6 +49,8 @@ STATUS_BY_STATE: Mapping[MemberState, TombstoneStatus] = {
 }
 _RETRIES_PER_TICK = 3  # of one lost member, by the whole cluster
 _FIRST_RETRY_S = 3.0
+_SEED_RETRIES_PER_TICK = 15  # by the whole cluster, for `_SEED_RESTART_S` after the seed's departure
+_SEED_RESTART_S = 300.0
 _SAME_OUTAGE_S = 60.0  # members lost within this time may have been lost to the same partition
 
 
@@ -218,6 +222,8 @@ class Tombstones:
             delay = longest_s * self._rng.uniform(0.6, 1.0)
         if tombstone.address in self.seeds and not tombstone.is_banned:
             delay = min(delay, self._draw_seed_delay_s())
+            if tombstone.record is not None and mono - tombstone.since < _SEED_RESTART_S:
+                delay = min(delay, self._draw_restart_delay_s(tombstone, cycle_s))
         self._set_retry_time(tombstone, mono + delay)
         return delay
 
@@ -231,6 +237,13 @@ class Tombstones:
 
     def _draw_seed_delay_s(self) -> float:
         return self._settings.current.blacklist.blacklist_base_s * self._rng.uniform(0.5, 1.5)
+
+    def _draw_restart_delay_s(self, seed: Tombstone, cycle_s: float) -> float:
+        """Return the delay for a seed that may be restarting. A node retries at most about one per second."""
+        absent_seeds = sum(each in self for each in self.seeds)
+        period_s = max(absent_seeds, cycle_s / _SEED_RETRIES_PER_TICK)
+        # All nodes lose the seed at once, so their first retries must cover the start of the period too.
+        return self._rng.uniform(period_s / 2 if seed.retries else 0.5, 1.5 * period_s)
 
     def _shared_delay_s(self, tombstone: Tombstone) -> float:
         """Return the delay at which long-departed members share their retries, or 0 for any other node."""
