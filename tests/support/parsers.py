@@ -114,6 +114,8 @@ def _refutation(data: bytes) -> None:
     if refutation is not None:
         assert refutation.line == data
         assert data.split(b" ")[2:4] == [b"%d" % number for number in refutation.uptime]
+    if stage := messages.parse_sync_stage(data):
+        assert data.startswith(b"#uptime ") and data.split(b" ")[3] == stage.value
     uptime = messages.find_uptime(data)
     if uptime is not None:
         assert data.split(b"\n")[-2].split(b" ")[:3] == messages.encode_uptime(uptime).split(b" ")
@@ -340,6 +342,7 @@ PARSERS = {
                 ED,
             ),
             b"#same\n#uptime 1795400821123 86400250 more\n",
+            b"#uptime 1795400821123 250 probing",
         ),
     ),
     "dns": Parser(

@@ -92,6 +92,7 @@ class CongestionControl:
         self._lag = lag
         self._rng = rng
         self.window = _INITIAL_WINDOW
+        self.is_joining_alone = False  # set by `dissemination/initial_sync.py`
         self._best_rtts: dict[str, _BestRtt] = {}  # by host
         self._peer_delay = PeerMedian()
         self._high_delays_s: deque[float] = deque(maxlen=_STEADY_SAMPLES)  # peer delays above the target
@@ -193,8 +194,12 @@ class CongestionControl:
         return max(self._paused_until, [*open_since][surplus] + _OVERDUE_S + 2 * self._delay_s)
 
     def mark_probe_started(self, now: float) -> None:
-        """Note that a queued probe has started. With a window below 1, a pause follows."""
-        if self.window < 1:
+        """Note that a queued probe has started. With a window below 1, a pause follows.
+
+        Pauses leave the CPU to the other nodes of a mass start. A node that joins alone on a busy host would
+        gain nothing by them, and would need most of an hour for 300 members.
+        """
+        if self.window < 1 and not self.is_joining_alone:
             pause_s = min(_MAX_PAUSE_S, max(_TARGET_DELAY_S, self._delay_s) / self.window)
             self._paused_until = now + jitter(pause_s, 0.5, self._rng)
 

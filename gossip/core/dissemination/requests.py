@@ -88,6 +88,9 @@ class RequestScheduler:
     def __contains__(self, peer: object) -> bool:
         return peer in self._open
 
+    def __iter__(self) -> Iterator[Address]:
+        return iter(self._open)
+
     def get(self, peer: Address) -> OpenRequest | None:
         return self._open.get(peer)
 

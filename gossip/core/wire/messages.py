@@ -4,7 +4,7 @@ A *request* is one line on a short TCP connection. A *stream* stays open and car
 
     request                           reply
     #ask [NONCES [uptime]]            direct probe: the peer's record, an ack, and on request #uptime RUN MS
-    #pull DIGESTS [EVENTS]            anti-entropy: #same, or the buckets that differ; then #uptime RUN MS
+    #pull DIGESTS [EVENTS]            anti-entropy: #same, or differing buckets; then #uptime RUN MS [STAGE]
     #stream FROM TO TIME KEY SIG      opens a stream: the peer's record
 
     on a stream
@@ -50,6 +50,7 @@ import re
 import struct
 from base64 import b64decode, b64encode
 from collections.abc import Sequence
+from enum import Enum
 from typing import Final, NamedTuple
 
 from gossip.core.text import printable
@@ -260,9 +261,22 @@ class Uptime(NamedTuple):
     ms: int
 
 
-def encode_uptime(uptime: Uptime) -> bytes:
+class SyncStage(Enum):
+    """How far a node is whose member list is not complete yet (`dissemination/initial_sync.py`)."""
+
+    PROBING = b"probing"  # it expects more members
+    IDLE = b"idle"  # it expects none, but no peer has vouched for that
+
+
+def encode_uptime(uptime: Uptime, stage: SyncStage | None = None) -> bytes:
     """Build the `#uptime` line."""
-    return b"#uptime %d %d" % uptime
+    return b"#uptime %d %d" % uptime + (b" " + stage.value if stage else b"")
+
+
+def parse_sync_stage(line: bytes) -> SyncStage | None:
+    """Return the stage in an `#uptime` line, or None if it has none."""
+    field = line.split(b" ")[3:4] if _UPTIME.fullmatch(line) else []
+    return next((stage for stage in SyncStage if stage.value in field), None)
 
 
 def find_uptime(reply: bytes) -> Uptime | None:
