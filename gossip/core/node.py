@@ -30,6 +30,7 @@ from gossip.core.detection.refutation import Refutations
 from gossip.core.detection.self_check import SelfCheck
 from gossip.core.dissemination.anti_entropy import AntiEntropy
 from gossip.core.dissemination.broadcast import Broadcaster
+from gossip.core.dissemination.initial_sync import InitialSync
 from gossip.core.dissemination.join import JoinSchedule
 from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.dissemination.streams import Stream, StreamOverlay
@@ -66,7 +67,6 @@ from gossip.core.user_messages import (
     UserMessages,
     parse_user_message,
 )
-from gossip.core.views.completeness import Completeness
 from gossip.core.views.convergence import ConvergenceTracker
 from gossip.core.views.inspection import LineIterator, TableInspection, inspect_table
 from gossip.core.views.node_views import NodeViews
@@ -138,6 +138,7 @@ class Node:
             live, address, self.membership, self._hearsay, self._indirect_probes
         )
         self._join_schedule = JoinSchedule(live, self.membership, rng, now)
+        self._initial_sync = InitialSync(self.membership, self._requests, self._join_schedule, now.mono)
         self._self_check = SelfCheck(live, address, self.membership, is_known=saved is not None)
         self._broadcaster = Broadcaster(live, self._local, self.table, self._streams, signatures)
         self._liveness = LivenessExchange(
@@ -149,7 +150,7 @@ class Node:
         )
         self.messages = UserMessages(live, self._local, self.membership, now, saved.messages if saved else ())
         self.anti_entropy = AntiEntropy(
-            live, self.membership, self.messages, self._streams, self._requests, rng
+            live, self.membership, self.messages, self._streams, self._requests, self._initial_sync, rng
         )
         self._merger = RecordMerger(live, self.membership, self._hearsay, self._local, self.messages)
         self._convergence = ConvergenceTracker(self.table)
@@ -169,7 +170,6 @@ class Node:
             convergence=self._convergence,
         )
         self._provenance = Provenance(settings.explain.history, 2 * settings.gossip.max_members)
-        self._completeness = Completeness(now.mono)
         self.views = self._build_views()
 
     def _restore(self, saved: Snapshot, now: Instant) -> None:
@@ -192,7 +192,7 @@ class Node:
             self._convergence,
             self._provenance,
             self._local,
-            self._completeness,
+            self._initial_sync.completeness,
         )
 
     @property
@@ -498,7 +498,8 @@ class Node:
         theirs = parse_pull(request)
         if theirs is None:
             return self.table.legacy.serve(client_host, now.mono)
-        return self.anti_entropy.reply_to_pull(theirs, self._refutations.build_uptime_line(now), now)
+        uptime = self._refutations.build_uptime_line(now, self._initial_sync.find_own_stage(now.mono))
+        return self.anti_entropy.reply_to_pull(theirs, uptime, now)
 
     def handle_inbound_stream(
         self,
@@ -769,6 +770,7 @@ class Node:
         """
         self._requests.launch(out, now, self.anti_entropy.build_admission_pull)
         self.anti_entropy.resume_truncated_pull(out, now)
+        self.anti_entropy.seek_voucher(out, now)
         if any(isinstance(event, ev.MemberBlacklisted | ev.MemberMissing) for event in out.events):
             # A partition event goes first, because it explains the deaths that follow.
             has_streams = self.membership.hears_a_neighbour()
@@ -782,10 +784,6 @@ class Node:
         self._dial(self._streams.choose_peers_to_dial(self.table, now.mono, is_available), out, now)
         self._broadcaster.flush(out, now)
         self._renewals.update_deadlines(out, now.mono)
-        restored = len(self.membership.restored)
-        is_probing = restored or self._requests or self.membership.probe_queue
-        is_in_sync = self.anti_entropy.has_read_table and not is_probing
-        self._completeness.update(len(self.table) - restored, now.mono, is_in_sync=is_in_sync)
         self._provenance.observe_events(out.events, now.wall, self.table)
         if self._settings.current.node.data_dir and self._saved_revision not in (None, self._revision):
             self._saved_revision = None  # until `snapshot` is called
@@ -797,10 +795,12 @@ class Node:
             self._broadcaster.limiter.next_due(),
             self._liveness.next_due(),
             self._renewals.next_due(),
+            self._initial_sync.next_due(now.mono),
         )
         if due < self._wake_at:
             self._wake_at = max(due, now.mono + _MIN_WAKE_DELAY_S)
             out.effects.append(Schedule(Timer.WAKE, self._wake_at))
+        self._initial_sync.update(now.mono, next_timer_at=min(self._wake_at, self._next_round_at))
         return out
 
     def _dial(self, peers: Sequence[Address], out: Output, now: Instant) -> None:

@@ -21,6 +21,7 @@ from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from random import Random
 
+from gossip.core.dissemination.initial_sync import InitialSync
 from gossip.core.dissemination.requests import OpenRequest, RequestScheduler
 from gossip.core.dissemination.streams import Stream, StreamOverlay
 from gossip.core.effects import BufferedReply, Instant, Output, ReplyStep, SendLines, SendRequest
@@ -62,6 +63,7 @@ class AntiEntropy:
         messages: UserMessages,
         streams: StreamOverlay,
         requests: RequestScheduler,
+        initial_sync: InitialSync,
         rng: Random,
     ) -> None:
         self._settings = settings
@@ -70,6 +72,7 @@ class AntiEntropy:
         self._messages = messages
         self._streams = streams
         self._requests = requests
+        self._initial_sync = initial_sync
         self._rng = rng
         self._pending: set[int] = set()  # streams on which a `#compared` is due
         self._unresponsive: set[int] = set()  # streams on which none came
@@ -77,7 +80,6 @@ class AntiEntropy:
         # A peer whose reply was not read in full, and the size of the table after that reply.
         self._truncated: tuple[Address, int] | None = None
         self._witnesses = Witnesses(membership.hosts, membership.table)
-        self.has_read_table = False  # whether this node has seen all members of some peer
 
     # Pulling.
 
@@ -140,7 +142,7 @@ class AntiEntropy:
         self._pending.remove(stream_id)
         self._capable_peers.add(peer)
         if line.removeprefix(COMPARED).split(b" ")[0] == _COMPARED_SAME:
-            self.has_read_table = True
+            self._initial_sync.observe_same_table(peer)
             return True
         if self._may_pull(peer) and self._membership.detector.congestion.try_pull():
             out.effects.append(self._pull(peer, now))
@@ -151,7 +153,8 @@ class AntiEntropy:
     ) -> list[Event]:
         """Draw conclusions from what a member's reply does not list. The reply has been read to its end."""
         is_table = request.payload.startswith(PULL) or self._table.record_of(peer) is None
-        self.has_read_table |= is_table and not reply.skipped_messages
+        if is_table and not reply.skipped_messages:
+            self._initial_sync.observe_table(peer, reply, now.mono)
         return self._witnesses.settle(peer, request.in_doubt, reply.seen, now) if request.in_doubt else []
 
     def observe_truncation(self, peer: Address) -> None:
@@ -170,6 +173,11 @@ class AntiEntropy:
         self._truncated = None
         if len(self._table) >= members_before + _MIN_MEMBERS_GAINED and self._requests.may_open(peer):
             out.effects.append(self._pull(peer, now))
+
+    def seek_voucher(self, out: Output, now: Instant) -> None:
+        """Pull again if this node has read only the tables of peers that were waiting for their own lists."""
+        for peer in filter(self._may_pull, self._initial_sync.take_due_pulls(now.mono)):
+            out.effects.append(self._requests.open(peer, RequestPurpose.PROBE, now, self.build_pull(now)))
 
     def _pull(self, peer: Address, now: Instant) -> SendRequest:
         """Open a pull: by digests from a native peer, or the whole table from any other."""

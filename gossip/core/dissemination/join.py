@@ -85,6 +85,16 @@ class JoinSchedule:
         """Whether all seeds resolve only to this node, as for the first node of a cluster."""
         return 0 < len(self._names) == len(self._addresses) and not any(self._addresses.values())
 
+    @property
+    def awaits_seed(self) -> bool:
+        """Whether the node has seeds, is not one of them, and has never met one."""
+        if self._answered or not self._names:
+            return False
+        own = self._membership.table.local_record.address
+        return not any(
+            seed == own or self._membership.lookup(seed) for seed in self._membership.tombstones.seeds
+        )
+
     def addresses_to_pull(self, addresses: Sequence[Address], mono: float) -> list[Address]:
         """Return the seed addresses to pull from: all before joining, and afterwards only unknown ones.
 

@@ -114,6 +114,24 @@ class ProbeQueue:
     def __contains__(self, subject: object) -> bool:
         return subject in self._flows_of or subject in self._taken
 
+    def __iter__(self) -> Iterator[PendingProbe]:
+        """Yield the waiting probes, candidates first."""
+        for reason in reversed(ProbeReason):
+            for key in self._service_order[reason]:
+                yield from self._flows[key].waiting.values()
+
+    def iter_credible(self, now: float) -> Iterator[PendingProbe]:
+        """Yield the probes that are due, except in flows that are paused or keep failing.
+
+        Failed retries do not count against their flow, so a retry is credible only with a record.
+        """
+        for reason in reversed(ProbeReason):
+            for key in self._service_order[reason]:
+                flow = self._flows[key]
+                if flow.limit > 1 and flow.paused_until <= now:
+                    due = (probe for probe in flow.waiting.values() if probe.due <= now)
+                    yield from (probe for probe in due if probe.record or reason is not ProbeReason.RETRY)
+
     @property
     def credible_subject_count(self) -> int:
         """The number of different nodes for which probes are waiting, except in flows that keep failing.

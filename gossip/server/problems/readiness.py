@@ -188,15 +188,20 @@ class Readiness:
             )
         if awaited is Awaited.MEMBERS:
             return "the node is still probing newly discovered members"
+        if awaited is Awaited.VOUCHER:
+            return "the node has met only members that are waiting for their own lists"
         alone = f"the node knows no other member yet; waiting up to {FIRST_PEER_S:g} s for one to connect"
         return (self._has_other_seeds and self._why_not_joined()) or alone
 
     def why_incomplete(self) -> str | None:
         """Return why the node has not finished joining, or None.
 
-        This differs from `why_not_discoverable` only for a node that has met no peer. Without seeds, it has
-        nothing to join. With seeds, it must not pass for the cluster, unless it remembers being a member.
+        This differs from `why_not_discoverable` only while a cluster may still have to find the node. A
+        node that has met its waiting peers has joined, and one without seeds has nothing to join. A lone node
+        with seeds must not pass for the cluster, unless it remembers being a member.
         """
+        if self._node.find_awaited() is Awaited.VOUCHER and not self._node.stopping.is_set():
+            return None
         status = self._node.status()
         waiting = self.why_not_discoverable()
         if self._has_joined or status.members > 1 or self._node.stopping.is_set():

@@ -200,6 +200,14 @@ def test_a_node_whose_seeds_lead_only_to_itself_has_a_complete_list() -> None:
     assert health.why_not_discoverable() is not None
 
 
+def test_a_node_among_waiting_peers_has_joined_but_serves_no_discovery() -> None:
+    node = FakeNodeApi()
+    node.awaited = Awaited.VOUCHER
+    health = Readiness(node, settings_with_seeds(str(PEER)))
+    assert health.why_incomplete() is None
+    assert "waiting for their own lists" in health.why_not_discoverable()
+
+
 def test_discovery_waits_for_saved_members_until_the_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     node = FakeNodeApi()
     health = Readiness(node, settings_with_seeds())

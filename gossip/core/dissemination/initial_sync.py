@@ -1,0 +1,157 @@
+"""Find out what a starting node still lacks: probes of possible members, or a peer that vouches for a table.
+
+A peer vouches for its table only if its own list is complete. Otherwise a seed and another node that restart
+without data would accept each other's empty lists, beside a running cluster.
+
+In a new cluster every node is waiting, and only time tells the two cases apart: a running cluster finds its
+restarted seed within `_FOUND_WITHIN_S` (`membership/tombstones.py`). Once any of the waiting nodes has run
+for that long, each pulls again from two members: its first, which is usually the seed, and its latest, which
+may be from the running cluster. If neither has anything left to probe, the cluster is new.
+
+`views/completeness.py` puts a deadline on all of this. Times are monotonic seconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import inf
+
+from gossip.core.backoff import next_backoff_s
+from gossip.core.dissemination.join import JoinSchedule
+from gossip.core.dissemination.requests import RequestScheduler
+from gossip.core.membership.lifecycle import Membership
+from gossip.core.membership.probe_queue import PendingProbe
+from gossip.core.views.completeness import Awaited, Completeness
+from gossip.core.wire.address import Address
+from gossip.core.wire.legacy_table import DecodedReply
+from gossip.core.wire.messages import SyncStage, find_uptime, parse_sync_stage
+
+_FOUND_WITHIN_S = 2.0
+_MASS_START_PEERS = 2  # this many probing peers suggest that there are many more
+_PULL_AGAIN_S, _PULL_AGAIN_MAX_S = 0.25, 3.0
+
+
+class InitialSync:
+    """Keep `completeness` current for a node that started at `now`. Call `update` after every handler."""
+
+    def __init__(
+        self, membership: Membership, requests: RequestScheduler, join_schedule: JoinSchedule, now: float
+    ) -> None:
+        self.completeness = Completeness(now)
+        self._membership = membership
+        self._table = membership.table
+        self._requests = requests
+        self._join_schedule = join_schedule
+        # A node with saved members need not wait to be found.
+        self._found_by = now if membership.restored else now + _FOUND_WITHIN_S
+        self._has_voucher = False
+        self._is_exhausted: dict[Address, bool] = {}  # by peer: it had nothing to probe after `_found_by`
+        self._listed_tombstones: set[Address] = set()  # former members that a peer takes for members
+        self._probing_peers: set[Address] = set()
+        self._pull_wait_s = 0.0
+        self._pulled_at = -inf
+
+    # The tables of peers.
+
+    def observe_table(self, peer: Address, reply: DecodedReply, now: float) -> None:
+        """Note a member's whole table, or all its differences from this node's, after they were merged."""
+        if self.completeness.is_final:
+            return
+        for tombstone in self._membership.tombstones:
+            record = tombstone.record
+            if record and record.line in reply.seen and not (record.is_leaving or tombstone.is_banned):
+                self._listed_tombstones.add(tombstone.address)
+        last_line = reply.messages[-1] if reply.messages else b""
+        uptime = find_uptime(last_line + b"\n")
+        stage = parse_sync_stage(last_line)
+        if uptime is not None:
+            self._found_by = min(self._found_by, now - uptime.ms / 1000 + _FOUND_WITHIN_S)
+            # Releases up to 0.10.0 report no stage, so only their uptime shows that they may be waiting.
+            self._has_voucher |= stage is None and uptime.ms >= 1000 * _FOUND_WITHIN_S
+        else:  # a native peer serves the legacy table if the request came late, and must be asked again
+            member = self._table.members[peer]
+            self._has_voucher |= member.record is None or member.entry.line not in reply.seen
+        if stage is SyncStage.PROBING:
+            self._probing_peers.add(peer)
+        self._is_exhausted[peer] = stage is not SyncStage.PROBING and now >= self._found_by
+
+    def observe_same_table(self, peer: Address) -> None:
+        """Note a `#compared same`, which does not show whether the peer is waiting."""
+        if not self.completeness.is_final:
+            self._is_exhausted.setdefault(peer, False)
+
+    def find_own_stage(self, now: float) -> SyncStage | None:
+        """Return what to report with this node's table, or None if the node vouches for it."""
+        if self.completeness.find_awaited(now) is None:
+            return None
+        return SyncStage.PROBING if self._is_probing() or self._join_schedule.awaits_seed else SyncStage.IDLE
+
+    def next_due(self, now: float) -> float:
+        """Return when to call `take_due_pulls`."""
+        if self.completeness.find_awaited(now) is None or self._find_missing() is not Awaited.VOUCHER:
+            return inf
+        return max(self._found_by, self._pulled_at + self._pull_wait_s)
+
+    def take_due_pulls(self, now: float) -> list[Address]:
+        """Return the members to pull from now in search of a voucher, with exponential back-off."""
+        if now < self.next_due(now):
+            return []
+        self._pulled_at = now
+        self._pull_wait_s = next_backoff_s(self._pull_wait_s, _PULL_AGAIN_S, _PULL_AGAIN_MAX_S)
+        return self._list_first_and_latest()
+
+    def _list_first_and_latest(self) -> list[Address]:
+        native = (each for each in self._table.members if each in self._table.native_peers)
+        members = [*filter(self._membership.detector.is_reachable, native)]
+        return members if len(members) <= 2 else [members[0], members[-1]]
+
+    # The decision.
+
+    def update(self, now: float, next_timer_at: float) -> None:
+        """Decide again. If the next timer fires late, the process has stalled, which is no peer's fault."""
+        answered = len(self._table) - len(self._membership.restored)
+        if self.completeness.is_final or not (answered or self.completeness.find_awaited(now)):
+            return
+        self._listed_tombstones = {*filter(self._membership.has_tombstone, self._listed_tombstones)}
+        clock_stops_at = now if self._is_holding_back(now) else next_timer_at
+        self.completeness.update(answered, self._find_missing(), now, clock_stops_at)
+        is_alone = len(self._probing_peers) < _MASS_START_PEERS
+        self._membership.detector.congestion.is_joining_alone = is_alone and not self.completeness.is_final
+
+    def _find_missing(self) -> Awaited | None:
+        has_read_table = bool(self._is_exhausted)
+        if not has_read_table or self._is_probing():
+            return Awaited.MEMBERS
+        if self._has_voucher:  # other members may know more than the voucher
+            return Awaited.MEMBERS if any(peer in self._table for peer in self._requests) else None
+        asked = self._list_first_and_latest()
+        is_new_cluster = bool(asked) and all(map(self._is_exhausted.get, asked))
+        return None if is_new_cluster and not self._join_schedule.awaits_seed else Awaited.VOUCHER
+
+    def _is_probing(self) -> bool:
+        """Return whether any node that may be a member is still unverified."""
+        if self._membership.restored or self._listed_tombstones or self._awaits_reply():
+            return True
+        return any(self._may_be_member(probe.subject, [probe]) for probe in self._membership.probe_queue)
+
+    def _awaits_reply(self) -> bool:
+        return any(self._may_be_member(peer, self._requests.require(peer).probes) for peer in self._requests)
+
+    def _may_be_member(self, address: Address, probes: Sequence[PendingProbe]) -> bool:
+        """Return whether a request may add a member. The routine retry of a tombstone is unlikely to."""
+        if address in self._membership.tombstones:
+            return address in self._listed_tombstones or any(probe.source is not None for probe in probes)
+        return address not in self._table or address in self._membership.restored
+
+    def _is_holding_back(self, now: float) -> bool:
+        """Return whether only this node's own limits delay a probe that is likely to succeed.
+
+        Invented candidates fill the window of an idle node too, but only while their probes are open. Then
+        their source is no longer credible.
+        """
+        detector = self._membership.detector
+        is_busy = detector.congestion.is_congested or detector.lag.allowance_s > 0
+        if not is_busy and self._awaits_reply():
+            return False
+        due = self._membership.probe_queue.iter_credible(now)
+        return any(self._may_be_member(probe.subject, [probe]) for probe in due)
