@@ -87,6 +87,10 @@ class Process(Run):
     def is_drained(self) -> bool:
         return self.node.health_failure is not None and self.node.health_failure.drained is not None
 
+    @property
+    def is_waiting(self) -> bool:
+        return self.node.views.find_awaited(self.now.mono) is not None
+
     def members(self) -> Sequence[MemberView]:
         return self.node.views.members(self.now)
 
@@ -155,7 +159,7 @@ class Process(Run):
             )
             if is_closed and not is_over and self._can_tell_apart(subject.host):
                 require(False, f"on {self.host}, another host closed the incident of {subject.host}")
-        if self.node.views.find_awaited(self.now.mono) is None:
+        if not self.is_waiting:
             listed = self._sequences[Consumer.DISCOVERY].listed
             for each in expected:
                 if listed.get(each.address) is not each:
@@ -206,7 +210,7 @@ class Process(Run):
     def check_answer(self, running: Collection[Process]) -> None:
         """Compare discovery's answer with the truth, after a quiet period."""
         views = self.node.views
-        require(views.find_awaited(self.now.mono) is None, f"discovery is still waiting on {self.host}")
+        require(not self.is_waiting, f"discovery is still waiting on {self.host}")
         flapping = {self.identify(row.host_id) for row in self.members() if row.flapping_s is not None}
         for host in filter(None, flapping):
             require(host.stops > 1 or not self._can_tell_apart(host), f"{host} has inherited flapping")

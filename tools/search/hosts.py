@@ -2,8 +2,8 @@
 
 A cluster begins with 1 to 8 hosts. Some share a name, and some have no data directory. Hosts start and stop
 at a few addresses, so most launches reuse one. One, several or all of them restart, in any order. In some
-clusters, rounds are long, or replies are slower than streams. Every node runs its real consumers
-(`host_outputs.py`). The search knows which host is which, and checks what users see:
+clusters, rounds are long, or replies are slower than streams. Some hosts start under a CPU quota. Every node
+runs its real consumers (`host_outputs.py`). The search knows which host is which, and checks what users see:
 
 - Each join, death and leave that a node reports is true, and is reported once (`host_sequences.py`).
 - A host that crashed has an open incident on every node that remembers it, until it returns or is retired.
@@ -26,6 +26,7 @@ from gossip.core.origin import Origin, find_copy_evidence
 from gossip.core.settings import GossipSettings, NodeSettings, Settings
 from gossip.core.snapshot import origin_of, snapshot_for_copy
 from gossip.core.wire.address import Address
+from gossip.lab.sim.cpu import CpuLimit, SharedCpus
 from gossip.lab.sim.invariants import InvariantViolation
 from gossip.lab.sim.network import PullCallback, PullOutcome, block_between
 from gossip.lab.sim.node import Endpoint, SimNode
@@ -44,6 +45,8 @@ _QUIET_S, _QUIET_ROUNDS = 40, 5  # after both have passed without a step, all no
 _MAX_SHRINK_RUNS = 40
 _GREETING_S = 0.05  # until both ends know that a stream is open
 _RECHECK_S = 75  # until a node has tried a repaired link again
+_QUOTAS = (0.002, 0.004, 0.02)  # shares of a core; tiny, because so are the clusters
+_THROTTLED_S = 60  # discovery must answer within this time even under a quota
 
 
 class _World(SimulatedWorld):
@@ -52,6 +55,23 @@ class _World(SimulatedWorld):
     def __init__(self, seed: int, reply_delay_s: float) -> None:
         super().__init__(seed)
         self._draw_delay_s = partial(Random(f"{seed} replies").uniform, 0, reply_delay_s)
+        self._quota_cpus = SharedCpus(self, CpuLimit())
+        self._throttled: Address | None = None
+
+    def set_quota(self, address: Address, share: float | None) -> None:
+        """Limit one node to a share of a core, or lift its limit. The work of all others takes no time."""
+        self._throttled = None if share is None else address
+        self._quota_cpus.set_quota(address, share)
+
+    def when_awake(
+        self, sim_node: SimNode, generation: int, callback: Callable[[], None], lines: int = 0
+    ) -> None:
+        run = partial(super().when_awake, sim_node, generation, callback)
+        if sim_node.address == self._throttled:
+            costs = self._quota_cpus.limit
+            self._quota_cpus.run(sim_node.address, costs.handshake_s if lines else costs.handler_s, run)
+        else:
+            run()
 
     def send_request(self, client: Endpoint, request: SendRequest, done: PullCallback) -> Callable[[], None]:
         def deliver_later(result: PullOutcome) -> None:
@@ -85,6 +105,20 @@ class _Fleet:
         """Start a new host at a free address."""
         if (address := self._draw_free_address(rng)) is not None:
             self._start(self._add_host(rng), address, None)
+
+    def launch_busy(self, rng: Random) -> None:
+        """Start a new host at a free address, under a CPU quota that lasts until discovery answers."""
+        if (address := self._draw_free_address(rng)) is not None:
+            self.run_for(self.quiet_s)  # then its first answer must have every running host
+            host = self._add_host(rng)
+            self._world.set_quota(address, rng.choice(_QUOTAS))
+            self._start(host, address, None)
+            while host.process.is_waiting:
+                waited_s = self._world.now - host.process.sim_node.up_since
+                require(waited_s < _THROTTLED_S, f"discovery is still waiting on {host}")
+                self.run_for(1)
+            self._world.set_quota(address, None)
+            self.run_for(self.quiet_s)
 
     def clone(self, rng: Random) -> None:
         """Start a new host from the image of another, which may be running, drained or dead."""
@@ -299,7 +333,7 @@ _KINDS = (
     _Fleet.drain,
     _Fleet.retire,
     _Fleet.rollback,
-    _Fleet.launch,
+    _Fleet.launch_busy,
     _Fleet.blink,
     _Fleet.blink,
     _Fleet.reboot,

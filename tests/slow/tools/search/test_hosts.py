@@ -30,6 +30,10 @@ def revive_at_hello(merger, client, now, handle=RecordMerger.handle_inbound_cont
     return handle(merger, client, now)
 
 
+def never_stop_the_clock(completeness, answered, missing, now, _, update=Completeness.update):
+    update(completeness, answered, missing, now)
+
+
 def first_finding(first_seed):
     findings = ((seed, search_hosts.play_steps(seed, STEPS)) for seed in range(first_seed, 61))
     return next((seed, found) for seed, found in findings if found is not None)
@@ -51,6 +55,7 @@ def test_the_search_finds_no_violation(seed):
         ((succession, "may_succeed", lambda *_: False), "runs, but has an open incident", 4),
         ((Hosts, "begin_tenure", admit_as_newest), "closed the incident|has no open incident", 1),
         ((Completeness, "find_awaited", lambda *_: Awaited.MEMBERS), "still waiting", 1),
+        ((Completeness, "update", never_stop_the_clock), "answers without", 8),
         ((RecordMerger, "handle_inbound_contact", revive_at_hello), "goes back", 1),
         ((Tombstone, "leave_record", None), "a leave is not a death", 1),
         ((RequestScheduler, "hold_leave_record", lambda *_: None), "a leave is not a death", 3),
