@@ -22,7 +22,7 @@ from gossip.core.wire.entry import Entry
 if TYPE_CHECKING:
     from gevent.event import Event as Flag
 
-    from gossip.core.views.completeness import Awaited
+    from gossip.core.dissemination.completeness import Awaited
     from gossip.core.views.history import History
     from gossip.core.views.models import NodeStats, OutOfService
     from gossip.core.wire.health_tags import HealthFailure

@@ -20,13 +20,13 @@ from gossip.common.config.loader import SettingsLoader, advertised_address
 from gossip.common.util.slices import in_slices
 from gossip.core.adversarial_node import AdversarialNode
 from gossip.core.adversary import controller
+from gossip.core.dissemination.completeness import Awaited
 from gossip.core.events import Event
 from gossip.core.host import HostId
 from gossip.core.membership.feed import HostChange
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.user_messages import RETIRE_QUERY
-from gossip.core.views.completeness import Awaited
 from gossip.core.views.history import History
 from gossip.core.views.models import (
     ConvergenceView,

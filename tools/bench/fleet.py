@@ -104,7 +104,7 @@ def patch():
     record_stalls(file)
     from gossip.core.membership.lifecycle import Membership
     Membership.restore_member = lambda self, *member: self.table.add(*member)  # no probe could confirm them
-    from gossip.core.views.completeness import Completeness
+    from gossip.core.dissemination.completeness import Completeness
     Completeness.find_awaited = lambda *_: None
 file = sys.argv.pop(1)
 sys.exit(main(sys.argv[1:], patch))

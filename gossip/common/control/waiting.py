@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Set
 from typing import Any
 
-from gossip.core.views.completeness import FIRST_PEER_S
+from gossip.core.dissemination.completeness import FIRST_PEER_S
 
 
 def why_waiting(reply: Mapping[str, Any], known: Set[str] | None) -> str | None:

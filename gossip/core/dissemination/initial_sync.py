@@ -8,7 +8,7 @@ restarted seed within `_FOUND_WITHIN_S` (`membership/tombstones.py`). Once any o
 for that long, each pulls again from two members: its first, which is usually the seed, and its latest, which
 may be from the running cluster. If neither has anything left to probe, the cluster is new.
 
-`views/completeness.py` puts a deadline on all of this. Times are monotonic seconds.
+`completeness.py` puts a deadline on all of this. Times are monotonic seconds.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from collections.abc import Sequence
 from math import inf
 
 from gossip.core.backoff import next_backoff_s
+from gossip.core.dissemination.completeness import Awaited, Completeness
 from gossip.core.dissemination.join import JoinSchedule
 from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.probe_queue import PendingProbe
-from gossip.core.views.completeness import Awaited, Completeness
 from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import DecodedReply
 from gossip.core.wire.messages import SyncStage, find_uptime, parse_sync_stage

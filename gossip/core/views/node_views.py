@@ -37,6 +37,7 @@ from gossip.core.wire.record import FINGERPRINT_SEPARATOR, Record
 
 if TYPE_CHECKING:
     from gossip.core.detection.self_check import SelfCheck
+    from gossip.core.dissemination.completeness import Completeness
     from gossip.core.dissemination.join import JoinSchedule
     from gossip.core.dissemination.requests import RequestScheduler
     from gossip.core.dissemination.streams import StreamOverlay
@@ -44,7 +45,6 @@ if TYPE_CHECKING:
     from gossip.core.membership.local_node import LocalNode
     from gossip.core.membership.reputation import Reputation
     from gossip.core.settings import LiveSettings, Settings
-    from gossip.core.views.completeness import Completeness
     from gossip.core.views.convergence import ConvergenceTracker
     from gossip.core.views.provenance import Provenance
 

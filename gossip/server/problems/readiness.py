@@ -16,10 +16,10 @@ from msgspec.structs import replace
 
 from gossip.common.presentation.phrases import format_clock_skew
 from gossip.core.bounded_dict import put_bounded
+from gossip.core.dissemination.completeness import FIRST_PEER_S, Awaited
 from gossip.core.events import Event, JoinFailed, JoinRecovered, PullFailed, PullFinished, StreamOpened
 from gossip.core.settings import LiveSettings
 from gossip.core.text import format_count
-from gossip.core.views.completeness import FIRST_PEER_S, Awaited
 from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, is_loopback
 from gossip.server.api import Problem, RunningNode
@@ -177,7 +177,7 @@ class Readiness:
         return f"{why}: {error}" if error else why
 
     def why_not_discoverable(self) -> str | None:
-        """Return why discovery is waiting for the member list (`core/views/completeness.py`), or None."""
+        """Return why discovery is waiting (`core/dissemination/completeness.py`), or None."""
         if self._node.stopping.is_set():
             return _STOPPING
         if (awaited := self._node.find_awaited()) is None:

@@ -11,8 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.core import events as ev
+from gossip.core.dissemination.completeness import Awaited
 from gossip.core.settings import DnsSettings, NodeSettings, Settings
-from gossip.core.views.completeness import Awaited
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck

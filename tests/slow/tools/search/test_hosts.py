@@ -2,6 +2,7 @@
 
 import pytest
 
+from gossip.core.dissemination.completeness import Awaited, Completeness
 from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.membership import succession
 from gossip.core.membership.hosts import Hosts
@@ -9,7 +10,6 @@ from gossip.core.membership.lifecycle import Membership
 from gossip.core.merge import RecordMerger
 from gossip.core.peers import Member, Tenure, Tombstone
 from gossip.core.states import Evidence
-from gossip.core.views.completeness import Awaited, Completeness
 from gossip.features.alerts.incidents import IncidentTracker
 from tools.search import command as search
 from tools.search import hosts as search_hosts

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 from gossip.common.control.members import members_from_view
+from gossip.core.dissemination.completeness import Awaited
 from gossip.core.settings import LiveSettings
-from gossip.core.views.completeness import Awaited
 from gossip.core.views.models import MemberView
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.features.http.metrics import EventMetrics, build_registry

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from gossip.core.dissemination.completeness import Awaited
 from gossip.core.events import (
     CLOCK_AHEAD,
     HintReceived,
@@ -16,7 +17,6 @@ from gossip.core.events import (
     RequestPurpose,
 )
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
-from gossip.core.views.completeness import Awaited
 from gossip.server.problems.readiness import TICK_S, Readiness
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
 from tests.support.metrics import settings_with_seeds

@@ -2,7 +2,7 @@
 
 Clients of service discovery drop the members that a list lacks. So the list is incomplete until a peer has
 vouched for its own table, and the node has probed the nodes in that table and in its snapshot
-(`dissemination/initial_sync.py`). Losing peers later does not make it incomplete again.
+(`initial_sync.py`). Losing peers later does not make it incomplete again.
 
 One deadline covers every cause. It limits the time spent waiting for others, so its clock stops while the
 node itself is the delay. Otherwise only members that answer can move it, and invented candidates cannot.

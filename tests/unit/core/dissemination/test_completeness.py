@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.core.views.completeness import Awaited, Completeness
+from gossip.core.dissemination.completeness import Awaited, Completeness
 
 
 def find_end_s(count_answered, in_sync_at=None):
