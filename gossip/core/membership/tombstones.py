@@ -50,7 +50,7 @@ STATUS_BY_STATE: Mapping[MemberState, TombstoneStatus] = {
 _RETRIES_PER_TICK = 3  # of one lost member, by the whole cluster
 _FIRST_RETRY_S = 3.0
 _SEED_RETRIES_PER_TICK = 15  # by the whole cluster, for `_SEED_RESTART_S` after the seed's departure
-_SEED_RESTART_S = 300.0
+_SEED_RESTART_S = 60.0
 _SAME_OUTAGE_S = 60.0  # members lost within this time may have been lost to the same partition
 
 

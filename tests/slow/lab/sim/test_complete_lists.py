@@ -35,7 +35,7 @@ def assert_answer(world, nodes, size, within_s):
 # Never a fraction.
 
 
-@pytest.mark.parametrize(("size", "fresh", "down_s"), [(2, 1, 1), (3, 2, 60), (10, 2, 0), (10, 7, 5)])
+@pytest.mark.parametrize(("size", "fresh", "down_s"), [(2, 1, 1), (3, 2, 45), (10, 2, 0), (10, 7, 5)])
 def test_nodes_that_restart_with_their_seed_wait_for_the_running_members(world, size, fresh, down_s):
     assert_answer(world, restart(world, world.form(size)[:fresh], down_s), size, ROUND_S)
 
