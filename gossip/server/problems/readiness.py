@@ -16,10 +16,10 @@ from msgspec.structs import replace
 
 from gossip.common.presentation.phrases import format_clock_skew
 from gossip.core.bounded_dict import put_bounded
+from gossip.core.dissemination.completeness import FIRST_PEER_S, Awaited
 from gossip.core.events import Event, JoinFailed, JoinRecovered, PullFailed, PullFinished, StreamOpened
 from gossip.core.settings import LiveSettings
 from gossip.core.text import format_count
-from gossip.core.views.completeness import FIRST_PEER_S, Awaited
 from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, is_loopback
 from gossip.server.api import Problem, RunningNode
@@ -177,7 +177,7 @@ class Readiness:
         return f"{why}: {error}" if error else why
 
     def why_not_discoverable(self) -> str | None:
-        """Return why discovery is waiting for the member list (`core/views/completeness.py`), or None."""
+        """Return why discovery is waiting (`core/dissemination/completeness.py`), or None."""
         if self._node.stopping.is_set():
             return _STOPPING
         if (awaited := self._node.find_awaited()) is None:
@@ -188,15 +188,20 @@ class Readiness:
             )
         if awaited is Awaited.MEMBERS:
             return "the node is still probing newly discovered members"
+        if awaited is Awaited.VOUCHER:
+            return "the node has met only members that are waiting for their own lists"
         alone = f"the node knows no other member yet; waiting up to {FIRST_PEER_S:g} s for one to connect"
         return (self._has_other_seeds and self._why_not_joined()) or alone
 
     def why_incomplete(self) -> str | None:
         """Return why the node has not finished joining, or None.
 
-        This differs from `why_not_discoverable` only for a node that has met no peer. Without seeds, it has
-        nothing to join. With seeds, it must not pass for the cluster, unless it remembers being a member.
+        This differs from `why_not_discoverable` only while a cluster may still have to find the node. A
+        node that has met its waiting peers has joined, and one without seeds has nothing to join. A lone node
+        with seeds must not pass for the cluster, unless it remembers being a member.
         """
+        if self._node.find_awaited() is Awaited.VOUCHER and not self._node.stopping.is_set():
+            return None
         status = self._node.status()
         waiting = self.why_not_discoverable()
         if self._has_joined or status.members > 1 or self._node.stopping.is_set():

@@ -2,6 +2,7 @@
 
 import pytest
 
+from gossip.core.dissemination.completeness import Awaited, Completeness
 from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.membership import succession
 from gossip.core.membership.hosts import Hosts
@@ -9,7 +10,6 @@ from gossip.core.membership.lifecycle import Membership
 from gossip.core.merge import RecordMerger
 from gossip.core.peers import Member, Tenure, Tombstone
 from gossip.core.states import Evidence
-from gossip.core.views.completeness import Awaited, Completeness
 from gossip.features.alerts.incidents import IncidentTracker
 from tools.search import command as search
 from tools.search import hosts as search_hosts
@@ -28,6 +28,10 @@ def revive_at_hello(merger, client, now, handle=RecordMerger.handle_inbound_cont
     if lost is not None and lost.is_lost:
         return merger._membership.revive(lost.record, Evidence.HELLO, now)
     return handle(merger, client, now)
+
+
+def never_stop_the_clock(completeness, answered, missing, now, _, update=Completeness.update):
+    update(completeness, answered, missing, now)
 
 
 def first_finding(first_seed):
@@ -51,6 +55,7 @@ def test_the_search_finds_no_violation(seed):
         ((succession, "may_succeed", lambda *_: False), "runs, but has an open incident", 4),
         ((Hosts, "begin_tenure", admit_as_newest), "closed the incident|has no open incident", 1),
         ((Completeness, "find_awaited", lambda *_: Awaited.MEMBERS), "still waiting", 1),
+        ((Completeness, "update", never_stop_the_clock), "answers without", 8),
         ((RecordMerger, "handle_inbound_contact", revive_at_hello), "goes back", 1),
         ((Tombstone, "leave_record", None), "a leave is not a death", 1),
         ((RequestScheduler, "hold_leave_record", lambda *_: None), "a leave is not a death", 3),

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from gossip.core.dissemination.completeness import Awaited
 from gossip.core.events import (
     CLOCK_AHEAD,
     HintReceived,
@@ -16,7 +17,6 @@ from gossip.core.events import (
     RequestPurpose,
 )
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
-from gossip.core.views.completeness import Awaited
 from gossip.server.problems.readiness import TICK_S, Readiness
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
 from tests.support.metrics import settings_with_seeds
@@ -198,6 +198,14 @@ def test_a_node_whose_seeds_lead_only_to_itself_has_a_complete_list() -> None:
     assert (health.why_incomplete(), health.why_not_discoverable()) == (None, None)
     node.awaited = Awaited.FIRST_PEER
     assert health.why_not_discoverable() is not None
+
+
+def test_a_node_among_waiting_peers_has_joined_but_serves_no_discovery() -> None:
+    node = FakeNodeApi()
+    node.awaited = Awaited.VOUCHER
+    health = Readiness(node, settings_with_seeds(str(PEER)))
+    assert health.why_incomplete() is None
+    assert "waiting for their own lists" in health.why_not_discoverable()
 
 
 def test_discovery_waits_for_saved_members_until_the_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
