@@ -20,10 +20,7 @@ Formatter = Callable[[float], str]
 
 @dataclass(frozen=True, slots=True)
 class BenchRow:
-    """One result. `ratios` has measurement / baseline per round; the goal is `median sign target`.
-
-    A row with a fixed `limit` has no `baseline`, and its ratios are relative to that limit.
-    """
+    """One result. `ratios` has measurement / baseline per round; the goal is `median sign target`."""
 
     label: str
     measured: str
@@ -31,7 +28,6 @@ class BenchRow:
     ratios: tuple[float, ...]
     target: float | None = None
     sign: Literal["<=", ">="] = "<="
-    limit: str = ""
     is_in_manual: bool = False
 
     @property
@@ -51,15 +47,9 @@ class BenchRow:
         spread = f" ({min(self.ratios):.3g} to {max(self.ratios):.3g})" if len(self.ratios) > 1 else ""
         ratio = f"{self.ratio:.3g}{spread}" if self.baseline else ""
         bound = "at most" if self.sign == "<=" else "at least"
-        target = "" if self.target is None else f"{bound} {self.limit or f'{self.target:g} times as much'}"
+        target = "" if self.target is None else f"{bound} {self.target:g} times as much"
         verdict = {None: "", True: "met", False: "MISSED"}[self.is_met]
         return (self.label, self.measured, self.baseline, ratio, target, verdict)
-
-
-def row_with_limit(label: str, samples: Sequence[float], limit: float, formatter: Formatter) -> BenchRow:
-    """Return a row whose target is met if the median of `samples` is at most `limit`."""
-    ratios = tuple(each / limit for each in samples)
-    return BenchRow(label, formatter(median(samples)), "", ratios, 1.0, limit=formatter(limit))
 
 
 def row_without_target(label: str, samples: Sequence[float], formatter: Formatter) -> BenchRow:
