@@ -230,10 +230,10 @@ def test_a_surrounded_node_opens_four_streams_of_its_own():
 @pytest.mark.parametrize("liars", [1, 5])
 def test_resurrection_adds_one_retry_per_node_and_member_in_ten_seconds_however_many_lie(liars):
     world = ObservedWorld(honest=5, liars=liars)
-    dead = [node.address for node in world.honest[1:3]]  # not the seed, which is retried too often
+    dead = [node.address for node in world.honest[:2]]
     for address in dead:
         world.kill(address)
-    world.run_for(10)
+    world.run_for(70)  # until the seed is no longer retried every second
     world.requests.clear()
     world.attack("resurrect")
     world.run_for(45)
