@@ -20,6 +20,10 @@ one probe in four round trips. A timeout alone does not shrink the window, becau
 While the window is small, the node also skips most anti-entropy pulls. Afterwards the window grows slowly, as
 in TCP's congestion avoidance: a node that sends little gets the CPU promptly, even on a saturated host.
 
+Replies raise the window above its initial size only as far as their peers' distance requires, which is TCP's
+bandwidth-delay product. On a LAN, further handshakes would only queue for this node's CPU. A node that joins
+hundreds of members would take that for an overloaded host, and be slow for the next minute.
+
 Failure detection never waits for the window and ignores peer delay, so a member cannot slow it down by
 replying late.
 
@@ -56,7 +60,8 @@ _BEST_RTT_MAX_AGE_S = 600.0  # then it is measured afresh, because the route may
 _BEST_RTT_FORGET_S = 3600.0  # so that hosts that have left take no memory
 _STEADY_SAMPLES, _STEADY_RATIO = 3, 1.1  # this many delays in a row that differ by at most this factor
 
-_INITIAL_WINDOW = 16.0
+_INITIAL_WINDOW = 12.0  # this many handshakes in a row delay no timer enough to count as local lag
+_CPU_PER_MEMBER_S = 0.007  # a handshake in each direction
 _MIN_DECREASE, _MAX_INCREASE = 0.25, 2.0  # limits of the factor by which one result changes the window
 _MIN_CLUSTER_WINDOW = 3.0  # the windows of all nodes add up to at least this
 _MAX_PAUSE_S = 10.0  # between two probes, with a window below 1
@@ -107,14 +112,17 @@ class CongestionControl:
 
     # Measuring.
 
-    def observe_reply(self, peer: Address, began: float, now: float) -> None:
-        """Adjust the window after a native member's reply to a request that started at `began`."""
+    def observe_reply(self, peer: Address, began: float, now: float, distance_s: float = inf) -> None:
+        """Adjust the window after a native member's reply to a request that started at `began`.
+
+        `distance_s` is how long a request to that member spends on the network.
+        """
         self._measure_peer_delay(peer, now - began, now)
         self._sheds.pop(peer, None)
         self._delay_s = max(self._peer_delay.get(now), self._lag.delay_s)
         if self._delay_s > _TARGET_DELAY_S:
             self._decrease(_TARGET_DELAY_S / self._delay_s, began, now)
-        else:
+        elif self.window + 1 <= _INITIAL_WINDOW + distance_s / _CPU_PER_MEMBER_S:
             factor = _TARGET_DELAY_S / max(self._delay_s, _TARGET_DELAY_S / _MAX_INCREASE)
             is_cautious = now - self._congested_at < _AVOIDANCE_S
             self._increase(min(factor, 1 + self.window**-2) if is_cautious else factor)

@@ -14,6 +14,7 @@ _WAITS_PER_REQUEST = 4  # how often a request with a handshake waits for a CPU
 _SLOW_S, _STALL_S = 0.25, 1.0
 _HARMLESS_DELAY_S = 0.1
 _MAX_ALLOWANCE_S = 25.0
+_MAX_NODES_PER_HOST = 200
 # An overload lasts longer in a large cluster, and a mostly idle node sees it only in some of its timers.
 _MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S, _MAX_HALF_LIFE_S = 5.0, 0.2, 20.0
 
@@ -52,7 +53,9 @@ class LocalLag:
     def allowance_s(self) -> float:
         """How much longer than usual a live member may take to reply: 0 unless this host is overloaded.
 
-        A suspect is probed by the whole cluster, so the allowance grows with the cluster's size.
+        A suspect is probed by the whole cluster, which may share this host, so the allowance grows with the
+        cluster's size. But only so many nodes fit on a host. Among 1,000, the slight lag from a node's own
+        join would otherwise earn the whole allowance.
         """
         excess_s = max(0.0, self.peak_delay_s - _HARMLESS_DELAY_S)
-        return min(_MAX_ALLOWANCE_S, excess_s * self.cluster_size / 2)
+        return min(_MAX_ALLOWANCE_S, excess_s * min(self.cluster_size, _MAX_NODES_PER_HOST) / 2)

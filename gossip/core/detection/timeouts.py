@@ -51,6 +51,10 @@ class AdaptiveTimeouts:
         """Drop the distance of a peer that is neither a member nor a tombstone any more."""
         self._min_rtt_s.pop(peer, None)
 
+    def distance_s(self, peer: Address) -> float:
+        """Return how long a request to `peer` spends on the network, or 0 if that is unknown."""
+        return self._min_rtt_s.get(peer, 0.0)
+
     def allow_for_distance(self, peer: Address, timeout_s: float) -> float:
         """Return `timeout_s`, but at least `pull.pull_timeout_s` if the distance of `peer` is unknown."""
         if peer in self._min_rtt_s:
@@ -85,7 +89,7 @@ class AdaptiveTimeouts:
 
     def _request_s(self, peer: Address, now: float) -> float:
         """Return how long a request to `peer` may take, given its distance and the typical reply."""
-        return self._clamp(max(self._slow_rtt_s(now), _MIN_RTT_FACTOR * self._min_rtt_s.get(peer, 0.0)))
+        return self._clamp(max(self._slow_rtt_s(now), _MIN_RTT_FACTOR * self.distance_s(peer)))
 
     def _slow_rtt_s(self, now: float) -> float:
         return _TYPICAL_RTT_FACTOR * self._median_rtt.get(now)

@@ -148,7 +148,8 @@ class RequestScheduler:
         self._in_window.pop(peer, None)
         self._hearsay.complete(request.probes, now, answered=answered)
         if answered and peer in self._membership.table.native_peers:
-            self._congestion.observe_reply(peer, request.began, now.mono)
+            distance_s = self._membership.detector.timeouts.distance_s(peer)
+            self._congestion.observe_reply(peer, request.began, now.mono, distance_s)
         if request.repeat_at is not None:
             self._membership.detector.restart_suspicion(peer, now.mono, probe_at=request.repeat_at)
             if request.probes:

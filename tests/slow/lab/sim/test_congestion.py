@@ -46,7 +46,7 @@ class NoCongestionControl(CongestionControl):
     def observe_timer_lag(self, late_s: float, now: float) -> None:
         pass
 
-    def observe_reply(self, peer: Address, began: float, now: float) -> None:
+    def observe_reply(self, peer: Address, began: float, now: float, distance_s: float) -> None:
         self.window = 64.0
 
     def excuse_shed(self, peer: Address, began: float, now: float, members_on_host: int) -> None:
@@ -166,7 +166,7 @@ def test_idle_nodes_are_not_throttled(monkeypatch: pytest.MonkeyPatch, is_distan
     joined_s, detected_s, smallest_window = measure()
     switch_off_congestion_control(monkeypatch)
     unlimited_joined_s, unlimited_detected_s, _ = measure()
-    assert smallest_window >= 16
+    assert smallest_window >= 12
     assert joined_s <= unlimited_joined_s + 0.2 < inf
     assert detected_s <= unlimited_detected_s + 0.2
 

@@ -67,6 +67,14 @@ def test_the_window_follows_queueing_delay_and_ignores_distance() -> None:
     assert control.try_pull()
 
 
+@pytest.mark.parametrize(("distance_s", "window"), [(0.001, 12), (0.03, 16), (0.6, 64)])
+def test_replies_raise_the_window_only_as_far_as_distance_requires(distance_s, window):
+    control = CongestionControl(LiveSettings(Settings()), Random(1), LocalLag())
+    for number in range(100):
+        control.observe_reply(nth_address(number), 0.0, distance_s + 0.1, distance_s)
+    assert control.window == window
+
+
 def test_concurrent_slow_replies_shrink_the_window_once() -> None:
     control = control_with_best_rtt(0.001)
     for peer in PEERS:
@@ -89,8 +97,8 @@ def test_one_slow_host_does_not_shrink_the_window() -> None:
 
 def test_requests_that_hang_occupy_the_window_only_briefly() -> None:
     control = CongestionControl(LiveSettings(Settings()), Random(1), LocalLag())
-    assert control.next_probe_at([10.0] * 15) == -inf
-    assert control.next_probe_at([10.0] * 16) == 11.0
+    assert control.next_probe_at([10.0] * 11) == -inf
+    assert control.next_probe_at([10.0] * 12) == 11.0
 
 
 def test_shed_requests_do_not_erase_the_measured_local_delay() -> None:

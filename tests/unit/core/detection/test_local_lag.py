@@ -21,7 +21,9 @@ def test_the_allowance_needs_repeated_lag_and_is_bounded_and_fades():
     assert lag.allowance_s == 0
 
 
-@pytest.mark.parametrize(("late_s", "nodes", "allowance_s"), [(0.025, 100, 0), (0.05, 20, 1), (0.05, 100, 5)])
+@pytest.mark.parametrize(
+    ("late_s", "nodes", "allowance_s"), [(0.025, 100, 0), (0.05, 20, 1), (0.05, 100, 5), (0.05, 1000, 10)]
+)
 def test_the_allowance_grows_with_the_lag_and_the_cluster(late_s, nodes, allowance_s):
     lag = LocalLag()
     lag.cluster_size = nodes
