@@ -4,9 +4,9 @@ A peer vouches for its table only if its own list is complete. Otherwise a seed 
 without data would accept each other's empty lists, beside a running cluster.
 
 In a new cluster every node is waiting, and only time tells the two cases apart: a running cluster finds its
-restarted seed within `_FOUND_WITHIN_S` (`membership/tombstones.py`). Once any of the waiting nodes has run
-for that long, each pulls again from two members: its first, which is usually the seed, and its latest, which
-may be from the running cluster. If neither has anything left to probe, the cluster is new.
+restarted seed within `_FOUND_WITHIN_S` (`membership/tombstones.py`). Once the seed has run for that
+long, each waiting node pulls again from two members: its first, which is usually the seed, and its latest,
+which may be from the running cluster. If neither has anything left to probe, the cluster is new.
 
 `completeness.py` puts a deadline on all of this. Times are monotonic seconds.
 """
@@ -43,7 +43,8 @@ class InitialSync:
         self._requests = requests
         self._join_schedule = join_schedule
         # A node with saved members need not wait to be found.
-        self._found_by = now if membership.restored else now + _FOUND_WITHIN_S
+        self._has_saved_members = bool(membership.restored)
+        self._found_by = now if self._has_saved_members else now + _FOUND_WITHIN_S
         self._has_voucher = False
         self._is_exhausted: dict[Address, bool] = {}  # by peer: it had nothing to probe after `_found_by`
         self._listed_tombstones: set[Address] = set()  # former members that a peer takes for members
@@ -65,7 +66,8 @@ class InitialSync:
         uptime = find_uptime(last_line + b"\n")
         stage = parse_sync_stage(last_line)
         if uptime is not None:
-            self._found_by = min(self._found_by, now - uptime.ms / 1000 + _FOUND_WITHIN_S)
+            if peer in self._membership.tombstones.seeds and not self._has_saved_members:
+                self._found_by = now - uptime.ms / 1000 + _FOUND_WITHIN_S
             # Releases up to 0.10.0 report no stage, so only their uptime shows that they may be waiting.
             self._has_voucher |= stage is None and uptime.ms >= 1000 * _FOUND_WITHIN_S
         else:  # a native peer serves the legacy table if the request came late, and must be asked again

@@ -78,6 +78,7 @@ class Observer:
 
     def find_databases(self) -> list[str]:
         """Return what DNS, /sd, the catalog, a template and the library know of role=db and of db-1."""
+        wait_until(lambda: "is waiting" not in "".join(self.node.ask("status")), "a complete member list")
         questions = (dns.message.make_query(f"{name}.gossip", "A") for name in ("db.role", "db-1.node"))
         answers = [str(dns.query.udp(each, HOST, 30, self._dns).answer[0]) for each in questions]
         for path in ("/sd?role=db", "/sd?service=db", "/v1/health/service/db", "/v1/catalog/service/db"):

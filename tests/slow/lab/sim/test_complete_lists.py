@@ -137,3 +137,15 @@ def test_a_seed_that_claims_to_be_waiting_for_ever(world, size, within_s):
     liar, *_ = world.form(size)
     liar.reply_filter = lambda reply: re.sub(rb"(#uptime \d+) .*", rb"\1 0 probing", reply)
     assert_answer(world, [world.start(size + 1)], size + 1, within_s)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_a_node_that_has_waited_for_its_seed_does_not_accept_its_empty_list(seed):
+    world = StartingWorld(seed)
+    first, *_ = world.form(4)
+    world.stop(first.address)
+    world.run_for(1)
+    newcomer = world.start(9)
+    world.run_for(2 + seed / 10)
+    world.restart(first.address, keep_snapshot=False)
+    assert world.await_answer(newcomer).nodes == 5

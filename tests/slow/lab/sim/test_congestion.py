@@ -167,7 +167,8 @@ def test_idle_nodes_are_not_throttled(monkeypatch: pytest.MonkeyPatch, is_distan
     switch_off_congestion_control(monkeypatch)
     unlimited_joined_s, unlimited_detected_s, _ = measure()
     assert smallest_window >= 12
-    assert joined_s <= unlimited_joined_s + 0.2 < inf
+    # The 15 distant members exceed the initial window, so the last three wait for one request of 1.2 s.
+    assert joined_s <= unlimited_joined_s + (1.2 if is_distant else 0.2) < inf
     assert detected_s <= unlimited_detected_s + 0.2
 
 
