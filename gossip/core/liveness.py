@@ -114,14 +114,15 @@ class LivenessExchange:
     def send_due_probes(self, out: Output, now: Instant) -> None:
         """Relay the indirect probes of peers that are due, and then send this node's own.
 
-        A request on which a peer's nonce waits serves as this node's first probe too. Accusations count only
+        A request on which a member's nonce waits is this node's first probe too. Accusations count only
         on outbound streams, so a node whose outbound neighbours froze together with the target gets none. It
         would otherwise ask its relays only after the request's full timeout, seconds later than its peers.
         """
         for target in self._indirect_probes.take_due_targets(now):
             if self._indirect_probes.relay_deferred(target, out, now, self._requests.may_ask):
                 out.effects.append(self._requests.ask(target, now))
-            if target in self._requests and target not in self._detector:
+            may_adopt = target in self._requests and target not in self._detector
+            if may_adopt and self._indirect_probes.is_relaying_for_member(target):
                 self._membership.schedule_probe(target, now)
                 self._detector.adopt_request(target, now.mono)
         self._detector.repeat_indirect_probes(now.mono)

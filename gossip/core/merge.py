@@ -104,8 +104,9 @@ class RecordMerger:
             return membership.handle_report(client, "caller", now)
         if not tombstone.is_banned:
             # With a record, the probe needs no legacy budget, for which thousands of retries may be waiting.
-            retry = PendingProbe(client, None, ProbeReason.RETRY, now.mono, record=tombstone.record)
-            membership.queue_probe(retry)
+            # That budget still limits a client that keeps dialling.
+            record = tombstone.record if now.mono >= tombstone.early_retry_from else None
+            membership.queue_probe(PendingProbe(client, None, ProbeReason.RETRY, now.mono, record=record))
         return []
 
     def _revive_client(self, stream: Stream, lines: Sequence[bytes], now: Instant) -> list[ev.Event]:

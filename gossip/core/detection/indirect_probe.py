@@ -190,6 +190,10 @@ class IndirectProbes:
         """Return whether the nonce of any peer waits for an ack of `target`."""
         return bool(self._relayed_nonces(target))
 
+    def is_relaying_for_member(self, target: Address) -> bool:
+        """Return whether a peer on an authenticated stream waits for an ack of `target`."""
+        return any(map(self._streams.authenticated_host, self._relays.get(target, ())))
+
     def handle_refutation(self, target: Address, now: Instant) -> None:
         """Return to the waiting nonces later: peers that cannot judge the refutation still need an ack."""
         if self.is_relaying(target):

@@ -31,7 +31,7 @@ _DETECTION_S = 15  # as ARCHITECTURE.md promises
 
 
 class Measurement(NamedTuple):
-    """A measured value, and the highest acceptable value. With `must_match_serf`, Serf's value replaces it."""
+    """A measured value, and the highest acceptable value. With `must_match_serf`, that is Serf's."""
 
     what: str
     value: float

@@ -50,6 +50,14 @@ def test_a_relay_that_gets_no_reply_asks_its_own_relays_as_soon_as_any_prober(ha
     assert line.startswith(encode_suspect(A))
 
 
+def test_a_stranger_cannot_turn_a_slow_request_into_an_accusation():
+    world, _ = relay_with()
+    stream, _ = world.open_inbound(D)
+    world.node.connect(A, world.now)
+    world.receive(stream, encode_suspect(A, [b"17"]))
+    assert not any(sent_lines(world.wake_after(0.25)) for _ in range(4))
+
+
 def test_a_host_has_one_budget_for_all_targets_together():
     targets = [nth_address(number) for number in range(50)]
     world, stream = relay_with(*targets)

@@ -208,6 +208,15 @@ def test_a_member_that_returns_without_its_key_does_not_wait_behind_other_retrie
     assert returning in world.accepted_records()
 
 
+def test_a_former_member_that_keeps_dialling_gets_no_retry_for_each_hello() -> None:
+    world, departed = after_mass_departure()
+    world.requests.clear()
+    for _ in range(100):
+        world.apply_output(world.open_inbound(departed[0], life=1)[1])
+        world.run(0.02)
+    assert 1 <= sum(request.peer == departed[0] for _, request in world.requests) < 10
+
+
 def test_only_the_latest_forgotten_members_keep_their_audit_trail() -> None:
     provenance = Provenance(12, 20_000)
     provenance.observe_events([ev.MemberForgotten(A), ev.MemberAdded(A, 0, WALL, "caller")], WALL)
