@@ -73,6 +73,12 @@ class SecuredCluster:
             world.restart(host, keep_snapshot=False)
         yield self._measure("that tenth returns", rack, return_s)
 
+    def measure_idle_traffic(self) -> float:
+        """Return the bytes that a node reads per second over a minute, without heartbeats, TLS and TCP."""
+        before = self.world.total_bytes
+        self._wait(60)
+        return (self.world.total_bytes - before) / 60 / self.world.alive_count
+
     def _measure(self, event: str, hosts: Sequence[Address], target_s: float) -> EventCost:
         """Run until the nodes agree, and then a while longer, because a false death comes late."""
         world = self.world

@@ -128,6 +128,16 @@ def measure_idle_traffic(nodes: int, seed: int) -> tuple[float, str]:
     return read, f"{nodes} idle nodes: {read:.0f} bytes read per node and round"
 
 
+@reduced_gc()
+def check_secured_traffic(nodes: int) -> list[tuple[bool, str]]:
+    """Check that an idle node with a secret stays within the honest search's budget at this size."""
+    read = SecuredCluster(nodes, seed=1).measure_idle_traffic()
+    return _check(
+        (read, f"{nodes} idle nodes with a secret: {read:.0f} bytes read per node and second"),
+        650 // _INTERVAL_S,
+    )
+
+
 def check_events(nodes: int, seed: int) -> Iterator[tuple[bool, str]]:
     """Yield whether each join, restart and loss in a cluster with a secret meets its target, and its line."""
     with reduced_gc():
@@ -166,7 +176,7 @@ def main(argv: Sequence[str]) -> int:
     share = "this share of the nodes and hours (default 1)"
     add("--scale", type=float, default=1.0, metavar="X", help=share)
     add("--only", default="", metavar="NAME", help="print only the lines that begin with this")
-    add("--nodes", type=int, metavar="N", help="measure the events once, at this size (default: 200 and 500)")
+    add("--nodes", type=int, metavar="N", help="one size for traffic and events (default: 200 and 500)")
     args = parser.parse_args(argv)
     if not 0.01 <= args.scale <= 1:
         parser.error(f"--scale: expected a number from 0.01 to 1, found {args.scale:g}")
@@ -176,7 +186,8 @@ def main(argv: Sequence[str]) -> int:
     def of(number: int) -> int:
         return max(10, round(float(args.scale) * number))
 
-    runs = [(args.nodes, 1)] if args.nodes else product((of(200), of(500)), (1, 2, 3))
+    sizes = [args.nodes] if args.nodes else [of(200), of(500)]
+    runs = product(sizes, [1] if args.nodes else [1, 2, 3])
     checks: list[tuple[str, Callable[[], Iterable[tuple[bool, str]]]]] = [
         ("updates", lambda: _check(measure_dissemination(of(1000), 50, 1), 0.05)),
         ("updates", lambda: _check(measure_dissemination(of(1000), 50, 2, mute=0.3), 0.1)),
@@ -186,6 +197,7 @@ def main(argv: Sequence[str]) -> int:
         ("joins", lambda: _check(measure_join_time(of(1000), 6), 10)),
         ("load", lambda: _check(measure_dissemination(of(200), 10 * of(200), 7, every_s=1 / of(200)), 1)),
         ("idle", lambda: _check(measure_idle_traffic(of(1000), 8), 500)),
+        *(("traffic", partial(check_secured_traffic, nodes)) for nodes in sizes),
         *(("events", partial(check_events, nodes, seed)) for nodes, seed in runs),
     ]
     verdicts = []
