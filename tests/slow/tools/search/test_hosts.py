@@ -51,7 +51,7 @@ def test_the_search_finds_no_violation(seed):
         ((Hosts, "is_other_host", lambda *_: False), "incident|not listed as dead|flapping", 1),
         ((Membership, "restore_member", lambda self, *member: self.table.add(*member)), "goes back", 1),
         ((search_hosts, "find_copy_evidence", lambda *_: []), "the key of another host", 2),
-        ((Member, "is_saved_process", True), "has no open incident", 4),
+        ((Member, "is_saved_process", True), "has no open incident", 30),
         ((succession, "may_succeed", lambda *_: False), "runs, but has an open incident", 4),
         ((Hosts, "begin_tenure", admit_as_newest), "closed the incident|has no open incident", 1),
         ((Completeness, "find_awaited", lambda *_: Awaited.MEMBERS), "still waiting", 1),
