@@ -44,7 +44,14 @@ def webs(spawn: Spawn, site: SshSite) -> list[HeadlessNode]:
     for node in nodes:
         node.wait_event("member_added", 2)
     wait_until(lambda: not any(any(ill(node).values()) for node in nodes), "all to be healthy")
+    # Until then, the commands print a note, which `SshSite` would mix with their JSON.
+    wait_until(lambda: not any(map(is_waiting, nodes)), "complete member lists")
     return nodes
+
+
+def is_waiting(node: HeadlessNode) -> bool:
+    with closing(ControlClient(connect_to_node(node.address))) as client:
+        return bool(client.request(do="look")["waiting"])
 
 
 def call(node: HeadlessNode, line: str) -> str:
