@@ -87,7 +87,9 @@ class BindingAttacks:
         def end() -> None:
             for witness, generation in witnesses:
                 is_same_run = witness.alive and witness.generation == generation and witness is not observer
-                if is_same_run and liar.address in witness.node.table:
+                # A node that has just probed the liar waits a round before it probes again (LIMITS.md).
+                had_time = witness.settings.gossip.interval_s < _CLAIM_S
+                if is_same_run and had_time and liar.address in witness.node.table:
                     raise InvariantViolation(f"{witness.address} has not banned {liar.address}")
             self._announce(liar, liar.binding)
             self._busy.remove(liar.address)
