@@ -20,7 +20,7 @@
 # make soak   ten minutes of mixed load on five nodes; fails on data loss, crashes or leaks (ARGS is passed on)
 # make docs   regenerate the reference pages in docs/ and config/events.schema.json
 # make bench  relative cost of the listener, core, library, log shipping and an idle node (eight minutes; needs a C compiler)
-# make figures  check the protocol's performance targets in full-size simulations (about an hour; ARGS="--scale 0.1" is faster)
+# make figures  check the protocol's performance targets in full-size simulations (over an hour; ARGS="--scale 0.1" is faster)
 # make churn  simulate a week of autoscaling; fails unless memory, requests and the log level off (long; ARGS="--days 3 --per-day 200")
 # make scorecard  simulate every attack with several shares of liars; writes the worst results to docs/internals/ATTACKS.md (long; ARGS="--nodes 20")
 # make race   compare gossipd with kinship and Serf: real processes, default settings (45 minutes; ARGS="--nodes 20 --start 0" or "--only-mass-start")
@@ -28,7 +28,7 @@
 # make outside  test against real systemd, ssh, alert receivers, collectors and web servers (as root; CI runs ARGS="-m 'not long'")
 # make hosts-install  install a cluster on twelve empty hosts over ssh (as root, some minutes; downloads Debian once)
 # make outages  run each outage twenty times and report the alerts (half an hour; ARGS="--times 3 --only rack")
-# make hosts  inject network faults between hosts with separate networks (45 minutes; ARGS="--hosts 12 --only partition")
+# make hosts  inject network faults between hosts with separate networks (70 minutes; ARGS="--hosts 12 --only partition")
 # make clean  delete the virtual environments, caches and results
 
 PYTHON ?= python3
