@@ -113,6 +113,8 @@ class AlertingCluster:
         for number in numbers:
             self.do(number, "handle_stop")
             self.wait(0.5)
+            actor = self.world.nodes[self.address(number)]
+            actor.snapshot = actor.node.snapshot(self.world.read_clock(actor))  # the daemon saves as it stops
             self.kill(number, silent=False)
 
     def kill(self, *numbers: int, silent: bool = True) -> None:
