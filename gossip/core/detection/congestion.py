@@ -60,7 +60,7 @@ _BEST_RTT_MAX_AGE_S = 600.0  # then it is measured afresh, because the route may
 _BEST_RTT_FORGET_S = 3600.0  # so that hosts that have left take no memory
 _STEADY_SAMPLES, _STEADY_RATIO = 3, 1.1  # this many delays in a row that differ by at most this factor
 
-_INITIAL_WINDOW = 12.0  # this many handshakes in a row delay no timer enough to count as local lag
+_INITIAL_WINDOW = 12.0  # this many handshakes in a row cause little local lag
 _CPU_PER_MEMBER_S = 0.007  # a handshake in each direction
 _MIN_DECREASE, _MAX_INCREASE = 0.25, 2.0  # limits of the factor by which one result changes the window
 _MIN_CLUSTER_WINDOW = 3.0  # the windows of all nodes add up to at least this

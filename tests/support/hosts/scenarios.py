@@ -17,6 +17,7 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
+from gossip.common.util.cores import count_usable_cores
 from gossip.core.settings import Settings
 from gossip.lab.load.usage import read_usage
 from tests.support.hosts.network import Host, HostNetwork
@@ -90,7 +91,7 @@ def mass_start(lan: HostNetwork, size: int, within_s: float) -> list[Measurement
     time.sleep(_SETTLING_S)
     idle_cpu_s = _measure_cpu_s(lan, lambda: None)
     join_cpu_s = _measure_cpu_s(lan, lambda: latecomer.run(hosts[0])) - idle_cpu_s - start_cpu_s
-    floor_s = max(within_s, size * (start_cpu_s + join_cpu_s / 2) / len(os.sched_getaffinity(0)))
+    floor_s = max(within_s, size * (start_cpu_s + join_cpu_s / 2) / count_usable_cores())
     return [
         Measurement("time to start all nodes", last - began, " s"),
         Measurement("false deaths", lan.observations.count("dead"), limit=0),
