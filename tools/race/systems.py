@@ -218,17 +218,35 @@ def serf_system() -> SystemUnderTest | None:
         tags = (program, "tags", f"-rpc-addr={rpc(address)}", "-set", f"state={state}")
         Thread(target=subprocess.run, args=(tags,), kwargs={"capture_output": True}).start()
 
-    output = subprocess.run((program, "version"), check=True, capture_output=True, text=True).stdout
-    version = output.split()[0].partition("-")[0].removeprefix("v")
     size = Path(program).stat().st_size
     return SystemUnderTest(
-        f"Serf {version}",
+        f"Serf {_read_serf_version(program)}",
         command,
         disk_bytes=size,
         set_state=set_state,
         parse_log=parse_serf_log,
         logs_suspicions=False,
     )
+
+
+def _read_serf_version(program: str) -> str:
+    """Return the version of the Debian package that installed `program`, or else the one that it prints.
+
+    The package comes first, because Debian's build of Serf 0.9.4 prints 0.8.2.
+    """
+
+    def run(*command: str) -> str:
+        return subprocess.run(command, check=True, capture_output=True, text=True).stdout
+
+    try:
+        package = run("dpkg-query", "--search", os.path.realpath(program)).partition(":")[0]
+        text = run("dpkg-query", "--show", "--showformat=${Version}", package)
+    except (OSError, subprocess.CalledProcessError):
+        text = run(program, "version")
+    version = re.search(r"\d+\.\d+\.\d+", text)
+    if version is None:
+        raise RaceError(f"{program} has no version number; put HashiCorp's Serf first on the PATH")
+    return version[0]
 
 
 def _package_bytes(python: str | Path, packages: Iterable[str]) -> int:

@@ -58,7 +58,7 @@ _BASELINE_RATIOS: Final = {
     },
 }
 _LIFECYCLE_ROWS: Final = {
-    "joined": RaceRow("convergence after all nodes have started"),
+    "joined": RaceRow("the cluster forms, after all nodes have started"),
     "changed": RaceRow("a change reaches all nodes"),
     "suspected": RaceRow("`kill -9`: suspected by all nodes"),
     "killed": RaceRow("`kill -9`: declared dead by all nodes"),
@@ -74,7 +74,16 @@ _LIFECYCLE_ROWS: Final = {
     "mistakes": RaceRow("live nodes wrongly declared dead", "{:.0f}".format, (0, 0)),
 }
 # The README's rows.
-_SUMMARY_KEYS: Final = ("changed", "killed", "stopped", "half_killed", "half_stopped", "cpu", "rss_mib")
+_SUMMARY_KEYS: Final = (
+    "joined",
+    "changed",
+    "killed",
+    "stopped",
+    "half_killed",
+    "half_stopped",
+    "cpu",
+    "rss_mib",
+)
 _MASS_START_ROWS: Final = {
     "crowd_joined": RaceRow("convergence after the last start"),
     "crowd_cpu": RaceRow("CPU time of all nodes together"),
