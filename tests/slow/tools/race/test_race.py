@@ -164,7 +164,7 @@ def test_the_manual_shows_neither_targets_nor_earlier_releases(tmp_path, monkeyp
         "",
         "|  | gossipd, 20 nodes | gossipd with a secret, 20 nodes | kinship 0.4.0, 20 nodes |",
         "| --- | --- | --- | --- |",
-        "| convergence after all nodes have started | 0.25 s | 0.25 s | 0.25 s |",
+        "| the cluster forms, after all nodes have started | 0.25 s | 0.25 s | 0.25 s |",
         "| a change reaches all nodes | 0.02 s (0.5 s) | 0.02 s (0.5 s) | - |",
         "| `kill -9`: declared dead by all nodes | 2.5 s | 2.5 s | timed out (timed out) |",
         "| idle CPU, share of a core | 0.12% | 0.12% | 0.12% |",
@@ -293,6 +293,24 @@ def test_missing_kinship_is_an_error_and_missing_serf_is_skipped(
         kinship_system(tmp_path / "python")
     monkeypatch.setenv("PATH", str(tmp_path))
     assert serf_system() is None
+
+
+@pytest.mark.parametrize(
+    ("dpkg_query", "name"),
+    [
+        ('[ "$1" = --search ] && echo "serf: $2" || printf 0.9.4~ds1-1+b13', "Serf 0.9.4"),
+        ("exit 1", "Serf 0.8.2"),
+        (None, "Serf 0.8.2"),
+    ],
+    ids=["packaged", "in no package", "not Debian"],
+)
+def test_serf_has_its_package_version_or_else_its_own(tmp_path, monkeypatch, dpkg_query, name):
+    for program, script in {"serf": "echo v0.8.2-dev", "dpkg-query": dpkg_query}.items():
+        if script:
+            (tmp_path / program).write_text(f"#!/bin/sh\n{script}\n")
+            (tmp_path / program).chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert serf_system().name == name
 
 
 def test_a_node_that_exits_aborts_the_benchmark_with_its_error() -> None:
