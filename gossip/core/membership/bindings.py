@@ -36,7 +36,8 @@ def may_accept(record: Record | None, binding: Binding | None) -> bool:
 def may_accept_relayed(record: Record, known: Member | Tombstone, settings: Settings) -> bool:
     """Return whether a relayed record may replace that of `known` before the member has been probed.
 
-    If this node has not seen the member's current certificate, any value may be bound.
+    If TLS is required and this node has not seen the member's current certificate, the name and tags must not
+    change. Otherwise a member bound to role=web could claim role=db through a relay.
     """
     is_unknown = known.certification.binding is None or known.certification.is_expired
     if is_unknown and known.record is not None and settings.tls.mode == "require":
@@ -58,8 +59,9 @@ def is_unconfirmed(probe: PendingProbe, member: Member) -> bool:
 def find_withheld_records(record: Record, probes: Sequence[PendingProbe]) -> Iterator[Record]:
     """Yield the relayed records in `probes` that are newer than the one that the member has just presented.
 
-    A process that was honest would have presented those, because its incarnation only grows. One of an
-    earlier process, which may have had another certificate, does not count. No signature is verified.
+    A member bound to role=web may send role=db to a relay, and answer probes with an older, harmless record.
+    An honest process would have presented its newest. A record of an earlier process does not count, because
+    that process may have had another certificate. No signature is verified.
     """
     for other in (probe.record for probe in probes if probe.record is not None):
         is_same_process = (other.key, other.started_at) == (record.key, record.started_at)

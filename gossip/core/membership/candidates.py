@@ -3,9 +3,10 @@
 A malicious peer can report any address. So back-off applies to a rejected candidate and to its whole network,
 and the peer cannot aim this node's probes at a victim.
 
-But a real node's probe can fail too, as while a route is being set up. Other members then list its record, so
-a record in the reply to a round's pull cuts any back-off to `blacklist_base_s`. This node picks that peer, so
-the whole cluster pulls from a malicious member about once per round, and probes its victim no more often.
+But a real node's probe can fail too, as while a route is being set up, and the node would then be ignored for
+up to an hour. Other members list its record, so a record in the reply to a round's pull cuts any back-off to
+`blacklist_base_s`. A malicious member gains little: each node picks the peer for that pull itself, so the
+whole cluster asks that member, and probes its victim, only about once per round.
 
 Times are monotonic seconds.
 """

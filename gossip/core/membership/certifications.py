@@ -6,8 +6,9 @@ counts until its member has had the chance to present it again:
     TRUSTED --loss of trust--> STALE --request sent--> ASKED --deadline--> EXPIRED
 
 The member is probed at each tick, and any reply makes its binding TRUSTED (`replies.py`). The deadline runs
-from the first request, which may have waited for its turn in the queue, and the member cannot move it.
-A binding from a snapshot starts out STALE.
+from the first request, and the member cannot move it. If it ran from the loss of trust, a binding could
+expire while its probe was still queued, and a service that requires certified tags would briefly be empty. A
+binding from a snapshot starts out STALE.
 """
 
 from __future__ import annotations

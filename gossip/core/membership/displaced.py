@@ -1,7 +1,8 @@
 """The tombstones of hosts that have lost their address to another host (`core/host.py`).
 
-Such a host cannot be retried, and its tombstone has no part in the protocol. It only keeps the host visible
-until the host returns anywhere, is retired or expires.
+If db-1 dies and web-2 gets its address, db-1 must stay listed as dead, although it cannot be retried. Its
+tombstone stays here until it is retired or expires. Meanwhile a late leave record may correct the death, or
+the host may get a successor at any address (`succession.py`).
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class DisplacedHosts:
         self._changes.mark(host)
 
     def find_leaver(self, record: Record) -> Tombstone | None:
-        """Return the host that counts as dead, but has left if `record` is genuine; or else None."""
+        """Return the dead host whose leave `record` announces, or None. The signature is not verified."""
         tombstone = self._by_host.get(DisplacedHost(record.address, record.name))
         if not record.is_leaving or tombstone is None or tombstone.record is None or not tombstone.has_died:
             return None

@@ -63,8 +63,8 @@ class HearsayVerifier:
         """Queue a probe of the node that `source` reported, due no earlier than `after`.
 
         The report is dropped if the node is not allowed, its network is in back-off, or the source is
-        distrusted. A record's signature is not verified until the probe is taken. `is_listed` and
-        `binding_digest` are as in `PendingProbe`.
+        distrusted. A record's signature is not verified until the probe is taken. `is_listed` marks a record
+        from a round's pull, which may end a back-off. `binding_digest` is from a `#binding` line.
         """
         subject = report.address
         membership = self._membership
@@ -78,7 +78,7 @@ class HearsayVerifier:
             return [ev.HintIgnored(subject, source, distrust)] if reason is ProbeReason.HINT else []
         known = membership.lookup(subject)
         if isinstance(known, Member) and isinstance(report, Record):
-            # With a new key or certificate, it must answer every node itself: no relay can vouch for it.
+            # No relay can vouch for a new key or certificate, so every node is about to probe the member.
             membership.detector.mark_busy(known, now.mono)
         is_known_legacy = known is not None and known.protocol is PeerProtocol.LEGACY
         entry, record = (None, report) if isinstance(report, Record) else (report, None)
@@ -129,7 +129,7 @@ class HearsayVerifier:
         """Take the probes of the next node that is worth a request and not `busy`; none if there is none.
 
         Also return the events of any strikes for forged records. The caller must pass the probes to
-        `complete`. `allow_legacy` is as in `ProbeQueue.take_next`.
+        `complete`. Without `allow_legacy`, probes that may reach a legacy peer stay queued.
         """
         events: list[ev.Event] = []
 

@@ -30,7 +30,7 @@ from gossip.core.states import Cause, Evidence, MemberState
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import Record
 
-_MAX_NAMESAKES = 8  # a name that more members share identifies no host
+_MAX_NAMESAKES = 8  # a name that more other nodes have, such as "ubuntu", identifies no host
 _MAX_FORGOTTEN = 500
 _RECENTLY_DISPLACED = 64  # hosts
 _JUST_DIED_ROUNDS = 3
@@ -58,7 +58,7 @@ class Hosts:
         self._lifecycle = lifecycle
         self.feed = HostFeed()
         self.displaced = DisplacedHosts(settings, table.changes, self.feed)
-        self._in_doubt: list[Tombstone] = []  # the MISSING hosts that await a witness, and some that did
+        self._in_doubt: list[Tombstone] = []  # may await a witness; `list_in_doubt` filters out the rest
         self._admissions = 1  # the number of the latest one; see `Tenure`
         # The last host at each address whose tombstone is gone. History and alerts outlast a tombstone.
         self._forgotten: dict[Address, HostIdentity] = {}
@@ -101,7 +101,7 @@ class Hosts:
         return [*filter(None, (each.leave_record for each in former if each and each.address == address))]
 
     def forget(self, host: Record | HostIdentity) -> None:
-        """Keep only what tells a host from the next one at its address."""
+        """Keep only the name and key of a host, to distinguish it from the next host at its address."""
         identity = HostIdentity(host.address, host.name, host.key)
         put_bounded(self._forgotten, host.address, identity, _MAX_FORGOTTEN)
 
@@ -113,7 +113,8 @@ class Hosts:
     def is_other_host(self, address: Address, record: Record | None) -> bool:
         """Return whether the node that presents `record` first-hand is not the host known at `address`.
 
-        With hearsay, anybody may have replaced a live member's record, so a difference means nothing.
+        With `gossip.trust = "hearsay"`, any peer may have replaced a live member's record, so a difference
+        proves nothing.
         """
         known = self._lifecycle.lookup(address)
         if known is None or known.record is None:
@@ -122,7 +123,11 @@ class Hosts:
         return not is_doubtful and self._differs_from(known.record, record)
 
     def _differs_from(self, known: Record | HostIdentity, record: Record | None) -> bool:
-        """Return whether `record` is of a stranger, or of a known namesake that has moved to this address."""
+        """Return whether `record` is of another host than `known`, which had the same address.
+
+        The same name with a new key usually means that the host has lost its data. But if the key belongs to
+        another known host, that namesake has moved to this address.
+        """
         if record is None or record.key == known.key or not is_same_host(known, record):
             return not is_same_host(known, record)
         others = self._list_hosts(self._table.find_by_key(record.key))
@@ -150,7 +155,8 @@ class Hosts:
                 tombstone.state = MemberState.DEAD
                 tombstone.reason = ev.ADDRESS_TAKEN
         else:
-            # A saved member that has restarted is no witness, but may be about to send a leave record.
+            # After a whole site has stopped gracefully and restarted, there is no witness. But a member from
+            # the snapshot may still hold this host's leave record, so DEAD could report a false death.
             may_have_left = has_left_no_trace(known) and any(
                 each.saved_start for each in self._table.members.values()
             )
@@ -180,7 +186,10 @@ class Hosts:
     # Succession.
 
     def begin_tenure(self, member: Member, before: Peer | None) -> list[Address]:
-        """Number an admission. Return the namesakes to probe: a reply shows that they are other hosts."""
+        """Give an admission its number (`succession.py`). Return the namesakes that the caller must probe.
+
+        A namesake that replies has run beside the new member, and so can never be its predecessor.
+        """
         self._forgotten.pop(member.address, None)
         self._admissions += 1
         member.tenure = Tenure(self._admissions, self._admissions)
@@ -188,7 +197,7 @@ class Hosts:
         if isinstance(before, Tombstone) and self._merely_returns(before):
             member.tenure.admitted = before.tenure.admitted
         elif len(namesakes) > _MAX_NAMESAKES:
-            member.tenure.admitted = 0
+            member.tenure.admitted = 0  # older than every host, so it replaces none
         else:
             return namesakes
         return []
@@ -246,6 +255,7 @@ class Hosts:
             self._in_doubt.append(tombstone)
         if (record := tombstone.record) is None:
             return []
+        # If this node is db-1 and has a copied snapshot, it replaces a db-1 there that never answered.
         if not tombstone.tenure.replied and is_same_host(record, table.local_record):
             self._set_successor(tombstone, table.local_record.address, now)
         alike = dict.fromkeys([*table.find_by_key(record.key), *table.find_by_name(record.name)])

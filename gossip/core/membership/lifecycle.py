@@ -1,8 +1,9 @@
 """The membership lifecycle: apply evidence to an address, as the table in `states.py` prescribes.
 
-`Membership.change_state` is the only place where a state changes. It also moves the address's object
-(`peers.py`) between the candidates, the member table and the tombstones, and emits the events. The `handle_*`
-methods turn probe results and acks into evidence for it. `hosts.py` decides which host has an address.
+`Membership.change_state` applies every transition. It also moves the address's object (`peers.py`) between
+the candidates, the member table and the tombstones, and emits the events. The `handle_*` methods turn probe
+results and acks into evidence for it. `hosts.py` decides which host has an address, and keeps the states of
+hosts that have lost theirs.
 
 When one of several members that were lost together rejoins, a partition has probably healed, and the others
 are retried at once. Methods return the events that they cause.
@@ -113,6 +114,8 @@ class Membership:
         if isinstance(before, Member | Tombstone) or state in TOMBSTONES:
             self.changes.mark(address)
         consequences: list[ev.Event] = []
+        # If this node's own link was down during the suspicion, the member is not to blame for flapping, even
+        # if the verdict comes just after the link has returned.
         is_flap = state is MemberState.DEAD and self._isolated_at < self.detector.suspected_since(address)
         if before is not None and _stays_in_place(before.state, state):
             before.state = state
@@ -572,7 +575,7 @@ class Membership:
         return (len(self.table) + 1) * self._settings.current.gossip.tick_s
 
     def _count_refutation(self, member: Member, now: Instant) -> list[ev.Event]:
-        """Return MemberFlapping if a member keeps refuting. On an overloaded host, all members may do so."""
+        """Return MemberFlapping if a member keeps refuting, unless lag on this host may be the cause."""
         if self.detector.lag.allowance_s:
             return []
         silent_since = member.suspicion.since if member.suspicion.failed_probes else now.mono

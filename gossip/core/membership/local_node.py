@@ -155,8 +155,9 @@ class LocalNode:
     def is_forged(self, line: bytes, key: bytes) -> bool:
         """Return whether every implementation rejects a line that `verify` did, so its sender is to blame.
 
-        The check is slow, and the owner of a key can make any number of disputed signatures. So after the
-        first, no sender is blamed for a line with that key.
+        Ed25519 libraries disagree on some signatures. A member could make such a *disputed* signature to get
+        an honest relay banned whose library accepts it. The check is slow, and the member can make any number
+        of them. So after the first, no sender is blamed for a line with that key.
         """
         if key in self.disputed_keys:
             return False
@@ -275,7 +276,6 @@ class LocalNode:
         started_at: int | None = None,
         health_failure: HealthFailure | None = None,
     ) -> Record:
-        """Sign a record for `address` with this node's current state, name and tags."""
         settings = self._settings.current
         return sign_record(
             address=address,
@@ -293,5 +293,5 @@ class LocalNode:
         )
 
     def max_incarnation_ms(self, now: Instant) -> int:
-        """Return the highest incarnation that this node may use: half the skew that peers tolerate."""
+        """Return the highest incarnation to use: the clock plus half the skew that peers tolerate."""
         return ceil(1000 * (now.wall + self._settings.current.gossip.max_clock_skew_s / 2))

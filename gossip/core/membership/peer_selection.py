@@ -96,7 +96,6 @@ class PeerSelector:
         self._remaining_set.update(fresh)
 
     def _take(self, index: int) -> Address:
-        """Remove and return the member at `index` of the permutation."""
         address = self._remaining.pop(index)
         self._remaining_set.remove(address)
         return address

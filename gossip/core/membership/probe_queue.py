@@ -124,7 +124,8 @@ class ProbeQueue:
     def iter_credible(self, now: float) -> Iterator[PendingProbe]:
         """Yield the probes that are due, except in flows that are paused or keep failing.
 
-        Failed retries do not count against their flow, so a retry is credible only with a record.
+        Failed retries never pause their flow, so the scheduled retry of a host that left for good would
+        always look credible. A retry therefore counts only with a record, which scheduled ones lack.
         """
         for reason in reversed(ProbeReason):
             for key in self._service_order[reason]:
@@ -304,7 +305,6 @@ class ProbeQueue:
         return True
 
     def _remove(self, subject: Address, key: FlowKey) -> PendingProbe:
-        """Remove and return the waiting probe of `subject` in the flow `key`."""
         flow = self._flows[key]
         probe = flow.waiting.pop(subject)
         if len(flow.waiting) == 1:

@@ -114,7 +114,6 @@ class Reputation:
         return self._conduct.setdefault(peer, _Conduct())
 
     def _active_strikes(self, strikes: list[float], mono: float) -> list[float]:
-        """Return the strike times that have not yet decayed."""
         return [at for at in strikes if mono - at < self._settings.current.blacklist.strike_decay_s]
 
     @property

@@ -1,9 +1,12 @@
 """Tell a host that has returned or was replaced from another host that merely shares its name or key.
 
-Two nodes are different hosts if the older one replied, or gave any proof of life, after the newer one was
+A new web-3 that joins after the old one has died is its *successor*, and the old one then shows as "left".
+But if two hosts are both named "ubuntu" and one dies, the survivor must not hide that death.
+
+So two nodes are different hosts if the older one replied, or gave any proof of life, after the newer one was
 admitted. No clock decides that: admissions are numbered, and each proof notes the latest number (`Tenure`). A
-successor continues the tenure of its predecessor, so it cannot also replace a host that ran beside that
-predecessor.
+successor takes over its predecessor's admission number. Otherwise the surviving "ubuntu" would look new after
+a restart, replace the dead one, and close its alert.
 """
 
 from __future__ import annotations
@@ -30,7 +33,8 @@ def may_succeed(member: Member, earlier: Member | Tombstone) -> bool:
 def claim_predecessors(member: Member, others: Iterable[Member | Tombstone]) -> Iterator[Tombstone]:
     """Yield those of `others` that `member` replaces, the likeliest first, and let it continue their tenure.
 
-    A live member with its key is probably its former address, and the decision waits for that one's removal.
+    A host that has just moved is still a member at its former address, with the same key. The decision then
+    waits for that member's removal, so that the host does not replace a dead namesake instead.
     """
     key = member.record.key if member.record else b""
     tags = member.record.tags if member.record else {}

@@ -162,7 +162,6 @@ class MemberTable:
         self.legacy.observe_removal(address)
 
     def _index(self, member: Member) -> None:
-        """Add a member's current data to the indexes, the line set and the digests."""
         if member.record is not None and member.record.name:
             self._by_name.setdefault(member.record.name, {})[member.address] = None
         if member.record is not None:
@@ -173,7 +172,6 @@ class MemberTable:
         self.changes.mark(member.address)
 
     def _unindex(self, member: Member) -> None:
-        """Remove a member's current data from the indexes, the line set and the digests."""
         name = member.record.name if member.record is not None else ""
         if name:
             same_name = self._by_name[name]

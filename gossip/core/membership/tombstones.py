@@ -10,10 +10,10 @@ retried with exponential back-off, except those that the operator blocked, which
 Autoscaling leaves thousands of tombstones of members that left for good. Once their back-off has reached its
 limit, they share one retry per `blacklist_base_s`. A member that returns contacts the cluster itself.
 
-A seed may not: the first node of a cluster has no seeds of its own. So whether it died or left, a seed is
-retried at least every `blacklist_base_s` on average. While it may be restarting, the cluster retries it
-several times per second, because a seed without data soon assumes that its cluster is new
-(`dissemination/initial_sync.py`).
+A returning seed may contact nobody, because the first node of a cluster has no seeds of its own. So whether
+it died or left, a seed is retried at least every `blacklist_base_s` on average. While it may be restarting,
+the cluster retries it several times per second, because a seed without data soon assumes that its cluster is
+new (`dissemination/initial_sync.py`).
 
 See PROTOCOL.md, section 4. Times are monotonic seconds.
 """
@@ -142,8 +142,9 @@ class Tombstones:
         After an early retry, the next must wait `blacklist_base_s`. Otherwise a malicious peer, or a node
         that can connect but not be reached, could defeat the back-off.
 
-        A peer's report waits only for retries that reports caused. When the first host of a rack is back,
-        this node retries the whole rack, and the hosts that boot a moment later must not pay for that guess.
+        A retry that a peer's report causes (`is_reported`) waits only for others of its kind. When the first
+        host of a rack is back, this node retries the whole rack. A host that boots a moment later misses that
+        retry, and would otherwise wait `blacklist_base_s` although peers report its return.
         """
         tombstone = self._by_address[address]
         is_early = mono < tombstone.retry_at

@@ -1,8 +1,11 @@
 """Decide whether a saved member that never answered was retired while this node was off, or has died.
 
-Silence needs evidence. Only a *witness* can know of a retirement: a member that is still the same process as
-in the snapshot. So a MISSING host is in doubt until a witness has answered a pull without listing it, and is
-DEAD if none does.
+Suppose that db-1 is in the snapshot, and does not answer after this node's restart. If the operator retired
+db-1 meanwhile, an alert would be false. But if the whole site lost power and db-1 did not boot, no peer lists
+it either, and the alert is needed.
+
+Only a *witness* can know of a retirement: a member that is still the same process as in the snapshot. So a
+MISSING host is *in doubt* until a witness has answered a pull without listing it, and is DEAD if none does.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ class Witnesses:
         self._ticks = 0
 
     def tick(self, now: Instant) -> list[ev.Event]:
-        """Report the death of each host in doubt for which no witness can be asked."""
+        """Report the death of all hosts in doubt if there is no witness, or none has answered in time."""
         in_doubt = self._hosts.list_in_doubt()
         self._ticks = self._ticks + 1 if in_doubt else 0
         if self._ticks <= _MAX_TICKS and any(self.find()):
@@ -48,6 +51,7 @@ class Witnesses:
         if peer not in self.find():  # the reply has revealed a restart
             return []
         self._ticks = 0
+        # A full list may have had no room for a dead host, so its absence would prove no retirement.
         may_list_more = sum(line.startswith(SUSPECT) for line in lines) >= MAX_SUSPECTS_PER_REPLY
         events = []
         for host in filter(self._hosts.is_in_doubt, hosts):
