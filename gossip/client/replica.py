@@ -145,8 +145,9 @@ class Replica:
     def _explain_new_process(self, before: Member, now: Member, event: str) -> str:
         """Return the reason for a MemberDead if another process has a peer's address now, or else "".
 
-        A new key counts only without start times. An earlier event may have brought the same row already, and
-        a running node also changes its key when its clock is corrected.
+        The start times decide, and a new key counts only if one is missing. Otherwise a restart with a new
+        key would be reported twice, and a running node that changes its key after a clock correction would
+        seem to have restarted.
         """
         if event == "member_displaced":
             return "address_taken"

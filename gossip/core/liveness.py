@@ -114,9 +114,10 @@ class LivenessExchange:
     def send_due_probes(self, out: Output, now: Instant) -> None:
         """Relay the indirect probes of peers that are due, and then send this node's own.
 
-        A request on which a member's nonce waits is this node's first probe too. Accusations count only
-        on outbound streams, so a node whose outbound neighbours froze together with the target gets none. It
-        would otherwise ask its relays only after the request's full timeout, seconds later than its peers.
+        If this node relays a member's nonce in a request, that request counts as its own first probe too.
+        Accusations count only on outbound streams, so a node whose outbound neighbours froze together with
+        the target gets none. It would otherwise ask its relays only after the request's full timeout, seconds
+        later than its peers.
         """
         for target in self._indirect_probes.take_due_targets(now):
             if self._indirect_probes.relay_deferred(target, out, now, self._requests.may_ask):

@@ -153,7 +153,8 @@ class RecordMerger:
         Suspicions, `#binding` lines and records with unknown keys cause probes, so they count only on
         outbound streams. Otherwise an attacker could dial every node and aim them all at one address.
         """
-        # Older records are not worth verifying. But without its leave record, a restart looks like a crash.
+        # Older records are not worth verifying. But a leave record has a slot of its own: if the next
+        # process's record in the same read replaced it, a graceful restart would look like a crash.
         newest: dict[tuple[Address, bytes, bool], Record] = {}
         for line in lines:
             if line.startswith(RECORD_PREFIX):

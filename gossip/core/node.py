@@ -203,7 +203,7 @@ class Node:
         """Add `HostChange` values to the events of all handlers. Call this once, before `handle_start`."""
         feed = self.membership.hosts.feed
         feed.find_view = self.views.find
-        for event in self.start_events.copy():  # they are older than the views
+        for event in self.start_events.copy():  # emitted by the restore, before the feed had views
             if isinstance(event, ev.MemberDisplaced | ev.MemberBlacklisted):
                 cause = Cause.DISPLACED if isinstance(event, ev.MemberDisplaced) else Cause.DIED
                 self.start_events += feed.publish(event.host, cause, None, now, ev.ADDRESS_TAKEN)

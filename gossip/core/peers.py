@@ -65,7 +65,7 @@ NO_SUSPICION = Suspicion(next_probe_at=inf, since=-inf, is_settled=True)  # shar
 class Tenure(Struct, array_like=True):
     """When a host was known to run, counted in this node's admissions (`membership/succession.py`).
 
-    0 is the time before this node existed, for the members in a copied snapshot.
+    0 precedes all admissions. The members in a copied snapshot have it, because this node never saw them run.
     """
 
     admitted: int = 1

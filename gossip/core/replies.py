@@ -408,7 +408,9 @@ class ReplyHandler:
             self._store_binding(reply, member)
         if entry is not None:
             self._store_own_description(reply, entry, record, out)
-        if member is not None:  # only now, or a new process would confirm the former one's record
+        # The record is stored first. Otherwise the reply of a restarted member would confirm its former
+        # process, with outdated tags and health.
+        if member is not None:
             reply.merged.events += self._membership.handle_probe_success(member, now)
         if entry is not None:
             self._check_claims(reply, entry, record)
@@ -441,7 +443,8 @@ class ReplyHandler:
             self._streams.awaiting_probe.remove(peer)
             self._broadcaster.dial(peer, out, now)
         if key is not None and is_saved and not self._has_met_saved_member:
-            # New hosts may have taken all streams, but they cannot know who left while this node was off.
+            # Dial one member from the snapshot. Otherwise all streams may lead to new hosts, which cannot
+            # know who left while this node was off.
             self._has_met_saved_member = True
             self._dial_unless_connected(peer, out, now)
         if key is not None and (joins_another_group or dials_on_return):
@@ -531,7 +534,7 @@ class ReplyHandler:
         reply.merged.events += self._membership.handle_probe_failure(
             reply.peer, reason, reply.now, reply.request.probes
         )
-        if record is not None and record.is_leaving:  # it may count as dead
+        if record is not None and record.is_leaving:  # this turns a dead tombstone into a leave
             self._merger.merge_relayed_record(record, reply.peer, reply.merged, reply.now)
         self._check_claims(reply, entry, record)
         self._merge_relayed_lines(reply, is_accepted=False)

@@ -223,8 +223,7 @@ def _from_persisted_record(record: Record | None) -> Record | None:
 def restore_snapshot(
     membership: Membership, snapshot: Snapshot, now: Instant, local_node: LocalNode
 ) -> list[Event]:
-    """Load a snapshot's tombstones and members into `membership`. Return the events for a host whose address
-    this node has taken.
+    """Load a snapshot into `membership`. Return the events for a host whose address this node has taken.
 
     A retry that fell due while the node was down is due now. No retry is delayed by more than its maximum
     back-off, since the clock may have been wrong. Only the first member's signature is verified; if it is

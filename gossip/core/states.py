@@ -174,7 +174,7 @@ TRANSITIONS = (
     # Tombstones.
     Transition(_RETRIED, Evidence.REPLY, ALIVE, ev.MemberRejoined, Cause.RETURNED),
     Transition(DIED, Evidence.HELLO, ALIVE, ev.MemberRejoined, Cause.RETURNED),
-    # LEFT only after a newer record.
+    # An ack revives a node that has left only if the node has signed a newer record since.
     Transition(DIED | {LEFT}, Evidence.ACK, ALIVE, ev.MemberRejoined, Cause.RETURNED),
     Transition({DEAD, MISSING}, Evidence.HOST_RETURNED, REPLACED, None),
     Transition(_RETRIED, Evidence.EXPIRY, UNKNOWN, ev.MemberForgotten, Cause.EXPIRED),

@@ -299,7 +299,7 @@ class Hooks:
     ) -> None:
         """Queue the hooks for a live member's join or update, if that is news, and then for its health.
 
-        `after` forces a join, which waits for those results.
+        `after` holds the results of a departure's hooks. It forces a join, which waits for them.
         """
         host = member.host_id
         self._deferred.pop(host, None)

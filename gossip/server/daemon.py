@@ -160,7 +160,7 @@ class Daemon:
         """Create the protocol core, from a snapshot or with no prior state, and return its driver."""
         settings = self._settings.current
         node = AdversarialNode(settings, address, self._rng, Ed25519(), now(), snapshot, self._binding)
-        node.follow_hosts(now())  # for the history, at least
+        node.follow_hosts(now())  # the history needs the feed even if no feature does
         return self.driver_class(
             node,
             self.supervisor,

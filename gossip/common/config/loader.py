@@ -154,7 +154,8 @@ class LoadedConfig(NamedTuple):
     def rotates_log_file(self) -> bool:
         """Whether the sources name a limit for log files. Without one, `log.file` keeps all its events.
 
-        A copy of `gossipd settings` lists every default, although its user has chosen no limit.
+        All three limits at their defaults do not count. A file copied from `gossipd settings` lists them, and
+        its user would lose old events without having chosen a limit.
         """
         keys = {"log.rotate_max_bytes", "log.rotate_max_age_s", "log.rotate_keep"}
         given = {key: get_setting_value(self.settings, key) for key in keys if key in self.origins}

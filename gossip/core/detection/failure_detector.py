@@ -245,7 +245,8 @@ class FailureDetector:
     def handle_new_process(self, member: Member) -> None:
         """Discard the time for which probes have failed, because they were of the member's former process.
 
-        The new record is no proof of life: a relay may have withheld many. So this works once per suspicion.
+        Otherwise a member that has just restarted would die of its predecessor's silence. This works once per
+        suspicion, or a relay could postpone a death by releasing withheld records of many restarts in turn.
         """
         suspicion = member.suspicion
         if not (suspicion.is_settled or suspicion.has_new_process):

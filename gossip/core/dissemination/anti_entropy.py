@@ -86,8 +86,9 @@ class AntiEntropy:
     def build_pull(self, now: Instant, *wanted: Address) -> bytes:
         """Return the `#pull` line with this node's digests, altered for the buckets of `wanted`.
 
-        `#same` says nothing about former members. A displaced host is never suspected either, so only its
-        bucket can bring a leave record that this node has missed.
+        A wrong digest makes the peer send that bucket, with its leave records. Suppose that db-1 left while
+        this node was off, and web-2 took its address. Once web-2 is admitted, the digests agree, and db-1
+        would count as dead. So the buckets of displaced hosts that may have left are altered too.
         """
         digests = self._table.digests.copy()
         for bucket in {*map(bucket_of, [*wanted, *self._membership.hosts.list_possible_leavers(now.mono)])}:
@@ -111,7 +112,7 @@ class AntiEntropy:
         native = self._table.native_peers
         if witnesses := [each for each in self._witnesses.find() if each in native and self._may_pull(each)]:
             witness = self._rng.choice(witnesses)
-            pull = self.build_pull(now, self._table.local_record.address)  # any difference will do
+            pull = self.build_pull(now, self._table.local_record.address)  # `#same` would list no deaths
             out.effects.append(self._requests.open(witness, RequestPurpose.PROBE, now, pull))
             self._requests.require(witness).in_doubt = self._membership.hosts.list_in_doubt()
 

@@ -4,8 +4,9 @@ Clients of service discovery drop the members that a list lacks. So the list is 
 vouched for its own table, and the node has probed the nodes in that table and in its snapshot
 (`initial_sync.py`). Losing peers later does not make it incomplete again.
 
-One deadline covers every cause. It limits the time spent waiting for others, so its clock stops while the
-node itself is the delay. Otherwise only members that answer can move it, and invented candidates cannot.
+One deadline limits the whole wait. Its clock stops while the node itself is the delay, or a busy node's own
+pauses would use it up. Apart from that, only members that answer extend it, so a malicious peer cannot hold
+up discovery by inventing candidates.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class Completeness:
         self._deadline = now + FIRST_PEER_S
         self._latest_deadline = now + _LONGEST_S
         self._clock_stops_at = inf
-        self._answered = 0  # when the deadline was last moved
+        self._answered = 0  # how many members had answered when the deadline was last moved
 
     @property
     def is_final(self) -> bool:

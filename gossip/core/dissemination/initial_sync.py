@@ -110,7 +110,7 @@ class InitialSync:
     # The decision.
 
     def update(self, now: float, next_timer_at: float) -> None:
-        """Decide again. If the next timer fires late, the process has stalled, which is no peer's fault."""
+        """Update `completeness`. Time after `next_timer_at` is a local stall, and stops its clock."""
         answered = len(self._table) - len(self._membership.restored)
         if self.completeness.is_final or not (answered or self.completeness.find_awaited(now)):
             return
@@ -148,8 +148,9 @@ class InitialSync:
     def _is_holding_back(self, now: float) -> bool:
         """Return whether only this node's own limits delay a probe that is likely to succeed.
 
-        Invented candidates fill the window of an idle node too, but only while their probes are open. Then
-        their source is no longer credible.
+        That stops the deadline's clock. Invented candidates could stop it too, by filling the congestion
+        window, so a node that is not busy does not count as holding back while such probes are open. Once
+        they have failed, their source is no longer credible.
         """
         detector = self._membership.detector
         is_busy = detector.congestion.is_congested or detector.lag.allowance_s > 0

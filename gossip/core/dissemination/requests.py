@@ -350,8 +350,9 @@ def select_probe_targets(
     are scarce, networks take turns. So one host with many silent members can neither hide another member's
     death nor keep a new node out.
 
-    The members in `failed` have had their first probe, and leave an eighth of the slots to the others. Their
-    probes are long, so after the loss of a rack, the rest of that rack would wait seconds to be suspected.
+    The members in `failed` have had their first probe, and leave an eighth of the slots to the others. Later
+    probes are long. After the loss of a rack, they would otherwise fill the slots, and the rest of that rack
+    would wait seconds to be suspected.
     """
     per_ip = Counter(peer.host for peer in probing)
     if len(due) + open_requests > slots // 2:  # one member of each network first, then the second ones

@@ -93,7 +93,7 @@ class LoadContext:
 
 
 def speaks_http(target: Address, timeout_s: float) -> bool:
-    """Return whether `target` answers an HTTP request. Try a pull first: legacy peers must get no data."""
+    """Return whether `target` answers HTTP. Call this only after a pull: data can crash a legacy peer."""
     reply = send_request(target, b"HEAD / HTTP/1.0\r\n\r", b"HTTP/", PullSettings(), timeout_s, None)
     return isinstance(reply, RawReply) and reply.data.startswith(b"HTTP/")
 

@@ -17,7 +17,8 @@ from gossip.ops.deploy.secret_passes import accepted_secrets
 from gossip.server.net.tls.certificates import SecretName
 from gossip.server.net.tls.errors import INCONCLUSIVE_REASONS, TlsReason
 
-# A peer whose own certificate is revoked or has expired must not block the CRL, or the first renewal.
+# REVOKED and EXPIRED describe the peer's own certificate. If they counted as refusals, a revoked peer would
+# block the CRL that revokes it, and expired peers would block the first renewed certificate.
 _REFUSALS: Final = {*TlsReason} - INCONCLUSIVE_REASONS - {TlsReason.REVOKED, TlsReason.EXPIRED}
 _ADVICE: Final = "nothing was changed. Use the cluster's current secret, or a new pass or certificate"
 _OVERRIDE: Final = f"To move this host to another cluster, delete {layout.SECRET_FILE} first and use --join"

@@ -33,7 +33,7 @@ def lock_rotation(fd: int) -> Iterator[None]:
     except BlockingIOError:
         raise
     except OSError:
-        pass  # a file system without locks must not fill up either
+        pass  # the file system has no locks; rotate anyway, or the log would fill it
     try:
         yield
     finally:
@@ -55,8 +55,8 @@ def shift_files(path: Path, keep: int) -> None:
 def create_successor(path: Path, old_fd: int) -> None:
     """Create an empty file with the permissions of an open one, unless `path` exists. Raises OSError.
 
-    The file gets its name last. Otherwise a log agent could be refused, and another node could fill and
-    rotate the file, and so pass unfinished permissions on to all later files.
+    The file gets its name only once it has its permissions. Otherwise a log agent could be denied access, and
+    another node could fill and rotate the file, and so pass the wrong permissions on to all later files.
     """
     temporary = path.with_name(f".gossipd-{os.urandom(8).hex()}")
     fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
