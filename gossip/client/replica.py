@@ -145,9 +145,8 @@ class Replica:
     def _explain_new_process(self, before: Member, now: Member, event: str) -> str:
         """Return the reason for a MemberDead if another process has a peer's address now, or else "".
 
-        The start times decide, and a new key counts only if one is missing. Otherwise a restart with a new
-        key would be reported twice, and a running node that changes its key after a clock correction would
-        seem to have restarted.
+        A new key counts only if a start time is missing. Otherwise a restart with a new key would be reported
+        twice, and a running node that changes its key after a clock correction would seem to have restarted.
         """
         if event == "member_displaced":
             return "address_taken"

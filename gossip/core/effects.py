@@ -1,6 +1,6 @@
-"""Effects: the I/O that the core asks its interpreter (the daemon or the simulator) to perform.
+"""Effects: the I/O that the core asks its driver (in the daemon or the simulator) to perform.
 
-Every handler of `Node` returns an `Output`. The interpreter performs the effects in order, and reports their
+Every handler of `Node` returns an `Output`. The driver performs the effects in order, and reports their
 results through the handlers that each effect names.
 """
 
@@ -46,7 +46,7 @@ class Timer(StrEnum):
 class SendRequest(Struct, frozen=True):
     """Connect to `peer`, send `payload` unless it is empty, and read the reply within `timeout_s`.
 
-    The interpreter must then call `Node.handle_reply` or `Node.handle_request_failure`, exactly once. It must
+    The driver must then call `Node.handle_reply` or `Node.handle_request_failure`, exactly once. It must
     keep at most one request open to each peer.
     """
 
@@ -69,8 +69,8 @@ class SendRequest(Struct, frozen=True):
 class CancelRequest(Struct, frozen=True):
     """Close the connection of the request to `peer`, whose answer is no longer needed, to spare the peer.
 
-    The interpreter must then call `Node.abandon_request` instead of reporting a result. If it is too late or
-    too early to stop the request, the interpreter lets it run.
+    The driver must then call `Node.abandon_request` instead of reporting a result. If it is too late or
+    too early to stop the request, the driver lets it run.
     """
 
     peer: Address
@@ -79,7 +79,7 @@ class CancelRequest(Struct, frozen=True):
 class OpenStream(Struct, frozen=True):
     """Connect to `peer`, send `hello`, and keep the connection open.
 
-    The interpreter must call `Node.handle_outbound_stream` as soon as a line that begins with `#` arrives,
+    The driver must call `Node.handle_outbound_stream` as soon as a line that begins with `#` arrives,
     and `Node.handle_dial_failure` otherwise.
     """
 
@@ -88,14 +88,14 @@ class OpenStream(Struct, frozen=True):
 
 
 class SendLines(Struct, frozen=True):
-    """Send whole lines on an open stream. The interpreter closes a stream whose peer reads too slowly."""
+    """Send whole lines on an open stream. The driver closes a stream whose peer reads too slowly."""
 
     stream_id: int
     data: bytes
 
 
 class CloseStream(Struct, frozen=True):
-    """Close a stream. The interpreter must not call `Node.handle_stream_end` for it."""
+    """Close a stream. The driver must not call `Node.handle_stream_end` for it."""
 
     stream_id: int
 

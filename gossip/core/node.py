@@ -483,7 +483,7 @@ class Node:
     def reply_to(self, client_host: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep] | None:
         """Return the reply to a client's first line, which is b"" if the client sent nothing.
 
-        Return None for a stream hello or a user query. The interpreter must pass those to
+        Return None for a stream hello or a user query. The driver must pass those to
         `handle_inbound_stream` or `handle_query`.
         """
         self._self_check.observe_inbound(client_host, is_native=bool(request))
@@ -556,7 +556,7 @@ class Node:
     def handle_outbound_stream(self, stream_id: int, peer: Address, now: Instant) -> Output:
         """Register a stream that `OpenStream` established, send this node's record, and synchronise.
 
-        The interpreter chooses `stream_id`. The stream is closed if the peer is no longer a welcome member.
+        The driver chooses `stream_id`. The stream is closed if the peer is no longer a welcome member.
         """
         if self.membership.is_unwelcome(peer) or peer not in self.table:  # this changed while dialling
             self._streams.cancel_dial(peer, now.mono)

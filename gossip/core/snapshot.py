@@ -1,6 +1,6 @@
 """The state that survives a restart: identity, members, tombstones, recent user messages and history.
 
-The core only converts between live state and a `Snapshot` value; the agent encodes and writes it. Monotonic
+The core only converts between live state and a `Snapshot` value; the daemon encodes and writes it. Monotonic
 times mean nothing after a restart, so tombstones are stored with Unix times and converted back on restore.
 The encoded field names are a stored format that other releases read.
 """

@@ -110,7 +110,7 @@ class InitialSync:
     # The decision.
 
     def update(self, now: float, next_timer_at: float) -> None:
-        """Update `completeness`. Time after `next_timer_at` is a local stall, and stops its clock."""
+        """Update `completeness`. Time after `next_timer_at` is a local stall, which the deadline ignores."""
         answered = len(self._table) - len(self._membership.restored)
         if self.completeness.is_final or not (answered or self.completeness.find_awaited(now)):
             return

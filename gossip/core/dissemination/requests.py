@@ -180,7 +180,7 @@ class RequestScheduler:
             request.leave_records[source, record.key] = record
 
     def cancel_liveness_probe(self, peer: Address, out: Output) -> None:
-        """Ask the interpreter to give up the probe of a member whose suspicion is settled, but no recheck."""
+        """Ask the driver to give up the probe of a member whose suspicion is settled, but no recheck."""
         request = self._open.get(peer)
         if request is None or request.probes or self._membership.detector.is_recheck(peer, request.began):
             return

@@ -11,7 +11,7 @@ repeated until the two nodes have a stream.
 A member that answers a probe just after a failed dial has *refused* the stream, usually because of a wrong
 clock. Further dials are likely to fail too, and each costs both nodes two connections, so the node backs off.
 
-Streams also carry heartbeats. The interpreter sends an empty line on an idle stream, and calls
+Streams also carry heartbeats. The driver sends an empty line on an idle stream, and calls
 `Node.handle_missed_heartbeat` when the peer is silent, which triggers a probe. A silent stream stays open
 while its peer is under suspicion, because it is the cheapest way for a slow peer to answer.
 """
@@ -59,7 +59,7 @@ class Stream(Struct):
 
 
 class StreamOverlay:
-    """Track open streams by the ids that the interpreter assigns, and choose whom to dial.
+    """Track open streams by the ids that the driver assigns, and choose whom to dial.
 
     Methods only update state; `Broadcaster` emits the effects. Times are monotonic seconds.
     """

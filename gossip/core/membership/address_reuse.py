@@ -6,7 +6,7 @@ only for such clusters, because it also refuses a whole site that has restarted 
 
 A new key alone proves nothing, because a member that restarts without its data has one too. The node's member
 table tells the two cases apart: a restarted member lists members of this cluster, or nobody yet. A node that
-lists only strangers belongs to another cluster.
+lists only unknown nodes belongs to another cluster.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def lists_only_unknown_nodes(
 ) -> bool:
     """Return whether the legacy table of `peer` lists at least one other node, and none of this cluster.
 
-    The addresses of suspects and tombstones may have been reused too, so they count as strangers.
+    The addresses of suspects and tombstones may have been reused too, so they count as unknown.
     """
     table = membership.table
     has_unknown_node = False

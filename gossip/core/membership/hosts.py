@@ -30,7 +30,7 @@ from gossip.core.states import Cause, Evidence, MemberState
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import Record
 
-_MAX_NAMESAKES = 8  # a name that more other nodes have, such as "ubuntu", identifies no host
+_MAX_NAMESAKES = 8  # with more namesakes than this, a name such as "ubuntu" identifies no host
 _MAX_FORGOTTEN = 500
 _RECENTLY_DISPLACED = 64  # hosts
 _JUST_DIED_ROUNDS = 3
@@ -255,7 +255,7 @@ class Hosts:
             self._in_doubt.append(tombstone)
         if (record := tombstone.record) is None:
             return []
-        # If this node is db-1 and has a copied snapshot, it replaces a db-1 there that never answered.
+        # A clone named db-1 replaces the db-1 in its copied snapshot, unless that host has answered it.
         if not tombstone.tenure.replied and is_same_host(record, table.local_record):
             self._set_successor(tombstone, table.local_record.address, now)
         alike = dict.fromkeys([*table.find_by_key(record.key), *table.find_by_name(record.name)])

@@ -1,8 +1,8 @@
 """Decide whether a saved member that never answered was retired while this node was off, or has died.
 
 Suppose that db-1 is in the snapshot, and does not answer after this node's restart. If the operator retired
-db-1 meanwhile, an alert would be false. But if the whole site lost power and db-1 did not boot, no peer lists
-it either, and the alert is needed.
+db-1 meanwhile, an alert would be false. But if the whole site lost power and db-1 did not boot, the alert is
+needed, even if no peer remembers db-1.
 
 Only a *witness* can know of a retirement: a member that is still the same process as in the snapshot. So a
 MISSING host is *in doubt* until a witness has answered a pull without listing it, and is DEAD if none does.
@@ -51,7 +51,7 @@ class Witnesses:
         if peer not in self.find():  # the reply has revealed a restart
             return []
         self._ticks = 0
-        # A full list may have had no room for a dead host, so its absence would prove no retirement.
+        # A full `#suspect` list may have had no room for a dead host, so absence proves no retirement.
         may_list_more = sum(line.startswith(SUSPECT) for line in lines) >= MAX_SUSPECTS_PER_REPLY
         events = []
         for host in filter(self._hosts.is_in_doubt, hosts):

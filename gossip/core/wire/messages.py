@@ -8,7 +8,7 @@ A *request* is one line on a short TCP connection. A *stream* stays open and car
     #stream FROM TO TIME KEY SIG      opens a stream: the peer's record
 
     on a stream
-    (empty line)                      heartbeat; sent and consumed by the interpreter
+    (empty line)                      heartbeat; sent and consumed by the driver
     #word ...                         a record (`record.py`)
     #suspect ADDRESS NONCES [relayed] indirect probe
     #alive ADDRESS TIME NONCES SIG    ack

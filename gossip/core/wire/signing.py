@@ -16,7 +16,7 @@ SIGNATURE_PATTERN = rb"[A-Za-z0-9_-]{85}[AQgw]"
 
 
 class SignatureScheme(Protocol):
-    """Ed25519, supplied by the interpreter. Secrets and public keys have 32 bytes, signatures 64."""
+    """Ed25519, from the daemon or the simulator. Secrets and public keys have 32 bytes, signatures 64."""
 
     def new_secret(self) -> bytes:
         """Return a new unpredictable secret key."""

@@ -159,7 +159,7 @@ class TlsConnection:
         return self._out.read()
 
     def decrypt(self, data: bytes) -> bytes:
-        """Decrypt received bytes and return the plaintext, if any; raise TlsProblem if TLS fails.
+        """Decrypt received bytes and return the plaintext, if any; raise TlsError if TLS fails.
 
         OpenSSL stops consuming input at the peer's close_notify. This sets `has_peer_closed`, and later bytes
         are discarded instead of buffered.
