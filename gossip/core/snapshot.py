@@ -1,6 +1,6 @@
 """The state that survives a restart: identity, members, tombstones, recent user messages and history.
 
-The core only converts between live state and a `Snapshot` value; the agent encodes and writes it. Monotonic
+The core only converts between live state and a `Snapshot` value; the daemon encodes and writes it. Monotonic
 times mean nothing after a restart, so tombstones are stored with Unix times and converted back on restore.
 The encoded field names are a stored format that other releases read.
 """
@@ -223,8 +223,7 @@ def _from_persisted_record(record: Record | None) -> Record | None:
 def restore_snapshot(
     membership: Membership, snapshot: Snapshot, now: Instant, local_node: LocalNode
 ) -> list[Event]:
-    """Load a snapshot's tombstones and members into `membership`. Return the events for a host whose address
-    this node has taken.
+    """Load a snapshot into `membership`. Return the events for a host whose address this node has taken.
 
     A retry that fell due while the node was down is due now. No retry is delayed by more than its maximum
     back-off, since the clock may have been wrong. Only the first member's signature is verified; if it is
