@@ -14,6 +14,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.signing import encode_base64, sign_line
 from gossip.server.net.queries import QueryError, send_query
 from gossip.server.net.signatures import Ed25519
+from tests.support.doc_samples import sample
 from tests.support.processes import HeadlessNode, Node, Spawn, free_ports, settings
 
 HOOKS = [
@@ -86,3 +87,15 @@ def test_a_program_gets_what_a_shell_would_give_it_in_any_locale(spawn: Spawn) -
     *limit_and_descriptors, _, ignored, name = re.split(r"\\[nt]", ran["output"])
     assert (limit_and_descriptors, name) == (["900", "0", "1", "2"], r"\u6771\u4eac")
     assert int(ignored, 16) & 1 << signal.SIGINT - 1 == 0
+
+
+def test_the_manuals_hook_acts_only_for_one_role(spawn: Spawn, tmp_path: Path) -> None:
+    script = tmp_path / "hook"
+    script.write_text(sample("sh", "HOOKS.md"))
+    own_port, *ports = free_ports(3)
+    node = spawn(HeadlessNode, own_port, *settings(hooks__run=f"member-join=sh {script}"))
+    node.wait_event("control_opened")
+    for port, role in zip(ports, ("web", "db"), strict=True):
+        spawn(HeadlessNode, port, "--join", node.address, "--name", f"{role}-1", "--tag", f"role={role}")
+    runs = node.wait_event("hook_finished", 2)
+    assert {run["output"] for run in runs if run.get("output")} == {"member-join: db-1"}
