@@ -13,7 +13,9 @@ import pytest
 
 from gossip.ops.deploy.layout import MANUAL_INSTALL_GLOBS
 from gossip.ops.deploy.program_files import source_files
+from tests.outside.programs import debian
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
+from tests.support.doc_samples import sample
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT
 
@@ -240,6 +242,17 @@ def test_failed_start_reports_its_own_reason(serving: ContainerHost) -> None:
     edit(serving, "ExecStart=", "ExecStart=/usr/bin/python3 /opt/gossipd/lib/gossipd.py")
     said = serving.run("gossipd install --name web-1", status=1)
     assert "can't open file '/opt/gossipd/lib/gossipd.py'" in said and "override.conf" in said
+
+
+def test_the_manuals_override_allows_dns_on_port_53(machine: ContainerHost, package: Path) -> None:
+    dig = f"{debian('dig', 'bind9-dnsutils')} @{machine.ip}"
+    install = f"gossipd install --name web-1 --listen {machine.ip} --set dns.listen={machine.ip}:53"
+    machine.run(f"{INSTALL} {machine.upload(package)}")
+    assert "not allowed to listen there" in machine.run(install, status=1)
+    edit(machine, sample("systemd").removeprefix("[Service]\n"))
+    machine.run(install)
+    for transport in ("+notcp", "+tcp"):
+        assert "status: REFUSED" in machine.site.run_as_operator(f"{dig} {transport} example.org")
 
 
 # The released versions. Their sources are in the history, which not every copy has.
