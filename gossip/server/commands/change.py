@@ -71,7 +71,7 @@ _join_command = partial(
 )
 
 
-@_join_command("join ADDRESS", "join a node, or blacklist it if that fails", example="join 127.0.0.1:5002")
+@_join_command("join ADDRESS", "join the cluster of the node at ADDRESS", example="join 127.0.0.1:5002")
 def _join(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `join`: pull from the peer, wait for the outcome, and succeed only if it is now a member."""
     report = node.join(_require_other_node(node, _resolve_join_target(node, args[0]), "join"))
