@@ -27,7 +27,8 @@ from tests.support.processes import DEADLINE_S, ROOT, free_ports
 from tests.support.terminal.emulator import Terminal
 
 _END = "pasted-"
-_STEP = re.compile(r"^```sh\n(.*?)^```$(?:\s+^```text\n(.*?)^```$)?", re.MULTILINE | re.DOTALL)
+_STEP = re.compile(r"(.*?)^```sh\n(.*?)^```$(?:\s+^```text\n(.*?)^```$)?", re.MULTILINE | re.DOTALL)
+_HOST = re.compile(r"\bOn \*\*(.+?)\*\*")
 _TYPED = re.compile(r"^    (\$|[\w.:-]+>) ((?:.*\\\n)*.*)\n((?:    (?!\$ |[\w.:-]+> ).*\n)*)", re.MULTILINE)
 _NUMBER = re.compile(r"(?<![\w.:-])\d+(?:\.\d+)?\b(?![.:]\d)|…")
 _PORT = re.compile(r"(?<=:)\d{4,5}\b")
@@ -52,10 +53,12 @@ class Step(NamedTuple):
     shown: list[str]
 
 
-def steps_of(page: Path) -> list[Step]:
-    """Return the steps of a page, with free ports in the place of its own."""
-    text = with_free_ports(page.read_text(encoding="utf-8"))
-    return [Step(commands, shown.splitlines()) for commands, shown in _STEP.findall(text)]
+def pasted_steps(text: str) -> Iterator[tuple[str, Step]]:
+    """Yield the step of each `sh` block with its host, which the text last named as in "On **web-1**"."""
+    hosts: list[str] = []
+    for prose, commands, shown in _STEP.findall(text):
+        hosts += _HOST.findall(prose)
+        yield hosts[-1], Step(commands, shown.splitlines())
 
 
 def typed_steps(text: str) -> list[Step]:
@@ -106,10 +109,11 @@ def _pattern(line: str) -> str:
 
 
 class Reader:
-    """A user with a terminal in a directory."""
+    """A user with a terminal in a directory. If the shell runs in a container, `root` leads to its files."""
 
-    def __init__(self, terminal: Terminal, folder: Path) -> None:
+    def __init__(self, terminal: Terminal, folder: Path, root: Path = Path("/")) -> None:
         self._terminal = terminal
+        self._root = root
         self._pasted = folder / ".pasted"
         self._pastes = 0
         self._read_to = 0
@@ -117,10 +121,11 @@ class Reader:
         self._terminal.type(f"PS1=; stty -echo; cd {shlex.quote(str(folder))}\r")
         self._paste("")
 
-    def follow(self, step: Step) -> None:
+    def follow(self, step: Step, *, may_repeat: bool = True) -> None:
         """Paste the commands of a step; fail if they don't print what the page shows.
 
         What neither starts nor kills anything is repeated for a while, because readers are slower than tests.
+        With `may_repeat=False`, the commands must succeed the first time.
         """
         deadline = time.monotonic() + DEADLINE_S
         self._paste(step.commands)
@@ -128,7 +133,8 @@ class Reader:
             told = "\n".join([step.commands, "should print:", *step.shown, "", "printed:", *printed])
             before = self._terminal.raw[-4000:].decode(errors="replace")
             assert time.monotonic() < deadline, f"{told}\n\nbefore that:\n{before}"
-            if not _RUNS_ONCE.search(step.commands):
+            assert may_repeat or self._ended_well, f"{told}\n\nand failed"
+            if may_repeat and not _RUNS_ONCE.search(step.commands):
                 time.sleep(_AGAIN_S)
                 self._paste(step.commands)
             self._terminal.read()
@@ -137,7 +143,7 @@ class Reader:
         """Run commands, and wait for their end."""
         self._read_to = len(self._terminal.raw)
         self._pastes += 1
-        self._pasted.write_text(commands, encoding="utf-8")
+        (self._root / self._pasted.relative_to("/")).write_text(commands, encoding="utf-8")
         self._terminal.type(f". {shlex.quote(str(self._pasted))}; echo {_END}''{self._pastes} $?\r")
         end = f"{_END}{self._pastes} ".encode()
         self._terminal.wait(lambda: b"\n" in self._terminal.raw[self._read_to :].partition(end)[2])

@@ -85,7 +85,7 @@ class ContainerHost:
     def plug_in(self) -> None:
         """Create the container and start its first boot, without waiting."""
         own = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-        boot = ["sh", "-c", _BOOT, "sh", str(self._home), self._long_name, str(base_image()), self._disk]
+        boot = ["sh", "-c", _BOOT, "sh", str(self._home), self._long_name, str(self.site.image), self._disk]
         with (self._home / "console").open("wb") as console:
             self._power = subprocess.Popen(
                 ["setpriv", "--pdeathsig", "KILL", *self.site.netns_prefix(self.number), *own, *boot],
@@ -122,6 +122,11 @@ class ContainerHost:
         """Kill every process in the container at once."""
         os.kill(self._pid, 9)
         wait_until(lambda: not _find_systemd_pid(self._power.pid), f"{self.name} still runs")
+
+    @property
+    def root(self) -> Path:
+        """The running container's root directory, as this process reaches it."""
+        return Path(f"/proc/{self._pid}/root")
 
     def console(self) -> str:
         """Return the container's console output."""
@@ -165,8 +170,9 @@ class ContainerHost:
 class ContainerSite:
     """Containers on one virtual switch, and an operator's workstation whose ssh key they accept."""
 
-    def __init__(self, home: Path, count: int, disk: str) -> None:
+    def __init__(self, home: Path, count: int, disk: str, image: Path) -> None:
         self.home = home
+        self.image = image
         self.lan = Switch()
         self.ip = f"10.9.0.{_OPERATOR_NUMBER}"
         self.number = _OPERATOR_NUMBER
@@ -232,12 +238,12 @@ _has_booted = set[str]()  # disk sizes with which a host has booted
 
 
 @contextmanager
-def container_hosts(count: int = 1, disk: str = DISK) -> Iterator[ContainerSite]:
+def container_hosts(count: int = 1, disk: str = DISK, packages: str = PACKAGES) -> Iterator[ContainerSite]:
     """Run `count` hosts for the `with` block. Skips the test if containers cannot start here."""
-    base_image()
+    image = base_image(packages)
     with tempfile.TemporaryDirectory(prefix="gossipd-", ignore_cleanup_errors=True) as home:
         try:
-            site = ContainerSite(Path(home), 0, disk)
+            site = ContainerSite(Path(home), 0, disk, image)
         except HostsError as error:
             pytest.skip(str(error))
         try:
@@ -258,14 +264,14 @@ def _add_or_skip(site: ContainerSite, count: int, disk: str) -> None:
 
 
 @cache
-def base_image() -> Path:
-    """Return the Debian root file system that all hosts start from, downloading it on first use."""
+def base_image(packages: str) -> Path:
+    """Return a Debian root file system with these comma-separated packages, downloading it on first use."""
     require_root()
     for program, package in {"systemd-nspawn": "systemd-container", "ssh-keygen": "openssh-client"}.items():
         debian(program, package)
-    home = CACHE_DIR / f"debian-{zlib.crc32(PACKAGES.encode()):08x}"
+    home = CACHE_DIR / f"debian-{zlib.crc32(packages.encode()):08x}"
     new = home.with_suffix(".new")
-    options = ("--quiet", "--variant=minbase", f"--include={PACKAGES}")
+    options = ("--quiet", "--variant=minbase", f"--include={packages}")
     return fetch_once(
         home,
         ["rm", "-rf", new],

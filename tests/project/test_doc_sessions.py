@@ -1,22 +1,10 @@
-"""docs/TUTORIAL.md, followed by a reader with the real programs."""
+"""How the tests of the manual compare a command's output with what a page shows."""
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
-from tests.support.doc_sessions import is_as_shown, needs, reader, running_in, steps_of
-from tests.support.polling import wait_until
-from tests.support.processes import ROOT
-
-
-@needs("make", "uptime", "curl", "/usr/sbin/haproxy")
-def test_its_commands_print_what_it_shows(tmp_path: Path) -> None:
-    with reader(tmp_path) as somebody:
-        for step in steps_of(ROOT / "docs" / "TUTORIAL.md"):
-            somebody.follow(step)
-        wait_until(lambda: len(running_in(tmp_path)) == 1, "the end of all but the shell")
+from tests.support.doc_sessions import is_as_shown
 
 
 @pytest.mark.parametrize(
