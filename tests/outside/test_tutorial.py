@@ -44,6 +44,7 @@ def new_hosts(wheels: Path) -> Iterator[ContainerSite]:
         for host in site:
             host.add_user("ada")
             shutil.copytree(wheels, host.root / "srv/wheels")
+            host.run("chmod -R a+rX /srv/wheels")
             host.run("cat >/etc/pip.conf", text="[global]\nno-index = true\nfind-links = /srv/wheels\n")
         first, second = site
         untracked = shutil.ignore_patterns(".*", "__pycache__", "dist", "try", "*.secret")
@@ -79,9 +80,16 @@ def test_its_commands_print_what_it_shows(tmp_path: Path) -> None:
         assert second.run("stat -c %a ~ada/gossipd/try/cluster.secret") == "600\n"
 
         follow(PART_2)
-        web_1.follow(Step("sudo cat /var/log/gossipd/alerts", ["...", "...web-2...again..."]))
+        web_1.follow(Step("sudo cat /var/log/gossipd/alerts", ["...", "... is passing again on web-2 ..."]))
+
+        # The page only states that discovery fails open.
+        dig = "dig +short @127.0.0.1 -p 5301 shop.service.gossip"
+        web_1.follow(Step("kill %python", []))
+        web_1.follow(Step(dig, [second.ip]))
+        web_2.follow(Step("kill %python", []))
+        web_1.follow(Step(dig, [first.ip, second.ip]))
 
         follow(clean_up)
+        servers = "ss -Hltn sport != :22"
         for host in (first, second):
-            servers = "ss -Hltn sport != :22"
             wait_until(lambda host=host: not host.run(servers), f"the end of the servers on {host.name}")
