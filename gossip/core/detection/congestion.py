@@ -239,8 +239,13 @@ class CongestionControl:
         self.window = min(self.window * factor, self.window + 1, max(_INITIAL_WINDOW, slots))
 
     def _decrease(self, factor: float, began: float, now: float) -> None:
-        """Multiply the window by `factor`, unless the request that says so began before the last decrease."""
+        """Multiply the window by `factor`, unless the request that says so began before the last decrease.
+
+        Below 1, the window shrinks only if this host is overloaded too. When a rack returns, its hosts shed
+        for a few seconds. An idle node that then paused between probes would measure too little to notice
+        their recovery, and would admit them half a minute late.
+        """
         if began >= self._decreased_at:
-            smallest = min(1.0, _MIN_CLUSTER_WINDOW / self._lag.cluster_size)
-            self.window = max(smallest, self.window * max(_MIN_DECREASE, factor))
+            smallest = _MIN_CLUSTER_WINDOW / self._lag.cluster_size if self._lag.allowance_s else self.window
+            self.window = max(min(1.0, smallest), self.window * max(_MIN_DECREASE, factor))
             self._decreased_at = now

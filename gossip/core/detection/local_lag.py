@@ -54,8 +54,8 @@ class LocalLag:
         """How much longer than usual a live member may take to reply: 0 unless this host is overloaded.
 
         A suspect is probed by the whole cluster, which may share this host, so the allowance grows with the
-        cluster's size. But only so many nodes fit on a host. Among 1,000, the slight lag from a node's own
-        join would otherwise earn the whole allowance.
+        cluster's size. But only so many nodes fit on a host. Without that limit, the slight lag from joining
+        1,000 members would delay this node's verdicts by the full 25 s.
         """
         excess_s = max(0.0, self.peak_delay_s - _HARMLESS_DELAY_S)
         return min(_MAX_ALLOWANCE_S, excess_s * min(self.cluster_size, _MAX_NODES_PER_HOST) / 2)

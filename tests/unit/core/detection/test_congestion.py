@@ -30,8 +30,8 @@ SHEDS = [SHED, RequestFailure("tls_no_answer"), RequestFailure("reset")]
 PEERS = [nth_address(number) for number in range(10)]
 
 
-def control_with_best_rtt(rtt_s: float) -> CongestionControl:
-    control = CongestionControl(LiveSettings(Settings()), Random(1), LocalLag())
+def control_with_best_rtt(rtt_s: float, lag: LocalLag | None = None) -> CongestionControl:
+    control = CongestionControl(LiveSettings(Settings()), Random(1), lag or LocalLag())
     control.tick(0.0, members=100, waiting=99)
     for peer in PEERS:
         control.observe_reply(peer, 0.0, rtt_s)
@@ -51,7 +51,9 @@ def test_the_window_follows_queueing_delay_and_ignores_distance() -> None:
     reply_in_turn(distant, PEERS, 0.85, 10.0)
     assert distant.window > 16
 
-    control = control_with_best_rtt(0.001)
+    lag = LocalLag()
+    lag.peak_delay_s = 0.15  # this host was busy a moment ago
+    control = control_with_best_rtt(0.001, lag)
     now = 10.0
     for peer, queued_s in zip(PEERS, cycle((0.7, 0.85, 1.0))):
         now = reply_in_turn(control, [peer], queued_s, now)
@@ -65,6 +67,15 @@ def test_the_window_follows_queueing_delay_and_ignores_distance() -> None:
     reply_in_turn(control, PEERS, 0.001, now + 30)
     assert control.window > 14
     assert control.try_pull()
+
+
+def test_slow_peers_do_not_make_an_idle_node_pause():
+    control = control_with_best_rtt(0.001)
+    now = 10.0
+    for peer, queued_s in zip(PEERS, cycle((0.7, 0.85, 1.0))):
+        now = reply_in_turn(control, [peer], queued_s, now)
+    control.mark_probe_started(now)
+    assert control.next_probe_at([]) <= now < control.next_probe_at([now])
 
 
 @pytest.mark.parametrize(("distance_s", "window"), [(0.001, 12), (0.03, 16), (0.6, 64)])
@@ -255,6 +266,19 @@ def test_a_candidate_that_sheds_is_probed_again_a_few_times(failure: RequestFail
     assert len(times) == 6
     assert times[-1] - times[0] > (0.25 + 0.5 + 1 + 2 + 4) / 2
     assert any(isinstance(event, CandidateRefused) for _, event in world.events)
+
+
+@pytest.mark.parametrize("failure", SHEDS)
+def test_an_idle_node_admits_a_rack_soon_after_it_stops_shedding(failure):
+    rack = [nth_address(number) for number in range(100)]
+    world = world_with_candidates(rack, failure)
+    world.apply_output(world.tick())
+    world.run(1)
+    assert not any(host in world.node.table for host in rack)
+    world.replaced = {host: [world.record(host)] for host in rack}
+    world.failing.clear()
+    world.run(3)
+    assert all(host in world.node.table for host in rack)
 
 
 def test_shedding_does_not_multiply_the_probes_that_a_liar_can_aim_at_a_victim() -> None:
