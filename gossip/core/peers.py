@@ -159,7 +159,7 @@ class Tombstone(Struct):
     retries: int = 0
     is_flap: bool = False  # its death counted towards flapping, and so will its return
     successor: Address | None = None  # where its host has returned, or was replaced
-    has_witness: bool = False  # it is MISSING, and no longer in doubt (`membership/witnesses.py`)
+    has_witness: bool = False  # it is MISSING, and a witness has answered (`membership/witnesses.py`)
     last_failure: str = ""  # why the last retry failed
     early_retry_from: float = -inf  # the earliest time for another retry ahead of schedule
     reported_retry_from: float = -inf  # the same, for one that a peer's report causes

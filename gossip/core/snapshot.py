@@ -115,7 +115,7 @@ def take_snapshot(
 ) -> Snapshot:
     """Return the core's state as a `Snapshot`. The caller adds history, alerts and the host's traits."""
     to_wall = now.wall - now.mono
-    is_settled = not (membership.restored or membership.hosts.list_in_doubt())
+    is_settled = not (membership.restored or membership.hosts.list_unexplained())
     return Snapshot(
         address=local_node.record.address,
         identity=local_node.identity,

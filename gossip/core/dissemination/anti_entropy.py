@@ -107,14 +107,14 @@ class AntiEntropy:
         return self.build_pull(now) if is_client and peer not in self._table else None
 
     def tick(self, out: Output, now: Instant) -> None:
-        """Pull from a witness if a host is in doubt."""
+        """Pull from a witness if a host's absence is unexplained."""
         out.events += self._witnesses.tick(now)
         native = self._table.native_peers
         if witnesses := [each for each in self._witnesses.find() if each in native and self._may_pull(each)]:
             witness = self._rng.choice(witnesses)
             pull = self.build_pull(now, self._table.local_record.address)  # `#same` would list no deaths
             out.effects.append(self._requests.open(witness, RequestPurpose.PROBE, now, pull))
-            self._requests.require(witness).in_doubt = self._membership.hosts.list_in_doubt()
+            self._requests.require(witness).unexplained = self._membership.hosts.list_unexplained()
 
     def begin_round(self, out: Output, now: Instant) -> None:
         """Compare digests on a stream, or pull from the next member."""
@@ -156,7 +156,9 @@ class AntiEntropy:
         is_table = request.payload.startswith(PULL) or self._table.record_of(peer) is None
         if is_table and not reply.skipped_messages:
             self._initial_sync.observe_table(peer, reply, now.mono)
-        return self._witnesses.settle(peer, request.in_doubt, reply.seen, now) if request.in_doubt else []
+        if not request.unexplained:
+            return []
+        return self._witnesses.settle(peer, request.unexplained, reply.seen, now)
 
     def observe_truncation(self, peer: Address) -> None:
         """Note that the reply of a native peer was not read in full."""

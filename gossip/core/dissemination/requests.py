@@ -53,7 +53,7 @@ class OpenRequest(Struct):
     probes: list[PendingProbe] = field(default_factory=list)
     is_liveness_probe: bool = False
     repeat_at: float | None = None
-    in_doubt: Sequence[Tombstone] = ()  # the hosts for which the peer is asked as a witness
+    unexplained: Sequence[Tombstone] = ()  # the hosts for which the peer is asked as a witness
     leave_records: dict[tuple[Address, bytes], Record] = {}  # by relay and key; see `hold_leave_record`
 
 

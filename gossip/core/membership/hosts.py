@@ -58,7 +58,7 @@ class Hosts:
         self._lifecycle = lifecycle
         self.feed = HostFeed()
         self.displaced = DisplacedHosts(settings, table.changes, self.feed)
-        self._in_doubt: list[Tombstone] = []  # may await a witness; `list_in_doubt` filters out the rest
+        self._unexplained: list[Tombstone] = []  # may await a witness; `list_unexplained` drops the rest
         self._admissions = 1  # the number of the latest one; see `Tenure`
         # The last host at each address whose tombstone is gone. History and alerts outlast a tombstone.
         self._forgotten: dict[Address, HostIdentity] = {}
@@ -68,7 +68,7 @@ class Hosts:
         former = [*self.iter_latest_tombstones()]
         tenures = [each.tenure for each in former] + [each.tenure for each in self._table.members.values()]
         self._admissions = max([1, *(each.replied for each in tenures)])
-        self._in_doubt = former
+        self._unexplained = former
 
     # Former members.
 
@@ -173,11 +173,11 @@ class Hosts:
         return events + self._report_displaced_death(tombstone, view, now) if is_death else events
 
     def list_possible_leavers(self, now: float) -> list[Address]:
-        """Return the addresses of displaced hosts that are in doubt, or have just been taken for dead."""
+        """Return the addresses of displaced hosts that are unexplained, or have just been taken for dead."""
         latest = islice(reversed(self.displaced), _RECENTLY_DISPLACED)
         since = now - _JUST_DIED_ROUNDS * self._settings.current.gossip.interval_s
         recent = [each for each in latest if each.has_died and each.since > since]
-        return [each.address for each in (*recent, *filter(self.is_displaced, self.list_in_doubt()))]
+        return [each.address for each in (*recent, *filter(self.is_displaced, self.list_unexplained()))]
 
     def _report_displaced_death(self, dead: Tombstone, view: object, now: Instant) -> list[ev.Event]:
         event = ev.MemberBlacklisted(dead.address, ev.ADDRESS_TAKEN, 0.0, record_name(dead.record))
@@ -252,7 +252,7 @@ class Hosts:
         """Look for a new tombstone's successor, which may be this node. A MISSING host needs a witness."""
         table = self._table
         if tombstone.state is MemberState.MISSING:
-            self._in_doubt.append(tombstone)
+            self._unexplained.append(tombstone)
         if (record := tombstone.record) is None:
             return []
         # A clone named db-1 replaces the db-1 in its copied snapshot, unless that host has answered it.
@@ -295,15 +295,15 @@ class Hosts:
         """Return whether a member that is gone is MISSING rather than DEAD."""
         return has_left_no_trace(member) and any(self.find_witnesses(member))
 
-    def is_in_doubt(self, tombstone: Tombstone) -> bool:
+    def is_unexplained(self, tombstone: Tombstone) -> bool:
         """Return whether a tombstone is still stored, and is MISSING without a witness."""
         is_stored = self.find_tombstone(self.identify(tombstone)) is tombstone
         return is_stored and tombstone.state is MemberState.MISSING and not tombstone.has_witness
 
-    def list_in_doubt(self) -> list[Tombstone]:
+    def list_unexplained(self) -> list[Tombstone]:
         """Return the hosts that await a witness."""
-        self._in_doubt = [*filter(self.is_in_doubt, self._in_doubt)]
-        return self._in_doubt.copy()
+        self._unexplained = [*filter(self.is_unexplained, self._unexplained)]
+        return self._unexplained.copy()
 
     def report_death(self, missing: Tombstone, now: Instant) -> list[ev.Event]:
         """Make a host DEAD if it is MISSING."""

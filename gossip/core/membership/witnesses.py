@@ -5,7 +5,8 @@ db-1 meanwhile, an alert would be false. But if the whole site lost power and db
 needed, even if no peer remembers db-1.
 
 Only a *witness* can know of a retirement: a member that is still the same process as in the snapshot. So a
-MISSING host is *in doubt* until a witness has answered a pull without listing it, and is DEAD if none does.
+MISSING host's absence is *unexplained* until a witness has answered a pull without listing it. If none does,
+the host is DEAD.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _MAX_TICKS = 10  # without an answer from a witness
 
 
 class Witnesses:
-    """Settle the hosts that are in doubt. `AntiEntropy` sends the pulls."""
+    """Settle the hosts that are unexplained. `AntiEntropy` sends the pulls."""
 
     def __init__(self, hosts: Hosts, table: MemberTable) -> None:
         self._hosts = hosts
@@ -32,29 +33,29 @@ class Witnesses:
         self._ticks = 0
 
     def tick(self, now: Instant) -> list[ev.Event]:
-        """Report the death of all hosts in doubt if there is no witness, or none has answered in time."""
-        in_doubt = self._hosts.list_in_doubt()
-        self._ticks = self._ticks + 1 if in_doubt else 0
+        """Report the death of all unexplained hosts if there is no witness, or none has answered in time."""
+        unexplained = self._hosts.list_unexplained()
+        self._ticks = self._ticks + 1 if unexplained else 0
         if self._ticks <= _MAX_TICKS and any(self.find()):
             return []
-        return [event for each in in_doubt for event in self._hosts.report_death(each, now)]
+        return [event for each in unexplained for event in self._hosts.report_death(each, now)]
 
     def find(self) -> Iterator[Address]:
-        """Yield the members that may be witnesses for all hosts in doubt, if there are such hosts."""
-        if in_doubt := self._hosts.list_in_doubt():
-            yield from self._hosts.find_witnesses(max(in_doubt, key=lambda each: each.tenure.replied))
+        """Yield the members that may be witnesses for all unexplained hosts, if there are such hosts."""
+        if unexplained := self._hosts.list_unexplained():
+            yield from self._hosts.find_witnesses(max(unexplained, key=lambda each: each.tenure.replied))
 
     def settle(
         self, peer: Address, hosts: Sequence[Tombstone], lines: Set[bytes], now: Instant
     ) -> list[ev.Event]:
-        """Apply the `lines` of a whole reply to a pull that was sent while `hosts` were in doubt."""
+        """Apply the `lines` of a whole reply to a pull that was sent while `hosts` were unexplained."""
         if peer not in self.find():  # the reply has revealed a restart
             return []
         self._ticks = 0
         # A full `#suspect` list may have had no room for a dead host, so absence proves no retirement.
         may_list_more = sum(line.startswith(SUSPECT) for line in lines) >= MAX_SUSPECTS_PER_REPLY
         events = []
-        for host in filter(self._hosts.is_in_doubt, hosts):
+        for host in filter(self._hosts.is_unexplained, hosts):
             last = host.record or host.entry
             if may_list_more or encode_suspect(host.address) in lines or (last and last.line in lines):
                 events += self._hosts.report_death(host, now)
