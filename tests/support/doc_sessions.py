@@ -164,14 +164,7 @@ def reader(folder: Path) -> Iterator[Reader]:
     for path in ROOT.glob("[!.]*"):
         if path.name != "try":
             (folder / path.name).symlink_to(path)
-    venv = folder / ".venv"
-    venv.mkdir()
-    for path in Path(sys.prefix).iterdir():
-        if not path.name.startswith(".installed"):
-            (venv / path.name).symlink_to(path)
-    # `make install` must not put this folder into the environment of the tests, however old that is.
-    for stamp in (".installed", ".installed-extras", ".installed-gossipd"):
-        (venv / stamp).touch()
+    (folder / ".venv").symlink_to(sys.prefix)
     bash = ["bash", "--noprofile", "--norc", "--noediting", "-i"]
     search_path = f"{_write_launcher(folder / '.bin')}:{os.environ['PATH']}"
     terminal = Terminal(
