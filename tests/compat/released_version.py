@@ -122,6 +122,13 @@ class Version0100(Released):
     program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
+class Version0110(Released):
+    """A node of version 0.11.0."""
+
+    commit = "2d92441f"
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
+
+
 ALL_RELEASED = (
     Released,
     LaterReleased,
@@ -131,4 +138,5 @@ ALL_RELEASED = (
     Version080,
     Version090,
     Version0100,
+    Version0110,
 )
