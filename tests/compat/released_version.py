@@ -140,3 +140,19 @@ ALL_RELEASED = (
     Version0100,
     Version0110,
 )
+PREVIOUS = ALL_RELEASED[-1]
+# The appendix of PROTOCOL.md has rules for "X and earlier", which any older release exercises too. Only
+# these releases and the first send something that neither their predecessors nor their successors do.
+_WITH_OWN_WIRE = (Version051, Version080)
+
+
+def select_live_releases(since: type[Released] = Released) -> list[type[Released]]:
+    """Return the releases to run beside today's code. `since` is the first with the feature under test.
+
+    These are the oldest, the previous one, and those with their own wire behaviour. `ALL_RELEASES=1` in the
+    environment selects all. Tests of stored data must use `ALL_RELEASED` instead.
+    """
+    releases = ALL_RELEASED[ALL_RELEASED.index(since) :]
+    if os.environ.get("ALL_RELEASES"):
+        return list(releases)
+    return [each for each in releases if each in (since, PREVIOUS, *_WITH_OWN_WIRE)]

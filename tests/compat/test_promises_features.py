@@ -8,7 +8,7 @@ import json
 import pytest
 
 from gossip.lab.sim import scenario
-from tests.compat.released_version import Version0100, Version051, Version070, Version080, Version090, unpack
+from tests.compat.released_version import Version051, select_live_releases, unpack
 from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, LONG_TIMEOUTS, Node, environment, free_ports
@@ -20,9 +20,7 @@ both_directions = pytest.mark.parametrize(
 )
 
 
-@pytest.fixture(
-    params=[Version051, Version070, Version080, Version090, Version0100], ids=lambda version: version.commit
-)
+@pytest.fixture(params=select_live_releases(since=Version051), ids=lambda version: version.commit)
 def released(request):
     unpack(request.param.commit)
     return request.param

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 
 from gossip import Cluster
-from tests.compat.released_version import ALL_RELEASED, FOLDER, Released, run_there
+from tests.compat.released_version import ALL_RELEASED, FOLDER, Released, run_there, select_live_releases
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, HeadlessNode, Node, Spawn, free_ports, settings
 
 Seen = dict[str, tuple[int, dict[str, str], str]]
 
-each_released = pytest.mark.parametrize("released", ALL_RELEASED, ids=lambda kind: kind.commit)
+each_released = pytest.mark.parametrize("released", select_live_releases(), ids=lambda kind: kind.commit)
 
 
 def seen_by(node: Node) -> Seen:
@@ -116,7 +116,7 @@ def test_a_node_of_the_released_version_serves_todays_programs(
         assert (cluster.me.name, cluster.me.state, cluster.me.tags) == ("web-1", 7, {"role": "api"})
 
 
-@each_released
+@pytest.mark.parametrize("released", ALL_RELEASED, ids=lambda kind: kind.commit)
 def test_a_data_folder_of_the_released_version_opens_whole(
     spawn: Spawn, tmp_path: Path, released: type[Released]
 ) -> None:

@@ -29,15 +29,7 @@ from gossip.features.alerts.delivery import NotDelivered
 from gossip.features.alerts.incidents import Incident
 from gossip.features.alerts.notifier import Notifier, _Outbox
 from gossip.features.alerts.scheduler import PendingAlert, SenderView
-from tests.compat.released_version import (
-    Released,
-    Version0100,
-    Version030,
-    Version051,
-    Version070,
-    Version080,
-    Version090,
-)
+from tests.compat.released_version import Released, Version030, select_live_releases
 from tests.support import launch
 from tests.support.alerts import webhook_receiver
 from tests.support.alerts.scripted_http import OK, REQUESTS, scripted_servers
@@ -147,10 +139,7 @@ def test_a_host_that_does_not_boot_after_a_power_cut_causes_an_alert(spawn, tmp_
 
 def test_mixed_versions_send_one_failure_alert_and_one_recovery_alert(tmp_path: Path) -> None:
     """The clusters run concurrently, because each mostly waits for its alerts."""
-    ports = {
-        released: free_ports(5)
-        for released in (Version030, Version051, Version070, Version080, Version090, Version0100)
-    }
+    ports = {released: free_ports(5) for released in select_live_releases(since=Version030)}
 
     def run_cluster(released: type[Released]) -> list[object]:
         home = tmp_path / released.commit
