@@ -10,6 +10,7 @@ import argparse
 import json
 import os
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from gossip.cli.interrupts import defer_interrupt
@@ -300,8 +301,12 @@ def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Se
     if may_wait:
         with defer_interrupt():
             from gossip.process.network_wait import wait_for_addresses
+            from gossip.process.parent import is_start_cancelled
 
-        choose_addresses = wait_for_addresses
+        def is_cancelled() -> bool:
+            return bool(args.until_eof) and is_start_cancelled(is_embedded=args.embedded)
+
+        choose_addresses = partial(wait_for_addresses, is_cancelled=is_cancelled)
     try:
         return load_reloadable_settings(args.config, args.set, options, choose_addresses)
     except PartialConfigError as error:

@@ -21,17 +21,23 @@ _POLL_S = 0.5
 
 
 def wait_for_addresses(
-    rule: ListenRule, seeds: Sequence[str], warn: Warn = own_address.ignore_warning
+    rule: ListenRule,
+    seeds: Sequence[str],
+    warn: Warn = own_address.ignore_warning,
+    *,
+    is_cancelled: Callable[[], bool] = lambda: False,
 ) -> Addresses:
     """Return the addresses for `rule`, once its interface or network has one. `warn` receives warnings.
 
     A service also waits while the host is offline. After `SERVICE_WAIT_S` it exits with status 1, so that it
-    does not hold up the boot; systemd then starts it again.
+    does not hold up the boot; systemd then starts it again. SIGTERM or `is_cancelled` ends the wait, and the
+    process with status 0.
     """
     if "NOTIFY_SOCKET" in os.environ and _falls_back_to_loopback(rule):
-        _wait("waiting for the network to come up", lambda: not own_address.is_offline())
+        _wait("waiting for the network to come up", lambda: not own_address.is_offline(), is_cancelled)
     while (addresses := rule.find_addresses(seeds, warn)) is None:
-        _wait(f"waiting for an address: {rule.describe_wait()}", lambda: bool(rule.matching_ips()))
+        message = f"waiting for an address: {rule.describe_wait()}"
+        _wait(message, lambda: bool(rule.matching_ips()), is_cancelled)
     return addresses
 
 
@@ -47,8 +53,8 @@ def _falls_back_to_loopback(rule: ListenRule) -> bool:
     return not (rule.selector or rule.advertise) and own_address.is_offline()
 
 
-def _wait(message: str, is_over: Callable[[], bool]) -> None:
-    """Show `message` and poll `is_over`. Exit on SIGTERM, or if a service has waited too long."""
+def _wait(message: str, is_over: Callable[[], bool], is_cancelled: Callable[[], bool]) -> None:
+    """Show `message` and poll `is_over`. Exit on SIGTERM, if cancelled, or if a service has waited too long."""
     previous = signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # PID 1 has no default action
     try:
         with queue_standard_error():
@@ -56,6 +62,8 @@ def _wait(message: str, is_over: Callable[[], bool]) -> None:
         _report_status(message)
         deadline = time.monotonic() + SERVICE_WAIT_S
         while not is_over():
+            if is_cancelled():
+                sys.exit(0)
             if "NOTIFY_SOCKET" in os.environ and time.monotonic() >= deadline:
                 sys.exit(1)
             time.sleep(_POLL_S)

@@ -10,8 +10,6 @@ from __future__ import annotations
 import os
 import signal
 from contextlib import suppress
-from math import inf
-from time import monotonic
 
 from gevent.select import select
 from gevent.socket import wait_read
@@ -20,8 +18,6 @@ from gossip.common.util.lifeline import PROGRAM_FAILED, STOP_SIGNALS
 from gossip.server.daemon import Daemon
 from gossip.server.log.daemon_events import ParentProgramExited
 from gossip.server.log.logger import NodeLog
-
-_ENDED_BY_SIGNAL_S = 1.0  # a program that vanishes later has survived the signal, and then crashed
 
 
 def crash_at_eof(daemon: Daemon, log: NodeLog) -> None:
@@ -35,17 +31,27 @@ def crash_at_eof(daemon: Daemon, log: NodeLog) -> None:
 
 def has_program_ended() -> bool:
     """Return whether the program of an embedded node has already closed its Cluster, or has died."""
-    readable, _, _ = select([0], [], [], 0)
-    return bool(readable)
+    return _is_stdin_ready()
+
+
+def is_start_cancelled(*, is_embedded: bool) -> bool:
+    """Return whether a node with `--until-eof` should give up waiting to start. Never blocks.
+
+    A stop signal counts here. The program is still inside `Cluster()`, so it has no work to finish, and it
+    cannot act on the signal until that call ends.
+    """
+    if is_embedded:
+        return has_program_ended() or not signal.sigpending().isdisjoint(STOP_SIGNALS)
+    return _is_stdin_ready() and not _read_stdin()
 
 
 def follow_program(daemon: Daemon, log: NodeLog) -> None:
     """Block until the program of an embedded node ends, then stop the node. Takes over `STOP_SIGNALS`."""
-    signalled_at = -inf
+    was_signalled = False
 
     def note_signal(*_: object) -> None:
-        nonlocal signalled_at
-        signalled_at = monotonic()
+        nonlocal was_signalled
+        was_signalled = True
 
     for signum in STOP_SIGNALS:
         signal.signal(signum, note_signal)
@@ -54,12 +60,17 @@ def follow_program(daemon: Daemon, log: NodeLog) -> None:
     message = _read_stdin()
     if message.startswith(PROGRAM_FAILED):
         daemon.allows_final_leave = False
-    # A program that created its Cluster outside the main thread has no signal handler, so `systemctl stop`
-    # ends it without a message. That is an orderly stop too.
-    if message or monotonic() - signalled_at < _ENDED_BY_SIGNAL_S:
+    # `systemctl stop` can end a program without a message: it has no signal handler, or its own handler
+    # finishes the work and then raises the signal again. That is an orderly stop, however long it takes.
+    if message or was_signalled:
         daemon.stop()
     else:
         crash_at_eof(daemon, log)
+
+
+def _is_stdin_ready() -> bool:
+    readable, _, _ = select([0], [], [], 0)
+    return bool(readable)
 
 
 def _read_stdin() -> bytes:

@@ -211,3 +211,24 @@ def test_the_node_leaves_when_sigterm_to_both_ends_the_program(
     program.signal_both(signal.SIGTERM)
     assert program.popen.wait(DEADLINE_S) == -signal.SIGTERM
     assert observer.wait_for_verdict(program) == "final"
+
+
+@pytest.mark.parametrize(
+    ("signum", "end"),
+    [(signal.SIGTERM, "signal.raise_signal(number)"), (signal.SIGINT, "os._exit(0)")],
+    ids=["reraised", "_exit"],
+)
+def test_a_program_that_works_on_after_a_stop_signal_leaves(observer, join, signum, end):
+    program = join(f"""
+import os, time
+def stop(number, _):
+    time.sleep(2)  # its last requests
+    cluster.set_state(7)
+    signal.signal(number, signal.SIG_DFL)
+    {end}
+signal.signal({int(signum)}, stop)
+{UNCLOSED}
+""")
+    program.signal_both(signum)
+    observer.wait_event("state_changed", member=program.address, state=7)
+    assert observer.wait_for_verdict(program) == "final"
