@@ -8,9 +8,12 @@ from typing import Final
 from gossip.core.backoff import next_backoff_s
 
 # Discord restricts clients that keep using a deleted webhook. But a reverse proxy may also answer 404 while
-# the receiver behind it is down, so the node never gives up.
-_NOT_FOUND_FIRST_S: Final = 600.0
+# the receiver behind it restarts. So the pauses start short, and the node never gives up.
+_NOT_FOUND_FIRST_S: Final = 5.0
 _NOT_FOUND_MAX_S: Final = 86_400.0
+# After a brief outage, only one sender delivers the alert. The others never see the repair, and their pauses
+# would keep doubling from one outage to the next. So a pause is forgotten this long after its end.
+_NOT_FOUND_MEMORY_S: Final = 3600.0
 
 
 class ReceiverBackoff:
@@ -27,6 +30,8 @@ class ReceiverBackoff:
 
     def record_not_found(self, now: float) -> float:
         """Start a pause because the webhook does not exist, twice as long as the last. Return its length."""
+        if now > self._not_found_at + self._not_found_pause_s + _NOT_FOUND_MEMORY_S:
+            self.forget_not_found()
         self._not_found_at = now
         self._not_found_pause_s = next_backoff_s(
             self._not_found_pause_s, _NOT_FOUND_FIRST_S, _NOT_FOUND_MAX_S

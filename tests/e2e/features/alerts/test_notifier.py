@@ -467,10 +467,10 @@ def test_a_deleted_webhook_is_left_alone_for_longer_and_longer(
     with scripted_servers() as start:
         notifier.configure([start(gone, gone, gone, gone, OK, gone)], left_after_s=600)
         notifier.close()  # only this test polls
-        assert [count_requests(after_s) for after_s in (0, 599, 1, 1199, 1)] == [1, 0, 1, 0, 1]
+        assert [count_requests(after_s) for after_s in (0, 4, 1, 9, 1)] == [1, 0, 1, 0, 1]
         (failure,) = notifier.failing_receivers().values()
-        assert f"HTTP {status}; paused for 40m" in failure
+        assert f"HTTP {status}; paused for 20s" in failure
         notifier.clear_failures()  # as a reload does
         assert count_requests(0) == 1
-        assert count_requests(600) == 2  # a delivery, and then a refusal
-        assert count_requests(600) == 1  # the delivery has reset the doubling
+        assert count_requests(5) == 2  # a delivery, and then a refusal
+        assert count_requests(5) == 1  # the delivery has reset the doubling
