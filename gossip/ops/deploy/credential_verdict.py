@@ -21,7 +21,10 @@ from gossip.server.net.tls.errors import INCONCLUSIVE_REASONS, TlsReason
 # block the CRL that revokes it, and expired peers would block the first renewed certificate.
 _REFUSALS: Final = {*TlsReason} - INCONCLUSIVE_REASONS - {TlsReason.REVOKED, TlsReason.EXPIRED}
 _ADVICE: Final = "nothing was changed. Use the cluster's current secret, or a new pass or certificate"
-_OVERRIDE: Final = f"To move this host to another cluster, delete {layout.SECRET_FILE} first and use --join"
+_OVERRIDE: Final = (
+    "To move this host to another cluster, name only new seeds with --join. "
+    f"To start afresh with the same seeds and a new secret, delete {layout.SECRET_FILE} and use --join"
+)
 
 Answers = Mapping[str, RawReply | RequestFailure]  # by the peer's address, or by a seed's unresolved name
 
@@ -51,15 +54,15 @@ def classify_change(
         return CredentialChange(is_older=False, is_move=changes_ca and seeds is Seeds.NEW)
     newest = max(name.number for name in new)
     is_older = any(name.number > newest for name in old)
-    # A revoked secret looks like that of a younger cluster. Only the seeds distinguish a move from the
-    # repetition of a command from before the rotation, which may well include --join.
-    names_other_cluster = seeds is Seeds.NEW if is_older else seeds is not Seeds.UNNAMED
+    # A wrong or revoked secret looks like that of another cluster. Only new seeds distinguish a move from a
+    # repeated command, which may well include --join. To keep a seed, the operator deletes the old secret.
+    names_other_cluster = seeds is Seeds.NEW or (seeds is Seeds.REPEATED and not old)
     return CredentialChange(is_older, is_move=names_other_cluster and new.isdisjoint(old))
 
 
 def find_objection(change: CredentialChange, answers: Answers) -> str | None:
     """Return why the credential must not be installed, as a message for the operator, or None if it may."""
-    advice = f"{_ADVICE}. {_OVERRIDE}" if change.is_older else _ADVICE
+    advice = _ADVICE if change.is_move and not change.is_older else f"{_ADVICE}. {_OVERRIDE}"
     can_outweigh = not change.is_older and any(isinstance(each, RawReply) for each in answers.values())
     # CRLs are not gossiped, so a peer that accepts a revoked certificate merely lacks the list.
     vetoes = {TlsReason.REJECTED_AS_REVOKED} if can_outweigh else _REFUSALS

@@ -77,3 +77,19 @@ def test_a_move_asks_only_the_new_cluster(start_node, tmp_path, installed):
     (tmp_path / "wrong").write_text(format_secrets([generate_secret()]))
     plan = plan_install(tmp_path, "--secret", "wrong", "--join", seed.address)
     assert f"does not work with {seed.address}" in plan
+
+
+@pytest.mark.parametrize("is_seed", [True, False], ids=["on-the-seed", "seed-is-down"])
+def test_an_unchanged_join_is_no_move(start_node, tmp_path, is_seed):
+    member = start_node("old")
+    host = start_service(start_node, tmp_path, "old", [member.address])
+    seed = host.address if is_seed else f"{HOST}:{free_ports(1)[0]}"
+    file = tmp_path / "etc/gossipd/gossipd.toml"
+    file.write_text(file.read_text().replace(member.address, seed))
+    command = ("--secret", "foreign", "--join", seed)
+
+    refusal = plan_install(tmp_path, *command)
+    assert f"does not work with {member.address}" in refusal
+    assert "delete /etc/gossipd/cluster.secret" in refusal
+    (tmp_path / "etc/gossipd/cluster.secret").unlink()
+    assert "would create /etc/gossipd/cluster.secret" in plan_install(tmp_path, *command)
