@@ -48,7 +48,7 @@ from gossip.common.config.setting_types import (
     open_table_setting_type,
     setting_types_of,
 )
-from gossip.common.config.sinks import file_identity, needs_spool, sink_identity
+from gossip.common.config.sinks import file_identity, needs_spool, parse_sink, sink_identity
 from gossip.common.config.variables import ACCESS_LISTS, Expansion, find_unexpanded_in_option, hide_secrets
 from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.paths import expand_path
@@ -152,11 +152,15 @@ class LoadedConfig(NamedTuple):
 
     @property
     def rotates_log_file(self) -> bool:
-        """Whether the sources name a limit for log files. Without one, `log.file` keeps all its events.
+        """Whether the sources name a limit for `log.file`. Without one, that file keeps all its events.
+
+        With a `file:` sink, the limits are the sink's. `log.file` may then be an archive under logrotate.
 
         All three limits at their defaults do not count. A file copied from `gossipd settings` lists them, and
         its user would lose old events without having chosen a limit.
         """
+        if any(parse_sink(text).kind == "file" for text in self.settings.log.sinks):
+            return False
         keys = {"log.rotate_max_bytes", "log.rotate_max_age_s", "log.rotate_keep"}
         given = {key: get_setting_value(self.settings, key) for key in keys if key in self.origins}
         if given == {key: get_setting_value(Settings(), key) for key in keys}:
