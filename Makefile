@@ -156,9 +156,10 @@ hosts-install: $(VENV)/.installed-dev
 	@$(BIN)/python -m tests.support.deploy.install_scenario $(ARGS)
 
 # Timestamps do not show that an environment is broken. Declaring its first targets phony rebuilds them, and all that
-# depends on them. The default PYTHON is not compared, so that `make test` keeps what `make install PYTHON=...` chose.
+# depends on them. Only a PYTHON on the command line is compared: `make test` keeps what `make install PYTHON=...`
+# chose, and a profile may export the variable for another tool.
 check_venv = $(shell sh tools/check_venv.sh $(1) $(2))
-VENV_FAULT := $(call check_venv,$(VENV),$(if $(filter file,$(origin PYTHON)),,$(PYTHON)))
+VENV_FAULT := $(call check_venv,$(VENV),$(if $(filter command,$(origin PYTHON)),$(PYTHON)))
 .PHONY: $(if $(VENV_FAULT),$(BIN)/python $(VENV)/.installed)
 .PHONY: $(if $(call check_venv,$(RACE),$(BIN)/python),$(RACE)/.installed)
 .PHONY: $(if $(call check_venv,$(DEB),$(DEB_PYTHON)),$(DEB)/.installed)

@@ -13,12 +13,13 @@ from tests.support.processes import ROOT
 INSTALLS = "pip install -r requirements.txt"
 
 
-def make(clone, *arguments):
+def make(clone, *arguments, **variables):
     """Run make with a pip that only prints its arguments, so that no package index is needed."""
     pip = "PIP=python -c 'import sys; print(*sys.argv[1:])' pip install"
     search_path = os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])
     command = ["make", pip, *arguments]
-    return subprocess.run(command, cwd=clone, env={"PATH": search_path}, capture_output=True, text=True)
+    environment = {"PATH": search_path, **variables}
+    return subprocess.run(command, cwd=clone, env=environment, capture_output=True, text=True)
 
 
 @pytest.fixture
@@ -66,11 +67,15 @@ def test_a_broken_environment_is_rebuilt(clone, damage, reason):
     assert f"rebuilding .venv, because {reason}" in planned and INSTALLS in planned
 
 
-def test_another_python_replaces_the_environment(clone, tmp_path):
+def test_another_python_replaces_the_environment_only_from_the_command_line(clone, tmp_path):
     other = tmp_path / "python"
     other.write_text("#!/bin/sh\necho /opt/python 3.99.0\n")
     other.chmod(0o755)
     assert f"{other} -m venv --clear .venv" in make(clone, "--dry-run", "install", f"PYTHON={other}").stdout
+    exported = make(clone, "install", PYTHON=str(other))
+    assert exported.stdout == "gossipd is installed; now run:  . .venv/bin/activate\n"
+    (clone / ".venv/bin/activate").unlink()
+    assert "rebuilding .venv" in make(clone, "--dry-run", "install", PYTHON=str(other)).stdout
 
 
 def test_a_misspelt_python_fails_and_leaves_the_environment(clone):
