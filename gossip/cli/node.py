@@ -199,7 +199,7 @@ def run_node(args: argparse.Namespace) -> int:
     warnings = [
         *args.warnings,
         *source.loaded.warnings,
-        *find_setting_warnings(settings),
+        *find_setting_warnings(settings, is_typed=args.from_python is None),
         *find_shadowed_fields(settings.log.fields),
     ]
     if args.check_config:

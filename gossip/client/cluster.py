@@ -10,7 +10,6 @@ from types import TracebackType
 from typing import Any, NoReturn, Self, TypeVar, overload
 
 from gossip.client.arguments import merge_settings, normalize_tags
-from gossip.client.callbacks import LOG
 from gossip.client.connection import connect_to_node
 from gossip.client.event_queue import Events
 from gossip.client.members import Answer, GossipError, Instance, Member, NoMember, NoService, Tags, TooFew
@@ -21,7 +20,6 @@ from gossip.client.session import NodeSession, Session
 from gossip.client.snapshot import MemberSnapshot
 from gossip.client.timeouts import Deadline
 from gossip.common.control.client import ControlClient
-from gossip.common.util.typos import find_tag_typo
 from gossip.core.views.selection import build_query, select
 
 _CHANGE_VISIBLE_TIMEOUT_S = 1.0
@@ -334,9 +332,6 @@ class Cluster(Members):
         """
         wanted = normalize_tags(tags)
         assignments = [f"{name}={value}" for name, value in wanted.items()]
-        for text in assignments:
-            if typo := find_tag_typo(text):
-                LOG.warning("tag %r: %s", text, typo)
         self._update_own_member(
             lambda me: wanted == {name: me.tags.get(name, "") for name in wanted}, "tags", "--", *assignments
         )

@@ -17,25 +17,35 @@ from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import printable
 
 
-def find_setting_warnings(settings: Settings) -> Iterator[str]:
-    """Yield a warning for each likely mistake: a typo, a misleading command, or an unreachable deadline."""
+def find_setting_warnings(settings: Settings, *, is_typed: bool = True) -> Iterator[str]:
+    """Yield a warning for each likely mistake: a typo, a misleading command, or an unreachable deadline.
+
+    `is_typed` is false for the arguments of a Python program. These have no shell or TOML syntax to get
+    wrong, so a value such as `/items?page=1&size=50` is meant as it is.
+    """
+    if is_typed:
+        yield from _find_typos(settings)
+    yield from find_scope_warnings(settings)
+    if overflow := find_overflow_warning(settings):
+        yield overflow
+    yield from _find_command_warnings(settings)
+    yield from find_misplaced_options(settings.log.sinks)
+    if settings.notify.left_after_s >= settings.blacklist.forget_after_s:
+        yield "notify.left_after_s: no alert is sent unless this is less than blacklist.forget_after_s"
+
+
+def _find_typos(settings: Settings) -> Iterator[str]:
+    """Yield a warning for each misplaced setting, stray separator and typographic quote."""
     for name, value in settings.tags.items():
         if intended := _setting_mistaken_for_tag(name, value, settings):
             tag = f"{abbreviate(name)} = {format_value(value)}"
             yield f"{tag} is in the [tags] section; {did_you_mean(intended)}"
         if typo := find_tag_typo(f"{name}={value}"):
             yield f"tags.{abbreviate(name)} = {format_value(value)}: {typo}"
-    yield from find_scope_warnings(settings)
-    if overflow := find_overflow_warning(settings):
-        yield overflow
     for key, texts in {"node.name": [settings.node.name], "hooks.run": settings.hooks.run}.items():
         for text in texts:
             if typo := find_quote_typo(text):
                 yield f"{key} = {format_value(text)}: {typo}"
-    yield from _find_command_warnings(settings)
-    yield from find_misplaced_options(settings.log.sinks)
-    if settings.notify.left_after_s >= settings.blacklist.forget_after_s:
-        yield "notify.left_after_s: no alert is sent unless this is less than blacklist.forget_after_s"
 
 
 def _find_command_warnings(settings: Settings) -> Iterator[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from gossip import Cluster
 from gossip.cli import main
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.loader import load_settings
@@ -149,10 +150,17 @@ def test_the_advice_about_a_separator_works(typed, intended):
     assert node.own_tags == intended
 
 
-def test_a_pass_and_the_library_warn_of_a_separator(tmp_path, capsys, caplog):
+def test_a_pass_warns_of_a_separator_but_the_library_does_not(tmp_path, capsys, caplog):
     secret = tmp_path / "secret"
     secret.write_text(format_secrets([generate_secret()]))
     assert main.main(["pass", "127.0.0.1", "--secret", str(secret), "--tag", "role=web,"]) == 0
     assert "write --tag role=web\n" in capsys.readouterr().err
-    World().join("one").set_tags(role="web,")
-    assert 'the final "," is part of the value' in caplog.text
+    World().join("one").set_tags(role="web,", task="/items?page=1&size=50")
+    assert caplog.text == ""
+
+
+def test_the_node_of_a_program_gives_no_hints_about_typing(tmp_path):
+    log = tmp_path / "events.jsonl"
+    with Cluster(tags={"task": "/items?page=1&size=50"}, settings={"log": {"file": str(log)}}):
+        pass
+    assert "node_started" in log.read_text() and "single tag" not in log.read_text()
