@@ -20,7 +20,7 @@ from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.usage.subcommands import SUBCOMMANDS
 from gossip.server.commands import registry
 from tests.support import launch
-from tests.support.doc_sessions import follow_in, needs, typed_steps
+from tests.support.doc_sessions import Step, follow_in, needs, typed_steps
 from tests.support.processes import GOSSIPD, HOST, ROOT, Node, free_ports, starting
 
 MAKEFILE = (ROOT / "Makefile").read_text()
@@ -131,7 +131,15 @@ def test_the_config_file_of_the_readme(tmp_path: Path) -> None:
 
 @needs("socat")
 def test_log_shipping_in_the_readme(tmp_path: Path) -> None:
-    follow_in(tmp_path, typed_steps(part("README.md", "Ship JSON logs")))
+    """When a connection ends, socat resets the terminal if it writes there, which stops a background job."""
+    collector, node = typed_steps(part("README.md", "Ship JSON logs"))
+    steps = [collector]
+    for state in (7, 8):
+        change = f"until gossipd state {state}; do sleep 0.2; done &"  # once the control socket is open
+        shipped = f'..."event":"own_state_set"..."state":{state}...'
+        stop = Step("kill %gossipd; wait %gossipd", ['..."event":"node_stopped"...', "..."])
+        steps += [node, Step(change, [shipped, "..."]), stop]
+    follow_in(tmp_path, steps)
 
 
 def test_the_cluster_of_the_readme(tmp_path: Path) -> None:

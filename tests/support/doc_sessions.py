@@ -195,6 +195,7 @@ def follow_in(folder: Path, steps: Iterable[Step]) -> None:
         somebody.follow(Step(". .venv/bin/activate", []))
         for step in steps:
             somebody.follow(step)
+        somebody.follow(Step("jobs -s | wc -l", ["0"]))  # the terminal has stopped no background job
 
 
 def running_in(folder: Path) -> list[int]:
