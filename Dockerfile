@@ -1,13 +1,17 @@
 # A gossipd node in a container. See docs/DEPLOYMENT.md for usage; compose.yaml runs a five-node cluster.
+
+# Users keep secrets in their clone. This stage selects the project's own files, so that no layer of the image has others.
+FROM python:3.11-slim AS project
+COPY . /clone
+RUN ["python", "-I", "/clone/gossip/common/util/manifest.py", "/project"]
+
 FROM python:3.11-slim
 
 WORKDIR /opt/gossipd
 COPY requirements.txt ./
 COPY requirements/dns.txt ./requirements/
 RUN ["pip", "install", "--no-cache-dir", "--disable-pip-version-check", "-r", "requirements.txt", "-r", "requirements/dns.txt"]
-COPY gossipd.py ./
-COPY config ./config
-COPY gossip ./gossip
+COPY --from=project /project ./
 RUN ["python", "-m", "compileall", "-q", "gossip"]
 # A fixed UID, so that volume ownership is predictable on the host.
 RUN ["useradd", "--uid", "10001", "--home-dir", "/data", "--create-home", "gossipd"]

@@ -19,6 +19,7 @@
 # make mutate  mutation tests of the code that decides what to trust and who is dead (long; ARGS=gossip/server/net/tls limits it)
 # make soak   ten minutes of mixed load on five nodes; fails on data loss, crashes or leaks (ARGS is passed on)
 # make docs   regenerate the reference pages in docs/ and config/events.schema.json
+# make manifest  list the files that packages take, after `git add` or `git rm` in gossip/, config/ or docs/
 # make bench  relative cost of the listener, core, library, log shipping and an idle node (eight minutes; needs a C compiler)
 # make figures  check the protocol's performance targets in full-size simulations (over an hour; ARGS="--scale 0.1" is faster)
 # make churn  simulate a week of autoscaling; fails unless memory, requests and the log level off (long; ARGS="--days 3 --per-day 200")
@@ -39,7 +40,7 @@ DEB := .venv-deb
 DEB_PYTHON ?= /usr/bin/python3
 PIP := python -m pip install --quiet --disable-pip-version-check
 
-.PHONY: short-help help install run lesson bytecode test test-slow test-quick test-portable coverage lint types check sim search model fuzz mutate soak bench docs scorecard figures churn race hosts hosts-install outages outside deb clean
+.PHONY: short-help help install run lesson bytecode test test-slow test-quick test-portable coverage lint types check sim search model fuzz mutate soak bench docs manifest scorecard figures churn race hosts hosts-install outages outside deb clean
 
 short-help:
 	@sed -n '/^# make install/,/^#$$/s/^# //p' Makefile
@@ -129,6 +130,10 @@ bench: $(VENV)/.installed $(RACE)/.installed
 
 docs: $(VENV)/.installed
 	@$(BIN)/python -m tools.reference
+
+MANIFEST := gossip/manifest.txt
+manifest:
+	@files=$$(git ls-files --error-unmatch gossipd.py gossip config docs) && echo "$$files" > $(MANIFEST)
 
 scorecard: $(VENV)/.installed
 	@$(BIN)/python gossipd.py sim --scorecard --worst docs/internals/ATTACKS.md $(ARGS)

@@ -192,12 +192,13 @@ def _load_planned(argv: Sequence[str]) -> tuple[Settings, Sequence[str]]:
 def run_node(args: argparse.Namespace) -> int:
     """Run a node until it stops, or only validate its settings (`--check-config`); return the exit status."""
     with defer_interrupt():
-        from gossip.common.config.lint import find_setting_warnings
+        from gossip.common.config.lint import find_omitted_edits, find_setting_warnings
         from gossip.server.log.catalogue import find_shadowed_fields
 
     settings, source = _load_node_settings(args, may_wait=not args.check_config)
     warnings = [
         *args.warnings,
+        *find_omitted_edits(args.config or ()),
         *source.loaded.warnings,
         *find_setting_warnings(settings, is_typed=args.from_python is None),
         *find_shadowed_fields(settings.log.fields),

@@ -54,7 +54,7 @@ def _falls_back_to_loopback(rule: ListenRule) -> bool:
 
 
 def _wait(message: str, is_over: Callable[[], bool], is_cancelled: Callable[[], bool]) -> None:
-    """Show `message` and poll `is_over`. Exit on SIGTERM, if cancelled, or if a service has waited too long."""
+    """Show `message` and poll `is_over`. Exit on SIGTERM, if cancelled, or at a service's time limit."""
     previous = signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # PID 1 has no default action
     try:
         with queue_standard_error():

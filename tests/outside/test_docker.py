@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.outside.programs import CACHE_DIR, conda, debian, fetch_once, require_root
+from tests.support.deploy.used_clone import TOKEN, WARNING, plant_secrets
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT
 
@@ -79,6 +80,7 @@ class Docker:
             copy = shutil.copytree if (ROOT / name).is_dir() else shutil.copy
             (self.project / name).parent.mkdir(exist_ok=True)
             copy(ROOT / name, self.project / name)
+        plant_secrets(self.project)
 
     def _make_base(self) -> None:
         packages = "--include=python3,python3-pip,python-is-python3"
@@ -180,6 +182,12 @@ def test_a_node_that_stops_leaves_and_comes_back_as_the_same(compose: Docker) ->
     assert seen_by(compose, "node1")["172.30.0.13:5001"] == "left"
     compose.do("docker compose start node3")
     expect_all(compose)
+
+
+def test_no_layer_of_the_image_holds_a_secret_of_the_clone(docker: Docker) -> None:
+    found = docker.do(f"docker save gossipd | grep -aoF -e {TOKEN} -e hooks/TOKEN | sort -u")
+    assert found == "hooks/TOKEN\n"  # from the unedited sample
+    assert WARNING in docker.do("docker run --rm --network none gossipd --check-config")
 
 
 def test_logs_do_not_fill_the_disk(compose: Docker) -> None:

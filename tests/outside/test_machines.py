@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -11,10 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from gossip.common.util.manifest import list_installed_files
 from gossip.ops.deploy.layout import MANUAL_INSTALL_GLOBS
-from gossip.ops.deploy.program_files import source_files
+from tests.compat.released_version import Version0110, unpack
 from tests.outside.programs import debian
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
+from tests.support.deploy.used_clone import TOKEN, copy_project, plant_secrets
 from tests.support.doc_samples import sample
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT
@@ -51,7 +54,7 @@ def built(source: Path) -> Path:
 def package() -> Path:
     """The current Debian package; the one in dist/ is reused if it is up to date."""
     sources = [
-        *source_files().values(),
+        *list_installed_files().values(),
         *(ROOT / "deb").iterdir(),
         *ROOT.glob("requirements*.txt"),
         *ROOT.glob("requirements/*.txt"),
@@ -279,6 +282,28 @@ def copy_by_hand(machine: ContainerHost, source: Path) -> None:
     subprocess.run(["tar", "-C", DEB, "-rf", packed, "--transform=s,^lib,.venv/lib,", "lib"], check=True)
     machine.run(f"mkdir -p /opt/gossipd && tar -C /opt/gossipd -xf {machine.upload(packed)}")
     machine.run("python3 -m venv --without-pip /opt/gossipd/.venv")
+
+
+@pytest.mark.parametrize("way", ["over ssh", "package", "in place"])
+def test_an_upgrade_removes_the_secrets_that_0_11_0_copied(site, machine, package, tmp_path, way):
+    old = shutil.copytree(unpack(Version0110.commit), tmp_path / "old")
+    shutil.copy(ROOT / "requirements.txt", old)
+    plant_secrets(old)
+    site.run_as_operator(f"{sys.executable} {old}/gossipd.py install root@{machine.ip}")
+    machine.run("gossipd call state 7")
+    search = f"grep -rl {TOKEN} /opt /etc/gossipd /var/tmp"
+    assert "shipped/cluster.secret" in machine.run(search)
+
+    if way == "over ssh":
+        site.run_as_operator(f"gossipd install root@{machine.ip}")
+    elif way == "package":
+        machine.run(f"{INSTALL} {machine.upload(package)}")
+    else:
+        copy_by_hand(machine, copy_project(tmp_path / "new"))
+        machine.run("/opt/gossipd/.venv/bin/python /opt/gossipd/gossipd.py install")
+        assert "ExecStart=/opt/gossipd/.venv/" in machine.run("systemctl cat gossipd")
+    assert machine.run(search, status=1) == ""
+    wait_until(lambda: state_of(machine) == "7", lambda: machine.run("journalctl -u gossipd"))
 
 
 @pytest.mark.long

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import os
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from pathlib import Path
 
 from gossip.common.config.checks import find_overflow_warning, find_scope_warnings, parse_check
 from gossip.common.config.hooks import split_event_filter
@@ -11,6 +13,8 @@ from gossip.common.config.loader import SETTINGS, ConfigError, get_setting_value
 from gossip.common.config.shell_operators import find_shell_operator_warning
 from gossip.common.config.sinks import find_misplaced_options
 from gossip.common.util.formatting import abbreviate, format_value
+from gossip.common.util.manifest import lacks_edits
+from gossip.common.util.program import SHIPPED_DIR
 from gossip.common.util.typos import did_you_mean, find_quote_typo, find_tag_typo
 from gossip.core.redaction import redact_to_hosts
 from gossip.core.settings import Settings, resolve_checks
@@ -32,6 +36,17 @@ def find_setting_warnings(settings: Settings, *, is_typed: bool = True) -> Itera
     yield from find_misplaced_options(settings.log.sinks)
     if settings.notify.left_after_s >= settings.blacklist.forget_after_s:
         yield "notify.left_after_s: no alert is sent unless this is less than blacklist.forget_after_s"
+
+
+def find_omitted_edits(paths: Iterable[str]) -> Iterator[str]:
+    """Yield a warning for each of this package's own files in `paths` that was edited before the build."""
+    for path in paths:
+        file = Path(os.path.realpath(path))
+        if file.parent == SHIPPED_DIR and lacks_edits(file):
+            yield (
+                f"this package was built from a clone with an edited config/{file.name}, and does not "
+                "contain those settings; copy the edited file to this host, and name it with --config"
+            )
 
 
 def _find_typos(settings: Settings) -> Iterator[str]:

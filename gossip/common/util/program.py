@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final
 
 _PACKAGE: Final = Path(__file__).resolve().parents[2]
-_INSTALLED: Final = _PACKAGE / "shipped"  # where pyproject.toml puts these files in a wheel
+_INSTALLED: Final = _PACKAGE / "shipped"  # where manifest.py puts these files in a wheel
 _IS_INSTALLED: Final = _INSTALLED.is_dir()
 ROOT: Final = _PACKAGE.parent
 _VENV: Final = ROOT / ".venv" / "bin" / "python"  # in a clone, once `make` has run

@@ -18,12 +18,19 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from gossip.common.config.lint import find_setting_warnings
-from gossip.common.util.program import MANUAL_DIR, ROOT, python_executable, render_systemd_unit
+from gossip.common.util.manifest import list_installed_files
+from gossip.common.util.program import (
+    MANUAL_DIR,
+    ROOT,
+    list_bundled_files,
+    python_executable,
+    render_systemd_unit,
+)
 from gossip.common.util.terminal import print_lines
 from gossip.ops.deploy import DeployError, layout, systemd_unit
 from gossip.ops.deploy.install_checks import check_installation
 from gossip.ops.deploy.layout import COPY_DIR
-from gossip.ops.deploy.program_files import dependency_files, program_fingerprint, source_files
+from gossip.ops.deploy.program_files import VERSION_FILE, dependency_files, program_fingerprint
 from gossip.ops.deploy.secret_passes import credential_for_local_host
 from gossip.ops.deploy.settings_file import (
     TLS_MODE_BY_PHASE,
@@ -69,23 +76,26 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     settings = plan.settings
     location = choose_location(target)
     wanted = layout.base_resources(plan.text, credential)
-    shadowing: list[str] = []
+    obsolete: list[str] = []
     if not (target.is_superuser or target.is_live_system):  # only root can create the user
         del wanted[0]
     if location.directory.is_relative_to(layout.PACKAGE_DIR):
         wanted += layout.package_resources()
-        shadowing = [path for path in layout.SHADOWING_PATHS if target.exists(path)]
+        obsolete = [path for path in layout.SHADOWING_PATHS if target.exists(path)]
     else:
         wanted += layout.program_resources(
             program_fingerprint() if location.is_copy else "", location.launcher_text(), location.unit_text()
         )
+        # Copies that releases up to 0.11.0 made may hold the operator's secrets.
+        if not location.is_copy and target.exists(f"{COPY_DIR}/{VERSION_FILE}"):
+            obsolete = [COPY_DIR]
     todo = [resource for resource in wanted if not target.is_up_to_date(resource)]
-    changed = {*shadowing, *(resource.path for resource in todo)}
+    changed = {*obsolete, *(resource.path for resource in todo)}
     has_systemd = target.is_live_system and systemd_unit.has_systemd()
     target.has_begun = not args.dry_run
     if has_systemd:
         changed |= _track_pending_changes(target, changed, args.dry_run)
-    _remove(shadowing, args, target)
+    _remove(obsolete, args, target)
     for resource in todo:
         is_new = not target.exists(resource.path)
         if args.dry_run:
@@ -249,7 +259,8 @@ def choose_location(target: InstallTarget) -> ProgramLocation:
             interpreter,
             interpreter.resolve(),
             Path(sys.base_prefix),
-            *source_files().values(),
+            *list_installed_files().values(),
+            *list_bundled_files().values(),  # in place, commands read these instead of the originals
             *dependency_files().values(),
         ]
         if not any(map(_is_hidden, needed_paths)):

@@ -12,7 +12,7 @@ import sys
 import tarfile
 import zipfile
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from functools import cache
 from hashlib import sha256
 from importlib.machinery import EXTENSION_SUFFIXES
@@ -22,7 +22,8 @@ from pathlib import Path, PurePath
 from threading import Lock
 from typing import Final
 
-from gossip.common.util.program import EXTRAS, MANUAL_DIR, ROOT, SHIPPED_DIR
+from gossip.common.util.manifest import list_installed_files
+from gossip.common.util.program import EXTRAS, ROOT, SHIPPED_DIR
 from gossip.core.text import printable
 from gossip.ops.deploy import DeployError
 
@@ -31,42 +32,26 @@ _SOURCE_DIR: Final = ROOT / "gossip"
 _EXTRAS: Final = ("dns", "templates")  # included if installed here
 _REQUIREMENT_NAME: Final = re.compile(r"[\w.-]+")
 _SKIPPED_DIRS: Final = {"__pycache__", "tests"}
-_SKIPPED_FILES: Final = {"RECORD", "INSTALLER", "REQUESTED", "direct_url.json"}  # specific to this host
+# These are specific to this host. RECORD stays, so that a copy can tell its own files from added ones.
+_SKIPPED_FILES: Final = {"INSTALLER", "REQUESTED", "direct_url.json"}
 _SUFFIX: Final = re.compile(r"\.cpython-3(\d+)-(\w+)-linux-gnu\.so")
 _GLIBC: Final = re.compile(r"glibc 2\.(\d+)")
 _GLIBC_MINOR_MIN: Final = 17  # glibc 2.17, as in manylinux2014
 _archive_locks: Final = defaultdict[str, Lock](Lock)  # one lock per ABI suffix
 
 
-@cache
-def source_files() -> dict[str, Path]:
-    """Return gossipd's own files, including samples and the manual, keyed by relative path in a copy."""
-    files = {"gossipd.py": ROOT / "gossipd.py", **dict(_walk_files(_SOURCE_DIR, "gossip/"))}
-    if SHIPPED_DIR.parent != _SOURCE_DIR:  # running from a source checkout
-        files |= {
-            **dict(_walk_files(SHIPPED_DIR, "gossip/shipped/")),
-            **dict(_walk_files(MANUAL_DIR, "gossip/manual/")),
-        }
-    return files
-
-
 def dependency_files() -> dict[str, Path]:
     """Return the files of the installed dependencies, keyed by relative path in a copy."""
     files: dict[str, Path] = {}
     for package in _dependencies().values():
-        if package.files is None:  # this program is a copy
-            return {
-                name: path
-                for name, path in _walk_files(ROOT, "")
-                if name not in {VERSION_FILE, *source_files()}
-            }
-        names = [name for name in map(str, package.files) if _should_copy(name)]
+        # A distribution's own packages list no files. The system's Python finds them where they are.
+        names = [name for name in map(str, package.files or ()) if _should_copy(name)]
         files |= {name: Path(str(package.locate_file(name))) for name in names}
     return {name: path for name, path in files.items() if path.is_file()}
 
 
 def _should_copy(name: str) -> bool:
-    """Return whether a package's file belongs in a copy: no tests, bytecode, scripts or pip records."""
+    """Return whether a package's file belongs in a copy: no tests, bytecode, scripts or pip's notes."""
     path = PurePath(name)
     return not {"..", *_SKIPPED_DIRS} & {*path.parts} and path.name not in _SKIPPED_FILES
 
@@ -80,7 +65,7 @@ def pinned_requirements() -> list[str]:
 def program_fingerprint(suffix: str = EXTENSION_SUFFIXES[0]) -> str:
     """Return a hash of gossipd's files, its dependency versions and the extension suffix (the Python ABI)."""
     digest = sha256("\n".join([suffix, *pinned_requirements(), ""]).encode())
-    for name, path in sorted(source_files().items()):
+    for name, path in sorted(list_installed_files().items()):
         digest.update(f"{name}\0{sha256(path.read_bytes()).hexdigest()}\n".encode())
     return digest.hexdigest()
 
@@ -114,14 +99,6 @@ def _requirement_names(requirements: Iterable[str]) -> list[str]:
     return [each[0] for each in found if each]
 
 
-def _walk_files(directory: Path, prefix: str) -> Iterator[tuple[str, Path]]:
-    """Yield (`prefix` + relative path, path) for each file under a directory, except tests and bytecode."""
-    for path in directory.rglob("*"):
-        name = path.relative_to(directory)
-        if path.is_file() and not _SKIPPED_DIRS & {*name.parts}:
-            yield f"{prefix}{name}", path
-
-
 # Archives for other hosts.
 
 
@@ -153,7 +130,7 @@ def _build_archive_once(suffix: str, libc: str, directory: Path) -> Path | str:
     archive_path = directory / "program.tar.gz"
     version_file.write_text(program_fingerprint(suffix), "utf-8")
     with tarfile.open(archive_path, "w:gz", compresslevel=3) as archive:
-        for name, path in {**packages, **source_files(), VERSION_FILE: version_file}.items():
+        for name, path in {**packages, **list_installed_files(), VERSION_FILE: version_file}.items():
             archive.add(path.resolve(), name, recursive=False)
     return archive_path
 
@@ -190,7 +167,7 @@ def _download_dependencies(suffix: str, libc: str, directory: Path) -> dict[str,
     for wheel in directory.glob("*.whl"):
         with zipfile.ZipFile(wheel) as packed:
             packed.extractall(lib, [name for name in packed.namelist() if _should_copy(name)])
-    return dict(_walk_files(lib, ""))
+    return {str(path.relative_to(lib)): path for path in lib.rglob("*") if path.is_file()}
 
 
 def _pip_platform_options(suffix: str, libc: str) -> list[str]:

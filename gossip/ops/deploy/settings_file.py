@@ -13,7 +13,6 @@ import re
 import socket
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import tomlkit
@@ -35,6 +34,7 @@ from gossip.common.config.loader import (
 from gossip.common.config.setting_types import WILDCARD
 from gossip.common.config.variables import Expansion
 from gossip.common.util.formatting import abbreviate
+from gossip.common.util.manifest import ORIGINALS_DIR
 from gossip.common.util.text_file import SECRET_MAX, SETTINGS_MAX, UnreadableError, read_text
 from gossip.common.util.toml_file import parse_toml
 from gossip.core.settings import Settings
@@ -47,7 +47,7 @@ from gossip.ops.deploy.target import InstallTarget
 
 # A running cluster is secured in two phases. This is the `tls.mode` for each value of `--close`.
 TLS_MODE_BY_PHASE: Final = {"both": "prefer", "tls": "require"}
-_INITIAL_FILE: Final = Path(__file__).with_name("initial.toml")  # users edit config/gossipd.toml
+_INITIAL_FILE: Final = ORIGINALS_DIR / "gossipd.toml"  # users edit config/gossipd.toml
 # These go only into a new settings file.
 _INITIAL_SETTINGS: Final = ("http.listen=:5101", "log.leave_out=pull_finished", "notify.left_after_s=600")
 _PREFER: Final = re.compile(r"""^[^#\n]*\bmode["']?\s*=\s*(["'])prefer\1.*""", re.MULTILINE)
@@ -81,6 +81,8 @@ def prepare_settings(
     has_explicit_mode = bool(args.close) or any(each.startswith("tls.mode") for each in args.set)
     try:
         text = read_text(_INITIAL_FILE if is_new else path, SETTINGS_MAX)
+        if is_new:
+            text = text.replace("`gossipd.py ", "`gossipd ")
         before = _parse_flat(text)
         initial = _initial_values(args, target, has_name=bool(binding.name)) if is_new else {}
         text = set_toml_values(text, {**initial, **_values_from_args(args, before)})

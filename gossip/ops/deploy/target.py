@@ -16,11 +16,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from gossip.common.util.manifest import copy_files, list_installed_files
 from gossip.common.util.text_file import SETTINGS_MAX, read_verbatim
 from gossip.core.text import printable
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.layout import MANUAL_INSTALL_DIR, USER, Resource
-from gossip.ops.deploy.program_files import VERSION_FILE, dependency_files, source_files
+from gossip.ops.deploy.program_files import VERSION_FILE, dependency_files
 
 _NO_LOGIN: Final = "/usr/sbin/nologin"
 _DEFAULT_MODES: Final = {"directory": 0o755, "file": 0o644}  # for new resources that specify no mode
@@ -201,10 +202,7 @@ class InstallTarget:
         directory.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".gossipd-", dir=directory.parent) as private:
             new = Path(private) / "new"
-            for name, source in {**dependency_files(), **source_files()}.items():
-                target = new / name
-                target.parent.mkdir(parents=True, exist_ok=True)
-                shutil.copyfile(source, target)
+            copy_files(dependency_files() | list_installed_files(), new)
             (new / VERSION_FILE).write_text(resource.content, "utf-8")
             compileall.compile_dir(new, quiet=2, workers=0, stripdir=str(new), prependdir=resource.path)
             if directory.exists():

@@ -32,7 +32,7 @@ from gossip.ops.deploy.target import InstallTarget
 from gossip.server.net.tls.secret import issue_pass
 from tests.support.processes import DEADLINE_S, HOST, ROOT, free_ports, settings
 
-SHIPPED = (ROOT / "gossip/ops/deploy/initial.toml").read_text()
+SHIPPED = (ROOT / "gossip/common/config/originals/gossipd.toml").read_text().replace("gossipd.py", "gossipd")
 
 
 # Resources and service actions.

@@ -1,0 +1,82 @@
+"""The one rule for which files go into a wheel, a source archive, an image or an installed copy.
+
+Users keep secrets in their clone, in new files and in the settings files of config/. So a package takes only
+the files that `gossip/manifest.txt` lists, and the originals of the settings files. `make manifest` writes
+that list. It is a file, because a download has no `.git` to ask.
+
+The builds run this file by path, so it imports only the standard library. As a script, it copies the
+project's files into the directory that its argument names.
+"""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import tomllib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+_ROOT: Final = Path(__file__).resolve().parents[3]
+_ORIGINALS: Final = "gossip/common/config/originals"
+ORIGINALS_DIR: Final = _ROOT / _ORIGINALS
+_INSTALLED_DIRS: Final = {"config": "gossip/shipped", "docs": "gossip/manual"}
+
+
+def list_project_files() -> dict[str, Path]:
+    """Return the source of each file that may be shipped, by its path in a clone.
+
+    This works in an installed package too. Absent files are omitted: an image has no manual, for example.
+    """
+    names = (_ROOT / "gossip" / "manifest.txt").read_text("utf-8").splitlines()
+    is_installed = (_ROOT / _INSTALLED_DIRS["config"]).is_dir()
+    files = {name: _ROOT / (_installed_name(name) if is_installed else name) for name in names}
+    for name in ("gossipd.toml", "production.toml"):
+        if _is_edited(files[f"config/{name}"]) or (_ROOT / _marker_name(name)).exists():
+            files[_marker_name(name)] = ORIGINALS_DIR / "README.txt"
+        files[f"config/{name}"] = ORIGINALS_DIR / name
+    return {name: path for name, path in files.items() if path.is_file()}
+
+
+def list_installed_files() -> dict[str, Path]:
+    """Return the files of `list_project_files`, by their path in a wheel or an installed copy."""
+    return {_installed_name(name): path for name, path in list_project_files().items()}
+
+
+def copy_files(files: Mapping[str, Path], directory: Path) -> None:
+    """Copy each file to its relative path under `directory`, readable for all. Raises OSError."""
+    for name, source in files.items():
+        target = directory / name
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(source, target)
+        target.chmod(0o755 if source.stat().st_mode & 0o100 else 0o644)
+
+
+def lacks_edits(file: Path) -> bool:
+    """Return whether a settings file of this package lacks the edits that it had in the clone.
+
+    It does not once the user has replaced it, as by a mount in a container.
+    """
+    return (_ROOT / _marker_name(file.name)).exists() and not _is_edited(file)
+
+
+def _installed_name(name: str) -> str:
+    top, slash, rest = name.partition("/")
+    return _INSTALLED_DIRS.get(top, top) + slash + rest
+
+
+def _marker_name(name: str) -> str:
+    return f"{_ORIGINALS}/{name}.edited"
+
+
+def _is_edited(file: Path) -> bool:
+    """Return whether a settings file differs from its original in more than comments and layout."""
+    original = tomllib.loads((ORIGINALS_DIR / file.name).read_text("utf-8"))
+    try:
+        return tomllib.loads(file.read_text("utf-8-sig")) != original
+    except (OSError, ValueError):
+        return file.exists()
+
+
+if __name__ == "__main__":
+    copy_files(list_project_files(), Path(sys.argv[1]))
