@@ -163,4 +163,4 @@ def test_the_node_of_a_program_gives_no_hints_about_typing(tmp_path):
     log = tmp_path / "events.jsonl"
     with Cluster(tags={"task": "/items?page=1&size=50"}, settings={"log": {"file": str(log)}}):
         pass
-    assert "node_started" in log.read_text() and "single tag" not in log.read_text()
+    assert "listener_started" in log.read_text() and "single tag" not in log.read_text()
