@@ -12,8 +12,10 @@ from gossip.core.backoff import next_backoff_s
 _NOT_FOUND_FIRST_S: Final = 5.0
 _NOT_FOUND_MAX_S: Final = 86_400.0
 # After a brief outage, only one sender delivers the alert. The others never see the repair, and their pauses
-# would keep doubling from one outage to the next. So a pause is forgotten this long after its end.
-_NOT_FOUND_MEMORY_S: Final = 3600.0
+# would keep doubling from one outage to the next. So a pause is forgotten after an hour, plus a multiple
+# of its length. The long pauses of a deleted webhook thus outlast the quiet time between two incidents.
+_MEMORY_S: Final = 3600.0
+_MEMORY_PAUSES: Final = 200
 
 
 class ReceiverBackoff:
@@ -30,7 +32,7 @@ class ReceiverBackoff:
 
     def record_not_found(self, now: float) -> float:
         """Start a pause because the webhook does not exist, twice as long as the last. Return its length."""
-        if now > self._not_found_at + self._not_found_pause_s + _NOT_FOUND_MEMORY_S:
+        if now - self._not_found_at > _MEMORY_S + _MEMORY_PAUSES * self._not_found_pause_s:
             self.forget_not_found()
         self._not_found_at = now
         self._not_found_pause_s = next_backoff_s(

@@ -30,3 +30,9 @@ def test_a_deleted_webhook_is_soon_tried_only_rarely():
     assert len(refuse(backoff, 0, 3600)) == 10
     assert len(refuse(backoff, 3600, DAY_S)) == 5
     assert len(refuse(backoff, 3600 + DAY_S, 3 * DAY_S)) == 3
+
+
+def test_a_deleted_webhook_is_remembered_between_incidents():
+    backoff = ReceiverBackoff()
+    starts = range(0, 30 * DAY_S, 4 * 3600)
+    assert sum(len(refuse(backoff, start, 600)) for start in starts) < 45
