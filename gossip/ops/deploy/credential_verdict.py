@@ -23,7 +23,8 @@ _REFUSALS: Final = {*TlsReason} - INCONCLUSIVE_REASONS - {TlsReason.REVOKED, Tls
 _ADVICE: Final = "nothing was changed. Use the cluster's current secret, or a new pass or certificate"
 _OVERRIDE: Final = (
     "To move this host to another cluster, name only new seeds with --join. "
-    f"To start afresh with the same seeds and a new secret, delete {layout.SECRET_FILE} and use --join"
+    "To start afresh with the same seeds and a new secret, stop the seeds that have the old one, "
+    f"delete {layout.SECRET_FILE} and use --join"
 )
 
 Answers = Mapping[str, RawReply | RequestFailure]  # by the peer's address, or by a seed's unresolved name

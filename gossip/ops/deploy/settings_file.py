@@ -114,7 +114,9 @@ def prepare_settings(
     changed = [key for key, value in after.items() if value != before.get(key)]
     seeds = Seeds.UNNAMED
     if args.join or ("node.join" in changed and settings.node.join):
-        seeds = _compare_seeds(settings.node.join, before.get("node.join", []))
+        # A cluster's first host has no seeds. Naming itself, as the command for all hosts does, is no move.
+        former = before.get("node.join") or [str(advertised_address(settings))]
+        seeds = _compare_seeds(settings.node.join, former)
     was_unsecured = not before.get("tls.secret") and before.get("tls.mode", "off") == "off"
     is_other_cluster = seeds is Seeds.UNNAMED and is_foreign_secret(
         read_secret_text(args.secret), read_installed_credential(target) if args.secret else None

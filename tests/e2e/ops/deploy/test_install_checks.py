@@ -79,13 +79,14 @@ def test_a_move_asks_only_the_new_cluster(start_node, tmp_path, installed):
     assert f"does not work with {seed.address}" in plan
 
 
-@pytest.mark.parametrize("is_seed", [True, False], ids=["on-the-seed", "seed-is-down"])
-def test_an_unchanged_join_is_no_move(start_node, tmp_path, is_seed):
+@pytest.mark.parametrize("case", ["on the seed", "on the first host", "the seed is down"])
+def test_an_unchanged_join_is_no_move(start_node, tmp_path, case):
     member = start_node("old")
     host = start_service(start_node, tmp_path, "old", [member.address])
-    seed = host.address if is_seed else f"{HOST}:{free_ports(1)[0]}"
+    seed = host.address if case.startswith("on ") else f"{HOST}:{free_ports(1)[0]}"
     file = tmp_path / "etc/gossipd/gossipd.toml"
-    file.write_text(file.read_text().replace(member.address, seed))
+    former = [] if case == "on the first host" else [seed]
+    file.write_text(file.read_text().replace(str([member.address]), str(former)))
     command = ("--secret", "foreign", "--join", seed)
 
     refusal = plan_install(tmp_path, *command)
