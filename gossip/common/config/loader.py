@@ -159,7 +159,8 @@ class LoadedConfig(NamedTuple):
         All three limits at their defaults do not count. A file copied from `gossipd settings` lists them, and
         its user would lose old events without having chosen a limit.
         """
-        if any(parse_sink(text).kind == "file" for text in self.settings.log.sinks):
+        sinks = map(parse_sink, self.settings.log.sinks)
+        if any(sink.kind == "file" and sink.stream_fd is None for sink in sinks):
             return False
         keys = {"log.rotate_max_bytes", "log.rotate_max_age_s", "log.rotate_keep"}
         given = {key: get_setting_value(self.settings, key) for key in keys if key in self.origins}

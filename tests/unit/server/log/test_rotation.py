@@ -101,7 +101,7 @@ def test_logrotate_decides_the_mode_only_if_it_creates_the_file(
         (None, ["log.rotate_keep=9", "log.rotate_max_age_s=0"], False),
         (None, ["log.rotate_max_bytes=64 MiB"], True),
         (None, ["log.rotate_max_age_s=7d"], True),
-        (None, ["log.rotate_max_age_s=7d", "log.sinks=stdout"], True),
+        (None, ["log.rotate_max_age_s=7d", "log.sinks=stdout,file:/dev/stderr"], True),
         (None, ["log.rotate_max_age_s=7d", "log.sinks=file:agent.jsonl"], False),
         (None, ["log.rotate_max_bytes=4096", "log.sinks=stdout,file:agent.jsonl?level=error"], False),
         (str(REFERENCE_FILE), [], False),
