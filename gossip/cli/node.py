@@ -183,9 +183,11 @@ def parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
 
 def _load_planned(argv: Sequence[str]) -> tuple[Settings, Sequence[str]]:
     """Return the settings and settings files of a node with these arguments. Raises ConfigError."""
+    from gossip.common.config.lint import find_omitted_edits
+
     args = parse_node_arguments(argv)
     settings, source = _load_node_settings(args, may_wait=False)
-    print_warnings([*args.warnings, *source.loaded.warnings])
+    print_warnings([*args.warnings, *find_omitted_edits(args.config or ()), *source.loaded.warnings])
     return settings, args.config
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support import launch
 from tests.support.deploy.used_clone import TOKEN, WARNING, copy_project, find_secrets, plant_secrets
-from tests.support.processes import ROOT, HeadlessNode, environment, free_ports
+from tests.support.processes import GOSSIPD, ROOT, HeadlessNode, environment, free_ports
 
 ARCHIVE = """
 import importlib.machinery, pathlib, sys
@@ -27,6 +27,11 @@ def python(directory, *arguments):
     done = launch.run([sys.executable, *arguments], cwd=directory, env=environment(directory))
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
+
+
+def create(file):
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.touch()
 
 
 # Each way unpacks its package under `out`, and returns the directory with gossipd.py.
@@ -60,11 +65,14 @@ def image(source, out):
     return out
 
 
-def install(source, out):
+def install_command(root):
     for name in (f"usr/bin/python3.{sys.version_info.minor}", "etc/passwd", "etc/group"):
-        (out / name).parent.mkdir(parents=True, exist_ok=True)
-        (out / name).touch()
-    python(source, "gossipd.py", "install", "--root", out, "--listen", "127.0.0.1:5001")
+        create(root / name)
+    return ["install", "--root", root, "--listen", "127.0.0.1:5001"]
+
+
+def install(source, out):
+    python(source, "gossipd.py", *install_command(out))
     return out / "opt/gossipd/lib"
 
 
@@ -126,3 +134,22 @@ def test_comments_and_line_endings_are_dropped_without_a_warning(tmp_path):
     package = image(clone, tmp_path / "image")
     assert find_secrets(package) == []
     assert "edited" not in python(package, "gossipd.py", "--check-config")
+
+
+@pytest.mark.parametrize(("name", "is_refused"), [("my-check.sh", True), ("templates/hosts.j2", False)])
+def test_an_upgrade_removes_no_file_that_the_settings_need(tmp_path, name, is_refused):
+    path = f"opt/gossipd/lib/gossip/shipped/{name}"
+    create(tmp_path / path)
+    check = ("--set", f"checks.app=exec:cat /{path}")
+    done = launch.run([*GOSSIPD, *install_command(tmp_path), *check])
+    assert (done.returncode, "which this upgrade would remove" in done.stderr) == (is_refused, is_refused)
+    assert (tmp_path / path).exists()
+
+
+def test_install_warns_of_a_debian_package_until_that_is_upgraded(tmp_path):
+    package = tmp_path / "usr/lib/gossipd/lib/python3.11/site-packages/gossip"
+    command = ["gossipd.py", *install_command(tmp_path), "--dry-run"]
+    create(package / "shipped/cluster.secret")
+    assert "older Debian package" in python(ROOT, *command)
+    create(package / "manifest.txt")
+    assert "older Debian package" not in python(ROOT, *command)

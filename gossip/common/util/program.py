@@ -105,7 +105,7 @@ def list_bundled_files() -> dict[str, Path]:
     shipped = (path for path in sorted(SHIPPED_DIR.rglob("*")) if path.is_file())
     manual = (path for path in sorted(MANUAL_DIR.rglob("*")) if path.suffix in _MANUAL_TEXT_SUFFIXES)
     found = {str(path.relative_to(SHIPPED_DIR)): path for path in shipped}
-    return found | {str(path.relative_to(MANUAL_DIR)): path for path in manual}
+    return found | {str(path.relative_to(MANUAL_DIR)): path for path in manual if path.is_file()}
 
 
 def read_bundled_file(name: str) -> str:

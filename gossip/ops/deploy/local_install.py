@@ -28,6 +28,7 @@ from gossip.common.util.program import (
 )
 from gossip.common.util.terminal import print_lines
 from gossip.ops.deploy import DeployError, layout, systemd_unit
+from gossip.ops.deploy.former_copies import find_old_package_warning, require_no_needed_file
 from gossip.ops.deploy.install_checks import check_installation
 from gossip.ops.deploy.layout import COPY_DIR
 from gossip.ops.deploy.program_files import VERSION_FILE, dependency_files, program_fingerprint
@@ -91,6 +92,8 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
             obsolete = [COPY_DIR]
     todo = [resource for resource in wanted if not target.is_up_to_date(resource)]
     changed = {*obsolete, *(resource.path for resource in todo)}
+    if COPY_DIR in changed:
+        require_no_needed_file(settings, target, gets_new_copy=location.is_copy)
     has_systemd = target.is_live_system and systemd_unit.has_systemd()
     target.has_begun = not args.dry_run
     if has_systemd:
@@ -107,7 +110,7 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
             print_lines(f"    {line}" for line in plan.changes)
     if not (args.dry_run or location.is_copy):  # the service user cannot write bytecode there
         compileall.compile_dir(location.directory / "gossip", quiet=2)
-    for warning in find_setting_warnings(settings):
+    for warning in filter(None, [*find_setting_warnings(settings), find_old_package_warning(target)]):
         _print_line(f"warning: {warning}")
     if not (args.close or settings.tls.mode == "require" or settings.gossip.allow):
         option = "--set tls.mode=require" if settings.tls.secret else "--secret"

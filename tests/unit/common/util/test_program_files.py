@@ -71,3 +71,9 @@ def test_an_installed_program_names_the_command_for_a_page(
     monkeypatch.setattr(program, "_IS_INSTALLED", True)
     monkeypatch.setattr(program, "program_command", lambda: "gossipd")
     assert adapt_references(message) == f"See `gossipd files {page}`."
+
+
+def test_the_lock_file_of_an_editor_is_no_bundled_file(tmp_path, monkeypatch):
+    (tmp_path / ".#SHELL.md").symlink_to("nowhere")
+    monkeypatch.setattr(program, "MANUAL_DIR", tmp_path)
+    assert ".#SHELL.md" not in program.list_bundled_files()
