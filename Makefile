@@ -153,7 +153,7 @@ hosts: $(VENV)/.installed-dev
 outages: $(VENV)/.installed-dev
 	@$(BIN)/python -m tests.support.alerts.outage_table $(ARGS)
 
-# Run serially: each test starts programs that need the host to themselves.
+# Run serially: some of these programs cannot run twice on a host.
 outside: $(VENV)/.installed-dev
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -v -rs --durations=10 $(call unless_named,tests/outside) $(ARGS)
 

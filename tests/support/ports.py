@@ -9,7 +9,8 @@ from __future__ import annotations
 import os
 import random
 
-_FIRST, _LAST = 18_000, 32_000  # the benchmarks use ports from 10,000 up
+# The benchmarks use ports from 10,000 up. Concurrent runs of pytest divide this range with TEST_PORTS.
+_FIRST, _LAST = map(int, (os.environ.get("TEST_PORTS") or "18000-32000").split("-"))
 _WORKERS = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
 _EACH = (_LAST - _FIRST) // _WORKERS
 _BEGIN = _FIRST + _EACH * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))

@@ -37,7 +37,7 @@ def _fail_if_unexpected(report: _Report) -> _Report:
             report.outcome = "failed"
             report.longrepr = (
                 f"unexpected skip: {reason} ({path}:{line})\n"
-                "Have .ci/run install what is missing, or add the reason to tests/support/strict_skips.py."
+                "Add what is missing to .ci/install-programs, or the reason to tests/support/strict_skips.py."
             )
     return report
 
