@@ -13,7 +13,7 @@ from gossip.common.config.loader import SETTINGS, ConfigError, get_setting_value
 from gossip.common.config.shell_operators import find_shell_operator_warning
 from gossip.common.config.sinks import find_misplaced_options
 from gossip.common.util.formatting import abbreviate, format_value
-from gossip.common.util.manifest import lacks_edits
+from gossip.common.util.manifest import omits_edits
 from gossip.common.util.program import SHIPPED_DIR
 from gossip.common.util.typos import did_you_mean, find_quote_typo, find_tag_typo
 from gossip.core.redaction import redact_to_hosts
@@ -42,7 +42,7 @@ def find_omitted_edits(paths: Iterable[str]) -> Iterator[str]:
     """Yield a warning for each of this package's own files in `paths` that was edited before the build."""
     for path in paths:
         file = Path(os.path.realpath(path))
-        if file.parent == SHIPPED_DIR and lacks_edits(file):
+        if file.parent == SHIPPED_DIR and omits_edits(file):
             yield (
                 f"this package was built from a clone with an edited config/{file.name}, and does not "
                 "contain those settings; copy the edited file to this host, and name it with --config"

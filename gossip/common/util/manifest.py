@@ -52,7 +52,7 @@ def copy_files(files: Mapping[str, Path], directory: Path) -> None:
         target.chmod(0o755 if source.stat().st_mode & 0o100 else 0o644)
 
 
-def lacks_edits(file: Path) -> bool:
+def omits_edits(file: Path) -> bool:
     """Return whether a settings file of this package lacks the edits that it had in the clone.
 
     It does not once the user has replaced it, as by a mount in a container.

@@ -14,9 +14,9 @@ from gossip.ops.deploy.target import InstallTarget
 
 def require_no_needed_file(settings: Settings, target: InstallTarget, *, gets_new_copy: bool) -> None:
     """Raise DeployError if a setting names a file, such as a secret, that would go with the old copy."""
-    kept = list_installed_files() if gets_new_copy else {}
+    remaining = list_installed_files() if gets_new_copy else {}
     for name in re.findall(rf"{COPY_DIR}/(gossip/[\w./-]+)", repr(settings)):
-        if name not in kept and target.locate(f"{COPY_DIR}/{name}").is_file():
+        if name not in remaining and target.locate(f"{COPY_DIR}/{name}").is_file():
             raise DeployError(
                 f"the settings name {COPY_DIR}/{name}, which this upgrade would remove; nothing was changed. "
                 f"Copy the file to {CONFIG_DIR}, and change the setting"
