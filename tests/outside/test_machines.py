@@ -291,11 +291,13 @@ def test_an_upgrade_removes_the_secrets_that_0_11_0_copied(site, machine, packag
     plant_secrets(old)
     site.run_as_operator(f"{sys.executable} {old}/gossipd.py install root@{machine.ip}")
     machine.run("gossipd call state 7")
-    search = f"grep -rl {TOKEN} /opt /etc/gossipd /var/tmp"
+    search = f"grep -rl {TOKEN} /opt/ /etc/gossipd /var/tmp"
     assert "shipped/cluster.secret" in machine.run(search)
 
     if way == "over ssh":
-        site.run_as_operator(f"gossipd install root@{machine.ip}")
+        machine.run("mkdir -p /usr/lib/gossipd/lib/python3.11/site-packages/gossip")
+        assert "older Debian package" in site.run_as_operator(f"gossipd install root@{machine.ip}")
+        machine.run("mv /opt /srv; ln -s /srv/opt /opt; gossipd install")  # the copy must not remove itself
     elif way == "package":
         machine.run(f"{INSTALL} {machine.upload(package)}")
     else:

@@ -75,6 +75,7 @@ def test_repeating_an_install_after_a_rotation_leaves_the_cluster_intact() -> No
         for command in (commands["seed"], commands["web"], f"{commands['web']} --dry-run"):
             said = site.run_as_operator(command, status=1)
             assert "nothing was changed" in said and "joined" not in said
+            assert "delete /etc/gossipd/cluster.secret and use --join" in said
         assert "does not exist" in web.run("gossipd install --set log.file=/no/such/log", status=2)
         assert [host.run(state) for host in site] == before
 

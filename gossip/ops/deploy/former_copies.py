@@ -3,13 +3,21 @@
 from __future__ import annotations
 
 import re
+from typing import Final
 
 from gossip.common.util.manifest import list_installed_files
+from gossip.common.util.program import ROOT
 from gossip.core.settings import Settings
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.bootstrap import PACKAGE_DIR_GLOB
 from gossip.ops.deploy.layout import CONFIG_DIR, COPY_DIR
+from gossip.ops.deploy.program_files import VERSION_FILE
 from gossip.ops.deploy.target import InstallTarget
+
+OLD_PACKAGE_WARNING: Final = (
+    "warning: an older Debian package of gossipd is still installed, and may hold secrets from the clone "
+    "in which it was built; upgrade it with `make deb` and `gossipd install --package FILE HOST`"
+)
 
 
 def require_no_needed_file(settings: Settings, target: InstallTarget, *, gets_new_copy: bool) -> None:
@@ -23,15 +31,15 @@ def require_no_needed_file(settings: Settings, target: InstallTarget, *, gets_ne
             )
 
 
-def find_old_package_warning(target: InstallTarget) -> str:
-    """Return a warning if the target has a Debian package from before the manifest, or else "".
+def has_old_package(target: InstallTarget) -> bool:
+    """Return whether the target has a Debian package from before the manifest.
 
     Its files belong to dpkg, so `install` does not remove them.
     """
-    for package in target.root.glob(f"{PACKAGE_DIR_GLOB.lstrip('/')}/gossip"):
-        if not (package / "manifest.txt").exists():
-            return (
-                "an older Debian package of gossipd is still installed, and may hold secrets from the clone "
-                "in which it was built; upgrade it with `make deb` and `gossipd install --package FILE HOST`"
-            )
-    return ""
+    packages = target.root.glob(f"{PACKAGE_DIR_GLOB.lstrip('/')}/gossip")
+    return any(not (package / "manifest.txt").exists() for package in packages)
+
+
+def has_unused_copy(target: InstallTarget) -> bool:
+    """Return whether the target has a copy other than the running program, even if /opt is a symlink."""
+    return target.exists(f"{COPY_DIR}/{VERSION_FILE}") and not target.locate(COPY_DIR).samefile(ROOT)

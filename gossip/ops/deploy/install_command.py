@@ -28,6 +28,7 @@ from gossip.core.wire.address import DEFAULT_PORT, Address, normalize_ip_port, p
 from gossip.ops.deploy import DeployError, local_install
 from gossip.ops.deploy.bootstrap import REPLY_PREFIX, REPORT_VARIABLE
 from gossip.ops.deploy.fleet import Fleet
+from gossip.ops.deploy.former_copies import OLD_PACKAGE_WARNING
 from gossip.ops.deploy.host_list import HostSpec, hosts_from_args
 from gossip.ops.deploy.layout import COPY_DIR
 from gossip.ops.deploy.program_files import build_archive, program_fingerprint
@@ -257,7 +258,10 @@ class RemoteInstaller:
         notes: list[str] = []
 
         def on_output(line: str) -> None:
-            output.append(line)
+            if line == OLD_PACKAGE_WARNING:  # of the other lines, only the last stays on the screen
+                notes.append(line)
+            else:
+                output.append(line)
             self._fleet.board.update(host.destination, line)
 
         def work() -> None:

@@ -27,11 +27,10 @@ from gossip.common.util.program import (
     render_systemd_unit,
 )
 from gossip.common.util.terminal import print_lines
-from gossip.ops.deploy import DeployError, layout, systemd_unit
-from gossip.ops.deploy.former_copies import find_old_package_warning, require_no_needed_file
+from gossip.ops.deploy import DeployError, former_copies, layout, systemd_unit
 from gossip.ops.deploy.install_checks import check_installation
 from gossip.ops.deploy.layout import COPY_DIR
-from gossip.ops.deploy.program_files import VERSION_FILE, dependency_files, program_fingerprint
+from gossip.ops.deploy.program_files import dependency_files, program_fingerprint
 from gossip.ops.deploy.secret_passes import credential_for_local_host
 from gossip.ops.deploy.settings_file import (
     TLS_MODE_BY_PHASE,
@@ -87,13 +86,12 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
         wanted += layout.program_resources(
             program_fingerprint() if location.is_copy else "", location.launcher_text(), location.unit_text()
         )
-        # Copies that releases up to 0.11.0 made may hold the operator's secrets.
-        if not location.is_copy and target.exists(f"{COPY_DIR}/{VERSION_FILE}"):
+        if not location.is_copy and former_copies.has_unused_copy(target):
             obsolete = [COPY_DIR]
     todo = [resource for resource in wanted if not target.is_up_to_date(resource)]
     changed = {*obsolete, *(resource.path for resource in todo)}
     if COPY_DIR in changed:
-        require_no_needed_file(settings, target, gets_new_copy=location.is_copy)
+        former_copies.require_no_needed_file(settings, target, gets_new_copy=location.is_copy)
     has_systemd = target.is_live_system and systemd_unit.has_systemd()
     target.has_begun = not args.dry_run
     if has_systemd:
@@ -110,7 +108,9 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
             print_lines(f"    {line}" for line in plan.changes)
     if not (args.dry_run or location.is_copy):  # the service user cannot write bytecode there
         compileall.compile_dir(location.directory / "gossip", quiet=2)
-    for warning in filter(None, [*find_setting_warnings(settings), find_old_package_warning(target)]):
+    if former_copies.has_old_package(target):
+        _print_line(former_copies.OLD_PACKAGE_WARNING)
+    for warning in find_setting_warnings(settings):
         _print_line(f"warning: {warning}")
     if not (args.close or settings.tls.mode == "require" or settings.gossip.allow):
         option = "--set tls.mode=require" if settings.tls.secret else "--secret"

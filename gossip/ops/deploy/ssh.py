@@ -66,6 +66,7 @@ _START_SCRIPT: Final = """
     exec "$p" -I -c "import sys; print(sys.argv[2], flush=True);
         exec(sys.stdin.buffer.read(int(sys.argv[3])))" "$@"
 """
+_LINE_CHARS_MAX: Final = 800  # of remote output; enough for a refused credential and its advice
 _PROTOCOL_PREFIXES: Final = (_SUDO_MARKER, READY_MARKER, REPLY_PREFIX)
 _SSH_ERROR_STATUS: Final = 255  # ssh itself failed, not the remote command
 _UNKNOWN_KEY: Final = "unknown host key; log in once with ssh and verify the key"
@@ -242,7 +243,7 @@ class SshSession:
     def _record_line(self, line: str) -> None:
         """Add a non-blank line to the transcript, sanitised and truncated."""
         if line.strip():
-            self._transcript.append(printable(line.strip(), 300))
+            self._transcript.append(printable(line.strip(), _LINE_CHARS_MAX))
 
     def _get_answer(self, prompt: LoginPrompt) -> str:
         """Return the prompt handler's answer. If it has none, return "" and kill the session.
@@ -403,7 +404,7 @@ class BootstrapSession(SshSession):
                 self._buffer = rest
                 line = data.decode("utf-8", "replace").strip()
                 if not line.startswith(_PROTOCOL_PREFIXES):
-                    line = printable(line, 300)
+                    line = printable(line, _LINE_CHARS_MAX)
                     self._record_line(line)
                 yield line
             elif more := self._read():
