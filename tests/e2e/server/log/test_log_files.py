@@ -13,16 +13,23 @@ OLD_LINE = '{"ts":"2001-01-01T00:00:00.000000Z","level":"info","event":"node_sto
 
 
 @pytest.mark.parametrize(
-    ("limits", "rotated"), [({}, {"sink.1"}), ({"log__rotate_max_age_s": "7d"}, {"file.1", "sink.1"})]
+    ("sinks", "limits", "rotated"),
+    [
+        (["sink"], {}, {"sink.1"}),
+        (["sink"], {"log__rotate_max_age_s": "7d"}, {"sink.1"}),
+        ([], {}, set()),
+        ([], {"log__rotate_max_age_s": "7d"}, {"file.1"}),
+    ],
 )
-def test_log_file_is_rotated_only_if_a_limit_is_set(
-    spawn: Spawn, tmp_path: Path, limits: dict[str, str], rotated: set[str]
+def test_log_file_is_rotated_only_with_a_limit_and_no_file_sink(
+    spawn: Spawn, tmp_path: Path, sinks: list[str], limits: dict[str, str], rotated: set[str]
 ) -> None:
-    paths = [tmp_path / "file", tmp_path / "sink"]
+    paths = [tmp_path / name for name in ("file", *sinks)]
     for path in paths:
         path.write_text(OLD_LINE)
         path.chmod(0o660)
-    options = settings(log__file=str(paths[0]), log__sinks=f"stdout,file:{paths[1]}", **limits)
+    urls = ",".join(["stdout", *(f"file:{path}" for path in paths[1:])])
+    options = settings(log__file=str(paths[0]), log__sinks=urls, **limits)
     node = spawn(Process, "--no-shell", "--listen", f"{HOST}:{free_ports(1)[0]}", *options)
     node.wait_stdout("control_opened")
     wait_until(lambda: rotated <= {path.name for path in tmp_path.iterdir()})
