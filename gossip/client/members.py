@@ -185,7 +185,9 @@ class MemberDead(_Base):
     """A member failed without leaving. `reason` is this node's evidence, such as `refused`.
 
     The reason is `restarted` if a new process already runs at the address, and `address_taken` if that
-    process is on another host. A MemberJoined then follows at once.
+    process is on another host. A MemberJoined then follows at once. The reason is `replaced` if the host
+    already runs at another address. It is `unknown` if the node no longer knows the member, as after the
+    node's restart without data. Such a member may have crashed or left.
     """
 
     member: Member

@@ -27,8 +27,6 @@ from gossip.client.members import (
 from gossip.client.snapshot import MemberSnapshot
 from gossip.common.control.client import LIVE_STATUSES, ControlMessage
 
-_LEFT_STATUSES = ("left", "blocked", "unknown")
-
 
 class Replica:
     """The current MemberSnapshot, and the event queues that subscribe to its changes.
@@ -74,15 +72,18 @@ class Replica:
         """Replace the members by the node's full list, and emit events for the differences.
 
         Rows received since `begin_full_sync` override the list. A member that is not listed is reported as
-        having left. A frozen replica discards the list.
+        dead, because nothing shows that it has left. A frozen replica discards the list.
         """
         current = {row["address"]: row for row in rows} | (self._rows_since_request or {})
         self._rows_since_request = None
         if self.is_frozen:
             return
-        removed = [member for address, member in self.snapshot.members.items() if address not in current]
-        changes: dict[str, Member | None] = {member.address: None for member in removed}
-        events: list[Event] = [MemberLeft(replace(member, health="left")) for member in removed]
+        changes: dict[str, Member | None] = {}
+        events: list[Event] = []
+        for address, member in self.snapshot.members.items():
+            if address not in current:
+                changes[address] = None
+                events.append(self._describe_departure(member, "unknown"))
         for row in current.values():
             events += self._diff_row(row, changes)
         self._publish(changes, events)
@@ -124,10 +125,7 @@ class Replica:
         if row["status"] not in LIVE_STATUSES:
             if before is not None:
                 changes[address] = None
-                if row["status"] in _LEFT_STATUSES:
-                    yield MemberLeft(replace(before, health="left"))
-                else:
-                    yield MemberDead(replace(before, health="dead"), row["blacklisted"] or "")
+                yield self._describe_departure(before, row["status"], row["blacklisted"] or "", event)
             return
         if before is None and row.get("unconfirmed"):  # only the node's snapshot knows of it
             return
@@ -141,6 +139,24 @@ class Replica:
             yield MemberJoined(now)
         elif _event_fields(before) != _event_fields(now):
             yield MemberUpdated(now, before)
+
+    def _describe_departure(self, member: Member, status: str, reason: str = "", event: str = "") -> Event:
+        """Return MemberLeft if there is evidence of a leave, and otherwise MemberDead.
+
+        Programs start a failover only for a death. `status` and `reason` are those of the member's tombstone.
+        """
+        if status == "unknown":
+            has_moved = member.address == self.snapshot.own_address
+            has_left = has_moved or event == "member_excluded"
+            reason = "unknown"
+        elif status == "left":  # a host that has crashed has this status too, once it has a successor
+            has_left = reason == "left"
+            reason = "replaced"
+        else:
+            has_left = status == "blocked"
+        if has_left:
+            return MemberLeft(replace(member, health="left"))
+        return MemberDead(replace(member, health="dead"), reason)
 
     def _explain_new_process(self, before: Member, now: Member, event: str) -> str:
         """Return the reason for a MemberDead if another process has a peer's address now, or else "".

@@ -1,9 +1,10 @@
 """The library's events when a member's address changes hands, or only the node's snapshot knows a member."""
 
+import pytest
 from msgspec import to_builtins
 
 from gossip.client.event_queue import Events
-from gossip.client.members import MemberDead, MemberJoined
+from gossip.client.members import MemberDead, MemberJoined, MemberLeft
 from gossip.client.replica import Replica
 from gossip.core.views.models import MemberView
 
@@ -44,3 +45,33 @@ def test_without_start_times_a_new_key_is_a_restart():
     replica = Replica("10.0.0.1:5001")
     apply(replica, "member_added")
     assert [type(event) for event in apply(replica, "key_changed")] == [MemberDead, MemberJoined]
+
+
+@pytest.mark.parametrize(
+    ("event", "status", "evidence", "expected"),
+    [
+        ("member_blacklisted", "left", "left", (MemberLeft, None)),
+        ("member_blocked", "blocked", "blocked", (MemberLeft, None)),
+        ("member_excluded", "unknown", None, (MemberLeft, None)),
+        ("member_blacklisted", "dead", "refused", (MemberDead, "refused")),
+        ("member_blacklisted", "left", "replaced by 10.0.0.3:5001", (MemberDead, "replaced")),
+        ("member_forgotten", "unknown", None, (MemberDead, "unknown")),
+    ],
+)
+def test_a_leave_needs_evidence(event, status, evidence, expected):
+    replica = Replica("10.0.0.1:5001")
+    apply(replica, "member_added")
+    (departure,) = apply(replica, event, status=status, blacklisted=evidence)
+    assert (type(departure), getattr(departure, "reason", None)) == expected
+
+
+def test_a_member_that_a_restarted_node_does_not_list_is_dead_but_the_nodes_former_address_has_left():
+    former, peer, moved = (to_builtins(MemberView(f"10.0.0.{n}:5001", 0, 1, 0.0)) for n in (1, 2, 3))
+    replica = Replica(former["address"])
+    replica.apply_full_sync([former, peer])
+    replica.subscribe(events := Events())
+    replica.address = moved["address"]
+    replica.apply_full_sync([moved])
+    left, dead, joined = iter(lambda: events.take(0), None)
+    assert (type(left), type(dead), type(joined)) == (MemberLeft, MemberDead, MemberJoined)
+    assert (dead.member.address, dead.reason) == (peer["address"], "unknown")
