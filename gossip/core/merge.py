@@ -19,7 +19,7 @@ from msgspec import Struct
 from gossip.core import events as ev
 from gossip.core.dissemination.streams import Stream
 from gossip.core.effects import Instant
-from gossip.core.host import has_restarted
+from gossip.core.host import DisplacedHost, has_restarted
 from gossip.core.legacy import RefutationLimit
 from gossip.core.membership.bindings import may_accept, may_accept_relayed
 from gossip.core.membership.descriptions import record_name
@@ -185,7 +185,9 @@ class RecordMerger:
         if (leaver := self._membership.hosts.displaced.find_leaver(record)) is not None:
             if self._vet(record, leaver, source, merged, now):
                 merged.records.append(record)
-                merged.events += self._membership.hosts.displaced.handle_leave_record(record, now)
+                merged.events += self._membership.hosts.displaced.change_state(
+                    DisplacedHost(record.address, record.name), Evidence.LEAVE_RECORD, now, record
+                )
             return
         match self._membership.lookup(record.address):
             case Tombstone() as tombstone:
@@ -368,15 +370,16 @@ class RecordMerger:
         """Store a member's accepted entry and record. `via` is the relaying peer, or None if first-hand."""
         previous_entry = member.entry
         previous_record = member.record
-        feed = self._membership.hosts.feed
-        view = feed.read(member.address, now)
-        self._table.update(member, entry, record)
-        member.via = via
         cause = Cause.RESTARTED if has_restarted(previous_record, record) else Cause.UPDATED
-        if cause is Cause.RESTARTED:
-            self._membership.detector.handle_new_process(member)
+
+        def update() -> None:
+            self._table.update(member, entry, record)
+            member.via = via
+            if cause is Cause.RESTARTED:
+                self._membership.detector.handle_new_process(member)
+
+        events = self._membership.hosts.feed.apply(member.address, cause, now, update)
         source = member.update_source
-        events = feed.publish(member.address, cause, view, now)
         if previous_entry.state != entry.state:
             events.append(
                 ev.StateChanged(

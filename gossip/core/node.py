@@ -23,6 +23,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from math import ceil, inf
 from random import Random
 
+from msgspec.structs import replace
+
 from gossip.core import events as ev
 from gossip.core import legacy
 from gossip.core.detection.indirect_probe import IndirectProbes
@@ -51,6 +53,7 @@ from gossip.core.host import HostId
 from gossip.core.liveness import LivenessExchange
 from gossip.core.membership.certifications import BindingRenewals, TrustedBindings
 from gossip.core.membership.descriptions import health_events
+from gossip.core.membership.feed import HostChange
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
@@ -59,7 +62,7 @@ from gossip.core.redaction import redact_setting
 from gossip.core.replies import ReplyHandler
 from gossip.core.settings import LiveSettings, Settings, diff_settings
 from gossip.core.snapshot import Snapshot, restore_snapshot, take_snapshot
-from gossip.core.states import Cause, Evidence
+from gossip.core.states import Evidence
 from gossip.core.user_messages import (
     INTERNAL_NAME_PREFIX,
     QUERY_PREFIX,
@@ -129,6 +132,7 @@ class Node:
         self._renewals = BindingRenewals(self.membership, rng)
         self._leave_line = b""  # a leave record for the former address, if the node has moved
         self.start_events: list[ev.Event] = []  # about a saved host whose address this node has taken
+        self._start_changes: list[HostChange[object]] = []  # of that host
         if saved is not None:
             self._restore(saved, now)
 
@@ -173,7 +177,14 @@ class Node:
         self.views = self._build_views()
 
     def _restore(self, saved: Snapshot, now: Instant) -> None:
-        self.start_events = restore_snapshot(self.membership, saved, now, self._local)
+        feed = self.membership.hosts.feed
+        feed.find_view = lambda host, now: None  # views need the whole node, so `follow_hosts` adds them
+        for event in restore_snapshot(self.membership, saved, now, self._local):
+            if isinstance(event, HostChange):
+                self._start_changes.append(event)
+            else:
+                self.start_events.append(event)
+        feed.find_view = None
         self._renewals.mark_stale(trusted=(), now=now.mono)
         self.membership.exclude_disallowed(now)
         if saved.address != self.local_record.address:
@@ -201,12 +212,9 @@ class Node:
 
     def follow_hosts(self, now: Instant) -> None:
         """Add `HostChange` values to the events of all handlers. Call this once, before `handle_start`."""
-        feed = self.membership.hosts.feed
-        feed.find_view = self.views.find
-        for event in self.start_events.copy():  # emitted by the restore, before the feed had views
-            if isinstance(event, ev.MemberDisplaced | ev.MemberBlacklisted):
-                cause = Cause.DISPLACED if isinstance(event, ev.MemberDisplaced) else Cause.DIED
-                self.start_events += feed.publish(event.host, cause, None, now, ev.ADDRESS_TAKEN)
+        self.membership.hosts.feed.find_view = self.views.find
+        for change in self._start_changes:
+            self.start_events.append(replace(change, after=self.views.find(change.host, now)))
 
     def is_stream_authenticated(self, stream_id: int) -> bool:
         """Return whether an open stream's peer is authenticated. If not, little should be read from it."""

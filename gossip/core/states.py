@@ -13,9 +13,11 @@ suspicion is no evidence at all: it schedules a probe, and the member stays ALIV
 each node has its own view, and states are never gossiped.
 
 `TRANSITIONS` is the whole machine, and evidence for which it has no row changes nothing. A row that leads
-back to the same state only emits its event. Only `Membership.change_state` (`membership/lifecycle.py`)
-applies a row. A node that restarts from its snapshot begins with its members RESTORED, and its tombstones
-as they were. `VerdictTerms` says when a suspicion times out, and `PeerProtocol` what a member understands.
+back to the same state only emits its event. `Membership.change_state` (`membership/lifecycle.py`) applies the
+rows to addresses, and `DisplacedHosts.change_state` to hosts that have lost theirs. Such a host begins in the
+state that `find_displaced_state` gives. A node that restarts from its snapshot begins with its members
+RESTORED, and its tombstones as they were. `VerdictTerms` says when a suspicion times out, and `PeerProtocol`
+what a member understands.
 
 Flapping and health are not states; they describe a member in any state. Nor is the digit that users call a
 node's "state", which is `entry.state`.
@@ -190,6 +192,18 @@ _BY_CAUSE = {(state, each.evidence): each for each in TRANSITIONS for state in e
 def find_transition(state: MemberState, evidence: Evidence) -> Transition | None:
     """Return the transition that `evidence` causes in `state`, or None if it changes nothing."""
     return _BY_CAUSE.get((state, evidence))
+
+
+def find_displaced_state(state: MemberState, *, is_unexplained: bool) -> MemberState:
+    """Return the state of a host that was in `state` when another host took its address.
+
+    A member `is_unexplained` if it may have left, or have been retired, while this node was off.
+    """
+    if state in MEMBERS:
+        return MISSING if is_unexplained else DEAD
+    if state in (BANNED, BLOCKED):  # the ban was on the address, and the new host has answered its retry
+        return DEAD
+    return state
 
 
 class VerdictTerms(NamedTuple):

@@ -253,9 +253,13 @@ def test_only_the_lifecycle_changes_the_state_of_an_address() -> None:
     assert found == {
         "gossip.core.membership.lifecycle",
         "gossip.core.membership.displaced",
-        "gossip.core.membership.hosts",
         "gossip.core.snapshot",
     }
+
+
+def test_only_the_feed_publishes_host_changes() -> None:
+    found = {module_name(path) for path in SOURCES if re.search(r"HostChange\(\w", path.read_text())}
+    assert found == {"gossip.core.membership.feed"}
 
 
 def test_the_core_is_pure() -> None:

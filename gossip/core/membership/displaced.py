@@ -9,24 +9,30 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from msgspec.structs import replace
+
 from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.host import DisplacedHost
-from gossip.core.membership.changes import Changes
 from gossip.core.membership.feed import HostFeed
-from gossip.core.peers import Tombstone
+from gossip.core.peers import Member, Tombstone
 from gossip.core.settings import LiveSettings
-from gossip.core.states import Cause, MemberState
+from gossip.core.states import TOMBSTONES, Evidence, MemberState, find_transition
 from gossip.core.wire.record import Record
+
+_OUTCOMES: Mapping[Evidence, ev.DisplacedOutcome] = {
+    Evidence.LEAVE_RECORD: "left",
+    Evidence.RETIRE: "retired",
+    Evidence.EXPIRY: "expired",
+}
 
 
 class DisplacedHosts:
     """Store the tombstones of displaced hosts, in the order of displacement. Each has a record."""
 
-    def __init__(self, settings: LiveSettings, changes: Changes, feed: HostFeed) -> None:
+    def __init__(self, settings: LiveSettings, feed: HostFeed) -> None:
         self._settings = settings
         self._by_host: dict[DisplacedHost, Tombstone] = {}
-        self._changes = changes
         self._feed = feed
 
     def __len__(self) -> int:
@@ -48,7 +54,20 @@ class DisplacedHosts:
         host = DisplacedHost(tombstone.address, tombstone.record.name)
         self._by_host.pop(host, None)
         self._by_host[host] = tombstone
-        self._changes.mark(host)
+
+    def adopt(self, known: Member | Tombstone, state: MemberState, now: Instant) -> Tombstone:
+        """Store a host that has just lost its address, in the `state` from `find_displaced_state`."""
+        if isinstance(known, Member):
+            tombstone = Tombstone(
+                known.address, state, known.protocol, ev.ADDRESS_TAKEN, now.mono, known.entry, known.record
+            )
+            tombstone.inherit(known)
+        elif known.state is state:
+            tombstone = known
+        else:
+            tombstone = replace(known, state=state, reason=ev.ADDRESS_TAKEN)
+        self.add(tombstone)
+        return tombstone
 
     def find_leaver(self, record: Record) -> Tombstone | None:
         """Return the dead host whose leave `record` announces, or None. The signature is not verified."""
@@ -58,27 +77,32 @@ class DisplacedHosts:
         is_newer = tombstone.record.key == record.key and record.supersedes(tombstone.record)
         return tombstone if is_newer else None
 
-    def handle_leave_record(self, record: Record, now: Instant) -> list[ev.Event]:
-        """Apply a verified record for which `find_leaver` has found a host."""
-        host = DisplacedHost(record.address, record.name)
-        view = self._feed.read(host, now)
-        tombstone = self._by_host[host]
-        tombstone.state = MemberState.LEFT
-        tombstone.reason = "left"
-        tombstone.record = tombstone.record_at_removal = record
-        self._changes.mark(host)
-        return [
-            ev.DisplacedHostSettled(*host, "left"),
-            *self._feed.publish(host, Cause.LEFT, view, now, "left"),
-        ]
+    def change_state(
+        self, host: DisplacedHost, evidence: Evidence, now: Instant, leave: Record | None = None
+    ) -> list[ev.Event]:
+        """Apply the transition that `evidence` causes, if any. `leave` is a verified leave record.
 
-    def remove(self, host: DisplacedHost, outcome: ev.DisplacedOutcome, now: Instant) -> list[ev.Event]:
-        """Forget a host. Return no event if it was unknown."""
-        view = self._feed.read(host, now)
-        if self._by_host.pop(host, None) is None:
+        The transition's own event is not emitted, because it would seem to be about the address's new host.
+        """
+        tombstone = self._by_host.get(host)
+        if tombstone is None or (transition := find_transition(tombstone.state, evidence)) is None:
             return []
-        self._changes.mark(host)
-        return [ev.DisplacedHostSettled(*host, outcome), *self._feed.publish(host, Cause(outcome), view, now)]
+
+        def enter_state() -> None:
+            if transition.after in TOMBSTONES:
+                tombstone.state = transition.after
+            else:
+                del self._by_host[host]
+            if leave is not None:
+                tombstone.reason = "left"
+                tombstone.record = tombstone.record_at_removal = leave
+
+        changes = self._feed.apply(host, transition.cause, now, enter_state)
+        if evidence in _OUTCOMES:
+            return [ev.DisplacedHostSettled(*host, _OUTCOMES[evidence]), *changes]
+        if transition.after is MemberState.DEAD:
+            return [build_death_event(host), *changes]
+        return changes
 
     def expire(self, now: Instant) -> list[ev.Event]:
         """Forget hosts as other tombstones are: after `forget_after_s`, and beyond `max_members`."""
@@ -89,4 +113,8 @@ class DisplacedHosts:
             for position, (host, tombstone) in enumerate(self._by_host.items())
             if position < surplus or now.mono - tombstone.since >= settings.blacklist.forget_after_s
         ]
-        return [event for host in expired for event in self.remove(host, "expired", now)]
+        return [event for host in expired for event in self.change_state(host, Evidence.EXPIRY, now)]
+
+
+def build_death_event(host: DisplacedHost) -> ev.Event:
+    return ev.MemberBlacklisted(host.address, ev.ADDRESS_TAKEN, 0.0, host.name or None)

@@ -10,12 +10,13 @@ coalesced: a host that joins and leaves within one handler has two changes, each
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Generic, TypeVar
 
 from gossip.core.effects import Instant
 from gossip.core.events import Event
-from gossip.core.host import DisplacedHost, HostId
+from gossip.core.host import DisplacedHost, HostId, address_of
+from gossip.core.membership.changes import Changes
 from gossip.core.states import Cause
 
 _View = TypeVar("_View")  # always `MemberView`, which a higher layer defines
@@ -40,19 +41,32 @@ class HostChange(Event, Generic[_View], name=""):
 
 
 class HostFeed:
-    """Build the changes. Until a consumer sets `find_view`, the methods do nothing."""
+    """Make and publish the changes. Until a consumer sets `find_view`, none is published.
 
-    def __init__(self) -> None:
+    `find_reason` returns why a host has a tombstone, or "".
+    """
+
+    def __init__(self, changes: Changes, find_reason: Callable[[HostId], str]) -> None:
+        self._changes = changes
+        self._find_reason = find_reason
         self.find_view: Callable[[HostId, Instant], object] | None = None
 
-    def read(self, host: HostId, now: Instant) -> object:
-        """Return the view of a host that is about to change, for `publish`."""
-        return None if self.find_view is None else self.find_view(host, now)
-
-    def publish(
-        self, host: HostId, cause: Cause, before: object, now: Instant, reason: str = ""
+    def apply(
+        self,
+        host: HostId,
+        cause: Cause | None,
+        now: Instant,
+        change: Callable[[], Sequence[Event] | None] = lambda: None,
     ) -> list[Event]:
-        """Return the change that a host has just undergone, for the handler's events."""
-        return (
-            [] if self.find_view is None else [HostChange(host, cause, before, self.read(host, now), reason)]
-        )
+        """Run `change`, mark the host, and return its `HostChange`, then any events that `change` returns.
+
+        Without a `cause`, the host is only marked, for the snapshot and the directory.
+        """
+        self._changes.mark(host)
+        if cause is None or self.find_view is None:
+            return [*(change() or ())]
+        former_id = address_of(host) if cause is Cause.DISPLACED else host
+        before = self.find_view(former_id, now)
+        consequences = change() or ()
+        after = self.find_view(host, now)
+        return [HostChange(host, cause, before, after, self._find_reason(host)), *consequences]

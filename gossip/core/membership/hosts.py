@@ -8,6 +8,7 @@ displaced there (`displaced.py`), return elsewhere (`succession.py`), or vanish 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 from heapq import merge
 from itertools import islice
 from typing import Protocol
@@ -19,14 +20,14 @@ from gossip.core.bounded_dict import put_bounded
 from gossip.core.effects import Instant
 from gossip.core.host import DisplacedHost, HostId, HostIdentity, is_same_host
 from gossip.core.membership.descriptions import record_name
-from gossip.core.membership.displaced import DisplacedHosts
+from gossip.core.membership.displaced import DisplacedHosts, build_death_event
 from gossip.core.membership.feed import HostFeed
 from gossip.core.membership.succession import claim_predecessors, has_key, may_succeed
 from gossip.core.membership.table import MemberTable
 from gossip.core.membership.tombstones import Tombstones
 from gossip.core.peers import Details, Member, Peer, Tenure, Tombstone
 from gossip.core.settings import LiveSettings
-from gossip.core.states import Cause, Evidence, MemberState
+from gossip.core.states import Cause, Evidence, MemberState, find_displaced_state
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import Record
 
@@ -56,8 +57,8 @@ class Hosts:
         self._table = table
         self._tombstones = tombstones
         self._lifecycle = lifecycle
-        self.feed = HostFeed()
-        self.displaced = DisplacedHosts(settings, table.changes, self.feed)
+        self.feed = HostFeed(table.changes, self._find_reason)
+        self.displaced = DisplacedHosts(settings, self.feed)
         self._unexplained: list[Tombstone] = []  # may await a witness; `list_unexplained` drops the rest
         self._admissions = 1  # the number of the latest one; see `Tenure`
         # The last host at each address whose tombstone is gone. History and alerts outlast a tombstone.
@@ -84,6 +85,20 @@ class Hosts:
         if isinstance(host, DisplacedHost):
             return self.displaced.by_host.get(host)
         return self._tombstones.get(host)
+
+    def _find_reason(self, host: HostId) -> str:
+        tombstone = self.find_tombstone(host)
+        if tombstone is None:
+            return ""
+        if isinstance(host, DisplacedHost) and tombstone.has_died:
+            return ev.ADDRESS_TAKEN
+        return tombstone.reason
+
+    def _change_state(self, tombstone: Tombstone, evidence: Evidence, now: Instant) -> list[ev.Event]:
+        host = self.identify(tombstone)
+        if isinstance(host, DisplacedHost):
+            return self.displaced.change_state(host, evidence, now)
+        return self._lifecycle.change_state(host, evidence, now)
 
     def iter_latest_tombstones(self) -> Iterator[Tombstone]:
         """Yield all tombstones, including those of displaced hosts, roughly the latest first."""
@@ -138,7 +153,7 @@ class Hosts:
         events = []
         former = self._forgotten.get(address)
         if former is not None and self._differs_from(former, details.record):
-            events = self.feed.publish(DisplacedHost(address, former.name), Cause.DISPLACED, None, now)
+            events = self.feed.apply(DisplacedHost(address, former.name), Cause.DISPLACED, now)
             details = replace(details, former_host=former.name)
         return events + self._lifecycle.change_state(address, Evidence.REPLY, now, details)
 
@@ -146,31 +161,28 @@ class Hosts:
         """Free an address for the host `by`, if `is_other_host`. A live member there has evidently died."""
         known = self._lifecycle.lookup(address)
         assert known is not None
-        view = self.feed.read(address, now)
-        events = self._lifecycle.change_state(address, Evidence.ADDRESS_TAKEN, now, Details(record=by))
-        del self._forgotten[address]
-        if isinstance(known, Tombstone):
-            tombstone = known
-            if tombstone.is_banned:  # the ban was on the address, and the new host has answered its retry
-                tombstone.state = MemberState.DEAD
-                tombstone.reason = ev.ADDRESS_TAKEN
-        else:
-            # After a whole site has stopped gracefully and restarted, there is no witness. But a member from
-            # the snapshot may still hold this host's leave record, so DEAD could report a false death.
-            may_have_left = has_left_no_trace(known) and any(
-                each.saved_start for each in self._table.members.values()
-            )
-            state = MemberState.MISSING if may_have_left or self.may_be_retired(known) else MemberState.DEAD
-            tombstone = Tombstone(
-                address, state, known.protocol, ev.ADDRESS_TAKEN, now.mono, known.entry, known.record
-            )
-            tombstone.inherit(known)
-        is_death = tombstone is not known and tombstone.state is MemberState.DEAD
-        self.displaced.add(tombstone)
-        host = self.identify(tombstone)
-        events += self.follow_up_removal(tombstone, now)
-        events += self.feed.publish(host, Cause.DISPLACED, view, now)
-        return events + self._report_displaced_death(tombstone, view, now) if is_death else events
+        host = DisplacedHost(address, record_name(known.record) or "")
+        is_unexplained = isinstance(known, Member) and self._may_have_departed_unseen(known)
+        state = find_displaced_state(known.state, is_unexplained=is_unexplained)
+        events: list[ev.Event] = []
+
+        def move() -> None:
+            details = Details(record=by)
+            events.extend(self._lifecycle.change_state(address, Evidence.ADDRESS_TAKEN, now, details))
+            del self._forgotten[address]
+            events.extend(self.follow_up_removal(self.displaced.adopt(known, state, now), now))
+
+        changes = self.feed.apply(host, Cause.DISPLACED, now, move)
+        if isinstance(known, Member) and state is MemberState.DEAD:
+            changes += [build_death_event(host), *self.feed.apply(host, Cause.DIED, now)]
+        return events + changes
+
+    def _may_have_departed_unseen(self, member: Member) -> bool:
+        # After a whole site has stopped gracefully and restarted, there is no witness. But a member from the
+        # snapshot may still hold this host's leave record, so DEAD could report a false death.
+        others = (each for each in self._table.members.values() if each is not member)
+        may_have_left = has_left_no_trace(member) and any(each.saved_start for each in others)
+        return may_have_left or self.may_be_retired(member)
 
     def list_possible_leavers(self, now: float) -> list[Address]:
         """Return the addresses of displaced hosts that are unexplained, or have just been taken for dead."""
@@ -178,10 +190,6 @@ class Hosts:
         since = now - _JUST_DIED_ROUNDS * self._settings.current.gossip.interval_s
         recent = [each for each in latest if each.has_died and each.since > since]
         return [each.address for each in (*recent, *filter(self.is_displaced, self.list_unexplained()))]
-
-    def _report_displaced_death(self, dead: Tombstone, view: object, now: Instant) -> list[ev.Event]:
-        event = ev.MemberBlacklisted(dead.address, ev.ADDRESS_TAKEN, 0.0, record_name(dead.record))
-        return [event, *self.feed.publish(self.identify(dead), Cause.DIED, view, now, ev.ADDRESS_TAKEN)]
 
     # Succession.
 
@@ -241,11 +249,9 @@ class Hosts:
         """
         changes = []
         for tombstone in claim_predecessors(member, self._list_hosts(self._find_namesakes(member))):
-            host = self.identify(tombstone)
-            view = self.feed.read(host, now)
-            self._set_successor(tombstone, member.address, now)
-            if tombstone is not departing:
-                changes += self.feed.publish(host, Cause.REPLACED, view, now)
+            cause = None if tombstone is departing else Cause.REPLACED
+            link = partial(self._set_successor, tombstone, member.address, now)
+            changes += self.feed.apply(self.identify(tombstone), cause, now, link)
         return changes
 
     def follow_up_removal(self, tombstone: Tombstone, now: Instant) -> list[ev.Event]:
@@ -272,10 +278,7 @@ class Hosts:
             if is_same or each is tombstone:
                 each.successor = successor
                 self._table.changes.mark(self.identify(each))
-        if not self.is_displaced(tombstone):
-            self._lifecycle.change_state(tombstone.address, Evidence.HOST_RETURNED, now)
-        elif tombstone.has_died:
-            tombstone.state = MemberState.REPLACED
+        self._change_state(tombstone, Evidence.HOST_RETURNED, now)
 
     # Saved members that do not answer.
 
@@ -307,14 +310,7 @@ class Hosts:
 
     def report_death(self, missing: Tombstone, now: Instant) -> list[ev.Event]:
         """Make a host DEAD if it is MISSING."""
-        if missing.state is not MemberState.MISSING:
-            return []
-        if not self.is_displaced(missing):
-            return self._lifecycle.change_state(missing.address, Evidence.LISTED, now)
-        view = self.feed.read(self.identify(missing), now)
-        missing.state = MemberState.DEAD
-        self._table.changes.mark(self.identify(missing))
-        return self._report_displaced_death(missing, view, now)
+        return self._change_state(missing, Evidence.LISTED, now)
 
 
 def has_left_no_trace(host: Member | Tombstone) -> bool:

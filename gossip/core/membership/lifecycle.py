@@ -12,6 +12,7 @@ are retried at once. Methods return the events that they cause.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
+from functools import partial
 from math import inf
 from random import Random
 
@@ -39,6 +40,7 @@ from gossip.core.states import (
     Evidence,
     MemberState,
     PeerProtocol,
+    Transition,
     find_transition,
 )
 from gossip.core.wire.address import Address, is_in_networks
@@ -107,33 +109,37 @@ class Membership:
         transition = find_transition(MemberState.UNKNOWN if before is None else before.state, evidence)
         if transition is None:
             return []
+        enter = partial(self._enter_state, address, before, transition, details, now)
+        if isinstance(before, Member | Tombstone) or transition.after in MEMBERS | TOMBSTONES:
+            consequences = self.hosts.feed.apply(address, transition.cause, now, enter)
+        else:  # a candidate is not a host yet
+            consequences = enter()
+        if transition.event is None:
+            return consequences
+        after = self._find(address)
+        return [_build_event(transition.event, address, before, after, details, now), *consequences]
+
+    def _enter_state(
+        self, address: Address, before: Peer | None, transition: Transition, details: Details, now: Instant
+    ) -> list[ev.Event]:
+        """Change or replace an address's object. Return the events that follow the transition's own."""
         state = transition.after
-        view = self.hosts.feed.read(address, now) if transition.cause else None
         if state is not MemberState.RESTORED:
             self.restored.pop(address, None)
-        if isinstance(before, Member | Tombstone) or state in TOMBSTONES:
-            self.changes.mark(address)
-        consequences: list[ev.Event] = []
+        if before is not None and _stays_in_place(before.state, state):
+            before.state = state
+            return []
         # If this node's own link was down during the suspicion, the member is not to blame for flapping, even
         # if the verdict comes just after the link has returned.
         is_flap = state is MemberState.DEAD and self._isolated_at < self.detector.suspected_since(address)
-        if before is not None and _stays_in_place(before.state, state):
-            before.state = state
-        else:
-            self._remove(address, before, state)
-            if state in MEMBERS:
-                consequences = self._add_member(before, details, now, has_replied=evidence is Evidence.REPLY)
-            elif state in TOMBSTONES:
-                consequences = self._add_tombstone(address, before, state, details, now, is_flap=is_flap)
-            elif state in CANDIDATES:
-                self.candidates.add(Candidate(address, state))
-        after = self._find(address)
-        if transition.cause is not None:
-            reason = after.reason if isinstance(after, Tombstone) else ""
-            consequences[:0] = self.hosts.feed.publish(address, transition.cause, view, now, reason)
-        if transition.event is None:
-            return consequences
-        return [_build_event(transition.event, address, before, after, details, now), *consequences]
+        self._remove(address, before, state)
+        if state in MEMBERS:
+            return self._add_member(before, details, now, has_replied=transition.evidence is Evidence.REPLY)
+        if state in TOMBSTONES:
+            return self._add_tombstone(address, before, state, details, now, is_flap=is_flap)
+        if state in CANDIDATES:
+            self.candidates.add(Candidate(address, state))
+        return []
 
     def _remove(self, address: Address, before: Peer | None, state: MemberState) -> None:
         """Remove an address's object before it enters `state`, and notify the components that track it."""
@@ -369,7 +375,7 @@ class Membership:
     def retire(self, host: HostId, now: Instant) -> list[ev.Event]:
         """Remove any tombstone of the host, without a probe. Return no event if it had none."""
         if isinstance(host, DisplacedHost):
-            return self.hosts.displaced.remove(host, "retired", now)
+            return self.hosts.displaced.change_state(host, Evidence.RETIRE, now)
         events = self.change_state(host, Evidence.RETIRE, now)
         if events:
             self.clear_backoff(host)

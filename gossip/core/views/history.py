@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import takewhile
-from typing import get_args
+from typing import assert_never, get_args
 
 from msgspec.structs import replace
 
@@ -129,35 +129,49 @@ class History:
         """Add the entry, if any, for a change of a host. The death of a drained host is logged as a leave."""
         host = change.host
         self.revision += 1
-        if change.displaced_host:
-            self._displace(change.displaced_host)
-        match change.cause, change.before, change.after:
-            case Cause.JOINED, _, MemberView(started=started) if not self._predates_this_node(started, at):
-                self.append("joined", host, at)
-            case Cause.RETURNED, MemberView(tombstone_age_s=after_s), _ if host in self._log.by_member:
-                self.append("back", host, at, after_s=after_s)
-            case Cause.RETURNED, _, _:  # it had a tombstone without ever having been a member
-                self.append("joined", host, at)
-            case Cause.RESTARTED, _, _:
+        before = change.before
+        after = change.after
+        match change.cause:
+            case Cause.DISPLACED:
+                assert isinstance(host, DisplacedHost)
+                self._displace(host)
+            case Cause.JOINED:
+                if after is not None and not self._predates_this_node(after.started, at):
+                    self.append("joined", host, at)
+            case Cause.RETURNED:
+                if before is not None and host in self._log.by_member:
+                    self.append("back", host, at, after_s=before.tombstone_age_s)
+                else:  # it had a tombstone without ever having been a member
+                    self.append("joined", host, at)
+            case Cause.RESTARTED:
                 self.append("restarted", host, at)
-            case Cause.UPDATED, MemberView(state=previous), MemberView(state=state) if state != previous:
-                self.append("state", host, at, f"{state}, before {previous}")
-            case Cause.DIED, _, MemberView(status="misbehaving"):
+            case Cause.UPDATED:
+                if before is not None and after is not None and after.state != before.state:
+                    self.append("state", host, at, f"{after.state}, before {before.state}")
+            case Cause.DIED if after is not None and after.status == "misbehaving":
                 self.append("misbehaving", host, at)
-            case Cause.DIED, _, MemberView(drained=None):
+            case Cause.DIED if after is not None and after.drained is None:
                 self.append("dead", host, at, change.reason)
-            case Cause.DIED | Cause.LEFT, _, _:
+            case Cause.DIED | Cause.LEFT:
                 self.append("left", host, at)
-            case Cause.BLOCKED, _, _:
+            case Cause.BLOCKED:
                 self.append("blocked", host, at)
-            case Cause.RETIRED, MemberView(displaced=False), _:
-                departures = [
-                    each.kind for each in self.entries_for(host) if each.kind in get_args(DepartureKind)
-                ]
-                had_other_tombstone = bool(departures) and departures[-1] != "blocked"
-                self.append("unblocked", host, at, "forgotten" if had_other_tombstone else "")
-        if change.after is None:
+            case Cause.RETIRED:
+                if before is not None and not before.displaced:
+                    self._append_retirement(host, at)
+            case Cause.SUSPECTED | Cause.ANSWERED | Cause.WENT_MISSING:
+                pass  # no verdict
+            case Cause.REPLACED | Cause.EXCLUDED | Cause.EXPIRED:
+                pass  # the host itself has done nothing
+            case _:
+                assert_never(change.cause)
+        if after is None:
             self._healthy_since.pop(host, None)
+
+    def _append_retirement(self, host: HostId, at: float) -> None:
+        departures = [each.kind for each in self.entries_for(host) if each.kind in get_args(DepartureKind)]
+        had_other_tombstone = bool(departures) and departures[-1] != "blocked"
+        self.append("unblocked", host, at, "forgotten" if had_other_tombstone else "")
 
     def _handle_status_event(self, event: ev.Event, at: float) -> None:
         """Add the entry, if any, for a change of a member's reachability, health or reputation."""

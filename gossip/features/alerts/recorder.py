@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from hashlib import blake2b
 from math import inf
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, assert_never
 
 from gossip.common.presentation import member_text
 from gossip.common.presentation.outage import NO_RESPONSE_REASONS, filter_overdue, find_check_flapping_start
@@ -98,24 +98,32 @@ class IncidentRecorder:
         if displaced := change.displaced_host:
             self._failing.pop(displaced.address, None)
             self._update(lambda incidents: incidents.displace(displaced))
-        match change.cause, change.after:
-            case Cause.UPDATED | Cause.RESTARTED, _:
+        match change.cause:
+            case Cause.UPDATED | Cause.RESTARTED:
                 return False
-            case Cause.JOINED | Cause.RETURNED | Cause.ANSWERED, _:
+            case Cause.JOINED | Cause.RETURNED | Cause.ANSWERED:
                 self._update(lambda incidents: incidents.record_recovery(host, now))
-            case Cause.SUSPECTED, _:
+            case Cause.SUSPECTED:
                 self._update(lambda incidents: incidents.record_suspicion(host, now))
-            case Cause.LEFT | Cause.DIED, MemberView(status="left"):
-                # A dead host has this status if it already has a successor.
-                self._update(lambda incidents: incidents.record_leave(host, now))
-            case Cause.DIED, MemberView(drained=None) as dead:
-                self._record_death(dead, change.reason, now)
-            case Cause.DISPLACED | Cause.REPLACED, _:
+            case Cause.LEFT | Cause.DIED:
+                assert change.after is not None
+                if change.after.status == "left":  # so is a dead host that already has a successor
+                    self._update(lambda incidents: incidents.record_leave(host, now))
+                elif change.after.drained is None:
+                    self._record_death(change.after, change.reason, now)
+                else:
+                    self._suspend(host, now)
+            case Cause.DISPLACED | Cause.REPLACED:
                 pass  # `reconcile` needs the successor's checks
-            case _:  # it died while drained, or is missing, blocked, excluded, retired or expired
-                self._failing.pop(host, None)
-                self._update(lambda incidents: incidents.suspend(host, now))
+            case Cause.WENT_MISSING | Cause.BLOCKED | Cause.EXCLUDED | Cause.RETIRED | Cause.EXPIRED:
+                self._suspend(host, now)
+            case _:
+                assert_never(change.cause)
         return True
+
+    def _suspend(self, host: HostId, now: Instant) -> None:
+        self._failing.pop(host, None)
+        self._update(lambda incidents: incidents.suspend(host, now))
 
     def _record_death(self, row: MemberView, reason: str, now: Instant) -> None:
         host = row.host_id
