@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from itertools import permutations
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.host import HostId
@@ -16,7 +18,8 @@ from gossip.core.views.selection import Policy, Query, select
 from gossip.features.alerts.incidents import Incident
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.world import SimulatedWorld
-from tools.search.host_outputs import RUN_TAG, Consumer, Outputs, Report
+from tools.search.host_hooks import RUN_TAG, ListingHook, identify, list_members, read_listing
+from tools.search.host_outputs import Consumer, Outputs, Report
 from tools.search.host_sequences import ReportSequence, Run, require
 
 
@@ -28,9 +31,12 @@ class Host:
     name: str
     has_data: bool
     startup_s: float  # until its health check passes; 0 if it has none
+    hook_runs_s: Sequence[float] = ()  # how long a run takes, for each hook that keeps a list
     process: Process = field(init=False)  # the latest
     was_drained: bool = False
+    was_retired: bool = False
     stops: int = 0
+    has_crashed: bool = False
 
     def __str__(self) -> str:
         return self.label if self.name == self.label else f"{self.label} ({self.name})"
@@ -43,6 +49,7 @@ class Disk(NamedTuple):
     incidents: Sequence[tuple[Incident, Process]] = ()
     seen: Collection[Process] = ()
     seen_together: Collection[tuple[Host, Host]] = ()
+    hooks: Sequence[ListingHook] = ()  # not copies: a crash does not undo what a hook has done
 
 
 class Process(Run):
@@ -70,7 +77,13 @@ class Process(Run):
         self._seen_together = set(disk.seen_together if disk else ())  # namesakes
         self._listed_since: dict[Process, float] = {}
         self._sequences = {consumer: ReportSequence(world, self) for consumer in Consumer}
-        self._outputs = Outputs(sim_node, lambda: self.now, self._handle_report)
+        if disk is not None and disk.hooks:
+            self._hooks = [ListingHook(each.run_s, each.listed) for each in disk.hooks]
+            self.disk = disk._replace(hooks=self._hooks)
+        else:
+            self._hooks = [ListingHook(run_s, list_members(self.members())) for run_s in host.hook_runs_s]
+        history = disk.snapshot.history if disk else ()
+        self._outputs = Outputs(sim_node, lambda: self.now, self._handle_report, history, self._hooks)
         self._incidents = self._outputs.incidents
         saved = dict(disk.incidents if disk else ())
         self._incidents.restore(saved, self.now)
@@ -132,7 +145,8 @@ class Process(Run):
         if self.host.has_data and self.sim_node.snapshot is not None:
             subjects = [self._subjects[each] for each in self._incidents]
             incidents = [*zip(self._incidents.snapshot(self.now), subjects, strict=True)]
-            self.disk = Disk(self.sim_node.snapshot, incidents, {*self._seen}, {*self._seen_together})
+            snapshot = replace(self.sim_node.snapshot, history=tuple(self._outputs.history))
+            self.disk = Disk(snapshot, incidents, {*self._seen}, {*self._seen_together}, self._hooks)
 
     def forget_namesakes_of(self, retired: Host) -> None:
         self._seen_together = {pair for pair in self._seen_together if retired not in pair}
@@ -206,6 +220,43 @@ class Process(Run):
             row = self.node.views.find(run.address, self.now)
             is_deferred = row is not None and (row.flapping_s is not None or row.unconfirmed)
             require(run.is_running or is_deferred, f"no hook on {self} has reported the end of {run}")
+
+    def check_hooks(self) -> None:
+        """Check after a quiet period that each hook's last event about each host is true.
+
+        `check_programs` has shown that the members are exactly the running processes.
+        """
+        if self.node.views.status().is_partitioned:
+            return
+        own, *others = self.members()
+        rows = [*others, *self.node.views.tombstones(self.now)]
+        undecided = {identify(row) for row in rows if row.flapping_s is not None or row.unconfirmed}
+        truth = list_members(others)
+        for hook in filter(self._outputs.is_idle, self._hooks):
+            listed = dict(hook.listed)
+            health = listed.pop(identify(own)).health
+            require(health == read_listing(own).health, f"a hook on {self} takes its host for {health}")
+            for key in sorted({*listed, *truth} - undecided):
+                last = listed.get(key)
+                is_retired = key not in truth and self._processes[int(listed[key].run)].host.was_retired
+                require(
+                    is_retired or last == truth.get(key), f"a hook on {self} is wrong about {key}: {last}"
+                )
+            is_excused = self.host.has_crashed or not hook.needless_runs
+            require(is_excused, f"a hook on {self} has run needlessly: {hook.needless_runs}")
+
+    def check_history(self) -> None:
+        """Check after a quiet period that each host's last arrival or departure in the history is true."""
+        departures = ("dead", "left")
+        for row in (*self.members(), *self.node.views.tombstones(self.now)):
+            entries = self._outputs.history.entries_for(row.host_id)
+            kinds = [
+                each.kind for each in entries if each.kind in ("joined", "back", "restarted", *departures)
+            ]
+            has_departed = bool(kinds) and kinds[-1] in departures
+            is_silent = row.unconfirmed or row.successor  # a missing host has no entry, even once replaced
+            is_true = has_departed == (row.tombstone_status is not None)
+            require(is_true or is_silent, f"the history on {self} is wrong about {identify(row)}: {kinds}")
 
     def check_answer(self, running: Collection[Process]) -> None:
         """Compare discovery's answer with the truth, after a quiet period."""

@@ -15,7 +15,8 @@ from gossip.core.effects import Instant
 from gossip.core.host import HostId
 from gossip.core.membership.feed import HostChange
 from gossip.core.settings import LiveSettings
-from gossip.core.views.models import MemberReport, MemberView, filter_former_members
+from gossip.core.views.history import History
+from gossip.core.views.models import HistoryEntry, MemberReport, MemberView, filter_former_members
 from gossip.core.views.selection import Tier
 from gossip.features.alerts.incidents import IncidentTracker
 from gossip.features.alerts.recorder import IncidentRecorder
@@ -23,8 +24,7 @@ from gossip.features.hooks import Hooks
 from gossip.lab.sim.node import SimNode
 from gossip.server.commands.trace import event_subject, is_published_event
 from gossip.server.directory import ALL_HOSTS, Directory
-
-RUN_TAG = "run"  # each process announces another value, so every output shows which process it is about
+from tools.search.host_hooks import RUN_TAG, ListingHook
 
 
 class Consumer(StrEnum):
@@ -70,10 +70,15 @@ _LIBRARY_KINDS = {
 
 
 class Outputs:
-    """The hooks, incidents, library and directory of one process. `report` receives their output in order."""
+    """The consumers of one process. `report` receives the output of all but the history, in order."""
 
     def __init__(
-        self, sim_node: SimNode, clock: Callable[[], Instant], report: Callable[[Report], None]
+        self,
+        sim_node: SimNode,
+        clock: Callable[[], Instant],
+        report: Callable[[Report], None],
+        history: Sequence[HistoryEntry],
+        programs: Sequence[ListingHook],
     ) -> None:
         sim_node.node.follow_hosts(clock())
         self._own = sim_node.address
@@ -81,6 +86,9 @@ class Outputs:
         self._clock = clock
         self._report = report
         settings = LiveSettings(sim_node.settings)
+        self.history = History(self._own, sim_node.node.membership.last_record_of, clock().wall, history)
+        self._queues: dict[ListingHook, list[tuple[str, MemberView]]] = {each: [] for each in programs}
+        self._busy_until = dict.fromkeys(programs, 0.0)
         self.incidents = _Incidents(self._report_incident)
         self._recorder = IncidentRecorder(self, lambda: [self.incidents], startup_ends=0.0)
         self._hooks = Hooks(
@@ -110,6 +118,7 @@ class Outputs:
         """Pass an event to all consumers, as the daemon and its control socket do."""
         if isinstance(event, ev.PullFinished | ev.PullFailed):
             return
+        self.history.handle_event(event, self._clock().wall)
         self._hooks.handle_event(event)
         self._recorder.handle_event(event, self._clock())
         if (
@@ -126,6 +135,7 @@ class Outputs:
 
     def tick(self) -> None:
         """Do the consumers' timed work. The library requests the whole list until that is complete."""
+        self._start_programs()
         self._recorder.reconcile(self._clock())
         self._watch_discovery()
         if not self._is_synchronised:
@@ -149,7 +159,19 @@ class Outputs:
     def _report_hook(self, event: str, member: MemberView, reason: str = "", after: object = ()) -> list[Any]:
         if event in _HOOK_KINDS:
             self._report(Report(Consumer.HOOKS, _HOOK_KINDS[event], member.tags[RUN_TAG], reason))
+        for queue in self._queues.values():
+            queue.append((event, member))
+        self._start_programs()
         return []
+
+    def _start_programs(self) -> None:
+        for program, queue in self._queues.items():
+            while queue and self._busy_until[program] <= self._clock().wall:
+                self._busy_until[program] = self._clock().wall + program.run_s
+                program.run(*queue.pop(0))
+
+    def is_idle(self, program: ListingHook) -> bool:
+        return not self._queues[program]
 
     def _report_incident(self, host: HostId) -> None:
         if (row := self.explain(host).row) is not None:

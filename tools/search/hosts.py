@@ -6,6 +6,7 @@ clusters, rounds are long, or replies are slower than streams. Some hosts start 
 runs its real consumers (`host_outputs.py`). The search knows which host is which, and checks what users see:
 
 - Each join, death and leave that a node reports is true, and is reported once (`host_sequences.py`).
+- Each hook's last event about each host is true, even across restarts of its node (`host_hooks.py`).
 - A host that crashed has an open incident on every node that remembers it, until it returns or is retired.
 - No incident stays open for a running host, which inherits no key, drain or flapping from another.
 - Discovery answers within its time limit, and then with exactly the hosts that should be in service.
@@ -33,12 +34,14 @@ from gossip.lab.sim.node import Endpoint, SimNode
 from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.world import SimulatedWorld
 from tools.search.host_checks import Disk, Host, Process
-from tools.search.host_outputs import RUN_TAG
+from tools.search.host_hooks import RUN_TAG
 from tools.search.host_sequences import list_neighbours, require
 from tools.search.shrink import remove_steps
 
 _SHARED_NAME = "ubuntu"
-_STEPS = 25
+_STEPS = 28
+_DRAWN_STEPS = 25  # the others are `interrupt_hooks`
+_HOOK_RUNS_S = ((), (0.0,), (0.0, 2.0), (0.5, 5.0))
 _PAUSES_S = (1, 2, 4, 12, 45, 45)
 _INTERVALS_S = (3.0,) * 9 + (30.0,)
 _QUIET_S, _QUIET_ROUNDS = 40, 5  # after both have passed without a step, all nodes know the truth
@@ -91,6 +94,7 @@ class _Fleet:
         self.quiet_s = max(_QUIET_S, int(_QUIET_ROUNDS * self._gossip.interval_s))
         self._world.observe(self._record_event)
         self._pool = [make_node_address(number) for number in range(1, size + 3)]
+        self._draw_hooks = partial(Random(f"{seed} hooks").choice, _HOOK_RUNS_S)
         self._hosts: list[Host] = []
         self._by_key: dict[bytes, Host] = {}
         self._processes: list[Process] = []
@@ -169,7 +173,7 @@ class _Fleet:
         """Retire a stopped host on the running nodes."""
         if (host := self._draw_stopped(rng)) is None:
             return
-        host.process.is_retired = True
+        host.process.is_retired = host.was_retired = True
         for process in self._running.values():
             process.forget_namesakes_of(host)
             for row in process.node.views.tombstones(process.now):
@@ -230,6 +234,22 @@ class _Fleet:
         self.run_for(_RECHECK_S if far.host.process.is_running else 0)
         self._has_broken_link = False
 
+    def interrupt_hooks(self, rng: Random) -> None:
+        """Change some hosts, and stop a node just afterwards. Undo most changes before it starts again."""
+        for _ in range(3):
+            rng.choice((self.launch, self.revive, self.stop, self.swap, self.drain, self.drain))(rng)
+        self.run_for(rng.choice((0, 0, 2, 6)))
+        self._world.run_until(self._world.now + rng.random() ** 3)
+        for observer in self._draw_running(rng, 1):
+            self._stop(observer, rng)
+            for process in self._running.values():
+                self._world.apply_output(process.sim_node, process.node.drain(None, process.now))
+            self.run_for(rng.choice((1, 10)))
+            rng.choice((self.revive, self.stop))(rng)
+            self.run_for(rng.choice((1, 10)))
+            if not observer.host.process.is_running and observer.address not in self._running:
+                self._start(observer.host, observer.address, observer.disk)
+
     def run_for(self, seconds: int) -> None:
         """Let time pass, and raise InvariantViolation as soon as a check fails."""
         running = self._running.values()
@@ -243,6 +263,8 @@ class _Fleet:
                     process.check_alerts(self._hosts)
                     process.check_departures()
                     process.check_programs(running)
+                    process.check_hooks()
+                    process.check_history()
                     process.check_answer(running)
 
     # Hosts.
@@ -263,6 +285,7 @@ class _Fleet:
         self._hosts.append(
             Host(label, name or label, has_data=rng.random() < 0.75, startup_s=rng.choice((0, 0, 0.2, 3)))
         )
+        self._hosts[-1].hook_runs_s = self._draw_hooks()
         return self._hosts[-1]
 
     def _claim(self, disk: Disk, host: Host, address: Address) -> Disk:
@@ -309,6 +332,7 @@ class _Fleet:
         process.stopped_at = self._world.now
         process.has_left = how == "leave"
         process.host.stops += 1
+        process.host.has_crashed |= not process.has_left
         if process.has_left:
             process.leave_sent_to = list_neighbours(self._world, process.sim_node, _GREETING_S)
             self._world.stop(process.address)
@@ -355,7 +379,7 @@ def _draw_steps(
     """Yield each step with its own generator, so that removing a step leaves the others' draws intact."""
     for number in numbers:
         rng = Random(f"{seed} hosts {number}")
-        yield rng.choice(_KINDS), rng
+        yield rng.choice(_KINDS) if number <= _DRAWN_STEPS else _Fleet.interrupt_hooks, rng
 
 
 def play_steps(seed: int, numbers: Sequence[int]) -> HostFinding | None:
