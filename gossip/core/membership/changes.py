@@ -18,5 +18,9 @@ class Changes:
     def mark(self, host: HostId) -> None:
         """Note that a host was added, changed or removed."""
         self.revision += 1
+        self.mark_view(host)
+
+    def mark_view(self, host: HostId) -> None:
+        """Note a change that the reader must see, but that is no reason to save the snapshot."""
         if self.pending is not None:
             self.pending.add(host)

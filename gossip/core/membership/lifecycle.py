@@ -335,7 +335,7 @@ class Membership:
         delay = self.tombstones.handle_retry_failure(tombstone.address, now.mono, self._cycle_s)
         novelty = tombstone.novelty_of(reason)
         tombstone.last_failure = reason
-        self.changes.mark(tombstone.address)
+        self.changes.mark_view(tombstone.address)  # after a crash, an older schedule only retries sooner
         return [ev.RetryFailed(tombstone.address, reason, round(delay, 3), novelty)]
 
     def _reject_candidate(

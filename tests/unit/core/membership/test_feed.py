@@ -2,6 +2,7 @@
 
 import pytest
 
+from gossip.core.effects import SaveSnapshot
 from gossip.core.host import DisplacedHost
 from gossip.core.membership.feed import HostChange
 from gossip.core.membership.table import bucket_of
@@ -208,3 +209,14 @@ def test_a_leave_record_for_a_former_cluster_name_is_not_passed_on(world):
     renamed = NodeHarness(node={"cluster": "other"}).new_node(saved=world.node.snapshot(world.now))
     assert A in renamed.membership.tombstones
     assert renamed.membership.hosts.find_leave_records(A) == []
+
+
+def test_a_failed_retry_reaches_the_directory_but_is_not_saved():
+    world = NodeHarness(node={"data_dir": "data"})
+    world.admit(A)
+    world.lose(A)
+    world.node.snapshot(world.now)
+    changed = world.node.views.follow_changes()
+    changed.clear()
+    assert SaveSnapshot() not in fail_probe(world).effects and changed == {A}
+    assert SaveSnapshot() in world.node.retire(A, world.now).effects
