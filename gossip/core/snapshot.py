@@ -86,6 +86,8 @@ class Snapshot(Struct, frozen=True):
     origin: Origin | None = None  # None up to version 0.8.0; read it with `origin_of`
     displaced: tuple[PersistedTombstone, ...] = ()  # apart from `tombstones`, which has one item per address
     forgotten: tuple[HostIdentity, ...] | None = None  # None up to version 0.9.0
+    # Versions up to 0.11.0 ignore and drop this, as they should: their hooks make it outdated.
+    hook_state: Any = field(default=None, name="hooks")
 
 
 def origin_of(snapshot: Snapshot) -> Origin:
@@ -113,7 +115,7 @@ def snapshot_for_copy(original: Snapshot, address: Address, origin: Origin, secr
 def take_snapshot(
     membership: Membership, local_node: LocalNode, messages: UserMessages, now: Instant
 ) -> Snapshot:
-    """Return the core's state as a `Snapshot`. The caller adds history, alerts and the host's traits."""
+    """Return the core's state as a `Snapshot`. The caller adds history, alerts, hooks and the origin."""
     to_wall = now.wall - now.mono
     is_settled = not (membership.restored or membership.hosts.list_unexplained())
     return Snapshot(

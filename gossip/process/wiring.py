@@ -19,7 +19,6 @@ from gossip.common.util.program import operator_command
 from gossip.core.events import Event, MemberUnhealthy
 from gossip.core.settings import Settings
 from gossip.core.user_messages import MAX_ANSWER_BYTES, describe_size_error
-from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, is_in_networks
 from gossip.features.systemd import SystemdNotifier, pop_service_manager
 from gossip.process.banner import join_command
@@ -226,25 +225,11 @@ def open_programs(daemon: Daemon, settings: Settings) -> None:
 
 def _open_hooks(daemon: Daemon) -> None:
     """Register the programs in `hooks.run`, which receive events and answer queries."""
-    from gossip.features.hooks import Hooks
+    from gossip.features.hooks.dispatcher import Hooks
 
-    hooks = Hooks(
-        daemon.config.live,
-        daemon.address,
-        find_member=daemon.member,
-        members=daemon.members(),
-        emit=daemon.emit,
-        on_exhaustion=daemon.report_exhaustion,
-        tombstones=filter_former_members(daemon.blacklist()),
-    )
-    daemon.register(
-        Feature(
-            on_event=hooks.handle_event,
-            follows_hosts=True,
-            answer_query=hooks.answer_query,
-            close=hooks.close,
-        )
-    )
+    hooks = daemon.hooks = Hooks(daemon.config.live, daemon, daemon.saved_hook_state)
+    daemon.saved_hook_state = None
+    daemon.register(Feature(on_event=hooks.handle_event, follows_hosts=True, answer_query=hooks.answer_query))
 
 
 def open_checks(daemon: Daemon, settings: Settings) -> None:

@@ -35,6 +35,7 @@ from gossip.core.views.models import (
     NodeStats,
     NodeStatus,
     OutOfService,
+    filter_former_members,
 )
 from gossip.core.wire.address import Address, split_host_port
 from gossip.core.wire.binding import UNBOUND, Binding
@@ -46,7 +47,7 @@ from gossip.server.driver.driver import Driver
 from gossip.server.driver.handlers import now
 from gossip.server.driver.supervisor import Supervisor
 from gossip.server.driver.transport import Transport
-from gossip.server.feature_set import AlertingFeature, ChecksFeature, Feature, FeatureSet
+from gossip.server.feature_set import AlertingFeature, ChecksFeature, Feature, FeatureSet, HooksFeature
 from gossip.server.log import daemon_events
 from gossip.server.log.logger import NodeLog
 from gossip.server.net.resolver import narrow_own_name, resolve_all
@@ -57,7 +58,7 @@ from gossip.server.problems.tracker import ProblemTracker
 from gossip.server.reload import ConfigReloader
 from gossip.server.restore import Claim, claim_data_directory, read_origin
 from gossip.server.retire_query import handle_retire
-from gossip.server.snapshot_store import SnapshotStore, SnapshotWriter
+from gossip.server.snapshot_store import SAVE_WAIT_S, SnapshotStore, SnapshotWriter
 from gossip.server.tls_setup import find_binding_conflict, load_tls, reload_tls, watch_expiry
 
 if TYPE_CHECKING:
@@ -102,6 +103,7 @@ class Daemon:
         # Set by those who start these features.
         self.checker: ChecksFeature | None = None
         self.notifier: AlertingFeature | None = None
+        self.hooks: HooksFeature | None = None
         self.failing_sinks: Mapping[str, str] = {}
         self.readiness = Readiness(self, self._settings)
         self.refused_by = self.readiness.refused_by
@@ -131,6 +133,7 @@ class Daemon:
         entries = snapshot.history if snapshot is not None else ()
         self.history = History(address, self._node.membership.last_record_of, time.time(), entries)
         self.saved_alert_state = snapshot.alert_state if snapshot is not None else {}
+        self.saved_hook_state = snapshot.hook_state if snapshot is not None and settings.hooks.run else None
         self._snapshot_writer = None if store is None else SnapshotWriter(store, self._snapshot, log)
         self._watchers: list[Callable[[Event], None]] = [
             self.readiness.handle_event,
@@ -167,7 +170,7 @@ class Daemon:
             self.transport,
             self._settings,
             emit=self.emit,
-            schedule_save=self._schedule_save,
+            schedule_save=self.schedule_save,
             on_round=self._problems.list_own,  # notes when each problem began
             on_refusal=self.readiness.record_refusal,
             answer_query=self._answer_query,
@@ -183,15 +186,16 @@ class Daemon:
         return UNBOUND if self.tls is None else self.tls.binding
 
     def _snapshot(self) -> Snapshot:
-        """Return the core's snapshot, together with the history, the state of alerting and the origin."""
+        """Return the core's snapshot, with the history, the state of alerts and hooks, and the origin."""
         return replace(
             self._node.snapshot(now()),
             history=tuple(self.history),
             alert_state=self.saved_alert_state if self.notifier is None else self.notifier.snapshot(),
+            hook_state=self.saved_hook_state if self.hooks is None else self.hooks.snapshot(),
             origin=replace(self._origin, name=self._node.local_record.name),
         )
 
-    def _schedule_save(self) -> None:
+    def schedule_save(self) -> None:
         if self._snapshot_writer is not None:
             self._snapshot_writer.schedule_save()
 
@@ -260,8 +264,12 @@ class Daemon:
         self.driver.shut_down(
             deadline - save_s, announce_leave=self._announces_leave, is_final=self._is_leave_final
         )
+        if self.hooks is not None:
+            self.hooks.finish()
         if self._snapshot_writer is not None:
             self._snapshot_writer.close(max(save_s, deadline - time.monotonic()))
+        if self.hooks is not None:
+            self.hooks.close()
         self._log.flush()  # so that `node_stopped` is the last line
         self._log.emit(daemon_events.NodeStopped(self.status().round, self.exit_status))
 
@@ -386,6 +394,15 @@ class Daemon:
         """Return the view of one member, which may be this node, or None if `address` is not a member."""
         return self._node.views.member(address, now())
 
+    def find_host(self, host: HostId) -> MemberView | None:
+        """Return the view of a current or former member, or None."""
+        return self._node.views.find(host, now())
+
+    def list_hosts(self) -> Sequence[MemberView]:
+        """Return all current and former members. Never yields, so no change can come in between."""
+        views = self._node.views
+        return [*views.members(now()), *filter_former_members(views.tombstones(now()))]
+
     def alert_senders(self, fingerprint: str) -> Sequence[Address]:
         """Return this node, then the other members that send alerts to the receiver with `fingerprint`."""
         return self._node.views.alert_senders(fingerprint)
@@ -440,8 +457,8 @@ class Daemon:
         """Record the local health checks that have not passed yet, each with its failure reason or ""."""
         self.driver.execute(self._node.set_starting_checks(starting, now()))
 
-    def save(self) -> str:
-        return "" if self._snapshot_writer is None else self._snapshot_writer.save()
+    def save(self, within_s: float = SAVE_WAIT_S) -> str:
+        return "" if self._snapshot_writer is None else self._snapshot_writer.save(within_s)
 
     @property
     def save_error(self) -> str:

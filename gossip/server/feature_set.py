@@ -4,7 +4,7 @@ Hooks, health checks, alerts, HTTP, DNS, the control socket and systemd notifica
 feature builds its own objects, reads the node through `gossip.server.api.RunningNode`, and passes its
 callbacks to `Daemon.register`:
 
-    daemon.register(Feature(on_event=hooks.handle_event, follows_hosts=True, close=hooks.close))
+    daemon.register(Feature(on_event=notifier.handle_event, follows_hosts=True, close=notifier.close))
 
 `Feature` has the callbacks that several features need. `gossip.process.wiring` registers the built-in
 features.
@@ -61,6 +61,14 @@ class AlertingFeature(Protocol):
     def failing_receivers(self) -> Mapping[str, str]: ...
     def snapshot(self) -> object: ...
     def finish(self, within_s: float, /) -> None: ...
+
+
+class HooksFeature(Protocol):
+    """What the daemon needs of the hooks, besides their `Feature`. See `Hooks`."""
+
+    def snapshot(self) -> object: ...
+    def finish(self) -> None: ...
+    def close(self) -> None: ...
 
 
 class FeatureSet:

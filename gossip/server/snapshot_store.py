@@ -31,7 +31,7 @@ _FORMAT = "gossipd snapshot"
 _VERSION = 2
 _SAVE_DELAY_S = 1.0
 _RETRY_S = 5.0  # after a failed save
-_SAVE_WAIT_S = 5.0  # how long `SnapshotWriter.save` waits for the disk
+SAVE_WAIT_S = 5.0  # how long a command waits for the disk
 
 
 class SnapshotStoreError(Exception):
@@ -164,8 +164,8 @@ class SnapshotWriter:
         if self._saver is None or self._saver.ready():
             self._saver = gevent.spawn(self._save_while_due)
 
-    def save(self) -> str:
-        """Save now, wait up to five seconds, and return `last_error`.
+    def save(self, within_s: float = SAVE_WAIT_S) -> str:
+        """Save now, wait up to `within_s`, and return `last_error`.
 
         If the disk is slower than that, the result still describes the previous save.
         """
@@ -173,7 +173,7 @@ class SnapshotWriter:
             self.schedule_save()
             self._waiting.append(saved := Flag())
             self._skip_delay.set()
-            saved.wait(_SAVE_WAIT_S)
+            saved.wait(within_s)
         return self.last_error
 
     def close(self, within_s: float) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from copy import deepcopy
 from dataclasses import dataclass, field
 from itertools import permutations
 from typing import NamedTuple
@@ -18,7 +19,7 @@ from gossip.core.views.selection import Policy, Query, select
 from gossip.features.alerts.incidents import Incident
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.world import SimulatedWorld
-from tools.search.host_hooks import RUN_TAG, ListingHook, identify, list_members, read_listing
+from tools.search.host_hooks import RUN_TAG, ListingHook, SimulatedHooks, identify, list_members, read_listing
 from tools.search.host_outputs import Consumer, Outputs, Report
 from tools.search.host_sequences import ReportSequence, Run, require
 
@@ -36,7 +37,7 @@ class Host:
     was_drained: bool = False
     was_retired: bool = False
     stops: int = 0
-    has_crashed: bool = False
+    was_interrupted: bool = False  # by a crash, or by a stop while runs of its hooks were queued
 
     def __str__(self) -> str:
         return self.label if self.name == self.label else f"{self.label} ({self.name})"
@@ -78,12 +79,16 @@ class Process(Run):
         self._listed_since: dict[Process, float] = {}
         self._sequences = {consumer: ReportSequence(world, self) for consumer in Consumer}
         if disk is not None and disk.hooks:
-            self._hooks = [ListingHook(each.run_s, each.listed) for each in disk.hooks]
-            self.disk = disk._replace(hooks=self._hooks)
+            self._programs = deepcopy(disk.hooks)  # a rollback to `first_disk` also restores the lists
+            self.disk = disk._replace(hooks=self._programs)
         else:
-            self._hooks = [ListingHook(run_s, list_members(self.members())) for run_s in host.hook_runs_s]
+            self._programs = [ListingHook(run_s, list_members(self.members())) for run_s in host.hook_runs_s]
         history = disk.snapshot.history if disk else ()
-        self._outputs = Outputs(sim_node, lambda: self.now, self._handle_report, history, self._hooks)
+        self._outputs = Outputs(sim_node, lambda: self.now, self._handle_report, history)
+        hook_state = disk.snapshot.hook_state if disk else None
+        self.hooks = SimulatedHooks(
+            world, sim_node, self._programs, hook_state, self._outputs.report_hook, self._save_now
+        )
         self._incidents = self._outputs.incidents
         saved = dict(disk.incidents if disk else ())
         self._incidents.restore(saved, self.now)
@@ -115,6 +120,7 @@ class Process(Run):
     # What the node has seen.
 
     def handle_event(self, event: ev.Event) -> None:
+        self.hooks.handle_event(event)
         self._outputs.handle_event(event)
 
     def _handle_report(self, report: Report) -> None:
@@ -130,6 +136,7 @@ class Process(Run):
 
         The node needs `probe_s` to find out that a member is alive beside a new namesake.
         """
+        self.hooks.tick()
         self._outputs.tick()
         now = self._world.now
         listed = [each for each in running if each.node.local_record.line in self.node.table.lines]
@@ -140,13 +147,19 @@ class Process(Run):
         if not self.sim_node.save_due:
             self.save()
 
+    def _save_now(self) -> None:
+        self.sim_node.snapshot = self.node.snapshot(self.now)
+        self.save()
+
     def save(self) -> None:
         """Put the node's latest snapshot on its disk, if it has one."""
         if self.host.has_data and self.sim_node.snapshot is not None:
             subjects = [self._subjects[each] for each in self._incidents]
             incidents = [*zip(self._incidents.snapshot(self.now), subjects, strict=True)]
-            snapshot = replace(self.sim_node.snapshot, history=tuple(self._outputs.history))
-            self.disk = Disk(snapshot, incidents, {*self._seen}, {*self._seen_together}, self._hooks)
+            snapshot = replace(
+                self.sim_node.snapshot, history=tuple(self._outputs.history), hook_state=self.hooks.snapshot()
+            )
+            self.disk = Disk(snapshot, incidents, {*self._seen}, {*self._seen_together}, self._programs)
 
     def forget_namesakes_of(self, retired: Host) -> None:
         self._seen_together = {pair for pair in self._seen_together if retired not in pair}
@@ -226,24 +239,25 @@ class Process(Run):
 
         `check_programs` has shown that the members are exactly the running processes.
         """
-        if self.node.views.status().is_partitioned:
+        if self.node.views.status().is_partitioned or self.hooks.list_queued():
             return
         own, *others = self.members()
         rows = [*others, *self.node.views.tombstones(self.now)]
         undecided = {identify(row) for row in rows if row.flapping_s is not None or row.unconfirmed}
         truth = list_members(others)
-        for hook in filter(self._outputs.is_idle, self._hooks):
+        for hook in self._programs:
             listed = dict(hook.listed)
             health = listed.pop(identify(own)).health
             require(health == read_listing(own).health, f"a hook on {self} takes its host for {health}")
             for key in sorted({*listed, *truth} - undecided):
                 last = listed.get(key)
-                is_retired = key not in truth and self._processes[int(listed[key].run)].host.was_retired
-                require(
-                    is_retired or last == truth.get(key), f"a hook on {self} is wrong about {key}: {last}"
-                )
-            is_excused = self.host.has_crashed or not hook.needless_runs
-            require(is_excused, f"a hook on {self} has run needlessly: {hook.needless_runs}")
+                if key not in truth:
+                    is_inherited = key not in hook.last_runs  # from the image that this host was cloned from
+                    if is_inherited or self._processes[int(listed[key].run)].host.was_retired:
+                        continue
+                require(last == truth.get(key), f"a hook on {self} is wrong about {key}: {last}")
+            is_excused = self.host.was_interrupted or not hook.repeated_runs
+            require(is_excused, f"a hook on {self} has run twice: {hook.repeated_runs}")
 
     def check_history(self) -> None:
         """Check after a quiet period that each host's last arrival or departure in the history is true."""

@@ -16,15 +16,15 @@ from gossip.core.host import HostId
 from gossip.core.membership.feed import HostChange
 from gossip.core.settings import LiveSettings
 from gossip.core.views.history import History
-from gossip.core.views.models import HistoryEntry, MemberReport, MemberView, filter_former_members
+from gossip.core.views.models import HistoryEntry, MemberReport, MemberView
 from gossip.core.views.selection import Tier
 from gossip.features.alerts.incidents import IncidentTracker
 from gossip.features.alerts.recorder import IncidentRecorder
-from gossip.features.hooks import Hooks
+from gossip.features.hooks import reporter
 from gossip.lab.sim.node import SimNode
 from gossip.server.commands.trace import event_subject, is_published_event
 from gossip.server.directory import ALL_HOSTS, Directory
-from tools.search.host_hooks import RUN_TAG, ListingHook
+from tools.search.host_hooks import RUN_TAG
 
 
 class Consumer(StrEnum):
@@ -53,6 +53,7 @@ class Report(NamedTuple):
     kind: Kind
     run: str
     reason: str = ""
+    follows_departure: bool = False  # of a namesake, after which hooks repeat a join
 
 
 _HOOK_KINDS = {
@@ -78,7 +79,6 @@ class Outputs:
         clock: Callable[[], Instant],
         report: Callable[[Report], None],
         history: Sequence[HistoryEntry],
-        programs: Sequence[ListingHook],
     ) -> None:
         sim_node.node.follow_hosts(clock())
         self._own = sim_node.address
@@ -87,19 +87,8 @@ class Outputs:
         self._report = report
         settings = LiveSettings(sim_node.settings)
         self.history = History(self._own, sim_node.node.membership.last_record_of, clock().wall, history)
-        self._queues: dict[ListingHook, list[tuple[str, MemberView]]] = {each: [] for each in programs}
-        self._busy_until = dict.fromkeys(programs, 0.0)
         self.incidents = _Incidents(self._report_incident)
         self._recorder = IncidentRecorder(self, lambda: [self.incidents], startup_ends=0.0)
-        self._hooks = Hooks(
-            settings,
-            self._own,
-            find_member=lambda address: views.member(address, clock()),
-            members=self.members(),
-            emit=lambda _: None,
-            tombstones=filter_former_members(views.tombstones(clock())),
-        )
-        self._hooks._dispatch = self._report_hook  # type: ignore[method-assign,assignment]  # noqa: SLF001
         self._replica = _Replica(str(self._own), report)
         self._start_events = sim_node.node.start_events  # no program can connect before these
         self._is_synchronised = False
@@ -119,7 +108,6 @@ class Outputs:
         if isinstance(event, ev.PullFinished | ev.PullFailed):
             return
         self.history.handle_event(event, self._clock().wall)
-        self._hooks.handle_event(event)
         self._recorder.handle_event(event, self._clock())
         if (
             not isinstance(event, HostChange)
@@ -135,7 +123,6 @@ class Outputs:
 
     def tick(self) -> None:
         """Do the consumers' timed work. The library requests the whole list until that is complete."""
-        self._start_programs()
         self._recorder.reconcile(self._clock())
         self._watch_discovery()
         if not self._is_synchronised:
@@ -156,22 +143,11 @@ class Outputs:
             self._report(Report(Consumer.DISCOVERY, Kind.JOIN, run))
         self._discovered = offered
 
-    def _report_hook(self, event: str, member: MemberView, reason: str = "", after: object = ()) -> list[Any]:
-        if event in _HOOK_KINDS:
-            self._report(Report(Consumer.HOOKS, _HOOK_KINDS[event], member.tags[RUN_TAG], reason))
-        for queue in self._queues.values():
-            queue.append((event, member))
-        self._start_programs()
-        return []
-
-    def _start_programs(self) -> None:
-        for program, queue in self._queues.items():
-            while queue and self._busy_until[program] <= self._clock().wall:
-                self._busy_until[program] = self._clock().wall + program.run_s
-                program.run(*queue.pop(0))
-
-    def is_idle(self, program: ListingHook) -> bool:
-        return not self._queues[program]
+    def report_hook(self, report: reporter.Report) -> None:
+        """Pass on an event for a hook; `host_hooks.py` runs the hooks."""
+        if kind := _HOOK_KINDS.get(report.event):
+            run = report.member.tags[RUN_TAG]
+            self._report(Report(Consumer.HOOKS, kind, run, report.reason, bool(report.after)))
 
     def _report_incident(self, host: HostId) -> None:
         if (row := self.explain(host).row) is not None:

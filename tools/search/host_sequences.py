@@ -87,7 +87,7 @@ class ReportSequence:
             return ""
         if report.consumer is Consumer.HOOKS:
             # They repeat the join of a namesake after a departure, and defer that of a flapping member.
-            is_repeated = self.listed.get(run.address) is run and now > self._departure_at
+            is_repeated = self.listed.get(run.address) is run and not report.follows_departure
             return "a second join" if is_repeated else ""
         if self.listed.get(run.address) is run:
             return "a second join"

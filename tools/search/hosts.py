@@ -332,7 +332,7 @@ class _Fleet:
         process.stopped_at = self._world.now
         process.has_left = how == "leave"
         process.host.stops += 1
-        process.host.has_crashed |= not process.has_left
+        process.host.was_interrupted |= not process.has_left or bool(process.hooks.list_queued())
         if process.has_left:
             process.leave_sent_to = list_neighbours(self._world, process.sim_node, _GREETING_S)
             self._world.stop(process.address)

@@ -175,6 +175,8 @@ class Hosts:
         changes = self.feed.apply(host, Cause.DISPLACED, now, move)
         if isinstance(known, Member) and state is MemberState.DEAD:
             changes += [build_death_event(host), *self.feed.apply(host, Cause.DIED, now)]
+        elif is_unexplained and self.displaced.by_host[host].successor is not None:
+            changes += self.feed.apply(host, Cause.REPLACED, now)
         return events + changes
 
     def _may_have_departed_unseen(self, member: Member) -> bool:

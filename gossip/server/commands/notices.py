@@ -156,9 +156,12 @@ def _local_notice(event: events.Event) -> str | None:
             why = escape_text(event.reason)
             return f"hook {escape_text(event.hook)} failed on {escape_text(event.on)}: {why}"
         case events.HookSkipped():
-            why = "its event queue is full"
-            if event.reason == "not_accepted":
-                why = f"{event.member.host} is not in hooks.accept_from"
+            why = {
+                "not_accepted": f"{event.member.host} is not in hooks.accept_from",
+                "queue_full": "its event queue is full",
+                "stopping": "the node is stopping",
+                "not_saved": "the snapshot can't be saved",
+            }[event.reason]
             return f"hook {escape_text(event.hook)} didn't run on {escape_text(event.on)}: {why}"
         case events.JoinRecovered():
             return f"{escape_text(event.name)} is responding now"

@@ -110,6 +110,12 @@ class SnapshotRecovered(Event, name="snapshot_recovered", module="store", repeat
     path: str
 
 
+class HookStateDamaged(Event, name="hook_state_damaged", module="hooks", level="warning"):
+    """The snapshot's record of what hooks have received is unreadable. They count as up to date."""
+
+    reason: str
+
+
 class SnapshotDamaged(Event, name="snapshot_damaged", module="store", level="error"):
     """The snapshot could not be read at startup. The node renamed the file and started without it."""
 

@@ -67,6 +67,7 @@ MOMENTARY_EVENTS: Final[Mapping[str, str]] = {
     "own_key_made": "the node continues with its new key",
     "program_gone": "the node exits",
     "pull_failed": "one request failed; a peer that keeps failing is `member_dead` or `seed_failing`",
+    "hook_state_damaged": "the next snapshot replaces it",
     "snapshot_damaged": "the node writes a new snapshot, and `doctor` lists the damaged file",
     "spool_damaged": "the node ships the other files, and `doctor` lists the damaged file",
     "tls_names_unanswered": "only this host's own lookup failed; each peer resolves the names itself",

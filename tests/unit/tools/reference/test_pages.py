@@ -18,7 +18,7 @@ from gossip.common.config.hooks import HEALTH_EVENTS, MEMBER_EVENTS
 from gossip.common.config.loader import SETTINGS
 from gossip.common.config.reference import parse_sections
 from gossip.core.settings import CheckSettings
-from gossip.features.hooks import _HookEvent
+from gossip.features.hooks.invocation import HookEvent
 from gossip.features.http.metrics import EventMetrics, build_registry
 from gossip.server.log.catalogue import CATALOGUE
 from tests.support.fake_node import FakeNodeApi
@@ -73,7 +73,7 @@ def test_every_hook_variable_is_listed() -> None:
     names = {
         name.replace("SERF_", "GOSSIPD_")
         for event in (*MEMBER_EVENTS, *HEALTH_EVENTS, "user", "query")
-        for name in _HookEvent(member, event, member).variables
+        for name in HookEvent(member, event, member).variables
     }
     assert row_names(section(settings, "Hook variables")) == names
 

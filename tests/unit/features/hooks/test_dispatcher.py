@@ -6,9 +6,8 @@ import json
 import resource
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from types import MappingProxyType
 
 import gevent
 import pytest
@@ -18,90 +17,16 @@ from gossip.common.config.hooks import HEALTH_EVENTS, parse_hook, split_hooks
 from gossip.core import events as ev
 from gossip.core.host import DisplacedHost
 from gossip.core.membership.feed import HostChange
-from gossip.core.settings import HookSettings, LiveSettings, Settings
+from gossip.core.settings import HookSettings, Settings
 from gossip.core.states import Cause
 from gossip.core.user_messages import MAX_ANSWER_BYTES
 from gossip.core.views.models import MemberView
-from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
-from gossip.features.hooks import Hooks
 from gossip.server.net.queries import QueryError
 from tests.support.core import changes
+from tests.support.hooked_node import OTHER, OWN, WEB, HookedNode
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT
-
-OWN, WEB, OTHER = (Address.parse(f"10.0.0.{number}:5001") for number in (1, 2, 3))
-
-
-class HookedNode:
-    """A fake node that has only hooks and a member table."""
-
-    def __init__(self, folder: Path) -> None:
-        self.members = dict[Address, MemberView]()
-        self.told: list[ev.Event] = []
-        self.folder = folder
-        self.hooks: Hooks | None = None
-        self.lacking: list[str] = []
-        self.flapping_s: float | None = None  # of the member in each change
-        self.set(OWN, 0, "web-01", {"role": "web", "zone.name": "eu"})
-
-    def set(
-        self, address: Address, state: int = 0, name: str = "", tags: Mapping[str, str] = MappingProxyType({})
-    ) -> None:
-        is_own = address == OWN
-        self.members[address] = MemberView(str(address), state, 1, 0, 0, is_own=is_own, name=name, tags=tags)
-
-    def run(self, *lines: str, **more: object) -> Hooks:
-        hooks = HookSettings(run=lines, **more)
-        self.settings = LiveSettings(Settings(hooks=hooks))
-        known = list(self.members.values())
-        told, lacks = self.told.append, self.lacking.append
-        self.hooks = Hooks(self.settings, OWN, self.members.get, known, told, lacks)
-        return self.hooks
-
-    def script(self, text: str, name: str = "hook") -> str:
-        """Write a script for a shell, and return its path."""
-        path = self.folder / name
-        path.write_text(f"#!/bin/sh\ncd {self.folder}\n{text}\n")
-        path.chmod(0o755)
-        return str(path)
-
-    def wait(self, count: int) -> list[ev.Event]:
-        """Wait until this many programs ran, failed or were skipped."""
-        wait_until(lambda: len(self.told) >= count, f"{count} runs")
-        assert len(self.told) == count
-        return self.told
-
-    def read(self, name: str = "out") -> str:
-        return (self.folder / name).read_text()
-
-    # Membership changes.
-
-    def join(self, address: Address, name: str = "", tags: Mapping[str, str] = MappingProxyType({})) -> None:
-        self.set(address, 0, name, tags)
-        self.publish(address, Cause.JOINED)
-
-    def publish(self, address: Address, cause: Cause = Cause.UPDATED) -> None:
-        before = None if cause is Cause.JOINED else changes.view_of(address, flapping_s=self.flapping_s)
-        self.take(HostChange(address, cause, before, self.members.get(address)))
-
-    def lose(self, address: Address, reason: str = "refused") -> None:
-        del self.members[address]
-        self.take(changes.departed(address, reason, flapping_s=self.flapping_s))
-
-    def set_health(self, address: Address, ill: str | None = None, **fields: object) -> None:
-        healthy = {"failing": (), "starting": (), "drained": None}
-        self.members[address] = replace(self.members[address], unhealthy_reason=ill, **healthy | fields)
-        if address != OWN:
-            self.publish(address)
-        self.take(ev.MemberUnhealthy(address, ill, 1) if ill else ev.MemberHealthy(address, 1))
-
-    def send(self, sender: Address, name: str, text: str = "") -> None:
-        self.take(ev.UserEventReceived(sender, name, text))
-
-    def take(self, event: ev.Event) -> None:
-        assert self.hooks is not None
-        self.hooks.handle_event(event)
 
 
 @pytest.fixture
@@ -463,7 +388,7 @@ def test_a_death_held_back_by_a_partition_is_reported_before_the_member_is_forgo
     node.take(ev.PartitionHealed(60.0))
     node.wait(1)
     assert node.read() == "web\n"
-    assert WEB not in {*hooks._reported, *hooks._deferred}
+    assert hooks.snapshot().hosts == {}
 
 
 # Health.

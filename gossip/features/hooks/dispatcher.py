@@ -1,0 +1,190 @@
+"""Connect the hooks to a running node: queue their runs, answer queries, and save and restore their state."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from hashlib import blake2b
+from typing import Protocol
+
+import gevent
+from gevent import Greenlet, Timeout
+from gevent.event import AsyncResult
+from msgspec import convert
+
+from gossip.common.config.hooks import HEALTH_EVENTS, MEMBER_EVENTS, Hook, parse_hook
+from gossip.core import events as ev
+from gossip.core.dissemination.completeness import Awaited
+from gossip.core.host import HostId
+from gossip.core.settings import LiveSettings
+from gossip.core.views.models import MemberView
+from gossip.core.wire.address import Address, is_in_networks
+from gossip.features.hooks.invocation import HookEvent
+from gossip.features.hooks.reporter import HookReporter, Report
+from gossip.features.hooks.runner import HookResult, HookRunner, QueuedRun
+from gossip.features.hooks.state import SavedReports
+from gossip.features.hooks.write_ahead import WriteAhead
+from gossip.server.log.daemon_events import HookStateDamaged
+from gossip.server.net.queries import QueryError
+
+_KILL_TIMEOUT_S = 1.0  # how long `close` waits for programs to die
+_POLL_S = 0.25
+
+
+class HookNode(Protocol):
+    """The part of a running node that hooks use. `Daemon` implements this."""
+
+    @property
+    def address(self) -> Address: ...
+    def member(self, address: Address) -> MemberView | None: ...
+    def find_host(self, host: HostId) -> MemberView | None: ...
+    def list_hosts(self) -> Sequence[MemberView]: ...
+    def find_awaited(self) -> Awaited | None: ...
+    def emit(self, event: ev.Event) -> None: ...
+    def report_exhaustion(self, resource: str, /) -> object: ...
+    def save(self, within_s: float, /) -> str: ...
+    def schedule_save(self) -> None: ...
+
+
+class Hooks:
+    """Turns a node's events into runs of its hooks. The constructor starts one greenlet per hook.
+
+    `saved` is the result of `snapshot` before a restart, decoded from JSON.
+    """
+
+    def __init__(self, settings: LiveSettings, node: HookNode, saved: object = None) -> None:
+        self._settings = settings
+        self._node = node
+        self._ltime = 0
+        self._write_ahead = WriteAhead(node.save)
+        hooks = _parse_by_key(settings.current.hooks.run)
+        self._reporter = self._create_reporter(hooks, saved)
+        self._runners = {
+            key: HookRunner(
+                hook,
+                settings,
+                emit=node.emit,
+                on_exhaustion=node.report_exhaustion,
+                save_ahead=self._save_ahead,
+                schedule_save=node.schedule_save,
+            )
+            for key, hook in hooks.items()
+        }
+        self._resumer = gevent.spawn(self._resume)
+
+    def _create_reporter(self, hooks: Mapping[str, Hook], saved: object) -> HookReporter:
+        node = self._node
+        events = (*MEMBER_EVENTS, *HEALTH_EVENTS)
+        member_hooks = {key: hook for key, hook in hooks.items() if any(map(hook.matches, events))}
+        create = partial(HookReporter, member_hooks, node.address, node.find_host, node.list_hosts())
+        try:
+            return create(convert(saved, SavedReports | None))
+        except ValueError as error:
+            node.emit(HookStateDamaged(str(error)))
+            return create()
+
+    def _resume(self) -> None:
+        while self._reporter.is_resuming:
+            is_complete = self._node.find_awaited() is None
+            self._dispatch_reports(self._reporter.poll(time.monotonic(), is_list_complete=is_complete))
+            gevent.sleep(_POLL_S)
+
+    def _save_ahead(self) -> Greenlet | None:
+        if not self._settings.current.node.data_dir:
+            return None
+        return self._write_ahead.request(self._reporter.host_count)
+
+    def snapshot(self) -> SavedReports:
+        """Return what the hooks have received. Another thread may encode the result."""
+        runners = self._runners.values()
+        return self._reporter.save(report for runner in runners for report in runner.iter_queued_reports())
+
+    def finish(self) -> None:
+        """Start no more programs, so that the next snapshot stays true."""
+        for runner in self._runners.values():
+            runner.is_stopping = True
+
+    def close(self) -> None:
+        """Kill the running programs, and log them and the queued runs. A second call logs nothing again."""
+        self.finish()
+        greenlets = [self._resumer, *(runner.greenlet for runner in self._runners.values())]
+        with suppress(Timeout):
+            gevent.killall(greenlets, timeout=_KILL_TIMEOUT_S)
+        for runner in self._runners.values():
+            runner.skip_queued_runs()
+
+    def handle_event(self, event: ev.Event) -> None:
+        """Queue the hooks that a host change or another event triggers. Never blocks."""
+        if isinstance(event, ev.UserEventReceived):
+            self._dispatch_message("user", event.sender, event.name, event.text)
+        else:
+            self._dispatch_reports(self._reporter.handle_event(event))
+
+    def answer_query(self, sender: Address, name: str, text: str) -> bytes:
+        """Run the hooks for a query, and return the first non-empty output of a successful one, or else b"".
+
+        Blocks until then. Raises QueryError if no hook matches or all fail. If the calling greenlet is killed
+        or times out, hooks that are still queued do not run.
+        """
+        results = self._dispatch_message("query", sender, name, text)
+        if not results:
+            raise QueryError(f"it has no hook for {name}")
+        problems = []
+        try:
+            with gevent.iwait(results) as ended:
+                for result in ended:
+                    done: HookResult = result.get()
+                    problem, output = done
+                    if output and not problem:
+                        return output
+                    problems.append(problem)
+        except BaseException:
+            for result in results:
+                result.set(("nobody waits for the answer", b""))
+            raise
+        if all(problems):
+            raise QueryError(problems[0])
+        return b""
+
+    def _dispatch_reports(self, reports: Iterable[Report]) -> None:
+        results: dict[Report, AsyncResult[HookResult]] = {}
+        for report in reports:
+            hook_event = HookEvent(self._find_own(), report.event, report.member, report.reason)
+            run = QueuedRun(hook_event, [report], after=[results[each] for each in report.after])
+            results[report] = self._runners[report.hook].enqueue(run)
+
+    def _dispatch_message(
+        self, event: str, sender: Address, name: str, text: str
+    ) -> list[AsyncResult[HookResult]]:
+        """Queue the hooks for a user event or query, and return their pending results.
+
+        The runs are refused unless the sender is this node or is in `hooks.accept_from`.
+        """
+        self._ltime = max(self._ltime + 1, int(1000 * time.time()))  # increases like Serf's Lamport time
+        member = self._node.member(sender) or MemberView(str(sender))
+        is_accepted = sender == self._node.address or is_in_networks(
+            sender.host, self._settings.current.hooks.accept_from
+        )
+        refused = "" if is_accepted else f"it accepts nothing from {sender}"
+        hook_event = HookEvent(self._find_own(), event, member, name=name, text=text, ltime=self._ltime)
+        wanted = [runner for runner in self._runners.values() if runner.hook.matches(event, name)]
+        return [runner.enqueue(QueuedRun(hook_event), refused) for runner in wanted]
+
+    def _find_own(self) -> MemberView:
+        own = self._node.member(self._node.address)
+        assert own is not None
+        return own
+
+
+def _parse_by_key(texts: Iterable[str]) -> dict[str, Hook]:
+    """Parse `hooks.run`. A key is a digest of the hook's text, which may hold a password or occur twice."""
+    hooks = {}
+    seen: Counter[str] = Counter()
+    for text in texts:
+        seen[text] += 1
+        key = blake2b(f"{seen[text]} {text!a}".encode("ascii"), digest_size=4).hexdigest()
+        hooks[key] = parse_hook(text)
+    return hooks
