@@ -326,6 +326,8 @@ function applyMemberUpdate(state, node, line) {
   state.setBelief(node, line.member, { state: line.state, timestamp: line.timestamp, status: "ok", via });
 }
 
+const clearSuspicion = (state, node, line) => state.setBelief(node, line.member, { status: "ok" });
+
 const showLie = (state, node, peer) => state.addFlight(peer, node.address, "lie");
 
 function applyOwnRecord(state, node, line, digit) {
@@ -406,7 +408,13 @@ const HANDLERS = {
   member_ill: (state, node, line) => state.setHealth(node, line.member, healthOf(line)),
   member_well: (state, node, line) => state.setHealth(node, line.member, "ok"),
   member_suspected: (state, node, line) => state.setBelief(node, line.member, { status: "suspect" }),
+  member_answered: clearSuspicion,
+  member_confirmed: clearSuspicion,
+  member_displaced(state, node, line) {
+    if (line.member !== node.address) state.setHealth(node, line.member, "ok"); // the new host logs its own problems
+  },
   member_blacklisted(state, node, line) {
+    if (line.reason === "address_taken") return; // the ring shows the host that has the address now
     state.setBelief(node, line.member, { status: isDeath(line) ? "dead" : line.reason });
   },
   member_unreachable(state, node, line) {

@@ -235,6 +235,21 @@ def test_the_ring_shows_the_health_that_members_report(demo: Demo) -> None:
     assert found == ["unhealthy", "drained", "starting", "ok"]
 
 
+def test_the_ring_shows_a_recovered_member_and_a_new_host_at_an_address_as_healthy(demo: Demo) -> None:
+    found = in_browser(
+        demo.page,
+        """
+        line(A, "member_added", { member: B, state: 1, timestamp: 10 });
+        const steps = ["suspected", "answered", "suspected", "confirmed", "ill", "displaced", "blacklisted"];
+        return steps.map((step) => {
+            line(A, `member_${step}`, { member: B, failing: { web: "" }, reason: "address_taken" });
+            return state.appearance(state.node(B)).status;
+        });
+        """,
+    )
+    assert found == ["suspect", "ok", "suspect", "ok", "unhealthy", "ok", "ok"]
+
+
 def test_the_reducer_knows_who_is_wrong(demo: Demo) -> None:
     found = in_browser(
         demo.page,
