@@ -140,7 +140,12 @@ def _run_locally(
         return _FAILED
     finally:
         if REPORT_VARIABLE in os.environ:
-            print_lines([REPLY_PREFIX + json.dumps({"has_begun": target.has_begun, "end": outcome})])
+            fields = {
+                "has_begun": target.has_begun,
+                "has_old_package": target.has_old_package,
+                "end": outcome,
+            }
+            print_lines([REPLY_PREFIX + json.dumps(fields)])
     return _DONE
 
 
@@ -258,10 +263,7 @@ class RemoteInstaller:
         notes: list[str] = []
 
         def on_output(line: str) -> None:
-            if line == OLD_PACKAGE_WARNING:  # of the other lines, only the last stays on the screen
-                notes.append(line)
-            else:
-                output.append(line)
+            output.append(line)
             self._fleet.board.update(host.destination, line)
 
         def work() -> None:
@@ -274,6 +276,8 @@ class RemoteInstaller:
                     remote, archive_dir, partial(self._fleet.board.update, host.destination)
                 )
                 self._run_on_host(host, remote, credential.text, on_output)
+                if remote.report.get("has_old_package"):
+                    notes.append(OLD_PACKAGE_WARNING)
                 notes.extend(filter(None, [credential.note]))
                 if outcome := _OUTCOME_TEXTS.get(remote.report.get("end", "")):
                     output.append(outcome)

@@ -28,6 +28,7 @@ from gossip.common.util.program import (
 )
 from gossip.common.util.terminal import print_lines
 from gossip.ops.deploy import DeployError, former_copies, layout, systemd_unit
+from gossip.ops.deploy.bootstrap import REPORT_VARIABLE
 from gossip.ops.deploy.install_checks import check_installation
 from gossip.ops.deploy.layout import COPY_DIR
 from gossip.ops.deploy.program_files import dependency_files, program_fingerprint
@@ -108,7 +109,8 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
             print_lines(f"    {line}" for line in plan.changes)
     if not (args.dry_run or location.is_copy):  # the service user cannot write bytecode there
         compileall.compile_dir(location.directory / "gossip", quiet=2)
-    if former_copies.has_old_package(target):
+    target.has_old_package = former_copies.has_old_package(target)
+    if target.has_old_package and REPORT_VARIABLE not in os.environ:  # over ssh, the caller prints it
         _print_line(former_copies.OLD_PACKAGE_WARNING)
     for warning in find_setting_warnings(settings):
         _print_line(f"warning: {warning}")
