@@ -87,6 +87,14 @@ class OpenStream(Struct, frozen=True):
     hello: bytes
 
 
+class SendLeave(Struct, frozen=True):
+    """Open a stream as for `OpenStream`, send the leave record `line`, and close it. Nothing is reported."""
+
+    peer: Address
+    hello: bytes
+    line: bytes
+
+
 class SendLines(Struct, frozen=True):
     """Send whole lines on an open stream. The driver closes a stream whose peer reads too slowly."""
 
@@ -125,6 +133,7 @@ Effect = (
     SendRequest
     | CancelRequest
     | OpenStream
+    | SendLeave
     | SendLines
     | CloseStream
     | Schedule

@@ -32,6 +32,7 @@ from gossip.core.detection.refutation import Refutations
 from gossip.core.detection.self_check import SelfCheck
 from gossip.core.dissemination.anti_entropy import AntiEntropy
 from gossip.core.dissemination.broadcast import Broadcaster
+from gossip.core.dissemination.early_leave import EarlyLeave
 from gossip.core.dissemination.initial_sync import InitialSync
 from gossip.core.dissemination.join import JoinSchedule
 from gossip.core.dissemination.requests import RequestScheduler
@@ -127,6 +128,7 @@ class Node:
         self._streams = StreamOverlay(live, rng)
         self.membership = Membership(live, self._local.record, rng, self._streams.peers)
         self.table = self.membership.table
+        self.early_leave = EarlyLeave(self.table, self._streams)
         self._lag = self.membership.detector.lag
         self._hearsay = HearsayVerifier(live, self.membership, self._local, rng)
         self._renewals = BindingRenewals(self.membership, rng)
@@ -497,6 +499,7 @@ class Node:
         self._self_check.observe_inbound(client_host, is_native=bool(request))
         if request.startswith((b"#stream ", QUERY_PREFIX)):
             return None
+        self.early_leave.observe_request(client_host, now.mono)
         self.membership.handle_inbound_connection(client_host, now)
         return self._build_reply(client_host, request, now)
 
@@ -553,6 +556,7 @@ class Node:
         if evicted is not None:
             self._broadcaster.close_stream(evicted, out, now)
         if evicted != stream_id:
+            self.early_leave.observe_inbound_stream()
             out.effects.append(SendLines(stream_id, self.table.encode_local_record() + self._leave_line))
             self._liveness.ask_new_neighbour(stream_id, out, now)
         if not self.membership.detector.is_reachable(client):  # the link may have recovered
@@ -755,6 +759,8 @@ class Node:
         out = Output()
         self._local.is_leave_final = is_final
         self._broadcaster.announce(out, now, is_leaving=True)
+        for peer in self.early_leave.list_recipients():
+            self._broadcaster.send_leave(peer, out, now)
         return out
 
     def snapshot(self, now: Instant) -> Snapshot:

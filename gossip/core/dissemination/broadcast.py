@@ -14,7 +14,7 @@ from math import inf
 
 from gossip.core import events as ev
 from gossip.core.dissemination.streams import StreamOverlay
-from gossip.core.effects import CloseStream, Instant, OpenStream, Output, SendLines
+from gossip.core.effects import CloseStream, Instant, OpenStream, Output, SendLeave, SendLines
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.table import MemberTable
 from gossip.core.settings import LiveSettings
@@ -145,7 +145,11 @@ class Broadcaster:
     def dial(self, peer: Address, out: Output, now: Instant) -> None:
         """Dial a stream to `peer`."""
         self._streams.mark_dialling(peer)
-        out.effects.append(self._open_stream_effect(peer, now))
+        out.effects.append(OpenStream(peer, self._sign_hello(peer, now)))
+
+    def send_leave(self, peer: Address, out: Output, now: Instant) -> None:
+        """Send the local record, which is a leave record, to a peer that has no stream."""
+        out.effects.append(SendLeave(peer, self._sign_hello(peer, now), self._local.record.line))
 
     def close_stream(self, stream_id: int, out: Output, now: Instant) -> None:
         """Close a stream and emit StreamEnded, if the stream is still open."""
@@ -154,9 +158,8 @@ class Broadcaster:
             out.effects.append(CloseStream(stream_id))
             out.events.append(ev.StreamEnded(stream.peer, stream.is_outbound))
 
-    def _open_stream_effect(self, peer: Address, now: Instant) -> OpenStream:
-        """Return the effect that dials `peer` with a freshly signed hello."""
-        hello = encode_hello(
+    def _sign_hello(self, peer: Address, now: Instant) -> bytes:
+        return encode_hello(
             client=self._local.record.address,
             server=peer,
             time_ms=int(1000 * now.wall),
@@ -164,4 +167,3 @@ class Broadcaster:
             secret=self._local.secret,
             signatures=self._signatures,
         )
-        return OpenStream(peer, hello)

@@ -12,7 +12,7 @@ from random import Random
 from typing import Protocol
 
 from gossip.core.dissemination.heartbeats import SilenceRule, derive_silence_rule
-from gossip.core.effects import Instant, Output
+from gossip.core.effects import Instant, Output, SendLeave
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RequestFailure
 from gossip.lab.sim.cpu import SharedCpus
@@ -179,6 +179,26 @@ class SimulatedStreams:
         else:
             out = client.node.handle_dial_failure(peer, now)
         self._world.apply_output(client, out)
+
+    def send_leave(self, client: SimNode, leave: SendLeave) -> None:
+        """Deliver a hello, a leave record and the stream's end at once, although the client has stopped."""
+        world = self._world
+        target = world.find_node(leave.peer)
+        if target is None or not target.alive or self._network.is_blocked(client.address, target.address):
+            return
+
+        def arrive() -> None:
+            stream_id = next(self._stream_ids)
+            node = target.node
+            now = world.read_clock(target)
+            world.apply_output(
+                target, node.handle_inbound_stream(stream_id, client.address.host, leave.hello, now)
+            )
+            world.apply_output(target, node.handle_stream_lines(stream_id, [leave.line], now))
+            world.apply_output(target, node.handle_stream_end(stream_id, now))
+
+        arrives = world.now + self._network.draw_delay_s(client.address, leave.peer)
+        world.call_at(arrives, partial(world.when_awake, target, target.generation, arrive))
 
     def list_ids(self, sim_node: SimNode) -> list[int]:
         """Return the ids of a node's open stream ends."""

@@ -276,6 +276,10 @@ class SimulatedWorld(Scheduler):
             case fx.OpenStream(peer, hello):
                 self._report_sent(hello)
                 self.streams.dial(sim_node, peer, hello)
+            case fx.SendLeave():
+                self._report_sent(effect.hello)
+                self._report_sent(effect.line + b"\n")
+                self.streams.send_leave(sim_node, effect)
             case fx.SendLines(stream, data):
                 self._report_sent(data)
                 self.streams.send(stream, data)

@@ -33,6 +33,7 @@ from gossip.server.driver.transport import Transport
 from gossip.server.net.connection import Connection
 
 _REQUEST_GRACE_S = 1.0  # how long requests in flight may continue at shutdown
+_STREAM_POLL_S = 0.01
 
 
 class Driver:
@@ -82,14 +83,22 @@ class Driver:
 
         `is_final` decides the kind of leave once the listeners are closed, and may block briefly.
         """
+        if announce_leave:
+            self._wait_for_first_stream(min(deadline, time.monotonic() + _REQUEST_GRACE_S))
         self.listeners.stop()
         background = [*self._timers.values(), self._joiner.attempt]
         gevent.killall([greenlet for greenlet in background if greenlet is not None])
         if announce_leave:
             self.execute(self.node.handle_stop(is_final=is_final(), now=now()))
         self.streams.close_all()
-        self.requests.queues.finish(min(_REQUEST_GRACE_S, deadline - time.monotonic()))
+        deadline = min(deadline, time.monotonic() + _REQUEST_GRACE_S)
+        self.requests.queues.finish(deadline - time.monotonic())
+        self.streams.finish_leaves(deadline - time.monotonic())
         self.listeners.close_clients()
+
+    def _wait_for_first_stream(self, deadline: float) -> None:
+        while time.monotonic() < deadline and self.node.early_leave.expects_stream(time.monotonic()):
+            gevent.sleep(_STREAM_POLL_S)
 
     def apply_settings(self, settings: Settings) -> None:
         """Pass changed settings to the core and the listeners."""
@@ -119,6 +128,8 @@ class Driver:
                 case effects.OpenStream(peer, hello):
                     if not stopping.is_set():
                         gevent.spawn(self.streams.dial, peer, hello)
+                case effects.SendLeave():
+                    self.streams.send_leave(effect)
                 case effects.CloseStream(stream_id):
                     self.streams.close(stream_id)
                 case effects.ListenOnAliases(addresses):

@@ -7,8 +7,9 @@ from functools import partial
 from itertools import count
 
 import gevent
+from gevent.pool import Group
 
-from gossip.core.effects import Output
+from gossip.core.effects import Output, SendLeave
 from gossip.core.node import Node
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
@@ -39,6 +40,8 @@ class Streams:
         self._on_refusal = on_refusal
         self.open: dict[int, PeerStream] = {}
         self._ids = count(1)
+        self._leaves = Group()
+        self._is_closed = False
 
     def dial(self, peer: Address, hello: bytes) -> None:
         """Open an outbound stream and run it until it ends, or report the failure to the core."""
@@ -72,7 +75,7 @@ class Streams:
     def _run(self, stream_id: int, stream: PeerStream, begin: Callable[[], Output]) -> None:
         """Register a stream, announce it to the core with `begin`, and deliver its lines until it ends."""
         self.open[stream_id] = stream
-        if self._supervisor.stopping.is_set():
+        if self._is_closed:
             self.close(stream_id)  # it was still connecting when shutdown closed the other streams
         else:
             self._execute(begin())
@@ -103,5 +106,23 @@ class Streams:
 
     def close_all(self) -> None:
         """Close all streams without notifying the core."""
+        self._is_closed = True
         for stream_id in list(self.open):
             self.close(stream_id)
+
+    def send_leave(self, leave: SendLeave) -> None:
+        """Deliver a leave record on a stream of its own, in a greenlet."""
+        self._leaves.spawn(self._deliver_leave, leave)
+
+    def _deliver_leave(self, leave: SendLeave) -> None:
+        try:
+            stream = self._transport.open_stream(leave.peer, leave.hello)
+        except OSError:
+            return
+        stream.send(leave.line + b"\n")
+        stream.run(on_lines=lambda _: stream.close())  # at the greeting; it ends when the peer has closed too
+
+    def finish_leaves(self, within_s: float) -> None:
+        """Wait up to `within_s` for `send_leave`, and then give up."""
+        self._leaves.join(timeout=max(0.0, within_s))
+        self._leaves.kill()

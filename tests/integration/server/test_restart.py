@@ -11,11 +11,15 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import gevent
 import pytest
 
+from gossip.core.dissemination import early_leave
 from gossip.core.snapshot import PersistedTombstone, Snapshot
 from gossip.core.wire.address import Address
 from gossip.server import snapshot_store
+from gossip.server.driver import driver
+from gossip.server.driver.streams import Streams
 from gossip.server.snapshot_store import SnapshotStore, SnapshotStoreError
 from tests.support.daemons import RunningDaemon, StartDaemon
 from tests.support.peers import ON_LOOPBACK, FakePeer, free_addresses
@@ -63,6 +67,26 @@ def blacklist_on_disk(directory: str, address: Address) -> tuple[PersistedTombst
 
 
 # Leaving.
+
+
+@pytest.mark.parametrize("knows_peer", [True, False])
+def test_a_node_without_a_stream_delivers_its_leave(start, monkeypatch, knows_peer):
+    """The peer has admitted the node. If the node does not know it, the peer's dial is still under way."""
+    monkeypatch.setattr(early_leave, "_DIAL_S", 60.0)
+    monkeypatch.setattr(driver, "_REQUEST_GRACE_S", 60.0)
+    dials = []
+    dial = Streams.dial
+    monkeypatch.setattr(Streams, "dial", lambda *arguments: dials.append(arguments))
+    peer, leaver = (start(address).daemon for address in free_addresses(2))
+    peer.join(leaver.address)
+    wait_until(lambda: dials, "the peer's dial")
+    if knows_peer:
+        leaver.join(peer.address)
+    else:
+        gevent.spawn(dial, *dials[0])
+    leaver.shut_down()
+    wait_until(peer.blacklist, "the verdict")
+    assert [row.status for row in peer.blacklist()] == ["left"]
 
 
 def test_member_announces_its_leave_and_can_rejoin(start: StartDaemon) -> None:

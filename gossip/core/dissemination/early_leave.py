@@ -1,0 +1,61 @@
+"""Deliver the leave of a node that stops just after its start.
+
+A leave record travels on streams. But a peer admits a node as soon as the node answers a request, and streams
+open only later. If the node stopped in between, that peer would declare it dead.
+
+So until a peer has dialled it, the node remembers who has sent it requests, and takes its leave record to the
+members among them. A request shows only the client's IP, so a node without data cannot do that. It briefly
+waits instead, because the peer that has found it dials at once. A node without clients does neither.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from math import inf
+
+from gossip.core.bounded_dict import put_bounded
+from gossip.core.dissemination.streams import StreamOverlay
+from gossip.core.membership.table import MemberTable
+from gossip.core.wire.address import Address
+
+_MAX_PEERS = 8
+_DIAL_S = 0.5  # from a peer's request to its stream
+
+
+class EarlyLeave:
+    """The clients of a node that no peer has dialled yet. Times are monotonic seconds."""
+
+    def __init__(self, table: MemberTable, streams: StreamOverlay) -> None:
+        self._table = table
+        self._streams = streams
+        self._requested_at: dict[str, float] = {}  # the first request of each IP
+        self._was_dialled = False
+
+    def observe_request(self, client_host: str, now: float) -> None:
+        if not self._was_dialled and client_host not in self._requested_at:
+            put_bounded(self._requested_at, client_host, now, _MAX_PEERS)
+
+    def observe_inbound_stream(self) -> None:
+        self._was_dialled = True
+        self._requested_at.clear()
+
+    def expects_stream(self, now: float) -> bool:
+        """Return whether a stop should wait, because an unknown peer may be about to dial this node."""
+        unknown = (
+            at
+            for host, at in self._requested_at.items()
+            if not self._table.count_on_network(Address(host, 1))
+        )
+        return now < max(unknown, default=-inf) + _DIAL_S
+
+    def list_recipients(self) -> list[Address]:
+        """Return the members that may have admitted this node, but have no stream with it."""
+        neighbours = {*self._streams.peers()}
+        recipients = (
+            peer
+            for peer in self._table.native_peers
+            if peer.host in self._requested_at
+            and peer not in neighbours
+            and not self._table.members[peer].suspicion.failed_probes
+        )
+        return [*islice(recipients, _MAX_PEERS)]

@@ -1,0 +1,50 @@
+"""Who gets the leave of a node that peers have admitted, but that has no stream with them yet."""
+
+import pytest
+
+from gossip.core.effects import SendLeave
+from gossip.core.wire.messages import ASK
+from tests.support.core.harness import A, B, C, NodeHarness
+
+
+@pytest.fixture
+def world():
+    """Return a node that has just restarted with the members A and B."""
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(A)
+    world.admit(B)
+    world.node = world.new_node(saved=world.node.snapshot(world.now))
+    return world
+
+
+def stop(world):
+    """Return whether a stop would wait, and the peers that get the leave record without a stream."""
+    waits = world.node.early_leave.expects_stream(world.mono)
+    effects = world.node.handle_stop(world.now).effects
+    return waits, [each.peer for each in effects if isinstance(each, SendLeave)]
+
+
+def test_a_node_that_nobody_has_contacted_stops_at_once(world):
+    assert stop(world) == (False, [])
+
+
+@pytest.mark.parametrize("request_line", [ASK, b""])
+def test_a_member_that_has_probed_gets_the_leave_although_another_has_a_stream(world, request_line):
+    world.open_outbound(B)
+    for peer in A, B:
+        world.node.reply_to(peer.host, request_line, world.now)
+    assert stop(world) == (False, [A])
+
+
+def test_a_node_that_was_dialled_uses_only_its_streams(world):
+    world.node.reply_to(A.host, ASK, world.now)
+    world.open_inbound(B)
+    world.node.reply_to(C.host, ASK, world.now)
+    assert stop(world) == (False, [])
+
+
+def test_only_the_first_request_of_an_unknown_client_delays_a_stop(world):
+    for expected in True, False:
+        world.node.reply_to(C.host, b"", world.now)
+        assert stop(world) == (expected, [])
+        world.mono += 1
