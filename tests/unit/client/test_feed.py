@@ -11,6 +11,7 @@ from typing import Any
 import gevent
 import pytest
 from gevent.event import Event as Flag
+from msgspec import to_builtins
 
 from gossip import Cluster, EventsLost, MemberUpdated, NodeGone, Refused, UserEvent
 from gossip.client import connection
@@ -321,3 +322,16 @@ def test_a_handler_that_is_refused_after_a_reconnect_is_logged(serve, caplog, mo
         monkeypatch.setattr(server, "has_write_access", lambda sock: False)
         serve()
         wait_until(lambda: "queries called load will not be answered: only" in caplog.text)
+
+
+def test_a_forked_program_keeps_its_members_until_the_restarted_node_has_verified_them() -> None:
+    rows = to_builtins(FakeNodeApi().members())
+    parent = Feed("", str(OWN), None)
+    parent.replica.apply_full_sync(rows)
+    child = Feed("", str(OWN), None, parent.replica.snapshot)
+    child.is_inherited = True
+    child.subscribe(events := Events())
+    for waiting, listed in ("probing", rows[:1]), (None, rows):
+        child._handle_full_sync({"incomplete": waiting, "waiting": waiting, "picture": {"rows": listed}})
+        assert str(PEER) in child.replica.snapshot.members
+    assert [*iter(lambda: events.take(0), None)] == [EventsLost(0)]

@@ -10,11 +10,14 @@ from gossip.core.membership.lifecycle import Membership
 from gossip.core.merge import RecordMerger
 from gossip.core.peers import Member, Tenure, Tombstone
 from gossip.core.states import Evidence
+from gossip.core.views.history import History
 from gossip.features.alerts.incidents import IncidentTracker
+from gossip.features.hooks.reporter import HookReporter
 from tools.search import command as search
 from tools.search import hosts as search_hosts
+from tools.search.host_checks import Process
 
-STEPS = range(1, 26)
+STEPS = range(1, 29)
 
 
 def admit_as_newest(hosts, member, _):
@@ -60,6 +63,9 @@ def test_the_search_finds_no_violation(seed):
         ((Tombstone, "leave_record", None), "a leave is not a death", 1),
         ((RequestScheduler, "hold_leave_record", lambda *_: None), "a leave is not a death", 3),
         ((Hosts, "extend_tenure", lambda *_: None), "incident|not absent", 1),
+        ((HookReporter, "_restore", lambda *_: None), "a hook on", 1),
+        ((Process, "_save_now", lambda *_: None), "a hook on", 1),
+        ((History, "_displace", lambda *_: None), "the history on", 1),
     ],
 )
 def test_a_planted_flaw_is_found_and_can_be_replayed(monkeypatch, capsys, flaw, violation, first_seed):
