@@ -55,9 +55,9 @@ def test_a_hook_that_ends_its_own_node_is_not_repeated_for_ever(start, spawn, si
     observer = start("member-join", script)
     observer.wait_event("control_opened")
     spawn(HeadlessNode, free_ports(1)[0], "--join", observer.address)
-    observer..wait(60)
+    observer.wait_exit()
     for _ in range(repeats):
-        start("member-join", script, HeadlessNode)..wait(60)
+        start("member-join", script, HeadlessNode).wait_exit()
     observer = start("member-join", script)
     observer.wait_event("pull_finished")
     assert list_runs(observer) == []
