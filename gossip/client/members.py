@@ -11,14 +11,12 @@ from dataclasses import dataclass, field
 from time import time
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
 
+from gossip.common.control.rows import MemberRow
 from gossip.core.views.selection import (
     AVAILABLE,
     Availability,
     Policy,
     find_availability,
-    read_certified_tags,
-    read_condition,
-    read_policy,
 )
 
 RESERVED_TAG_PREFIX = "gossipd."  # tags that gossipd sets itself; the library hides them
@@ -251,38 +249,31 @@ class Answer:
     took_s: float
 
 
-def member_from_row(row: Mapping[str, Any]) -> Member:
-    """Convert a live member's row from the control socket into a Member, hiding reserved tags.
-
-    Keys that older nodes do not send are optional.
-    """
-    tags = row["tags"]
-    started = row.get("started")
+def member_from_row(fields: Mapping[str, Any]) -> Member:
+    """Convert a live member's row from the control socket into a Member, hiding reserved tags."""
+    row = MemberRow(fields)
+    tags = row.tags
+    started = row.started
     if any(name.startswith(RESERVED_TAG_PREFIX) for name in tags):
         since = tags.get(_STARTED_TAG, "")
         started = started or (int(since) if since.isascii() and since.isdigit() else 0)
         tags = {name: value for name, value in tags.items() if not name.startswith(RESERVED_TAG_PREFIX)}
     return Member(
-        address=row["address"],
-        name=row["name"] or "",
-        state=row["state"] or 0,
+        address=row.address,
+        name=row.name,
+        state=row.state or 0,
         tags=Tags(tags),
-        health="suspect" if row["status"] == "suspect" else "ok",
-        since=row["timestamp"] or 0,
+        health="suspect" if row.status == "suspect" else "ok",
+        since=row.timestamp,
         started=started or 0,
-        unreachable_since=_age_to_timestamp(row.get("unreachable_s")),
-        unsteady_since=_age_to_timestamp(row.get("unsteady_s")),
-        ill=row.get("ill") or "",
-        failing=tuple(map(_read_check, row.get("failing", ()))),
-        availability=find_availability(read_condition(row)),
-        policy=read_policy(row),
-        certified_tags=Tags(read_certified_tags(row)),
+        unreachable_since=_age_to_timestamp(row.unreachable_s),
+        unsteady_since=_age_to_timestamp(row.flapping_s),
+        ill=row.reported_reason,
+        failing=tuple([FailingCheck(each.name, each.why, each.affects) for each in row.failing]),
+        availability=find_availability(row),
+        policy=row.policy,
+        certified_tags=Tags(row.certified_tags),
     )
-
-
-def _read_check(check: Mapping[str, Any]) -> FailingCheck:
-    affects = check.get("affects")
-    return FailingCheck(check["name"], check["why"], None if affects is None else tuple(affects))
 
 
 def _age_to_timestamp(age_s: float | None) -> float | None:

@@ -2,8 +2,7 @@
 
 The fields of `TemplateMember` are visible to users' templates and must not be renamed. That keeps it apart
 from the library's `Member`, whose released fields differ (there, `name` may be empty and equality is
-by address), and from `MemberView`, which is the node's side of the reply, while this module must read older
-nodes too.
+by address). Both are built from a `MemberRow`.
 """
 
 from __future__ import annotations
@@ -13,10 +12,10 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from math import inf
-from typing import Any
 
-from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.host_names import hostname_for_address, list_aliases
+from gossip.common.control.rows import ClusterView, MemberRow
+from gossip.core.views.check_rules import is_failing
 from gossip.core.views.selection import (
     AVAILABLE,
     Availability,
@@ -24,9 +23,6 @@ from gossip.core.views.selection import (
     Query,
     find_availability,
     find_departure_left_s,
-    read_certified_tags,
-    read_condition,
-    read_policy,
 )
 from gossip.core.wire.address import Address
 
@@ -79,72 +75,61 @@ class TemplateMember:
         return f"{self.hostname}_{self.port}" if self.service else self.hostname
 
 
-def members_from_view(view: Mapping[str, Any]) -> tuple[list[TemplateMember], list[TemplateMember]]:
-    """Return the live members and the tombstones in a node's `look` picture, each sorted by address."""
-    rows = _sort_rows(view["rows"])
-    policy = find_view_policy(view)
-    live = [row for row in rows if row["status"] in LIVE_STATUSES]
-    tombstones = _members_from_rows([row for row in rows if row["status"] not in LIVE_STATUSES], policy)
+def members_from_view(view: ClusterView) -> tuple[list[TemplateMember], list[TemplateMember]]:
+    """Return the live members and the tombstones in a node's view, each sorted by address."""
+    rows = _sort_rows(view.rows)
+    policy = view.policy
+    live = [row for row in rows if row.is_live]
+    tombstones = _members_from_rows([row for row in rows if not row.is_live], policy)
     return _members_from_rows(live, policy), [replace(each, availability=AVAILABLE) for each in tombstones]
 
 
-def list_departed(view: Mapping[str, Any]) -> list[TemplateMember]:
+def list_departed(view: ClusterView) -> list[TemplateMember]:
     """Return the members that left so recently that the selection rule may still return them."""
-    rows = _sort_rows(row for row in view["rows"] if find_departure_left_s(read_condition(row)))
-    return _members_from_rows(rows, find_view_policy(view))
+    rows = _sort_rows(row for row in view.rows if find_departure_left_s(row))
+    return _members_from_rows(rows, view.policy)
 
 
-def find_view_lifetime_s(view: Mapping[str, Any]) -> float:
+def find_view_lifetime_s(view: ClusterView) -> float:
     """Return after how long a selection from this view may change without any update from the node."""
-    return min(filter(None, map(find_departure_left_s, map(read_condition, view["rows"]))), default=inf)
+    return min(filter(None, map(find_departure_left_s, view.rows)), default=inf)
 
 
-def find_view_policy(view: Mapping[str, Any]) -> Policy:
-    """Return the discovery policy of the node that sent this view."""
-    return next((read_policy(row) for row in view["rows"] if row.get("is_own")), Policy())
+def _sort_rows(rows: Iterable[MemberRow]) -> list[MemberRow]:
+    return sorted(rows, key=lambda row: Address.parse(row.address).sort_key)
 
 
-def _sort_rows(rows: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
-    return sorted(rows, key=lambda row: Address.parse(row["address"]).sort_key)
-
-
-def _members_from_rows(rows: Sequence[Mapping[str, Any]], policy: Policy) -> list[TemplateMember]:
+def _members_from_rows(rows: Sequence[MemberRow], policy: Policy) -> list[TemplateMember]:
     """Convert the rows of a cluster view to Members, giving each a hostname that is unique among them."""
-    addresses = [Address.parse(row["address"]) for row in rows]
+    addresses = [Address.parse(row.address) for row in rows]
     fallbacks = [hostname_for_address(address) for address in addresses]
-    name_counts = Counter([*fallbacks, *((row["name"] or "").lower() for row in rows)])
+    name_counts = Counter([*fallbacks, *(row.name.lower() for row in rows)])
     members = []
     for row, address, fallback in zip(rows, addresses, fallbacks, strict=True):
-        name = (row["name"] or "").lower()
+        name = row.name.lower()
         is_unique = name_counts[name] == 1
         hostname = name if is_unique and _HOSTNAME.fullmatch(name) else fallback
-        failing = sum(not is_advisory(check) for check in row.get("failing", ())) + row.get("more_failing", 0)
         members.append(
             TemplateMember(
                 id=str(address),
                 address=str(address),
                 host=address.host,
                 port=address.port,
-                name=row["name"] or str(address),
+                name=row.name or str(address),
                 hostname=hostname,
-                aliases=list_aliases(row["name"] or "", address, hostname, is_unique=is_unique),
+                aliases=list_aliases(row.name, address, hostname, is_unique=is_unique),
                 # Sorted, so that a new order is not a change. Empty tags count as absent, as in /sd.
-                tags={tag: value for tag, value in sorted(row["tags"].items()) if value},
-                state=row["state"],
-                health=row["status"],
-                is_usable=row["status"] not in LIVE_STATUSES or row.get("usable", True),
-                ill=row.get("ill") or "",
-                drained=row.get("drained"),
-                is_starting=bool(row.get("starting")),
-                is_overdue=failing > len(row.get("excused", ())),
-                certified_tags=read_certified_tags(row),
-                availability=find_availability(read_condition(row)),
+                tags={tag: value for tag, value in sorted(row.tags.items()) if value},
+                state=row.state,
+                health=row.status,
+                is_usable=not row.is_live or row.usable,
+                ill=row.reported_reason,
+                drained=row.drained,
+                is_starting=bool(row.starting),
+                is_overdue=is_failing(row),
+                certified_tags=row.certified_tags,
+                availability=find_availability(row),
                 policy=policy,
             )
         )
     return members
-
-
-def is_advisory(check: Mapping[str, Any]) -> bool:
-    """Return whether a failing check in a member's row has no effect on discovery."""
-    return check.get("affects") in ([], ())

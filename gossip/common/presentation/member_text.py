@@ -18,6 +18,7 @@ from gossip.common.util.slices import in_slices
 from gossip.core.events import MemberUnhealthy
 from gossip.core.membership.tombstones import LEFT, TombstoneStatus
 from gossip.core.text import format_count, printable
+from gossip.core.views.check_rules import is_failing, list_unexcused_checks
 from gossip.core.views.history import DAY_S
 from gossip.core.views.models import HistoryEntry, HistoryKind, MemberReport, MemberView, find_policy
 from gossip.core.views.selection import Policy, find_served
@@ -193,8 +194,7 @@ def describe_condition(view: MemberView) -> Condition:
         return Condition(Label.MISSING, "known only from this node's snapshot", _MISSING)
     if view.tombstone_status is not None:
         return describe_tombstone(view.tombstone_status, view.blacklisted or "")
-    is_failing = any(not (check.is_advisory or check.name in view.excused) for check in view.failing)
-    if is_failing or view.more_failing or (view.unhealthy_reason is not None and not view.starting):
+    if is_failing(view) or (view.unhealthy_reason is not None and not view.starting):
         return Condition(Label.UNHEALTHY, why, _describe_failing_host(view))
     if view.flapping_s is not None:
         return Condition(Label.FLAPPING, "keeps dying or pausing", _FLAPPING)
@@ -259,7 +259,7 @@ def _add_reason(what: str, why: str) -> str:
 def format_unhealthy_reason(view: MemberView) -> str:
     """Describe why a host should not be used: "drained: new disk", "web fails: HTTP 503"."""
     drained = "" if view.drained is None else _add_reason("drained", view.drained)
-    view = replace(view, failing=tuple(each for each in view.failing if each.name not in view.excused))
+    view = replace(view, failing=list_unexcused_checks(view))
     failing = get_failure_reasons(view)
     waiting = {each.name: each.why for each in view.starting if each.name not in failing}
     starting = describe_starting(waiting) if waiting else ""

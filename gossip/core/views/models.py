@@ -16,8 +16,9 @@ from msgspec import UNSET, Struct, UnsetType
 
 from gossip.core.host import DisplacedHost, HostId
 from gossip.core.membership.tombstones import TombstoneStatus
+from gossip.core.views.check_rules import is_only_starting
 from gossip.core.views.provenance import ProvenanceEntry
-from gossip.core.views.selection import Availability, Condition, Policy, find_availability, read_services
+from gossip.core.views.selection import Availability, Policy, find_availability, read_services
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
@@ -93,7 +94,7 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     @cached_property
     def availability(self) -> Availability:
         """The member as the selection rule sees it."""
-        return find_availability(Condition._make(getattr(self, name) for name in Condition._fields))
+        return find_availability(self)
 
     @property
     def certified_tags(self) -> Mapping[str, str]:
@@ -111,8 +112,7 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     @property
     def is_only_starting(self) -> bool:
         """Whether the member is starting, and only advisory checks have failed for longer than they may."""
-        is_overdue = any(not (check.is_advisory or check.name in self.excused) for check in self.failing)
-        return bool(self.starting) and not is_overdue and not self.more_failing
+        return is_only_starting(self)
 
     @property
     def scopes(self) -> dict[str, tuple[str, ...]]:

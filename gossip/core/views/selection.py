@@ -5,7 +5,7 @@ remaining member into a `Tier`, and returns the best tier that is not empty, muc
 levels. Returning any tier but the first is *failing open*: a host that may not answer is better than no host.
 `services.py` applies the same function to the instances of a named service.
 
-A node selects among its `MemberView` values, and a client among their JSON rows, through `read_condition`.
+A node selects among its `MemberView` values, and a client among its `MemberRow` values.
 The library imports this module, so it must stay light.
 """
 
@@ -13,10 +13,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
 from gossip.core.text import normalize_text
+from gossip.core.views.check_rules import Check, CheckReport, list_unexcused_checks
 from gossip.core.wire.address import parse_port
+
+if TYPE_CHECKING:
+    from msgspec import UnsetType
 
 DEPARTED_S: Final = 10.0  # how long a member that left may still be returned; enough to restart gossipd
 _ROLE_TAG: Final = "role"
@@ -231,14 +235,6 @@ def find_served(member: Selectable, members: Sequence[Selectable], policy: Polic
 # Reading a node's member rows.
 
 
-def read_policy(row: Mapping[str, Any]) -> Policy:
-    """Return the policy that a node's own row states, or the default for any other row."""
-    stated = row.get("discovery")
-    if not stated:
-        return Policy()
-    return Policy(stated["keep_ill"], stated["fail_open"], read_services(row.get("services", {})))
-
-
 def read_services(tables: Mapping[str, Mapping[str, Any]]) -> tuple[Service, ...]:
     """Return the services in the validated tables of `[services]`, sorted by name."""
     return tuple(
@@ -253,60 +249,31 @@ def read_services(tables: Mapping[str, Mapping[str, Any]]) -> tuple[Service, ...
     )
 
 
-def read_certified_tags(row: Mapping[str, Any]) -> Mapping[str, str]:
-    """Return the tags that a member's certificate binds."""
-    return dict(row.get("certified", {}).get("tags", {}))
+class Condition(CheckReport[Check], Protocol):
+    """The fields of a `MemberView` or `MemberRow` that decide its availability."""
 
-
-class _Check(NamedTuple):
-    name: str
-    affects: tuple[str, ...] | None
-
-
-class Condition(NamedTuple):
-    """The fields of a `MemberView` that decide its availability."""
-
-    status: str
-    blacklisted: str | None
-    displaced: bool
-    unconfirmed: bool
-    tombstone_age_s: float | None
-    unreachable_s: float | None
-    flapping_s: float | None
-    usable: bool
-    unhealthy_reason: str | None
-    drained: str | None
-    failing: Sequence[_Check]
-    starting: Sequence[_Check]
-    excused: Sequence[str]
-    more_failing: int
-    failed_scopes: Sequence[tuple[str, ...] | None]
-
-
-def read_condition(row: Mapping[str, Any]) -> Condition:
-    """Decode a row of any version. An older node states no policy; its `keep_ill` shows only in `usable`."""
-    usable = row.get("usable", True)
-    return Condition(
-        status=row["status"],
-        blacklisted=row.get("blacklisted"),
-        displaced=row.get("displaced", False),
-        unconfirmed=row.get("unconfirmed", False),
-        tombstone_age_s=row.get("gone_s"),
-        unreachable_s=row.get("unreachable_s"),
-        flapping_s=row.get("unsteady_s"),
-        usable=usable,
-        unhealthy_reason=row.get("ill") if "discovery" in row or not usable else None,
-        drained=row.get("drained"),
-        failing=[_Check(each["name"], _scope(each.get("affects"))) for each in row.get("failing", ())],
-        starting=[_Check(each["name"], _scope(each.get("affects"))) for each in row.get("starting", ())],
-        excused=row.get("excused", ()),
-        more_failing=row.get("more_failing", 0),
-        failed_scopes=[*map(_scope, row.get("failed_scopes", [None]))],
-    )
-
-
-def _scope(affects: Iterable[str] | None) -> tuple[str, ...] | None:
-    return None if affects is None else tuple(affects)
+    @property
+    def status(self) -> str: ...
+    @property
+    def blacklisted(self) -> str | None: ...
+    @property
+    def displaced(self) -> bool: ...
+    @property
+    def unconfirmed(self) -> bool: ...
+    @property
+    def tombstone_age_s(self) -> float | None: ...
+    @property
+    def unreachable_s(self) -> float | None: ...
+    @property
+    def flapping_s(self) -> float | None: ...
+    @property
+    def usable(self) -> bool: ...
+    @property
+    def unhealthy_reason(self) -> str | None: ...
+    @property
+    def drained(self) -> str | None: ...
+    @property
+    def failed_scopes(self) -> Sequence[tuple[str, ...] | None] | UnsetType: ...
 
 
 def find_departure_left_s(view: Condition) -> float:
@@ -333,7 +300,7 @@ def find_availability(view: Condition) -> Availability:
 
 def _find_impairments(view: Condition) -> Iterator[Impairment]:
     """Yield the impairments that a live member reports. One without details affects the whole host."""
-    failing = {check.name: check.affects for check in view.failing if check.name not in view.excused}
+    failing = {check.name: check.affects for check in list_unexcused_checks(view)}
     starting = [check.affects for check in view.starting if check.name not in failing]
     yield from (Impairment(Tier.UNHEALTHY, scope) for scope in failing.values())
     yield from (Impairment(Tier.EXCLUDED, scope) for scope in starting)

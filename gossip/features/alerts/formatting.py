@@ -16,6 +16,7 @@ from gossip.common.presentation import member_text, outage, outage_text
 from gossip.common.presentation.outage import HostProblem, Outage
 from gossip.core.host import HostId, address_of
 from gossip.core.text import escape_invisible, format_count, printable
+from gossip.core.views.check_rules import list_unexcused_checks
 from gossip.core.views.models import MemberView, find_successor
 from gossip.features.alerts.incidents import Incident
 from gossip.features.alerts.scheduler import PendingAlert
@@ -174,7 +175,7 @@ def _describe_recoveries(outages: Sequence[Outage], incidents: Sequence[Incident
     unhealthy = [
         outage_text.format_host_name(view, escape_for_chat)
         for view in hosts
-        if view.drained is None and (view.more_failing or len(view.failing) > len(view.excused))
+        if view.drained is None and (view.more_failing or list_unexcused_checks(view))
     ]
     warnings = [f"Health checks are failing on {outage_text.list_names(unhealthy)}."] if unhealthy else []
     began = min((each.began_at for each in incidents), default=0.0)

@@ -23,6 +23,7 @@ from gossip.core import events as ev
 from gossip.core.events import RequestPurpose
 from gossip.core.membership.tombstones import TOMBSTONE_STATUSES
 from gossip.core.settings import Settings
+from gossip.core.views.check_rules import list_unexcused_checks
 from gossip.core.views.models import MemberView, OutOfService, OutOfServiceReason
 from gossip.core.views.node_views import MAX_DEAD_IN_METRICS, MAX_OUT_OF_SERVICE_IN_METRICS
 from gossip.core.wire.health_tags import OTHER_CHECKS, HealthFailure
@@ -524,7 +525,7 @@ def collect_out_of_service(found: OutOfService) -> Iterator[Metric]:
 
 def _check_labels(view: MemberView) -> Collection[str]:
     """Return distinct, boundedly many `check` labels for a member's failing checks that are not excused."""
-    names = sorted({check.name for check in view.failing} - {*view.excused})
+    names = sorted({check.name for check in list_unexcused_checks(view)})
     labels = names[:MAX_CHECKS_PER_MEMBER]
     has_others = view.more_failing > 0 or len(names) > len(labels)
     return sorted({*labels, OTHER_CHECKS}) if has_others else labels

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from gossip.common.control import credentials, sockets
 from gossip.common.control.client import ControlClient
+from gossip.common.control.rows import ClusterView, MemberRow, read_view
 from gossip.common.control.sockets import SERVICE_SOCKET, AmbiguousNodeError, SocketError, connect_to_node
 from gossip.common.control.waiting import why_waiting
 from gossip.common.usage.arguments import CommandLineParser
@@ -41,14 +42,16 @@ def report_fetch_error(error: SocketError | DeployError) -> int:
     return USAGE if isinstance(error, AmbiguousNodeError) else NO_NODE
 
 
-def is_listed_node(view: Mapping[str, Any], own_row: Mapping[str, Any]) -> bool:
+def is_listed_node(view: ClusterView, own_row: MemberRow) -> bool:
     """Return whether the node that describes itself by `own_row` is a member in `view`.
 
     Another cluster may use the same private addresses and names, so the start times are compared too.
     """
     return any(
-        all(row.get(key) in (None, own_row.get(key)) for key in ("address", "name", "started"))
-        for row in view["rows"]
+        row.address == own_row.address
+        and row.name in ("", own_row.name)
+        and row.started in (None, own_row.started)
+        for row in view.rows
     )
 
 
@@ -71,8 +74,8 @@ def connect_local_node(selector: str | None, *, may_change: bool) -> socket.sock
     return sock
 
 
-def fetch_cluster_view(at: str, selector: str | None, fleet: Fleet) -> dict[str, Any]:
-    """Return a node's complete view of the cluster: the `picture` in its reply to the request `look`.
+def fetch_cluster_view(at: str, selector: str | None, fleet: Fleet) -> ClusterView:
+    """Return a node's complete view of the cluster, from its reply to the request `look`.
 
     The node is on the ssh destination `at` or, if that is empty, on this host, where `selector` selects it
     and `sudo` is used if necessary. Raises SocketError or DeployError.
@@ -80,7 +83,7 @@ def fetch_cluster_view(at: str, selector: str | None, fleet: Fleet) -> dict[str,
     if not at and (sock := connect_local_node(selector, may_change=False)):
         with closing(ControlClient(sock, REPLY_TIMEOUT_S)) as node:
             return wait_for_complete_view(partial(node.request, do="look"), fleet.stopped)
-    view: dict[str, Any] = {}
+    views: list[ClusterView] = []
     name = at or "this host"
 
     def fetch(destination: str) -> None:
@@ -92,14 +95,14 @@ def fetch_cluster_view(at: str, selector: str | None, fleet: Fleet) -> dict[str,
                     raise DeployError(f"{name}: {reply['problem']}")
                 return reply
 
-            view.update(wait_for_complete_view(fetch, fleet.stopped))
+            views.append(wait_for_complete_view(fetch, fleet.stopped))
 
     fleet.run_parallel(fetch, [at])
-    return view
+    return views[0]
 
 
-def wait_for_complete_view(fetch: Callable[[], Mapping[str, Any]], stopped: Event) -> dict[str, Any]:
-    """Repeat the request `look` until the node knows all members, and return the reply's `picture`.
+def wait_for_complete_view(fetch: Callable[[], Mapping[str, Any]], stopped: Event) -> ClusterView:
+    """Repeat the request `look` until the node knows all members, and return its view.
 
     Raises DeployError if the node has not met its cluster after a few seconds, or if `stopped` is set.
     """
@@ -107,19 +110,19 @@ def wait_for_complete_view(fetch: Callable[[], Mapping[str, Any]], stopped: Even
     has_waited = False
     while True:
         reply = fetch()
-        view = dict(reply["picture"])
+        view = read_view(reply)
         waiting = why_waiting(reply, known=None)
         if why := reply.get("incomplete"):
-            is_progressing = waiting and view["members"] > 1  # the node limits that wait itself
+            is_progressing = waiting and view.peers  # the node limits that wait itself
             if not is_progressing and time.monotonic() > began + _JOIN_WAIT_S:
                 raise DeployError(
-                    f"the member list of {view['address']} is incomplete: {printable(why, 300)}; "
+                    f"the member list of {view.own.address} is incomplete: {printable(why, 300)}; "
                     "try again when the node has joined, or use another node"
                 )
         elif not waiting:
             return view
         elif not has_waited:
-            print_note(f"{view['address']} has just started; waiting for other members to contact it")
+            print_note(f"{view.own.address} has just started; waiting for other members to contact it")
             has_waited = True
         if stopped.wait(_POLL_INTERVAL_S):
             raise DeployError("interrupted")

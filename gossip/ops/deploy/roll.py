@@ -72,7 +72,7 @@ def roll(argv: Sequence[str]) -> int:
     fleet = Fleet(show_progress=not args.json)
     try:
         view = fetch_cluster_view(args.at, args.socket, fleet)
-        local_ip = "" if args.at else Address.parse(view["address"]).host
+        local_ip = "" if args.at else Address.parse(view.own.address).host
         group, todo = _select_hosts(parser, args, read_members(view), local_ip)
         remote = [member for member in todo if member.host != local_ip]
         routes = choose_routes(remote, args.at, view, fleet)

@@ -15,15 +15,16 @@ import argparse
 import json
 import signal
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from random import sample
 from threading import Event
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
-from gossip.common.control.client import LIVE_STATUSES
-from gossip.common.control.members import TemplateMember, find_view_policy, is_advisory, members_from_view
+from gossip.common.control.members import TemplateMember, members_from_view
+from gossip.common.control.rows import ClusterView, MemberRow, read_view
+from gossip.core.views.check_rules import is_failing
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.fleet import Fleet
 from gossip.ops.deploy.job import Command, Job, JobLostError, JobResult, JobSession, TerminalMode
@@ -58,10 +59,10 @@ class RollControl:
     is set when no further batch may start, and `has_failed` if a finished host is the reason.
     """
 
-    def __init__(self, args: argparse.Namespace, fleet: Fleet, view: Mapping[str, Any]) -> None:
+    def __init__(self, args: argparse.Namespace, fleet: Fleet, view: ClusterView) -> None:
         self.args = args
         self.view = view
-        self.policy = find_view_policy(view)
+        self.policy = view.policy
         self.fleet = fleet
         self.may_update_in_service = bool(args.force)  # even a host that discovery still returns
         self.owner = RollOwner.for_this_process()
@@ -125,7 +126,7 @@ class HostUpdate:
         A manually drained host stays drained. If a finished host fails before the command has started, or
         if discovery then still returns this host, it is left as it was.
         """
-        before = self._wait_for(self._read_own_row)["drained"]
+        before = self._wait_for(self._read_own_row).drained
         if before in (None, DRAIN_REASON):
             self._drain()
             self._show_progress("waiting for open requests")
@@ -138,7 +139,7 @@ class HostUpdate:
             if exposure:
                 raise DeployError(f"not updated, because {exposure}; use --force to override")
             return
-        if self._wait_for(self._read_own_row)["drained"] is None:
+        if self._wait_for(self._read_own_row).drained is None:
             self.is_drained = False
             raise DeployError("not updated, because someone else undrained the host")
         self._run_until_healthy()
@@ -156,16 +157,15 @@ class HostUpdate:
 
     # Draining.
 
-    def _read_own_row(self) -> dict[str, Any]:
+    def _read_own_row(self) -> MemberRow:
         """Return the node's view of itself. Only the node knows for sure whether it is drained."""
-        rows = self.node.request(do="look")["picture"]["rows"]
-        return next(dict(row) for row in rows if row["is_own"])
+        return read_view(self.node.request(do="look")).own
 
     def _find_exposure(self) -> str:
         """Return why the drained host still gets traffic, or "". Others may have failed during the drain."""
         if self._control.may_update_in_service:
             return ""
-        live, _ = members_from_view(self.node.request(do="look")["picture"])
+        live, _ = members_from_view(read_view(self.node.request(do="look")))
         return find_exposure(live, [self.member], self._control.policy)
 
     def _drain(self) -> None:
@@ -177,14 +177,14 @@ class HostUpdate:
             self.is_drained = self._fleet.stopped.is_set() or isinstance(error, UnavailableError)
             raise
         self.steps_done = self.steps_done or ["drained"]
-        reason = self._wait_for(self._read_own_row)["drained"]
+        reason = self._wait_for(self._read_own_row).drained
         if reason is not None and DRAIN_REASON.startswith(reason):
             self._own_reasons.add(reason)
         self._wait_for(partial(self._require_propagated, {}), _PROPAGATION_TIMEOUT_S)
 
     def _undrain(self) -> None:
         """End this roll's drain, and wait until the change has propagated. Any other drain is left alone."""
-        reason = self._wait_for(self._read_own_row)["drained"]
+        reason = self._wait_for(self._read_own_row).drained
         if reason is not None and not (self.is_drained and reason in self._own_reasons):
             self.steps_done.append(
                 f"stays drained: {reason}" if self.is_drained else "stays drained as before"
@@ -206,19 +206,17 @@ class HostUpdate:
         reply = self.node.request(do="look")
         if reply["incomplete"]:
             raise _NotYetError(f"the member list is incomplete: {reply['incomplete']}")
-        rows = [
-            row for row in reply["picture"]["rows"] if row["status"] in LIVE_STATUSES and not row["is_own"]
-        ]
+        rows = read_view(reply).peers
         for row in sample(rows, min(_SAMPLE_MAX, len(rows))):
-            if row["address"] not in responded:
-                pulled = json.loads(self.node.run_command("pull", row["address"], "--all", "--json"))
+            if row.address not in responded:
+                pulled = json.loads(self.node.run_command("pull", row.address, "--all", "--json"))
                 verdicts = [
                     line["verdict"] for line in pulled.get("table", ()) if line["about"] == "this node"
                 ]
                 is_harmlessly_absent = not verdicts and self.is_drained
                 if not (pulled["failure"] or "known" in verdicts or is_harmlessly_absent):
-                    raise _NotYetError(f"the change has not reached {row['name'] or row['address']} yet")
-                responded[row["address"]] = not pulled["failure"]
+                    raise _NotYetError(f"the change has not reached {row.name or row.address} yet")
+                responded[row.address] = not pulled["failure"]
         if any(responded.values()):
             self._has_peers = True
         elif self._has_peers and not (self.is_drained or self._control.has_failed.is_set()):
@@ -310,8 +308,8 @@ class HostUpdate:
     def _require_announced_health(self) -> None:
         """Raise _NotYetError while the node's record says that checks fail or have not passed yet."""
         row = self._read_own_row()
-        if not all(map(is_advisory, row["failing"])) or row["more_failing"] or row.get("starting"):
-            raise _NotYetError(f"the node still reports: {row['ill']}")
+        if is_failing(row) or row.starting:
+            raise _NotYetError(f"the node still reports: {row.reported_reason}")
 
     def _watch_in_service(self, watch_s: float) -> None:
         """Run the checks for `watch_s`. If one fails, drain the host again and raise DeployError.
@@ -330,7 +328,7 @@ class HostUpdate:
             self._show_progress(f"watching for another {watch_s - watched_s:.0f} s")
             self._pause(_RECHECK_S)
         with suppress(DeployError):
-            if self._read_own_row()["drained"] is None:
+            if self._read_own_row().drained is None:
                 self.node.run_command("drain", DRAIN_REASON)
                 self.is_drained = True
         raise DeployError(why)

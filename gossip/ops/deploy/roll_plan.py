@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from fnmatch import fnmatchcase
 from itertools import product
-from typing import Any, Final
+from typing import Final
 
 from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember, members_from_view
+from gossip.common.control.rows import ClusterView
 from gossip.common.presentation.member_text import join_with_and
 from gossip.core.text import normalize_text
 from gossip.core.views.selection import Policy, Query, Tier, find_served, find_tier, list_services, select
@@ -22,12 +23,12 @@ _RACK_TAG: Final = "rack"  # the tag that names a failure domain
 _STARTING_PREFIX: Final = "starting: "  # a node of 0.5.1 lists a starting member as drained for this reason
 
 
-def read_members(view: Mapping[str, Any]) -> dict[str, TemplateMember]:
+def read_members(view: ClusterView) -> dict[str, TemplateMember]:
     """Return the live members and the tombstones in a node's view, by id. Starting is not a drain here."""
     live, tombstones = members_from_view(view)
     members = {member.id: member for member in (*live, *tombstones)}
     for member in live:
-        if member.id != view["address"] and (member.drained or "").startswith(_STARTING_PREFIX):
+        if member.id != view.own.address and (member.drained or "").startswith(_STARTING_PREFIX):
             members[member.id] = replace(member, drained=None, ill=member.drained or "")
     return members
 

@@ -12,6 +12,7 @@ from typing import Final
 
 from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember
+from gossip.common.control.rows import read_view
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.roll_host import HostUpdate, RollControl
 from gossip.ops.deploy.roll_plan import describe_outage, read_members
@@ -99,7 +100,7 @@ class GroupWatch:
     def _fetch_members(self, source: HostUpdate) -> dict[str, TemplateMember]:
         """Return a node's member list. Raises DeployError if it is incomplete, as after a restart."""
         reply = source.node.request(do="look")
-        members = read_members(reply["picture"])
+        members = read_members(read_view(reply))
         missing = [f"it lacks {each.member.name}" for each in self._updates if each.member.id not in members]
         if why := reply["incomplete"] or next(iter(missing), ""):
             raise DeployError(f"the list is incomplete: {why}")
@@ -114,5 +115,5 @@ def _find_failure(update: HostUpdate, members: Mapping[str, TemplateMember]) -> 
     member = members[update.member.id]
     if describe_outage(member) and member.health in LIVE_STATUSES:
         with suppress(DeployError):
-            member = read_members(update.node.request(do="look")["picture"])[member.id]
+            member = read_members(read_view(update.node.request(do="look")))[member.id]
     return describe_outage(member)

@@ -15,9 +15,10 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from ipaddress import ip_address
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from gossip.common.control.members import TemplateMember
+from gossip.common.control.rows import ClusterView, read_view
 from gossip.common.presentation.member_text import join_with_and
 from gossip.common.util.terminal import print_note
 from gossip.core.wire.address import Address
@@ -42,7 +43,7 @@ class _SshConfig(NamedTuple):
 
 
 def choose_routes(
-    members: Sequence[TemplateMember], at: str, view: Mapping[str, Any], fleet: Fleet
+    members: Sequence[TemplateMember], at: str, view: ClusterView, fleet: Fleet
 ) -> dict[str, Destination]:
     """Return the ssh destination of each member, by member id. Raises DeployError.
 
@@ -58,14 +59,14 @@ def choose_routes(
     aliases = {name: config for name, config in configs.items() if config.settings != defaults.settings}
     addresses = _resolve_aliases(aliases, at, fleet)
     at_config = _read_ssh_config(at) if at else None
-    at_ip = Address.parse(view["address"]).host if at_config and not _is_pool(at_config.hostname) else ""
+    at_ip = Address.parse(view.own.address).host if at_config and not _is_pool(at_config.hostname) else ""
     routes = {
         member.id: given if member.host == at_ip else given._replace(host=member.host) for member in members
     }
     unproven: dict[str, dict[str, Destination]] = {}  # routes by jump host
     for member in members:
         alias = aliases.get(member.name)
-        is_at_node = bool(at_ip) and member.id == view["address"]
+        is_at_node = bool(at_ip) and member.id == view.own.address
         if is_at_node or not (alias and _leads_only_to(addresses[member.name], member.host)):
             continue
         route = Destination(given.user, member.name, given.port if alias.port == defaults.port else "")
@@ -98,7 +99,7 @@ def _shares_network(alias: _SshConfig, at: str, at_config: _SshConfig) -> bool:
     return alias.proxy == at_config.proxy or jump_host == Destination.parse(at).host
 
 
-def _reaches_members(routes: Mapping[str, Destination], view: Mapping[str, Any], fleet: Fleet) -> bool:
+def _reaches_members(routes: Mapping[str, Destination], view: ClusterView, fleet: Fleet) -> bool:
     """Return whether a login by one of the first few `routes`, keyed by member id, finds its member."""
     reached = []
 
@@ -107,7 +108,7 @@ def _reaches_members(routes: Mapping[str, Destination], view: Mapping[str, Any],
             route = routes[member_id]
             with suppress(DeployError), closing(fleet.connect(route.host, str(route))) as remote:
                 reply = remote.request(node=member_id, request={"do": "look"})
-                if "picture" in reply and is_listed_node(view, reply["picture"]["rows"][0]):
+                if "picture" in reply and is_listed_node(view, read_view(reply).own):
                     reached.append(member_id)
                     return
 

@@ -35,7 +35,7 @@ from gossip.common.config.secret_file import (
     rotation_step_number,
 )
 from gossip.common.control.client import LIVE_STATUSES
-from gossip.common.control.members import members_from_view
+from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.util.formatting import abbreviate
 from gossip.common.util.paths import expand_path
 from gossip.common.util.terminal import print_lines
@@ -148,15 +148,16 @@ class _RotationHost:
             raise DeployError(f"the service is {reply['state']}, but {reply['problem']}")
         return None
 
-    def read_members(self, fleet: Fleet) -> dict[str, Any]:
-        """Return the rows of the node's member list, by address. Raises DeployError if it is incomplete."""
+    def read_members(self, fleet: Fleet) -> list[TemplateMember]:
+        """Return the node's members and tombstones. Raises DeployError if the list is incomplete."""
 
         def fetch() -> dict[str, Any]:
             if (reply := self.request(do="look")) is None:
                 raise DeployError("the node stopped before it supplied the member list")
             return reply
 
-        return {row["address"]: row for row in wait_for_complete_view(fetch, fleet.stopped)["rows"]}
+        live, tombstones = members_from_view(wait_for_complete_view(fetch, fleet.stopped))
+        return [*live, *tombstones]
 
     def _sync_file(self, text: str, secrets: Sequence[Secret]) -> HostPass | None:
         """Write `text`, unless empty, to the host's secret file, and record what the file contains.
@@ -350,13 +351,13 @@ class SecretRotation:
         unlisted dead members in `_offline_members`.
         """
         listed_addresses = {host.address for host in self._hosts}
-        rows: dict[str, Any] = {}  # by address
+        known: list[TemplateMember] = []
         running = [host for host in self._hosts if host.address]
-        self._run_on_hosts(running[:1], lambda host: rows.update(host.read_members(self._fleet)))
-        live, tombstones = members_from_view({"rows": rows.values()})
+        self._run_on_hosts(running[:1], lambda host: known.extend(host.read_members(self._fleet)))
+        live = [member for member in known if member.health in LIVE_STATUSES]
         unlisted = [
             member
-            for member in (*live, *tombstones)
+            for member in known
             if member.id not in listed_addresses
             and not matches_host(without, member.name, member.id, member.host)
         ]

@@ -10,9 +10,10 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from gossip.common.control.client import LIVE_STATUSES, ControlClient, run_json_command
+from gossip.common.control.client import ControlClient, run_json_command
+from gossip.common.control.rows import MemberRow
 from gossip.common.control.sockets import SERVICE_SOCKET, SocketError, connect
 from gossip.common.presentation.outage_text import list_names
 from gossip.core.settings import Settings
@@ -107,11 +108,11 @@ def wait_ready(
         status, body = _http_get(settings.http.listen, "/readyz")
         if status == 200:
             listed = json.loads(_http_get(settings.http.listen, "/members")[1])
-            own, *others = [member for member in listed if member["status"] in LIVE_STATUSES]
+            own, *others = [row for row in map(MemberRow, listed) if row.is_live]
             body = _why_not_accepted(others) if others else ""
             if not body:
                 summary = "joined the cluster" if others else "is running, but has no peers yet"
-                on_progress(f"{own['name'] or own['address']} {summary}")
+                on_progress(f"{own.name or own.address} {summary}")
                 return len(others)
         if body != why:
             why = body
@@ -122,9 +123,9 @@ def wait_ready(
     raise DeployError(f"not ready: {why or _last_journal_error() or 'no response at http.listen'}")
 
 
-def _why_not_accepted(members: list[dict[str, Any]]) -> str:
+def _why_not_accepted(members: list[MemberRow]) -> str:
     """Make the service's node connect to one of its `members` now. Return why that failed, or ""."""
-    answered = [each["address"] for each in members if each["contact_s"] is not None]
+    answered = [each.address for each in members if each.contact_s is not None]
     if not answered:
         return "no member has answered yet"
     peer = random.choice(answered)
@@ -161,8 +162,8 @@ def find_live_peers() -> dict[Address, str]:
             rows = run_json_command(node, "members --json", DeployError)
     except SocketError:
         return {}
-    live = [row for row in rows if not row["is_own"] and row["status"] in LIVE_STATUSES]
-    return {Address.parse(row["address"]): row["name"] or row["address"] for row in live}
+    live = [row for row in map(MemberRow, rows) if not row.is_own and row.is_live]
+    return {Address.parse(row.address): row.name or row.address for row in live}
 
 
 def require_no_live_peers(*, was_unsecured: bool) -> None:

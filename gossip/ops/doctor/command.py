@@ -219,31 +219,31 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
     for key in _REDACTED_URL_SETTINGS & values.keys():  # redacted URLs would be invalid or duplicates
         values[key] = [url.replace("…", f"x{nth}") for nth, url in enumerate(values[key])]
     status = run_json_command(node, "status --json")
-    rows = run_json_command(node, "members --json")
+    rows = msgspec.convert(run_json_command(node, "members --json"), list[MemberView])
     strategy = status["strategy"]  # the shell switches lies on and off without a setting
     values |= {"adversary.on": strategy is not None} | ({"adversary.strategy": strategy} if strategy else {})
     options = {key: ("the running node", value) for key, value in values.items()}
-    live = [row for row in rows if row["status"] in LIVE_STATUSES]
-    others = [row for row in live if not row["is_own"]]
+    live = [row for row in rows if row.status in LIVE_STATUSES]
+    others = [row for row in live if not row.is_own]
     running = RunningNodeStatus(
         pid=node.pid,
-        members=[Address.parse(row["address"]) for row in others],
-        lost=sum(row["status"] in ("dead", "unreachable") for row in rows),
+        members=[Address.parse(row.address) for row in others],
+        lost=sum(row.status in ("dead", "unreachable") for row in rows),
         failing_sinks=status.get("failing_sinks", {}),
         is_contacted=status.get("is_called", True),
         clock_ahead_s=status.get("clock_ahead_s"),
         save_error=status.get("unsaved") or "",
         is_other_user=_belongs_to_other_user(node.pid),
-        others_notify=any(row.get("notifies") for row in others),
+        others_notify=any(row.notifies for row in others),
         secrets=status.get("secrets"),
         in_plain_text=status.get("in_plain_text") or (),
         certificate_rejection=status.get("refused"),
-        live=msgspec.convert(live, list[MemberView]),
+        live=live,
         checks=status.get("checks", ()),
         redirected_checks=status.get("redirected_checks", {}),
         failing_receivers=status.get("failing_receivers", {}),
         setting_warnings=status.get("setting_warnings", ()),
-        dead={Address.parse(row["address"]): row["blacklisted"] for row in rows if row["status"] == "dead"},
+        dead={Address.parse(row.address): row.blacklisted or "" for row in rows if row.status == "dead"},
         problems=msgspec.convert(status.get("problems"), list[Problem] | None),
         refused_by=status.get("refused_by", {}),
     )

@@ -27,10 +27,11 @@ from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
 from gossip.common.config.shell_operators import find_shell_operator_warning
-from gossip.common.control.client import LIVE_STATUSES, ControlClient, open_client, require_subscription
+from gossip.common.control.client import ControlClient, open_client, require_subscription
 from gossip.common.control.finder import NodeFinder
 from gossip.common.control.members import find_view_lifetime_s
 from gossip.common.control.progress import progress_note
+from gossip.common.control.rows import ClusterView, read_view
 from gossip.common.control.sockets import AmbiguousNodeError, SocketError
 from gossip.common.control.waiting import why_waiting
 from gossip.common.usage.arguments import CommandLineParser
@@ -231,10 +232,11 @@ class Follower:
                 while self._must_wait_for_peers(reply):
                     self._wait_for_update(node, _RETRY_S)
                     reply = self._fetch_when_quiet(node)
-            wait_s = min(_POLL_INTERVAL_S, find_view_lifetime_s(reply["picture"]))
+            view = read_view(reply)
+            wait_s = min(_POLL_INTERVAL_S, find_view_lifetime_s(view))
             try:
-                self._require_complete_view(node, reply)
-                if not self._update(reply["picture"]) and self._problem:
+                self._require_complete_view(view, reply.get("incomplete"))
+                if not self._update(view) and self._problem:
                     _print_status(f"{self._args.output} is up to date")
                 self._problem = ""
             except FollowError as problem:
@@ -273,14 +275,15 @@ class Follower:
         will_end = reply.get("incomplete") is None or (self._args.once and reply["picture"]["members"] > 1)
         return will_end and why_waiting(reply, set() if is_new else self._known) is not None
 
-    def _require_complete_view(self, node: ControlClient, reply: dict[str, Any]) -> None:
+    def _require_complete_view(self, view: ClusterView, why_incomplete: str | None) -> None:
         """Raise FollowError if the node is still joining. Otherwise remember its members."""
-        if why := reply.get("incomplete"):
-            raise FollowError(f"{node.address} is joining: {why}; {self._args.output} is left unchanged")
-        live = {row["address"] for row in reply["picture"]["rows"] if row["status"] in LIVE_STATUSES}
-        self._known = live - {node.address}  # the node may return at another address
+        if why_incomplete:
+            raise FollowError(
+                f"{view.own.address} is joining: {why_incomplete}; {self._args.output} is left unchanged"
+            )
+        self._known = {row.address for row in view.peers}  # the node may return at another address
 
-    def _update(self, view: dict[str, Any]) -> bool:
+    def _update(self, view: ClusterView) -> bool:
         """Write the file and run the command if the rendered text has changed.
 
         Return False if there was nothing to do: the file is current, and the command has succeeded for it.
@@ -338,7 +341,7 @@ class Follower:
         self._retry_command_if_due()
         return bool(message)
 
-    def _write(self, view: dict[str, Any]) -> bool:
+    def _write(self, view: ClusterView) -> bool:
         """Render the template and write the result if it differs.
 
         Return whether it did; raises FollowError.

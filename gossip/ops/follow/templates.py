@@ -16,12 +16,12 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from traceback import extract_tb
-from typing import Any
 
 import jinja2
 from jinja2.loaders import split_template_path
 
-from gossip.common.control.members import TemplateMember, find_view_policy, list_departed, members_from_view
+from gossip.common.control.members import TemplateMember, list_departed, members_from_view
+from gossip.common.control.rows import ClusterView
 from gossip.common.util.paths import expand_path
 from gossip.common.util.program import list_shipped_directory
 from gossip.common.util.text_file import TEMPLATE_MAX, UnreadableError, read_text
@@ -118,8 +118,8 @@ class Template:
         except _TEMPLATE_ERRORS as error:
             raise self._locate_error(error) from None
 
-    def render(self, view: Mapping[str, Any], tags: Sequence[str], previous: str) -> str:
-        """Render the template for a node's cluster view (its `look` picture). Raises TemplateError.
+    def render(self, view: ClusterView, tags: Sequence[str], previous: str) -> str:
+        """Render the template for a node's cluster view. Raises TemplateError.
 
         `tags` restricts `members`. `previous` is the output file's current text, which supplies
         `other_lines`.
@@ -128,7 +128,7 @@ class Template:
         members = tagged([*live, *list_departed(view)], *tags)
         if not members.everyone and (typo := next(filter(None, map(find_tag_typo, tags)), "")):
             raise TemplateError(f"no member has {printable(' and '.join(tags), 200)}: {typo}")
-        self._policy = find_view_policy(view)
+        self._policy = view.policy
         defaults: dict[str, object] = {}
         if self._service is not None:
             service = self._policy.find_service(self._service)
@@ -142,7 +142,7 @@ class Template:
             **defaults,
             **self._variables,
             "members": members,
-            "node": next(member for member in live if member.address == view["address"]),
+            "node": next(member for member in live if member.address == view.own.address),
             "dead": dead,
             "other_lines": SafeText(f"{others}\n" if others and not others.endswith("\n") else others),
         }

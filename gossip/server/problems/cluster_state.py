@@ -14,6 +14,7 @@ from gossip.common.presentation.outage import (
     filter_overdue,
     group_outages,
 )
+from gossip.core.views.check_rules import list_unexcused_checks
 from gossip.core.views.models import MemberView, filter_former_members
 from gossip.server.api import NodeApi
 
@@ -71,5 +72,4 @@ def _find_overdue(node: NodeApi) -> list[MemberView]:
 
 
 def _without_excused_checks(view: MemberView) -> MemberView:
-    failing = tuple(check for check in view.failing if check.name not in view.excused)
-    return replace(view, failing=failing, excused=())
+    return replace(view, failing=list_unexcused_checks(view), excused=())

@@ -20,6 +20,7 @@ from gossip.server.problems.readiness import Readiness
 from tests.support.core.harness import OUTSIDER, TIMED_OUT, A, B, NodeHarness, requested_peers
 from tests.support.fake_node import FakeNodeApi
 from tests.support.metrics import settings_with_seeds
+from tests.support.rows import decode_view
 
 API = {"role": "api", "http": "8080"}
 
@@ -49,7 +50,7 @@ class DiscoveryOutputs(FakeNodeApi):
 
     def file(self, template: str) -> str:
         picture = msgspec.to_builtins(overview.build_overview(self))
-        return Template(template, {"port_tag": "http"}).render(picture, (), "")
+        return Template(template, {"port_tag": "http"}).render(decode_view(picture), (), "")
 
     def all(self) -> tuple[bytes, list[list[str]], list[str]]:
         """Return the targets for Prometheus, the records of some names, and the files."""

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from gossip.client.cluster import Members
 from gossip.client.replica import Replica
-from gossip.common.control.members import find_view_lifetime_s, find_view_policy
+from gossip.common.control.members import find_view_lifetime_s
 from gossip.core.views.selection import DEPARTED_S, Policy
 from gossip.core.wire.address import Address
 from gossip.features.dns import DnsZone
@@ -30,6 +30,7 @@ from gossip.ops.follow.templates import Template
 from gossip.server.commands.registry import run_command
 from tests.support.core.harness import OWN, NodeHarness
 from tests.support.fake_node import FakeNodeApi, build_directory
+from tests.support.rows import decode_view
 
 SCOPES = {"host": None, "shop": ("http",), "cache": ("redis",), "site": ("role=web",), "disk": ()}
 CHECKS = {name: {"run": "exec:true", "affects": affects} for name, affects in SCOPES.items()}
@@ -105,7 +106,7 @@ def ask_everyone(site: Site, port_tag: str, template: Template) -> Mapping[str, 
     return {
         "dns": ask_dns(DnsZone("gossip", site, lambda: None), port_tag),
         "sd": numbers(group["targets"][0] for group in json.loads(page.body)),
-        "template": numbers(template.render(site.view, ["role=web"], "").split()),
+        "template": numbers(template.render(decode_view(site.view), ["role=web"], "").split()),
     }
 
 
@@ -172,8 +173,8 @@ def test_all_consumers_agree(templates, hosts, policy):
         others = [words.replace("left", "left drained") for words in hosts[1:]]
         drained = Site(f"{hosts[0]} drained", *others, **policy)
         is_returned = any("1" in ask_everyone(drained, *each)["sd"] for each in templates.items())
-        members = read_members(site.view)
-        refusal = find_exposure(members.values(), [members["10.1.0.1:5001"]], find_view_policy(site.view))
+        members = read_members(decode_view(site.view))
+        refusal = find_exposure(members.values(), [members["10.1.0.1:5001"]], decode_view(site.view).policy)
         assert bool(refusal) == is_returned
 
 
@@ -190,7 +191,7 @@ def test_all_consumers_agree(templates, hosts, policy):
 )
 def test_the_order_of_template_filters_does_not_matter(tmp_path, members, expected):
     view = Site("cache", "shop", "left", "left drained").view
-    assert numbers(load_template(tmp_path, members).render(view, [], "").split()) == expected
+    assert numbers(load_template(tmp_path, members).render(decode_view(view), [], "").split()) == expected
 
 
 def test_a_departed_member_drops_out_without_any_further_change():
@@ -198,7 +199,7 @@ def test_a_departed_member_drops_out_without_any_further_change():
     zone = DnsZone("gossip", site, lambda: None)
     assert ask_dns(zone, "") == "1"
     site.world.mono += DEPARTED_S - 1
-    assert (ask_dns(zone, ""), find_view_lifetime_s(site.view)) == ("1", 1)
+    assert (ask_dns(zone, ""), find_view_lifetime_s(decode_view(site.view))) == ("1", 1)
     site.world.mono += 1
     assert ask_dns(zone, "") == ""
 
@@ -232,12 +233,12 @@ def test_the_rows_of_an_older_node_select_as_on_that_node(keep_ill, expected):
     ],
 )
 def test_roll_keeps_the_last_healthy_host_of_a_service(hosts, why):
-    _, *group = read_members(Site(*hosts).view).values()
+    _, *group = read_members(decode_view(Site(*hosts).view)).values()
     assert find_blocker(group, group[:1]) == why
 
 
 def test_roll_does_not_drain_all_broken_hosts_at_once():
-    _, *group = read_members(Site("host", "host").view).values()
+    _, *group = read_members(decode_view(Site("host", "host").view)).values()
     assert find_exposure(group, group[:1], Policy()) == ""
     assert "for role=web, port http and port redis" in find_exposure(group, group, Policy())
 

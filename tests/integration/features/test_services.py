@@ -25,6 +25,7 @@ from gossip.server.directory import Index
 from gossip.server.problems.listing import list_drain_warnings
 from tests.integration.features.test_selection import CONDITIONS, Site
 from tests.support.core.harness import OWN
+from tests.support.rows import decode_view
 
 NGINX = Template("nginx", {}, "shop")
 
@@ -78,7 +79,7 @@ def ask_everyone(site):
         "dns": read_srv(site, "shop.service"),
         "rfc2782": read_srv(site, "_shop._tcp.service"),
         "sd": read_sd(site, "service=shop"),
-        "template": read_servers(NGINX.render(site.view, [], "")),
+        "template": read_servers(NGINX.render(decode_view(site.view), [], "")),
         "consul": sorted("{Address}:{Port}".format(**each["Service"]) for each in passing),
         "command": sorted(each["address"] for each in report["instances"] if each["is_listed"]),
     }
@@ -125,8 +126,8 @@ def test_further_filters_narrow_a_service(tmp_path):
     assert len(read_sd(site, "service=shop&keep_ill=true")) == 5
     path = tmp_path / "own.j2"
     path.write_text("{% for m in members | service('shop') | at_port('http') %}{{ m.address }} {% endfor %}")
-    assert read_servers(Template(str(path), {}).render(site.view, [], "")) == wanted
-    backend = Template("haproxy", {}, "shop").render(site.view, [], "")
+    assert read_servers(Template(str(path), {}).render(decode_view(site.view), [], "")) == wanted
+    backend = Template("haproxy", {}, "shop").render(decode_view(site.view), [], "")
     assert len({line.split()[1] for line in backend.splitlines() if "server" in line}) == 4
 
 
@@ -168,7 +169,7 @@ def test_an_unknown_service_is_an_error_everywhere():
     assert ask_sd(site, "service=shpo")[:2] == ("400 Bad Request", f"{problem}\n".encode())
     assert run_command(site, "services shpo").lines == (problem,)
     with pytest.raises(TemplateError, match=problem):
-        Template("nginx", {}, "shpo").render(site.view, [], "")
+        Template("nginx", {}, "shpo").render(decode_view(site.view), [], "")
     with pytest.raises(NoService, match=problem):
         open_library(site).instances("shpo")
     with pytest.raises(NoService, match=r"under \[services\]"):  # as with an older node

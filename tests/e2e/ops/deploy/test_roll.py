@@ -26,6 +26,7 @@ from gossip.ops.deploy.roll_plan import (
 )
 from tests.support.deploy.ssh_site import SshSite, ssh_site
 from tests.support.processes import GOSSIPD, HeadlessNode, Spawn, environment, free_ports
+from tests.support.rows import decode_view
 from tests.support.terminal.emulator import Terminal
 
 
@@ -121,7 +122,7 @@ def test_a_starting_member_is_not_taken_for_a_drained_one_in_the_list_of_an_old_
     row = {"name": "", "tags": {}, "state": 0, "status": "ok"}
     starting = {"ill": "drained: starting: waiting for shop", "drained": "starting: waiting for shop"}
     rows = [{**row, "address": "10.0.0.1:5001"}, {**row, **starting, "address": "10.0.0.2:5001"}]
-    first, second = read_members({"address": "10.0.0.1:5001", "rows": rows}).values()
+    first, second = read_members(decode_view({"address": "10.0.0.1:5001", "rows": rows})).values()
     assert "out of service: starting" in find_blocker([first, second, member("web-3")], [first])
 
 

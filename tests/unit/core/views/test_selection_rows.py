@@ -3,15 +3,16 @@
 import msgspec
 import pytest
 
+from gossip.common.control.rows import MemberRow
 from gossip.core.views.models import MemberView
-from gossip.core.views.selection import Availability, Impairment, Tier, find_availability, read_condition
+from gossip.core.views.selection import Availability, Impairment, Tier, find_availability
 from gossip.core.wire.health_tags import FailingCheck
 from tests.support.core.harness import A, B, NodeHarness
 
 
 def read_tombstone(world):
     (view,) = world.node.views.tombstones(world.now)
-    return view.status, find_availability(read_condition(msgspec.to_builtins(view))).base
+    return view.status, find_availability(MemberRow(msgspec.to_builtins(view))).base
 
 
 def test_a_member_that_has_just_left_is_a_last_resort():
@@ -37,6 +38,4 @@ def test_a_failing_check_whose_name_did_not_fit_the_record_affects_the_whole_hos
         str(A), 0, 1, usable=False, unhealthy_reason="cache", failing=(cache,), more_failing=more_failing
     )
     impairments = (Impairment(Tier.UNHEALTHY, ("redis",)), *[Impairment(Tier.UNHEALTHY)] * more_failing)
-    assert find_availability(read_condition(msgspec.to_builtins(view))) == Availability(
-        Tier.HEALTHY, impairments
-    )
+    assert find_availability(MemberRow(msgspec.to_builtins(view))) == Availability(Tier.HEALTHY, impairments)

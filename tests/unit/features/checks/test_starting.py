@@ -36,6 +36,7 @@ from gossip.ops.follow.templates import tagged
 from tests.support.core.harness import A, NodeHarness, events_of_type
 from tests.support.fake_node import build_directory
 from tests.support.polling import wait_until
+from tests.support.rows import decode_view
 
 SLOW = "exec:sleep 600"
 PATIENT = HealthSettings(every_s=0.02, timeout_s=600.0, startup_s=3600.0)
@@ -195,7 +196,7 @@ def test_failing_open_never_returns_a_starting_host(others: int) -> None:
     failing = [MemberView("10.0.0.2:5001", unhealthy_reason="web fails", **common)][:others]
     views = [starting, *failing]
     assert select(views, Query(), Policy()) == failing
-    live, _ = members_from_view({"rows": msgspec.to_builtins(views)})
+    live, _ = members_from_view(decode_view({"rows": msgspec.to_builtins(views)}))
     assert [member.id for member in tagged(live, role="web")] == [view.address for view in failing]
     index = NameLookup(
         build_directory(Mock(members=lambda: views, blacklist=list), Settings()), b"\x06gossip\x00"

@@ -24,6 +24,7 @@ from tests.support.cost import count_calls
 from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi, tombstone_view
 from tests.support.metrics import make_state_metrics, parse_samples, settings_with_seeds
 from tests.support.processes import ROOT
+from tests.support.rows import decode_view
 
 PATHS = ("/", "/metrics", "/healthz", "/readyz", "/members", "/sd")
 
@@ -251,7 +252,7 @@ def test_sd_can_keep_the_members_that_are_out_of_service(monkeypatch: pytest.Mon
 
     assert health("") == health("keep_ill=false") == ["healthy"]
     assert health("keep_ill=true") == ["healthy", "unhealthy", "starting", "drained"]
-    live, _ = members_from_view({"rows": msgspec.to_builtins(members)})
+    live, _ = members_from_view(decode_view({"rows": msgspec.to_builtins(members)}))
     assert [labels(member, with_health=True)["__meta_gossipd_health"] for member in live] == health(
         "keep_ill=true"
     )

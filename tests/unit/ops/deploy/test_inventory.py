@@ -15,11 +15,13 @@ from unittest.mock import Mock
 import pytest
 
 from gossip.common.control.members import TemplateMember, members_from_view
+from gossip.common.control.rows import ClusterView
 from gossip.ops.deploy import DeployError, bootstrap, member_list, routes
 from gossip.ops.deploy.fleet import Fleet
 from gossip.ops.deploy.inventory import build_inventory
 from gossip.ops.deploy.ssh import Destination
 from gossip.ops.follow.templates import Template
+from tests.support.rows import decode_view
 
 
 def view_of(*names: str, **tags: str) -> dict[str, Any]:
@@ -31,7 +33,7 @@ def view_of(*names: str, **tags: str) -> dict[str, Any]:
 
 
 def members(*names: str, **tags: str) -> list[TemplateMember]:
-    return members_from_view(view_of(*names, **tags))[0]
+    return members_from_view(decode_view(view_of(*names, **tags)))[0]
 
 
 def inventory_names(*names: str) -> list[str]:
@@ -41,7 +43,7 @@ def inventory_names(*names: str) -> list[str]:
 
 
 def ssh_names(*names: str) -> list[str]:
-    lines = Template("ssh_config", {}).render(view_of(*names), (), "").splitlines()
+    lines = Template("ssh_config", {}).render(decode_view(view_of(*names)), (), "").splitlines()
     return [line.removeprefix("Host ") for line in lines if line.startswith("Host ")]
 
 
@@ -117,7 +119,8 @@ def ssh_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "config"
 
 
-def routes_for(view: dict[str, Any], at: str) -> list[str]:
+def routes_for(picture: dict[str, Any], at: str) -> list[str]:
+    view = decode_view(picture)
     return [*map(str, routes.choose_routes(members_from_view(view)[0], at, view, Fleet()).values())]
 
 
@@ -178,40 +181,40 @@ def test_a_destination_survives_parsing(text: str) -> None:
 
 
 @pytest.fixture
-def wait_for_view(monkeypatch: pytest.MonkeyPatch) -> Callable[..., dict[str, Any]]:
+def wait_for_view(monkeypatch: pytest.MonkeyPatch) -> Callable[..., ClusterView]:
     """`wait_for_complete_view` for replies that come a second apart, of which the last one repeats."""
     monkeypatch.setattr(member_list, "time", Mock(monotonic=count().__next__))
 
-    def wait(*replies: dict[str, Any]) -> dict[str, Any]:
+    def wait(*replies: dict[str, Any]) -> ClusterView:
         look = Mock(side_effect=[*replies, *[replies[-1]] * 40])
         return member_list.wait_for_complete_view(look, Mock(Event, wait=lambda _: False))
 
     return wait
 
 
-def test_a_joining_node_is_awaited_only_briefly(wait_for_view: Callable[..., dict[str, Any]]) -> None:
+def test_a_joining_node_is_awaited_only_briefly(wait_for_view: Callable[..., ClusterView]) -> None:
     joining = {"picture": view_of("a"), "incomplete": "it is joining"}
-    assert wait_for_view(joining, {"picture": view_of("a", "b")})["members"] == 2
+    assert len(wait_for_view(joining, {"picture": view_of("a", "b")}).rows) == 2
     with pytest.raises(DeployError, match="incomplete: it is joining"):
         wait_for_view(joining)
 
 
 @pytest.mark.parametrize(("uptime_s", "found"), [(1, 3), (60, 1)])
 def test_a_restarted_seed_is_given_time_to_be_found(
-    wait_for_view: Callable[..., dict[str, Any]], uptime_s: int, found: int
+    wait_for_view: Callable[..., ClusterView], uptime_s: int, found: int
 ) -> None:
     alone = view_of("a")
     alone["rows"][0] |= {"started": 1000, "timestamp": 1000, "age_s": uptime_s}
     views = [alone, alone, view_of("a", "b"), view_of("a", "b", "c")]
     views[2]["rows"][0] = alone["rows"][0]
-    assert wait_for_view(*({"picture": view} for view in views))["members"] == found
+    assert len(wait_for_view(*({"picture": view} for view in views)).rows) == found
 
 
 @pytest.mark.parametrize("incomplete", [None, "probing"])
 def test_the_wait_lasts_as_long_as_the_node_says(wait_for_view, incomplete):
     waiting = {"picture": view_of("a", "b"), "waiting": "probing", "incomplete": incomplete}
     assert (
-        wait_for_view(*[waiting] * 200, {"picture": view_of("a", "b", "c"), "waiting": None})["members"] == 3
+        len(wait_for_view(*[waiting] * 200, {"picture": view_of("a", "b", "c"), "waiting": None}).rows) == 3
     )
 
 

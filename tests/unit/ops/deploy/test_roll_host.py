@@ -13,6 +13,7 @@ from gossip.ops.deploy.fleet import Fleet
 from gossip.ops.deploy.roll_host import HostUpdate, RollControl
 from gossip.ops.deploy.roll_options import build_parser, parse_arguments
 from gossip.ops.deploy.roll_plan import read_members
+from tests.support.rows import decode_view
 
 ROW = {"tags": {}, "state": 0, "status": "ok", "started": 1000, "drained": None}
 OWN = {**ROW, "address": "10.0.0.1:5001", "name": "web-1", "is_own": True}
@@ -52,7 +53,7 @@ def node() -> FakeConnection:
 def update(node: FakeConnection, monkeypatch: pytest.MonkeyPatch) -> HostUpdate:
     """An update of `node` that runs no command and never waits."""
     args = parse_arguments(build_parser(), ["web-1", "--settle-s=0", "--health-timeout-s=0", "--", "true"])
-    view = {"address": PEER["address"], "rows": [OWN, PEER]}
+    view = decode_view({"rows": [PEER, OWN]})
     control = RollControl(args, Fleet(show_progress=False), view)
     update = HostUpdate(control, read_members(view)["10.0.0.1:5001"], "web-1")
     monkeypatch.setattr("gossip.ops.deploy.roll_host._PROPAGATION_TIMEOUT_S", 0.0)
@@ -97,3 +98,19 @@ def test_the_command_does_not_start_if_the_last_other_host_dies_during_the_drain
         update.update(0)
     assert node.own["drained"] is None
     update._run_user_command.assert_not_called()
+
+
+@pytest.mark.parametrize(
+    "report", [{"starting": [{"name": "web"}]}, {"failing": [{"name": "web"}]}, {"more_failing": 1}]
+)
+def test_a_host_that_still_announces_a_problem_stays_drained(update, node, report):
+    node.own |= {**report, "ill": "web is down"}
+    with pytest.raises(DeployError, match="still reports: web is down"):
+        update.update(0)
+    assert node.own["drained"]
+
+
+def test_an_advisory_check_does_not_hold_up_a_host(update, node):
+    node.own["failing"] = [{"name": "disk", "affects": []}]
+    update.update(0)
+    assert update.is_updated

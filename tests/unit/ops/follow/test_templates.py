@@ -11,10 +11,12 @@ from typing import Any
 
 import pytest
 
+from gossip.common.control.rows import ClusterView
 from gossip.common.util.program import list_shipped_directory
 from gossip.ops.follow.templates import Template, TemplateError, strip_managed_blocks
 from tests.support.doc_samples import sample
 from tests.support.processes import free_ports
+from tests.support.rows import decode_view
 
 PATH = "/usr/sbin:/sbin:/usr/bin:/bin"
 HOSTILE = (
@@ -38,8 +40,8 @@ def member(number: int, name: str | None = None, status: str = "ok", **tags: str
     return {"address": address, "name": name, "tags": tags, "state": 0, "status": status}
 
 
-def picture(*rows: dict[str, Any]) -> dict[str, Any]:
-    return {"address": "10.0.0.1:5001", "rows": [member(1, "first"), *rows]}
+def picture(*rows: dict[str, Any]) -> ClusterView:
+    return decode_view({"rows": [member(1, "first"), *rows]})
 
 
 @pytest.fixture

@@ -1,0 +1,53 @@
+"""Which of a member's failing health checks count, for a node's `MemberView` and a client's `MemberRow`.
+
+A row's `failing` also lists two kinds of checks that do not make the host unhealthy. An *excused* check has
+not passed yet, but the host is still within `health.startup_s`. An *advisory* check causes alerts, but has
+no effect on service discovery.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol, TypeVar
+
+
+class Check(Protocol):
+    """A failing or starting check. `affects` is as in `FailingCheck`."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def affects(self) -> tuple[str, ...] | None: ...
+
+
+_Check_co = TypeVar("_Check_co", bound=Check, covariant=True)
+
+
+class CheckReport(Protocol[_Check_co]):
+    """The fields of a `MemberView` that describe its health checks."""
+
+    @property
+    def failing(self) -> Sequence[_Check_co]: ...
+    @property
+    def starting(self) -> Sequence[_Check_co]: ...
+    @property
+    def excused(self) -> Sequence[str]: ...
+    @property
+    def more_failing(self) -> int: ...
+
+
+def list_unexcused_checks(member: CheckReport[_Check_co]) -> tuple[_Check_co, ...]:
+    """Return the failing checks that alerts and metrics report, including the advisory ones."""
+    return tuple(check for check in member.failing if check.name not in member.excused)
+
+
+def is_failing(member: CheckReport[Check]) -> bool:
+    """Return whether a check fails that is neither excused nor advisory. A check without details counts."""
+    if not member.failing or member.more_failing:
+        return bool(member.more_failing)
+    return any(check.affects != () for check in list_unexcused_checks(member))
+
+
+def is_only_starting(member: CheckReport[Check]) -> bool:
+    """Return whether a check has not passed since the member started, and no failure counts yet."""
+    return bool(member.starting) and not is_failing(member)
