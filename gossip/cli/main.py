@@ -24,12 +24,10 @@ from pkgutil import resolve_name
 
 from gossip.cli.interrupts import accept_sigterm, defer_interrupt
 from gossip.cli.node import is_legacy_invocation, parse_node_arguments, run_node
-from gossip.common.usage.command_names import PROMPT_COMMANDS, is_shell_command
+from gossip.common.usage.command_names import FREE_TEXT_COMMANDS, PROMPT_COMMANDS, is_shell_command
 from gossip.common.usage.subcommands import CLI_SUBCOMMANDS, SUBCOMMANDS, Needs
 from gossip.common.util.lifeline import STOP_SIGNALS
 from gossip.common.util.terminal import print_error
-
-_FREE_TEXT_COMMANDS = {"event", "ask", "drain"}  # their free text may contain "#"
 
 
 def main(argv: Sequence[str], patch: Callable[[], None] = lambda: None) -> int:
@@ -86,7 +84,7 @@ def _normalize_argv(argv: Sequence[str]) -> Sequence[str]:
     behind the command, and puts `call` before shell commands such as `members`. `watch` is a subcommand of
     its own at a terminal, and `call watch` elsewhere.
     """
-    if "#" in argv and not _FREE_TEXT_COMMANDS.intersection(argv):  # zsh passes a pasted comment as arguments
+    if "#" in argv and not FREE_TEXT_COMMANDS.intersection(argv):  # zsh passes a pasted comment as arguments
         argv = argv[: argv.index("#")]
     argv = _move_socket_option(argv)
     if argv == ["version"]:

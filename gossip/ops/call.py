@@ -28,7 +28,7 @@ from gossip.common.control.client import (
 from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
 from gossip.common.usage.arguments import CommandLineParser
-from gossip.common.usage.command_names import is_shell_command
+from gossip.common.usage.command_names import LIVE_COMMANDS, is_shell_command
 from gossip.common.util.folding import fold_departed
 from gossip.common.util.terminal import print_error, print_lines_to, redirect_to_null, write_lines
 from gossip.core.text import printable
@@ -39,7 +39,6 @@ EXIT_USAGE = 2
 EXIT_NO_NODE = 3
 _STOP_S = 90.0  # longer than the maximum of node.shutdown_s
 _TRACE_QUEUE_MAX = 500  # trace lines buffered while standard output is blocked
-_STREAMING_COMMANDS = ("ask",)  # commands that output lines before they finish
 _CALL_USAGE = "gossipd.py call [NODE] COMMAND [ARGUMENT | OPTION]... [--json] [--socket NODE]"
 _CALL_EPILOG = """\
 NODE is a node's name, port, ip:port or control socket.
@@ -147,9 +146,7 @@ def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
             progress_note(lambda: _progress_message(line)) as cancel_progress,
             closing(ControlClient(connect_to_node(target))) as client,
         ):
-            on_partial = (
-                (lambda message: _print_lines([message["line"]])) if name in _STREAMING_COMMANDS else None
-            )
+            on_partial = (lambda message: _print_lines([message["line"]])) if name in LIVE_COMMANDS else None
             outcome = client.request(on_partial, do="run", line=line)
             opens = outcome["opens"]
             if opens.split()[:1] == ["trace"]:

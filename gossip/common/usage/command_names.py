@@ -52,6 +52,10 @@ OTHER_COMMANDS = (
     "N",
     *"0123456789",
 )
+# Commands whose free text may contain "#".
+FREE_TEXT_COMMANDS = frozenset({"event", "ask", "drain"})
+# Commands that output lines before they finish.
+LIVE_COMMANDS = ("ask",)
 
 
 def is_shell_command(word: str) -> bool:

@@ -82,12 +82,13 @@ def is_reported_by_command(notice: str, command_line: str, local_name: str) -> b
     `local_name` is the node's display name.
     """
     subjects = notice.subjects if isinstance(notice, as_text.StyledLine) else ()
-    name, *words = [word for word in split_words(command_line) if not word.startswith("--")] or [""]
-    if name in ("+", "join", "trace", "event"):
-        return any(word in subjects for word in words[:1])
-    if name in ("drain", "undrain"):
+    reports = command_in_line(command_line).reports
+    if reports == "argument":
+        arguments = [word for word in split_words(command_line)[1:] if not word.startswith("--")]
+        return any(word in subjects for word in arguments[:1])
+    if reports == "node":
         return local_name in subjects
-    return name in ("set", "reload", "tags") and any(each.startswith(_SETTING_PREFIXES) for each in subjects)
+    return reports == "settings" and any(each.startswith(_SETTING_PREFIXES) for each in subjects)
 
 
 class Prompt:

@@ -68,6 +68,7 @@ _join_command = partial(
     arity=ONE,
     completer=completion.complete_join_target,
     progress="waiting for {} to respond",
+    reports="argument",
 )
 
 
@@ -146,6 +147,7 @@ def _state(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResu
     arity=ANY,
     completer=completion.complete_local_tag,
     example="tags role=db zone=",
+    reports="settings",
 )
 def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `tags`: apply any `KEY=VALUE` changes, then show the local tags and warn of likely typos."""
@@ -167,7 +169,7 @@ def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResul
 
 
 _drain_command = partial(
-    _change_command, "[un]drain [REASON]", "take this host out of service, or put it back"
+    _change_command, "[un]drain [REASON]", "take this host out of service, or put it back", reports="node"
 )
 
 

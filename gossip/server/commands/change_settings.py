@@ -39,6 +39,7 @@ _HOW_TO_ADD = {
     example="set gossip.interval_s 1.5",
     text_after=1,
     takes_toml=True,
+    reports="settings",
     group=CHANGE,
 )
 def _set(node: NodeApi, args: list[str], *, changed: bool = False, json: bool = False) -> CommandResult:
@@ -58,7 +59,7 @@ def _set(node: NodeApi, args: list[str], *, changed: bool = False, json: bool = 
     return result if json else _add_warnings(result, change)
 
 
-@command("reload", "reload the settings file", group=CHANGE)
+@command("reload", "reload the settings file", group=CHANGE, reports="settings")
 def _reload(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `reload`: read the settings again, and show the changes and any warnings about the new values."""
     change = node.config.reload()

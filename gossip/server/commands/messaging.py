@@ -41,8 +41,10 @@ _TAG = CommandOption(
     arity=SOME,
     options=(_TAG,),
     example="event deploy v42 --tag role=web",
+    reports="argument",
     text_after=1,
     group=CHANGE,
+    needs_all_members=True,
 )
 def _event(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> CommandResult:
     """Run `event`: broadcast a user event to the members with the given tags. Delivery is not confirmed."""
@@ -64,7 +66,13 @@ def _event(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> Comman
     arity=SOME,
     options=(
         _TAG,
-        CommandOption("to", "only this member", "MEMBER", completer=completion.complete_known_node),
+        CommandOption(
+            "to",
+            "only this member",
+            "MEMBER",
+            completer=completion.complete_known_node,
+            names_one_member=True,
+        ),
         CommandOption("timeout", f"how long to wait for responses (default {_TIMEOUT_S:g})", "SECONDS"),
         CommandOption("json", "one line of JSON per member"),
     ),
@@ -73,6 +81,7 @@ def _event(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> Comman
     text_after=1,
     progress="waiting for more responses",
     group=CHANGE,
+    needs_all_members=True,
 )
 def _ask(
     node: NodeApi,

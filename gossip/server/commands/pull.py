@@ -183,6 +183,7 @@ def _pull_fields(result: TableReadResult, chosen: Sequence[tuple[int, LineVerdic
     "compare the members' views of the cluster",
     rare=True,
     progress="waiting for the other members to respond",
+    needs_all_members=True,
 )
 def _disagree(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `disagree`: survey the members and show the nodes on whose liveness they differ."""

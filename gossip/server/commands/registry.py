@@ -66,7 +66,7 @@ class CommandOption(Struct, frozen=True):
 
     The handler receives it as the keyword argument `name`: True, a string or, if `repeatable`, a tuple. The
     value must be one of `choices`. Without `choices`, any non-empty value is accepted and `completer`
-    suggests values.
+    suggests values. An option that `names_one_member` lifts its command's `needs_all_members`.
     """
 
     name: str
@@ -75,6 +75,7 @@ class CommandOption(Struct, frozen=True):
     choices: tuple[str, ...] = ()
     repeatable: bool = False
     completer: ArgumentCompleter | None = None
+    names_one_member: bool = False
 
     @property
     def usage(self) -> str:
@@ -111,6 +112,10 @@ class Command(Struct, frozen=True):
         text_after: if its last arguments are free text or a setting's value, how many come before those.
         takes_toml: whether that text is a setting's value, which keeps its quotes.
         progress: the progress message to show if it is slow; `{}` stands for its first argument.
+        needs_all_members: whether its success claims that it has addressed every member, so that the control
+            server waits for a complete member list.
+        reports: the subject of the notices that would only repeat its output, which the prompt therefore
+            hides while it runs: its first argument, this node, or any setting.
     """
 
     name: str
@@ -129,10 +134,17 @@ class Command(Struct, frozen=True):
     text_after: int | None = None
     takes_toml: bool = False
     progress: str = ""
+    needs_all_members: bool = False
+    reports: Literal["", "argument", "node", "settings"] = ""
 
     @property
     def options_by_name(self) -> dict[str, CommandOption]:
         return {option.name: option for option in self.options}
+
+    @property
+    def has_free_text(self) -> bool:
+        """Whether the last arguments are arbitrary text, such as a reason."""
+        return self.text_after is not None and not self.takes_toml
 
     @property
     def is_slow(self) -> bool:
@@ -251,7 +263,7 @@ def run_command(node: NodeApi, line: CommandLine, show: Callable[[str], None] | 
         words = ["help", words[0]]
     try:
         spec = find_command(words[0], node)
-        args, options = _parse_arguments(spec, words[1:])
+        args, options = parse_arguments(spec, words[1:])
         partial_lines: list[str] = []
         if spec.is_live:
             options["show"] = show or partial_lines.append
@@ -272,8 +284,7 @@ def parse_line(line: str, *, is_unfinished: bool = False) -> ParsedLine:
     """
     tokens = list(scan_tokens(line, is_unfinished=is_unfinished))
     spec = REGISTRY.get(unquote_word(tokens[0].text), _UNKNOWN) if tokens else _UNKNOWN
-    in_free_text = spec.text_after is not None and not spec.takes_toml
-    tokens = list(takewhile(lambda token: not begins_comment(token, in_free_text=in_free_text), tokens))
+    tokens = list(takewhile(lambda token: not begins_comment(token, in_free_text=spec.has_free_text), tokens))
     end = tokens[-1].end if tokens else 0
     typed: list[Token] = []
     redirection = ParsedLine(line[:end])
@@ -424,7 +435,7 @@ def split_words(line: CommandLine) -> list[str]:
     return list(parse_line(line).words if isinstance(line, str) else line)
 
 
-def _parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], dict[str, Any]]:
+def parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], dict[str, Any]]:
     """Split the words after a command into its arguments and a dict of options; `--` ends the options.
 
     Raise UsageError for an unknown, repeated or malformed option, or for the wrong number of arguments.

@@ -46,6 +46,7 @@ _TIMEOUT_S = 5.0
     example="retire 127.0.0.1:5009",
     progress="asking all nodes to forget {}",
     group=CHANGE,
+    needs_all_members=True,
 )
 def _retire(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> CommandResult:
     """Run `retire`: query all members to forget the selected hosts, and report how many members did.

@@ -51,7 +51,7 @@ def _help(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResul
 def _format_command_list(*, is_more: bool) -> list[str]:
     """List the everyday commands by group or, with `is_more`, the rare and one-character commands.
 
-    Each list fits a terminal of 24 lines and 80 columns.
+    Each list fits 80 columns, and the first also fits 24 lines.
     """
     # Keyed by usage, so that the ten digits share one line.
     grouped: dict[str, dict[str, str]] = {group: {} for group in (*GROUPS, _SHORT)}

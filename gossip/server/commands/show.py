@@ -282,6 +282,7 @@ def _history(node: NodeApi, args: list[str], *, all: bool = False, json: bool = 
     options=(CommandOption("json", "one line of JSON per event, as in the log"),),
     rare=True,
     example="trace 127.0.0.1:5002",
+    reports="argument",
 )
 def _trace(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `trace`: summarise the node in one line and ask the shell to stream the events about it."""

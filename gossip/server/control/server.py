@@ -43,10 +43,13 @@ from gossip.server.commands.arguments import parse_address_argument
 from gossip.server.commands.line_completion import complete_line
 from gossip.server.commands.registry import (
     DETACH_COMMANDS,
+    NONE,
+    READ_ONLY,
     CommandLine,
     CommandResult,
     UsageError,
     command_in_line,
+    parse_arguments,
     run_command,
     split_words,
 )
@@ -347,13 +350,16 @@ def _publish_to_all(clients: list[_Connection], message: _Published) -> None:
 
 def _acts_on_all_members(line: CommandLine, *, can_write: bool) -> bool:
     """Return whether a command is allowed, and its success would claim that it has addressed every member."""
-    name, *args = split_words(line) or [""]
-    if args in (["--help"], ["-h"]):
+    spec = command_in_line(line)
+    if not spec.needs_all_members or not (can_write or spec.group == READ_ONLY):
         return False
-    options = args[: args.index("--")] if "--" in args else args
-    if name == "ask" and any(word.partition("=")[0] == "--to" for word in options):
+    try:
+        args, options = parse_arguments(spec, split_words(line)[1:])
+    except UsageError:  # also for --help
         return False
-    return name == "disagree" or (can_write and bool(args) and name in ("ask", "event", "retire"))
+    if spec.group != READ_ONLY and spec.arity != NONE and not (args or options):
+        return False  # the command only explains what it expects
+    return not any(spec.options_by_name[name].names_one_member for name in options)
 
 
 def _result_message(request_id: int, result: CommandResult) -> protocol.ResultMessage:

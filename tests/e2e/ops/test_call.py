@@ -25,10 +25,10 @@ import pytest
 from gossip.cli.main import main
 from gossip.common.control.client import ControlClient
 from gossip.common.control.sockets import SocketError
-from gossip.common.usage.command_names import OTHER_COMMANDS, PROMPT_COMMANDS, READ_ONLY_COMMANDS
+from gossip.common.usage.command_names import PROMPT_COMMANDS
 from gossip.ops import attach
 from gossip.ops import call as call_command
-from gossip.server.commands.registry import READ_ONLY, REGISTRY
+from gossip.server.commands.registry import REGISTRY
 from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import (
@@ -167,11 +167,6 @@ def test_read_only_commands_work_without_the_call_subcommand(spawn: Spawn, tmp_p
     assert re.search(
         f"the port is in use; stop your node {name}, {shell}, or choose another with --listen", err
     )
-
-
-def test_command_name_lists_match_the_registry() -> None:
-    assert {name for name, found in REGISTRY.items() if found.group == READ_ONLY} == set(READ_ONLY_COMMANDS)
-    assert set(REGISTRY) - set(READ_ONLY_COMMANDS) == set(OTHER_COMMANDS)
 
 
 @pytest.mark.parametrize("name", sorted({*REGISTRY} - {*PROMPT_COMMANDS, "help"}))

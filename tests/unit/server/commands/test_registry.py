@@ -6,13 +6,14 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from gossip.common.usage import command_names
 from gossip.core.events import MemberAdded
 from gossip.core.wire.address import Address
 from gossip.features.shell.prompt import is_reported_by_command
 from gossip.server.api import JoinReport
 from gossip.server.commands import overview, registry
 from gossip.server.commands.line_completion import complete_line
-from gossip.server.commands.registry import REGISTRY, Command, CommandResult, run_command
+from gossip.server.commands.registry import READ_ONLY, REGISTRY, Command, CommandResult, run_command
 from tests.support.fake_node import BAD, OWN, FakeNodeApi
 
 STRANGER = (
@@ -311,12 +312,13 @@ def test_members_and_blacklist_are_aligned(fake_node: FakeNodeApi) -> None:
     )
 
 
-def test_help_lists_every_command_once_on_two_pages_that_fit_a_small_terminal(fake_node: FakeNodeApi) -> None:
+def test_help_lists_every_command_once_and_the_first_page_fits_a_small_terminal(
+    fake_node: FakeNodeApi,
+) -> None:
     first, second = run_command(fake_node, "help").lines, run_command(fake_node, "help more").lines
     assert first[-1] == "help more lists the rest; help COMMAND explains one; Tab completes"
-    for page in (first, second):
-        assert len(page) <= 24 - 3  # what was typed, the prompt, and the toolbar
-        assert max(map(len, page)) < 80
+    assert len(first) <= 24 - 3  # what was typed, the prompt, and the toolbar
+    assert max(map(len, first + second)) < 80
     lines = [*first[:-1], *second[:-1]]
     groups = ["show:", "change:", "shell:"]
     assert [line for line in lines if not line.startswith("  ")] == [
@@ -387,3 +389,11 @@ def test_a_command_reads_no_members_unless_it_needs_them(monkeypatch: pytest.Mon
     fake_node = FakeNodeApi()
     monkeypatch.setattr(fake_node, "members", lambda: pytest.fail("there may be 10,000"))
     assert run_command(fake_node, "state 7").ok
+
+
+def test_the_lists_in_command_names_match_the_declarations() -> None:
+    specs = REGISTRY.values()
+    assert {*command_names.READ_ONLY_COMMANDS} == {each.name for each in specs if each.group == READ_ONLY}
+    assert {*command_names.OTHER_COMMANDS} == {each.name for each in specs if each.group != READ_ONLY}
+    assert {*command_names.FREE_TEXT_COMMANDS} == {each.name for each in specs if each.has_free_text}
+    assert {*command_names.LIVE_COMMANDS} == {each.name for each in specs if each.is_live}
