@@ -12,7 +12,17 @@ from typing import Any, NoReturn, Self, TypeVar, overload
 from gossip.client.arguments import merge_settings, normalize_tags
 from gossip.client.connection import connect_to_node
 from gossip.client.event_queue import Events
-from gossip.client.members import Answer, GossipError, Instance, Member, NoMember, NoService, Tags, TooFew
+from gossip.client.members import (
+    Answer,
+    GossipError,
+    Instance,
+    Member,
+    NoMember,
+    NoService,
+    Refused,
+    Tags,
+    TooFew,
+)
 from gossip.client.moves import Moves
 from gossip.client.process import NodeProcess
 from gossip.client.queries import QueryHandler, QueryHandlers
@@ -20,6 +30,7 @@ from gossip.client.session import NodeSession, Session
 from gossip.client.snapshot import MemberSnapshot
 from gossip.client.timeouts import Deadline
 from gossip.common.control.client import ControlClient
+from gossip.core.text import normalize_text
 from gossip.core.views.selection import build_query, select
 
 _CHANGE_VISIBLE_TIMEOUT_S = 1.0
@@ -344,7 +355,7 @@ class Cluster(Members):
 
         >>> cluster.send_event("deploy", "v42", role="cache")
         """
-        self.session.run_command("event", *_tag_options(tags), "--", name, text)
+        self.session.run_command("event", *_tag_options(self, tags), "--", name, text)
 
     def answers(self, name: str, /) -> Callable[[_Function], _Function]:
         """Return a decorator that registers a function as the handler for queries called `name`.
@@ -393,7 +404,7 @@ class Cluster(Members):
         """
         recipient = tags.pop("to") if isinstance(tags.get("to"), Member) else None
         options = [] if recipient is None else [f"--to={recipient.address}"]
-        options += [f"--timeout={min(timeout_s, _QUERY_TIMEOUT_MAX_S):g}", *_tag_options(tags)]
+        options += [f"--timeout={min(timeout_s, _QUERY_TIMEOUT_MAX_S):g}", *_tag_options(self, tags)]
         lines = self.session.run_command("ask", "--json", *options, "--", name, text, is_slow=True)
         answers = [
             Answer(
@@ -455,6 +466,18 @@ def _format_tags(tags: Mapping[str, object]) -> str:
     return " and ".join(f"{name}={value}" for name, value in tags.items())
 
 
-def _tag_options(tags: Mapping[str, object]) -> list[str]:
-    """Return the `--tag=NAME=VALUE` options with which a shell command selects members."""
-    return [f"--tag={name}={value}" for name, value in normalize_tags(tags).items()]
+def _tag_options(cluster: Cluster, tags: Mapping[str, object]) -> list[str]:
+    """Return the `--tag=NAME=VALUE` options with which a shell command selects members.
+
+    The library's tags are exact. The node would read `role="w*"` as a pattern unless a member has that very
+    value, so in that case raise Refused, as for any other tag that no member has.
+    """
+    options = []
+    for name, value in normalize_tags(tags).items():
+        is_special = name.rstrip().endswith("!") or value.lstrip().startswith("=") or {*value} & {*"*?"}
+        if is_special and not any(
+            member.has({normalize_text(name): normalize_text(value)}) for member in cluster.members()
+        ):
+            raise Refused(f"no member has {name}={value}")
+        options.append(f"--tag={name}={value}")
+    return options

@@ -28,9 +28,9 @@ from gossip.common.control.client import (
 from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
 from gossip.common.usage.arguments import CommandLineParser
-from gossip.common.usage.command_names import LIVE_COMMANDS, is_shell_command
+from gossip.common.usage.command_names import LIVE_COMMANDS, READ_ONLY_COMMANDS, is_shell_command
 from gossip.common.util.folding import fold_departed
-from gossip.common.util.terminal import print_error, print_lines_to, redirect_to_null, write_lines
+from gossip.common.util.terminal import print_error, print_lines_to, print_note, redirect_to_null, write_lines
 from gossip.core.text import printable
 
 EXIT_OK = 0
@@ -173,6 +173,8 @@ def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
     elif outcome["is_misuse"] and target is None:
         outcome["lines"] = [*outcome["lines"], *_hint_at_selection(name, more)]
     _print_result(outcome)
+    if name in READ_ONLY_COMMANDS and outcome.get("hint") and os.isatty(2):
+        print_note(printable(outcome["hint"]))
     if outcome["ok"]:
         return EXIT_OK
     return EXIT_USAGE if outcome["is_misuse"] else EXIT_REFUSED

@@ -51,6 +51,11 @@ def find_tag_typo(tag: str, prefix: str | None = None) -> str:
     return find_quote_typo(name) or find_quote_typo(value)
 
 
+def find_filter_typo(word: str, prefix: str | None = None) -> str:
+    """Like `find_tag_typo`, for a word of a selection, in which `KEY==VALUE` is valid."""
+    return find_tag_typo(word.replace("==", "=", 1), prefix)
+
+
 def _split_tags(name: str, value: str) -> list[str]:
     """Return each `KEY=VALUE` that a tag seems to consist of, without separators and quoted for a shell."""
     tags = []

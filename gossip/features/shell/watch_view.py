@@ -14,14 +14,20 @@ from typing import Any
 from msgspec import Struct
 
 from gossip.common.presentation.phrases import format_duration, format_tombstone_counts
+from gossip.common.usage.selector import (
+    SelectorError,
+)
 from gossip.core.text import escape_invisible, format_count, isolate_rtl, printable
 from gossip.core.views.models import ConvergenceView, MemberView
 from gossip.features.shell.toolkit import rendered_width
 from gossip.server.commands import as_text
 from gossip.server.commands.overview import NodeOverview
+from gossip.server.commands.registry import LINE_MAX
+from gossip.server.commands.selection import list_members
+from gossip.server.commands.tokens import scan_tokens, unquote_word
 
 ScreenLine = list[tuple[str, str]]  # prompt_toolkit's (style, text) fragments
-FILTER_MAX = 60
+FILTER_MAX = LINE_MAX  # no word of `watch SELECTION` may be cut off
 _KEYS = "s sort  r reverse  / filter  Enter explain  b former  ? keys  q quit"
 _FIXED_LINES = ("title", "header", "keys", "spread", "position")  # on a short screen, dropped from the end
 _PAGE_KEYS = "arrows, PgUp, PgDn scroll  Esc or q close"
@@ -131,7 +137,7 @@ def filter_and_sort_rows(overview: NodeOverview, view: WatchState) -> list[Membe
     """Return the rows that match the view's filter, in its sort order, with unknown values last.
 
     The filter `=7` selects a state. Any other matches part of the address, name or tags, or the start of the
-    health column.
+    health column. If that finds nothing, the filter is a selection, as in `members`.
     """
     everyone = *overview.rows, *overview.displaced
     rows = [row for row in everyone if row.blacklisted is not None or not view.only_blacklisted]
@@ -144,13 +150,21 @@ def filter_and_sort_rows(overview: NodeOverview, view: WatchState) -> list[Membe
             for row in rows
             if wanted in f"{row.address} {as_text.format_name_and_tags(row.name or '', row.tags)}"
             or _health_text(row, is_long=False).startswith(wanted)
-        ]
+        ] or _select_rows(rows, wanted)
     if view.sort in ("health", "address"):
         rows.sort(key=SORTS[view.sort])
         return rows[::-1] if view.is_reversed else rows
     key = SORTS[view.sort]
     known = sorted((row for row in rows if key(row) is not None), key=key, reverse=view.is_reversed)
     return known + [row for row in rows if key(row) is None]
+
+
+def _select_rows(rows: Sequence[MemberView], text: str) -> list[MemberView]:
+    words = [unquote_word(token.text) for token in scan_tokens(text)]
+    try:
+        return list_members(rows, words)[0]
+    except SelectorError:  # the user may still be typing
+        return []
 
 
 def render_frame(

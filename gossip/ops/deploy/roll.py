@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
-from itertools import takewhile
+from itertools import product, takewhile
 from typing import Final
 
 from gossip.common.control.client import LIVE_STATUSES
@@ -28,8 +28,12 @@ from gossip.common.control.members import TemplateMember
 from gossip.common.control.sockets import SocketError
 from gossip.common.presentation.member_text import join_with_and
 from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.usage.selector import (
+    Selector,
+    SelectorError,
+)
 from gossip.common.util.terminal import print_error, print_note
-from gossip.common.util.typos import find_tag_typo
+from gossip.common.util.typos import find_filter_typo
 from gossip.core.text import printable
 from gossip.core.views.selection import build_query
 from gossip.core.wire.address import Address
@@ -97,11 +101,13 @@ def _select_hosts(
 ) -> tuple[list[TemplateMember], list[TemplateMember]]:
     """Return the group in the order to which `--from` refers, and its hosts to update. May exit with 2."""
     known = [member for member in members.values() if member.health != "left"]
-    group = order_by_rack(select_members(known, args.group))
-    query = build_query(dict(each.split("=", 1) for each in args.group if "=" in each))
-    for member in select_members(known, [each for each in args.group if "=" not in each]):
-        if why := query.explain_near_miss(member.tags):
-            print_note(printable(f"omitting {member.name}, which DNS would match: {why}"))
+    args.selector = args.selector.prefer_literal_tags([*members.values()])
+    try:
+        args.selector.require_sound_exclusions(known)
+    except SelectorError as error:
+        parser.error(str(error))
+    group = order_by_rack(select_members(known, args.selector))
+    _print_near_misses(known, args.selector)
     group.sort(key=lambda member: member.host == local_ip)  # last: its reboot would end this command
     skipped = list(takewhile(lambda member: args.first not in (None, member.name, member.id), group))
     if group and skipped == group:
@@ -110,13 +116,24 @@ def _select_hosts(
         )
     todo = [member for member in group[len(skipped) :] if member.health in LIVE_STATUSES]
     if not todo:
-        hint = next(filter(None, map(find_tag_typo, args.group)), "run `gossipd members` to list them")
+        hint = next(filter(None, map(find_filter_typo, args.group)), "run `gossipd members` to list them")
         parser.error(f"no live member matches {' '.join(args.group)}: {hint}")
-    if unknown := [selector for selector in args.group if not select_members(known, [selector])]:
-        print_note(f"no member matches {' or '.join(unknown)}")
+    if note := args.selector.describe_idle_words(known):
+        print_note(note)
     if (args.first or args.force) and (others := [member.name for member in group if member not in todo]):
         print_note(f"skipping {join_with_and(others)}")
     return group, todo
+
+
+def _print_near_misses(members: Sequence[TemplateMember], selector: Selector) -> None:
+    """Name the members that are omitted only because of the case of a tag."""
+    selected = {member.id for member in selector.select(members)}
+    for terms in product(*selector.group_tags()):
+        query = build_query({term.key: term.value for term in terms if term.is_exact})
+        rest = selector._replace(tags=tuple(term for term in terms if not term.is_exact))
+        for member in select_members(members, rest):
+            if member.id not in selected and (why := query.explain_near_miss(member.tags)):
+                print_note(printable(f"omitting {member.name}, which DNS would match: {why}"))
 
 
 def _has_unread_input() -> bool:

@@ -9,6 +9,10 @@ from typing import Any, Final
 
 from gossip.common.config.shell_operators import find_shell_operator_warning_in_words
 from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.usage.selector import (
+    SelectorError,
+    parse_selector,
+)
 from gossip.ops.deploy.member_list import add_node_arguments
 
 _DAY_S: Final = 86_400
@@ -38,7 +42,7 @@ def build_parser() -> CommandLineParser:
     def add_seconds(option: str, help_text: str, **more: Any) -> None:
         add(option, metavar="S", type=float, help=help_text, **more)
 
-    add("group", nargs="+", metavar="KEY=VALUE|NAME", help="select hosts by tag or by name")
+    add("group", nargs="+", metavar="KEY=VALUE|NAME", help="select hosts by tag or by name, as in members")
     add("--at-once", metavar="N", type=int, default=1, help="hosts to update in parallel (default 1)")
     add("--from", dest="first", metavar="NAME", help="resume a stopped deploy at this host")
     add_seconds(
@@ -73,7 +77,7 @@ def build_parser() -> CommandLineParser:
 def parse_arguments(parser: CommandLineParser, argv: Sequence[str]) -> argparse.Namespace:
     """Parse and validate the arguments.
 
-    Adds `command`, the words after `--`, and `line`, the shell command that they stand for.
+    Adds `selector`; `command`, the words after `--`; and `line`, the shell command that they stand for.
     """
     separator = argv.index("--") if "--" in argv else len(argv)
     # `--h` and `--he` abbreviated `--help` before `--health-timeout-s` made them ambiguous.
@@ -81,6 +85,10 @@ def parse_arguments(parser: CommandLineParser, argv: Sequence[str]) -> argparse.
     args.command = argv[separator + 1 :]
     if not "".join(args.command).strip():
         parser.error("expected -- and a command, as in: roll role=web -- sudo systemctl restart shop")
+    try:
+        args.selector = parse_selector(args.group)
+    except SelectorError as error:
+        parser.error(str(error))
     if args.at_once < 1:
         parser.error(f"--at-once must be at least 1, found {args.at_once}")
     waits = {

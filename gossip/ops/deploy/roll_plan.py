@@ -6,17 +6,16 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from fnmatch import fnmatchcase
-from itertools import product
 from typing import Final
 
 from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.control.rows import ClusterView
 from gossip.common.presentation.member_text import join_with_and
-from gossip.core.text import normalize_text
+from gossip.common.usage.selector import (
+    Selector,
+)
 from gossip.core.views.selection import Policy, Query, Tier, find_served, find_tier, list_services, select
-from gossip.core.wire.record import matches_tags
 
 DRAIN_REASON: Final = "gossipd roll"  # `roll` undrains only hosts drained with this reason
 _RACK_TAG: Final = "rack"  # the tag that names a failure domain
@@ -33,21 +32,9 @@ def read_members(view: ClusterView) -> dict[str, TemplateMember]:
     return members
 
 
-def select_members(members: Iterable[TemplateMember], selectors: Sequence[str]) -> list[TemplateMember]:
-    """Return the members that have every KEY=VALUE selector as a tag and match any of the other selectors.
-
-    Those are glob patterns for the name, address or IP. Members that share a name are renamed to their
-    address.
-    """
-    tags = dict(selector.split("=", 1) for selector in selectors if "=" in selector)
-    # A bracket is literal, as in an IPv6 address.
-    patterns = [normalize_text(selector).replace("[", "[[]") for selector in selectors if "=" not in selector]
-
-    def is_wanted(member: TemplateMember) -> bool:
-        pairs = product((member.name, member.id, member.host), patterns or ["*"])
-        return matches_tags(member.tags, tags) and any(fnmatchcase(name, pattern) for name, pattern in pairs)
-
-    found = list(filter(is_wanted, members))
+def select_members(members: Iterable[TemplateMember], selector: Selector) -> list[TemplateMember]:
+    """Return the selected members. Those that share a name are renamed to their address."""
+    found = selector.select(list(members))
     name_counts = Counter(member.name for member in found)
     return [member if name_counts[member.name] == 1 else replace(member, name=member.id) for member in found]
 

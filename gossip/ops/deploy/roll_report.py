@@ -11,6 +11,9 @@ from collections.abc import Mapping, Sequence
 from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember
 from gossip.common.presentation.member_text import join_with_and
+from gossip.common.usage.selector import (
+    Selector,
+)
 from gossip.common.util.tables import align_columns
 from gossip.ops.deploy.roll_host import HostUpdate
 from gossip.ops.deploy.roll_options import format_command_for
@@ -120,14 +123,16 @@ def format_left_out(
     """Name the matching hosts that joined or returned after `group` was selected, and how to update them."""
     present = {member.id for member in group if member.health in LIVE_STATUSES}
     live = [member for member in now.values() if member.health in LIVE_STATUSES]
-    late = order_by_rack(each for each in select_members(live, args.group) if each.id not in present)
+    late = order_by_rack(each for each in select_members(live, args.selector) if each.id not in present)
     if not late:
         return []
 
     def choose_selector(member: TemplateMember) -> str:
         is_plain = re.fullmatch(r"\w[\w.-]*", member.name)
         return (
-            member.name if is_plain and len(select_members(now.values(), [member.name])) == 1 else member.id
+            member.name
+            if is_plain and len(select_members(now.values(), Selector((member.name,)))) == 1
+            else member.id
         )
 
     names = join_with_and([member.name for member in late])

@@ -22,10 +22,15 @@ from jinja2.loaders import split_template_path
 
 from gossip.common.control.members import TemplateMember, list_departed, members_from_view
 from gossip.common.control.rows import ClusterView
+from gossip.common.usage.selector import (
+    Selector,
+    SelectorError,
+    parse_selector,
+)
 from gossip.common.util.paths import expand_path
 from gossip.common.util.program import list_shipped_directory
 from gossip.common.util.text_file import TEMPLATE_MAX, UnreadableError, read_text
-from gossip.common.util.typos import find_tag_typo
+from gossip.common.util.typos import find_filter_typo
 from gossip.core.text import normalize_text, printable
 from gossip.core.views.selection import Policy, Query, Tier, select
 from gossip.core.wire.address import Address, parse_port
@@ -125,8 +130,8 @@ class Template:
         `other_lines`.
         """
         live, dead = members_from_view(view)
-        members = tagged([*live, *list_departed(view)], *tags)
-        if not members.everyone and (typo := next(filter(None, map(find_tag_typo, tags)), "")):
+        members = _select_by_options([*live, *list_departed(view)], tags, view)
+        if not members.everyone and (typo := next(filter(None, map(find_filter_typo, tags)), "")):
             raise TemplateError(f"no member has {printable(' and '.join(tags), 200)}: {typo}")
         self._policy = view.policy
         defaults: dict[str, object] = {}
@@ -234,6 +239,25 @@ class UsableMembers(list[TemplateMember]):
 def _dedupe(members: Iterable[TemplateMember]) -> list[TemplateMember]:
     """Keep one of the instances that a member has at the same port, as after `at_port`."""
     return [*{(member.id, member.port): member for member in members}.values()]
+
+
+def _select_by_options(
+    pool: Sequence[TemplateMember], tags: Sequence[str], view: ClusterView
+) -> UsableMembers:
+    """Apply the values of `--tag`, among which a bare KEY accepts any value. Raises TemplateError."""
+    try:
+        selector = parse_selector(tags).prefer_literal_tags(view.rows)
+        selector.require_sound_exclusions(view.rows)
+    except SelectorError as error:
+        raise TemplateError(f"--tag: {error}") from None
+    # The query must name each key, or a check that affects only `role=web` would not count for `role=w*`.
+    required = list(selector.names)
+    for first, *others in selector.group_tags():
+        if first.is_exact and not others:
+            required.append(f"{first.key}={first.value}")
+        elif all(bool(term.value) != term.is_negated for term in (first, *others)):
+            required.append(first.key)
+    return tagged(Selector(tags=selector.tags).select(pool), *required)
 
 
 def tagged(members: Iterable[TemplateMember], *tags: str, **values: object) -> UsableMembers:

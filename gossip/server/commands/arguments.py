@@ -83,10 +83,7 @@ def resolve_host(node: NodeApi, text: str, *, prefer_tombstone: bool = False) ->
     raise UsageError(f"no known node {has} {as_text.escape_input(port)}{hint}")
 
 
-def parse_tag_argument(
-    tag: str,
-    expected: str = "expected --tag KEY=VALUE, such as role=web, or KEY= for members without that tag",
-) -> tuple[str, str]:
+def parse_tag_argument(tag: str, expected: str) -> tuple[str, str]:
     """Split `KEY=VALUE` or `KEY=` into key and value. Otherwise raise UsageError with `expected`."""
     pair = split_key_value(tag)
     if pair is None:

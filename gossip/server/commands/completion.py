@@ -24,13 +24,15 @@ from gossip.server.commands import as_text
 class Suggestion(Struct, frozen=True):
     """A completion: `text` replaces the last `replaces` characters before the cursor.
 
-    If `text` is the name of a node, `address` is its address, which the user may type instead.
+    If `text` is the name of a node, `address` is its address, which the user may type instead. If it
+    `is_tag_term`, it is a `KEY=VALUE` of a selection, in which the user may type `!=` or `==` instead.
     """
 
     text: str
     description: str
     replaces: int = 0
     address: str = ""
+    is_tag_term: bool = False
 
 
 # A completer receives the node and the arguments before the one being completed.
@@ -156,11 +158,33 @@ def complete_local_tag(node: NodeApi, before: Sequence[str]) -> list[Suggestion]
     return [suggestion for suggestion in suggestions if suggestion.text.partition("=")[0] not in given]
 
 
+def _suggest_tags(hosts: Iterable[MemberView]) -> list[Suggestion]:
+    """Suggest every `KEY=VALUE` that one of the hosts has, with the number of those that have it."""
+    counts = Counter(f"{name}={value}" for host in hosts for name, value in host.tags.items())
+    return [
+        Suggestion(tag, format_count(number, "member", "members"), is_tag_term=True)
+        for tag, number in sorted(counts.items())
+    ]
+
+
 def complete_member_tag(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
-    """Suggest every `KEY=VALUE` that a member has, with the number of members that have it."""
-    tags = (f"{name}={value}" for member in node.members() for name, value in member.tags.items())
-    having = sorted(Counter(tags).items())
-    return [Suggestion(tag, format_count(number, "member", "members")) for tag, number in having]
+    """Suggest the tags of current and former members."""
+    return _suggest_tags([*node.members(), *node.blacklist()])
+
+
+def complete_live_tag(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest the tags of current members."""
+    return _suggest_tags(node.members())
+
+
+def complete_departed_tag(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest the tags of former members."""
+    return _suggest_tags(node.blacklist())
+
+
+def complete_departed(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest the nodes on the blacklist, then their tags."""
+    return [*complete_blacklisted_node(node, before), *complete_departed_tag(node, before)]
 
 
 def complete_member_name(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
@@ -169,7 +193,7 @@ def complete_member_name(node: NodeApi, before: Sequence[str]) -> list[Suggestio
     return [Suggestion(name, "") for name in sorted({view.name for view in everyone if view.name})]
 
 
-def complete_name_or_tag(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+def complete_selection(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
     """Suggest the members' tags, then the names of current and former members."""
     return [*complete_member_tag(node, before), *complete_member_name(node, before)]
 

@@ -19,6 +19,7 @@ from gossip.server.commands.registry import (
 )
 
 _UNQUOTED = ("+", "set")  # commands whose arguments cannot be quoted
+_TAG_OPERATOR = re.compile(r"[^=]+?(!=|==|!$)")
 _PLACEHOLDER = re.compile(r"\[.*?\]|\S+(?: \.\.\.)?")  # in a usage: `[NAME ...]`, `NAME ...` or `NAME`
 
 
@@ -149,6 +150,10 @@ def _keep_matching(suggestions: Iterable[Suggestion], word: str) -> list[Suggest
     Failing that, keep those whose port starts with it or, as a last resort, whose text contains it.
     """
     suggestions = list(suggestions)
+    if typed := _TAG_OPERATOR.match(word):
+        operator = f"{typed[1][0]}="
+        terms = [each for each in suggestions if each.is_tag_term]
+        suggestions += [replace(each, text=each.text.replace("=", operator, 1)) for each in terms]
     addresses = [replace(each, text=each.address) for each in suggestions if word and each.address]
     matches = [each for each in (*suggestions, *addresses) if each.text.startswith(word)]
     if not matches and word.isdigit():

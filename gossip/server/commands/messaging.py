@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Sequence
 
 from gossip.common.config.setting_types import parse_seconds
-from gossip.common.util.typos import find_tag_typo
-from gossip.core.views.models import round_seconds
+from gossip.common.usage.selector import (
+    parse_selector,
+)
+from gossip.common.util.typos import find_filter_typo
+from gossip.core.text import printable
+from gossip.core.views.models import MemberView, round_seconds
 from gossip.core.wire.record import matches_tags
 from gossip.server.api import NodeApi, QueryResponse
 from gossip.server.commands import as_json, completion
-from gossip.server.commands.arguments import parse_tag_argument, resolve_node
+from gossip.server.commands.arguments import resolve_node
 from gossip.server.commands.as_text import escape_input
 from gossip.server.commands.query_text import format_query_failures, format_query_response
 from gossip.server.commands.registry import (
@@ -25,13 +30,14 @@ from gossip.server.commands.registry import (
 
 _TIMEOUT_S = 5.0
 _TIMEOUT_MAX_S = 600.0
+_SUGGESTIONS_MAX = 8
 
 _TAG = CommandOption(
     "tag",
     "only members with this tag; repeatable",
     "KEY=VALUE",
     repeatable=True,
-    completer=completion.complete_member_tag,
+    completer=completion.complete_live_tag,
 )
 
 
@@ -49,8 +55,9 @@ _TAG = CommandOption(
 def _event(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> CommandResult:
     """Run `event`: broadcast a user event to the members with the given tags. Delivery is not confirmed."""
     name, *words = args
-    tags = dict(map(parse_tag_argument, tag))
-    if not any(matches_tags(view.tags, tags) for view in node.members()):
+    members = node.members()
+    tags = _require_exact_tags(members, tag, "event")
+    if not any(matches_tags(view.tags, tags) for view in members):
         raise _no_match_error(tag)
     try:
         node.send_event(name, " ".join(filter(None, words)), tags)
@@ -117,7 +124,7 @@ def _ask(
 
     name, *words = args
     only = resolve_node(node, to) if to else None
-    tags = dict(map(parse_tag_argument, tag))
+    tags = _require_exact_tags(node.members(), tag, "ask")
     try:
         timeout_s = parse_seconds(timeout) if timeout else _TIMEOUT_S
     except ValueError:
@@ -137,9 +144,32 @@ def _ask(
     return CommandResult(() if json else tuple(format_query_failures(failed)), ok=not failed)
 
 
+def _require_exact_tags(members: Sequence[MemberView], tag: Sequence[str], name: str) -> dict[str, str]:
+    """Return `--tag` values as the wire carries them: one exact value for each key.
+
+    For any other selection, raise CommandError with the options that together reach the same members.
+    """
+    selector = parse_selector(tags=tag).prefer_literal_tags(members)
+    if all(first.is_exact and not others for first, *others in selector.group_tags()):
+        return {term.key: term.value for term in selector.tags}
+    selector.require_sound_exclusions(members)
+    keys = dict.fromkeys(term.key for term in selector.tags)
+
+    def format_options(view: MemberView) -> str:
+        return " ".join("--tag " + shlex.quote(f"{key}={view.tags.get(key, '')}") for key in keys)
+
+    options = sorted({*map(format_options, selector.select(members))})
+    if not options:
+        raise _no_match_error(tag)
+    advice = "run it with " + printable(", then with ".join(options))
+    if len(options) > _SUGGESTIONS_MAX:
+        advice = "give those members a shared tag, and select that"
+    raise CommandError(f"not sent: {name} carries only one exact value for each tag; {advice}")
+
+
 def _no_match_error(tag: Sequence[str]) -> CommandError:
     """Return the error for `--tag` filters that match no member, pointing out a likely typo."""
-    typo = next(filter(None, (find_tag_typo(each, "--tag ") for each in tag)), "")
+    typo = next(filter(None, (find_filter_typo(each, "--tag ") for each in tag)), "")
     message = f"no member has {_format_tag_filters(tag)}"
     return CommandError(f"{message}: {typo}" if typo else message)
 

@@ -17,6 +17,9 @@ from msgspec.structs import replace
 
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.usage.arguments import looks_like_option, suggest_option
+from gossip.common.usage.selector import (
+    SelectorError,
+)
 from gossip.common.usage.subcommands import CLI_SUBCOMMANDS
 from gossip.common.util.program import program_command
 from gossip.common.util.typos import did_you_mean, find_similar
@@ -271,6 +274,8 @@ def run_command(node: NodeApi, line: CommandLine, show: Callable[[str], None] | 
         return replace(result, lines=(*partial_lines, *result.lines)) if partial_lines else result
     except CommandError as error:
         return CommandResult((str(error),), ok=False, is_usage_error=isinstance(error, UsageError))
+    except SelectorError as error:
+        return CommandResult((str(error),), ok=False, is_usage_error=True)
     except ImportError as error:  # some modules are imported lazily
         why = f"can't load part of the program: {escape_text(str(error))}"
         return CommandResult((f"{why}; if its files were replaced, restart this node",), ok=False)

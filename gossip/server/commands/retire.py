@@ -3,7 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import reduce
 
+from gossip.common.usage.selector import (
+    Selector,
+    has_wildcard,
+    parse_selector,
+    select_named,
+)
 from gossip.core.host import DisplacedHost, HostId, address_of
 from gossip.core.text import format_count, normalize_text
 from gossip.core.user_messages import MAX_TEXT_BYTES, RETIRE_QUERY, RETIRE_UNKNOWN
@@ -11,7 +18,7 @@ from gossip.core.views.models import MemberView, filter_former_members
 from gossip.core.wire.address import Address
 from gossip.server.api import NodeApi, QueryResponse
 from gossip.server.commands import completion
-from gossip.server.commands.arguments import parse_tag_argument, resolve_host
+from gossip.server.commands.arguments import resolve_host
 from gossip.server.commands.as_text import BAD, StyledLine, escape_input, format_unsaved_warning
 from gossip.server.commands.query_text import format_query_failures
 from gossip.server.commands.registry import (
@@ -23,7 +30,7 @@ from gossip.server.commands.registry import (
     UsageError,
     command,
 )
-from gossip.server.commands.selection import has_tag, matches_pattern
+from gossip.server.commands.selection import may_narrow, narrow_by_tag
 
 _TIMEOUT_S = 5.0
 
@@ -33,14 +40,14 @@ _TIMEOUT_S = 5.0
     "make all nodes forget the matching dead hosts",
     arity=ANY,
     rare=True,
-    completer=completion.complete_blacklisted_node,
+    completer=completion.complete_departed,
     options=(
         CommandOption(
             "tag",
             "only hosts with this tag; repeatable, * is a wildcard",
             "KEY=VALUE",
             repeatable=True,
-            completer=completion.complete_member_tag,
+            completer=completion.complete_departed_tag,
         ),
     ),
     example="retire 127.0.0.1:5009",
@@ -51,48 +58,46 @@ _TIMEOUT_S = 5.0
 def _retire(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> CommandResult:
     """Run `retire`: query all members to forget the selected hosts, and report how many members did.
 
-    A host is selected if it matches any name, address or pattern, and all tags. Patterns and tags skip hosts
-    that are alive or banned. Raise CommandError if a host that is named exactly is alive, or if nothing
-    matches.
+    Patterns and tags skip hosts that are alive or banned. Raise CommandError if a host that is named exactly
+    is alive, or if nothing matches.
     """
     if not args and not tag:
         raise UsageError("expected a member, a pattern such as 'web-*', or a tag such as role=web")
     known = [*node.members(), *filter_former_members(node.blacklist())]
     names = {view.name for view in known}
     texts = [*map(normalize_text, args)]
-    tags = [*tag, *(text for text in texts if "=" in text and text not in names)]
-    patterns = [text for text in texts if text not in tags and text not in names and {*text} & {*"*?"}]
-    named = {
-        host: text
-        for text in texts
-        if text not in (*tags, *patterns)
-        for host in _resolve_departed(node, text)
-    }
-    if len(named) == 1 and not tags and not patterns:
+    exact = [text for text in texts if text in names or not ("=" in text or has_wildcard(text))]
+    selector = parse_selector([text for text in texts if text not in exact], tag)
+    named = {host: text for text in exact for host in _resolve_departed(node, text)}
+    if len(named) == 1 and selector == Selector():
         ((host, text),) = named.items()
         return _retire_everywhere(node, [host], _format_label(address_of(host), text))
 
-    wanted_tags = [*map(parse_tag_argument, tags)]
-    matching = [
-        view
-        for view in known
-        if (view.host_id in named or _matches_any(view, patterns) or not (named or patterns))
-        and all(has_tag(view, key, value) for key, value in wanted_tags)
-    ]
+    matching = _select_hosts(known, selector, {*named})
     departed = [view.host_id for view in matching if view.status in ("dead", "left")]
     skipped = format_count(len(matching) - len(departed), "host that is", "hosts that are")
     notes = [f"skipped {skipped} alive or banned"] if len(matching) > len(departed) else []
-    hosts = list(dict.fromkeys([*departed, *([] if tags else named)]))  # only other nodes may know it
+    hosts = list(
+        dict.fromkeys([*departed, *([] if selector.tags else named)])
+    )  # only other nodes may know it
     if not hosts:
         wanted = " ".join(map(escape_input, [*args, *tag]))
         raise CommandError("; ".join([f"no dead or departed host matches {wanted}", *notes]))
+    notes += filter(None, [selector.describe_idle_words(known)])
     return _retire_everywhere(node, hosts, format_count(len(hosts), "host", "hosts"), notes)
 
 
-def _matches_any(view: MemberView, patterns: Sequence[str]) -> bool:
-    """Return whether any pattern matches the host's name, address or IP."""
-    texts = filter(None, (view.name, view.address, view.entry.address.host))
-    return any(matches_pattern(text, pattern) for text in texts for pattern in patterns)
+def _select_hosts(known: list[MemberView], selector: Selector, named: set[HostId]) -> list[MemberView]:
+    """Apply a selector, with the hosts in `named` as further alternatives to its patterns."""
+    candidates = known
+    if named or selector.names:
+        wanted = named | {view.host_id for name in selector.names for view in select_named(known, name)}
+        candidates = [view for view in known if view.host_id in wanted]
+    narrowed = reduce(narrow_by_tag, selector.tags, candidates)
+    if narrowed and may_narrow(selector, known):
+        return narrowed
+    selector.require_sound_exclusions(known)
+    return Selector(tags=selector.tags).select(candidates)
 
 
 def _resolve_departed(node: NodeApi, text: str) -> list[HostId]:

@@ -1,43 +1,120 @@
-"""Select members by name, address or tag, with wildcards. `members`, `history` and `retire` share this."""
+"""What the commands that list add to a `Selector`: words about health, and the results of 0.11.0.
+
+Up to 0.11.0, each word narrowed what the previous ones had left, so `members 'web-*' '*-1'` listed only
+web-1. Scripts rely on that. So the commands try `narrow_members` first, and read the words as alternatives
+only if it leaves nobody, as for `web-1 db-1`.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from fnmatch import fnmatchcase
+from typing import Final
 
+from gossip.common.usage.selector import (
+    Selector,
+    TagTerm,
+    compile_pattern,
+    has_wildcard,
+    parse_selector,
+    parse_tag_term,
+    read_ip,
+    select_containing,
+    select_named,
+)
 from gossip.common.util.slices import in_slices
+from gossip.core.text import normalize_text
 from gossip.core.views.models import MemberView
-from gossip.server.commands.arguments import parse_tag_argument
+from gossip.server.commands import as_text
+
+_HEALTH_SYNONYMS: Final = {"unsteady": "flapping"}  # the former word still selects members
+# These are about health even while no member has it: `members web-1 dead` must not list a healthy web-1.
+_HEALTH_WORDS: Final = (
+    *("ok", "healthy", "unhealthy", "failing", "starting", "drained", "suspect", "unreachable"),
+    *("flapping", "unsteady", "distrusted", "dead", "left", "misbehaving", "banned", "blocked"),
+)
+_HEALTH_PREFIX_MIN: Final = 3
 
 
-def select_members(members: Sequence[MemberView], text: str) -> list[MemberView]:
-    """Return the members that `text` selects: a `KEY=VALUE` tag, a name pattern, an address, IP or port.
+def list_members(
+    members: Sequence[MemberView], words: Sequence[str], tags: Sequence[str] = ()
+) -> tuple[list[MemberView], str]:
+    """Return the members that `words` and `--tag` values select, and a note or "". Raise SelectorError."""
+    selector = parse_selector(words, tags)
+    narrowed = list(members) if may_narrow(selector, members) else []
+    for word in map(normalize_text, (*tags, *words)):
+        narrowed = narrow_members(narrowed, word) or _select_by_health(narrowed, [word])
+    if not narrowed:
+        return _select_alternatives(members, selector)
+    if _may_select_more(selector):
+        count = len(_select_alternatives(members, selector)[0])
+        if count > len(narrowed):
+            return narrowed, f"these hosts match every word by name or tag; roll would select up to {count}"
+    return narrowed, ""
 
-    If none of the latter matches exactly, fall back to a substring of the name or address.
-    """
-    if "=" in text:
-        key, value = parse_tag_argument(text)
-        return [view for view in in_slices(members) if has_tag(view, key, value)]
 
-    def matches_exactly(view: MemberView) -> bool:
-        address = view.entry.address
-        return matches_pattern(view.name or "", text) or text in (
-            view.address,
-            address.host,
-            str(address.port),
-        )
+def may_narrow(selector: Selector, members: Sequence[MemberView]) -> bool:
+    """Return False if 0.11.0 dropped a word: `KEY!=` held for every host, which is no result to keep."""
+    return all(term.is_literal_in(members) for term in selector.tags if term.is_negated and not term.value)
 
-    is_ip = any(character in text for character in ".:")  # a bare number must not match part of an IP
-    return [view for view in in_slices(members) if matches_exactly(view)] or [
-        view for view in in_slices(members) if text in (view.name or "") or (is_ip and text in view.address)
+
+def narrow_members(members: Sequence[MemberView], word: str) -> list[MemberView]:
+    """Return the members that one word selected in 0.11.0, where a pattern matched no address."""
+    if "=" in word:
+        return narrow_by_tag(members, parse_tag_term(word))
+    matches = compile_pattern(word)
+
+    def is_at(view: MemberView) -> bool:
+        return word in (view.address, read_ip(view), view.address.rpartition(":")[2])
+
+    exact = [
+        view
+        for view in in_slices(members)
+        if matches(view.name or "") or (word in view.address and is_at(view))
     ]
+    return exact or select_containing(members, word)
 
 
-def has_tag(view: MemberView, key: str, value: str) -> bool:
-    """Return whether the member's tag `key` matches the pattern `value`. An empty value matches no tag."""
-    return matches_pattern(view.tags[key], value) if key in view.tags else not value
+def narrow_by_tag(members: Sequence[MemberView], term: TagTerm) -> list[MemberView]:
+    """Return the members that a term selected in 0.11.0, where `!` and a second `=` were part of the tag."""
+    return term.read_literally()._replace(is_pattern=term.is_pattern).select(members)
 
 
-def matches_pattern(text: str, pattern: str) -> bool:
-    """Match text against a case-sensitive glob in which only `*` and `?` are special."""
-    return fnmatchcase(text, pattern.replace("[", "[[]"))
+def _may_select_more(selector: Selector) -> bool:
+    """Return whether a selector has alternatives, or a pattern that could match addresses too."""
+    if len(selector.names) > 1 or len(selector.group_tags()) < len(selector.tags):
+        return True
+    return any(has_wildcard(name) and not name[0].isalpha() for name in selector.names)
+
+
+def _select_alternatives(members: Sequence[MemberView], selector: Selector) -> tuple[list[MemberView], str]:
+    """Apply a selector, in which the words about health count as the values of one more key."""
+    selector.require_sound_exclusions(members)
+    unnamed = [word for word in selector.names if not select_named(members, word, allow_parts=True)]
+    health = [word for word in unnamed if _is_health_word(word) or _select_by_health(members, [word])]
+    selector = selector._replace(names=tuple(word for word in selector.names if word not in health))
+    found = selector.select(members, allow_parts=True)
+    if health:
+        found = _select_by_health(found, health)
+    idle = selector._replace(names=tuple(word for word in unnamed if word not in health))
+    return found, idle.describe_idle_words(members) if found else ""
+
+
+def _is_health_word(word: str) -> bool:
+    is_prefix = len(word) >= _HEALTH_PREFIX_MIN and any(each.startswith(word) for each in _HEALTH_WORDS)
+    return is_prefix or word in _HEALTH_WORDS
+
+
+def _select_by_health(members: Sequence[MemberView], words: Sequence[str]) -> list[MemberView]:
+    found = {id(view) for word in words for view in in_slices(members) if _has_health(view, word)}
+    return [view for view in members if id(view) in found] if found else []
+
+
+def _has_health(view: MemberView, text: str) -> bool:
+    """Return whether `text` is a member's tombstone status, or the start of its health column.
+
+    A healthy member needs the whole word, or `ok`, because `members health` looks for a failing check.
+    """
+    health = as_text.format_health(view)
+    if health == as_text.HEALTHY:
+        return text == health or "ok".startswith(text)
+    return health.startswith(_HEALTH_SYNONYMS.get(text, text)) or text == view.tombstone_status

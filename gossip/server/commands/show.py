@@ -10,30 +10,33 @@ from typing import Any
 from gossip.common.presentation import member_text
 from gossip.common.presentation.member_text import add_scope
 from gossip.common.presentation.phrases import escape_text
+from gossip.common.usage.selector import (
+    compile_pattern,
+    parse_selector,
+    select_named,
+)
 from gossip.common.util.slices import in_slices, yield_if_due
 from gossip.common.util.tables import align_columns
-from gossip.common.util.typos import find_quote_typo, find_tag_typo
+from gossip.common.util.typos import find_filter_typo, find_quote_typo
 from gossip.core.settings import resolve_checks
 from gossip.core.text import normalize_text
-from gossip.core.views.models import MemberView, filter_former_members
+from gossip.core.views.models import HistoryEntry, MemberView, filter_former_members
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_json, as_text, completion, explain
-from gossip.server.commands.arguments import parse_tag_argument, resolve_host, resolve_node
+from gossip.server.commands.arguments import resolve_host, resolve_node
 from gossip.server.commands.registry import (
     ANY,
-    MAYBE_ONE,
     ONE,
     CommandOption,
     CommandResult,
     UsageError,
     command,
 )
-from gossip.server.commands.selection import has_tag, matches_pattern, select_members
+from gossip.server.commands.selection import list_members, may_narrow, narrow_members
 from gossip.server.commands.status import format_status, is_ready, status_fields
 from gossip.server.problems.cluster_state import read_alerting_state
 
 _HISTORY_LINES = 20  # fits on most screens
-_HEALTH_SYNONYMS = {"unsteady": "flapping"}  # the former word still selects members
 _STATE = CommandOption(
     "state", "only nodes in this state; repeatable", "DIGIT", tuple("0123456789"), repeatable=True
 )
@@ -85,7 +88,7 @@ def _table(node: NodeApi, args: list[str], *, state: Sequence[str] = (), json: b
     "members [NAME|KEY=VALUE ...]",
     "list members, including those that died or left",
     arity=ANY,
-    completer=completion.complete_name_or_tag,
+    completer=completion.complete_selection,
     options=(
         _STATE,
         CommandOption(
@@ -125,7 +128,7 @@ def _members(
     reverse: bool = False,
     json: bool = False,
 ) -> CommandResult:
-    """Run `members`: list the current and former members that match all arguments and options.
+    """Run `members`: list the current and former members that the arguments and options select.
 
     An argument selects by tag, name or address or, if that matches nothing, by the start of the health
     column. Text output is sorted by urgency unless `sort` is given. Without any filter, the rows of
@@ -137,18 +140,11 @@ def _members(
     members += [] if alive else filter_former_members(node.blacklist())
     name_conflicts = as_text.format_name_conflicts(members)
     members = [view for view in _filter_by_state(members, state) if view.failures or not suspect]
-    members = [
-        view
-        for view in in_slices(members)
-        if not name or matches_pattern(view.name or "", normalize_text(name))
-    ]
-    for key, value in map(parse_tag_argument, tag):
-        members = [view for view in in_slices(members) if has_tag(view, key, value)]
-    for text in map(normalize_text, args):
-        members = select_members(members, text) or [
-            view for view in in_slices(members) if _has_health(view, text)
-        ]
-    typos = (find_tag_typo(each, "--tag ") for each in tag)
+    if name:
+        matches = compile_pattern(normalize_text(name))
+        members = [view for view in in_slices(members) if matches(view.name or "")]
+    members, note = list_members(members, args, tag)
+    typos = (find_filter_typo(each, "--tag ") for each in tag)
     if not members and (typo := next(filter(None, [find_quote_typo(name), *typos]), "")):
         wanted = " and ".join(map(as_text.escape_input, filter(None, [name, *tag])))
         raise UsageError(f"no member has {wanted}: {typo}")
@@ -167,7 +163,7 @@ def _members(
     is_filtered = bool(args or state or name or tag or suspect or gone)
     has_times = times or sort in _TIME_COLUMNS
     table = as_text.format_member_table(members, has_times=has_times, may_fold=not is_filtered)
-    return CommandResult((*table, *name_conflicts))
+    return CommandResult((*table, *name_conflicts), hint=note)
 
 
 @command(
@@ -244,21 +240,14 @@ def _explain(node: NodeApi, args: list[str], *, records: bool = False, json: boo
     "history [NAME ...]",
     "show membership changes of the last 24 hours",
     arity=ANY,
-    completer=completion.complete_name_or_tag,
+    completer=completion.complete_selection,
     options=(CommandOption("all", f"show all entries, not just the last {_HISTORY_LINES}"),),
     example="history role=web",
 )
 def _history(node: NodeApi, args: list[str], *, all: bool = False, json: bool = False) -> CommandResult:
     """Run `history`: list the last day's membership changes, filtered by member or by text."""
     everyone = [*node.members(), *filter_former_members(node.blacklist())]
-    entries = list(node.history)
-    for text in map(normalize_text, args):
-        named = {view.host_id for view in select_members(everyone, text)}
-        entries = [
-            each
-            for each in entries
-            if each.host_id in named or text == each.kind or text in member_text.format_history_entry(each)
-        ]
+    entries = _filter_history(list(node.history), everyone, [*map(normalize_text, args)])
     if json:
         rows = [
             {"address": str(each.member), "name": each.name or None, **explain.history_entry_fields(each)}
@@ -292,15 +281,21 @@ def _trace(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResu
 
 
 @command(
-    "watch [NAME|KEY=VALUE]",
+    "watch [NAME|KEY=VALUE ...]",
     "show a live, full-screen view of the cluster",
-    arity=MAYBE_ONE,
-    completer=completion.complete_name_or_tag,
+    arity=ANY,
+    completer=completion.complete_selection,
     example="watch role=web",
 )
 def _watch(node: NodeApi, args: list[str]) -> CommandResult:
     """Run `watch`: ask the shell to open the full-screen view, with an optional filter."""
-    return CommandResult(opens=" ".join(["watch", *args]))
+    # A single name is searched for as it is. A tag is quoted as the view shows it: rack='a 1'.
+    words = []
+    for word in args:
+        key, equals, value = word.rpartition("=")
+        needs_quotes = " " in value and " " not in key and "'" not in value and (equals or args[1:])
+        words.append(f"{key}{equals}'{value}'" if needs_quotes else word)
+    return CommandResult(opens=" ".join(["watch", *words]))
 
 
 @command(
@@ -336,15 +331,35 @@ def _blacklist(
     return CommandResult(tuple(as_text.format_blacklist_table(rows)))
 
 
-def _has_health(view: MemberView, text: str) -> bool:
-    """Return whether `text` is a member's tombstone status, or the start of its health column.
+def _filter_history(
+    entries: list[HistoryEntry], hosts: Sequence[MemberView], words: Sequence[str]
+) -> list[HistoryEntry]:
+    """Return the entries that match every word, as in 0.11.0, or else those about the selected hosts.
 
-    A healthy member needs the whole word, or `ok`, because `members health` looks for a failing check.
+    A word that names no host is searched for in the text.
     """
-    health = as_text.format_health(view)
-    if health == as_text.HEALTHY:
-        return text == health or "ok".startswith(text)
-    return health.startswith(_HEALTH_SYNONYMS.get(text, text)) or text == view.tombstone_status
+    selector = parse_selector(words)
+    narrowed = entries if may_narrow(selector, hosts) else []
+    for word in words:
+        named = {view.host_id for view in narrow_members(hosts, word)}
+        narrowed = [each for each in narrowed if each.host_id in named or _mentions(each, word)]
+    if narrowed or not entries:
+        return narrowed
+    selector.require_sound_exclusions(hosts)
+    known = {view.host_id: view for view in in_slices(hosts)}
+    for each in entries:  # a retired host is only in the history
+        known.setdefault(each.host_id, MemberView(str(each.member), name=each.name))
+    hosts = [*known.values()]
+    texts = [word for word in selector.names if not select_named(hosts, word, allow_parts=True)]
+    selector = selector._replace(names=tuple(word for word in selector.names if word not in texts))
+    selected = {view.host_id for view in selector.select(hosts, allow_parts=True)}
+    return [
+        each for each in entries if each.host_id in selected and all(_mentions(each, text) for text in texts)
+    ]
+
+
+def _mentions(entry: HistoryEntry, text: str) -> bool:
+    return text == entry.kind or text in member_text.format_history_entry(entry)
 
 
 def _filter_by_state(members: Iterable[MemberView], states: Sequence[str]) -> list[MemberView]:

@@ -1,5 +1,6 @@
 // The table of hosts, with sorting, grouping and filtering. Unhealthy hosts are always on top.
 import { MINUTE, count, byId, groupBy, healthWithDuration, linkTo, makeElement, formatNumber, typeset, setText } from "./format.js";
+import { selectHosts } from "./selector.js";
 
 const FIELDS = ["name", "health", "address", "state", "note"]; // all other columns are tags
 const TAGS = 4; // at most this many tags get a column
@@ -15,8 +16,6 @@ let listedHosts = []; // the hosts that have a row in the table
 export const addressOf = (host) => host.address.split("/")[0];
 const tagOf = ({ tags }, tag) => (Object.hasOwn(tags, tag) ? tags[tag] : ""); // a tag may be called `constructor`
 const valueOf = (host, column) => (column === "address" ? addressOf(host) : String((FIELDS.includes(column) ? host[column] : tagOf(host, column)) ?? ""));
-const searchText = ({ name, address, health_text: health, note, tags }) =>
-  [name, address, health, note, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
 
 /** Compare by severity first, whatever the sort column, so that sorting never hides an unhealthy host. */
 function compareRows(a, b) {
@@ -112,7 +111,7 @@ export const refresh = (row) => listedHosts.forEach(row);
  * host. Call this only after an update or user input, because it clears the user's text selection.
  */
 export function renderRows(hosts, row, renderDetails) {
-  const chosen = hosts.filter((host) => view.terms.every((word) => searchText(host).includes(word))).sort(compareRows);
+  const chosen = selectHosts(hosts, view.terms).sort(compareRows);
   const groups = [...groupBy(chosen, (host) => tagOf(host, view.group))];
   listedHosts = [];
   const wanted = groups.sort(([a, some], [b, others]) => some[0].rank - others[0].rank || compareNatural(a, b)).map(([value, members]) => {

@@ -12,9 +12,11 @@ from playwright.sync_api import Browser, Page, Route, expect
 
 from gossip.common.presentation.member_text import LABELS_BY_SEVERITY, choose_mark
 from tests.support.processes import DEADLINE_S, ROOT
+from tests.support.selections import HOSTS, SELECTIONS
 
 STATIC = ROOT / "gossip/features/web" / "static"
 _MEMBERS, _DEAD = 1000, 700
+_EXAMPLE_HOSTS = range(len(HOSTS))
 _KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 _OVER = "() => document.documentElement.scrollWidth - document.documentElement.clientWidth"
 
@@ -91,7 +93,10 @@ def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
     news["cluster"] = "shop-eu"
     verdict = {"headline": _LONG_HEADLINE, "detail": [], "title": "1 unhealthy", "is_ill": True}
     verdict["problems"] = [{"severity": "error", "message": text, "remedy": "run `it`"} for text in "AB"]
-    if len(machines) == 2:
+    if getattr(request, "param", None) is _EXAMPLE_HOSTS:
+        for row, host in zip(machines, HOSTS, strict=True):
+            row.update(name=host.name, address=host.address, tags=host.tags)
+    elif len(machines) == 2:
         machines[-1]["tags"] = {"role": "db"}
     elif len(machines) == 4:
         machines[0]["tags"] = {"__proto__": "a", "constructor": "b"}
@@ -227,3 +232,12 @@ def test_a_tag_may_be_named_like_a_property_of_every_object(page: Page) -> None:
     expect(page.locator("td.tag")).to_have_text(["a", "b", *[""] * 6])
     page.select_option("#group", "constructor", force=True)
     expect(page.locator("tr.group")).to_contain_text(["constructor \N{EN DASH} ", "constructor b "])
+
+
+@pytest.mark.parametrize("page", [_EXAMPLE_HOSTS], indirect=True)
+def test_the_filter_selects_as_the_commands_do_and_still_searches_the_text(page: Page) -> None:
+    page.add_style_tag(content="#controls { display: flex !important }")  # so few hosts get no filter
+    searches = [("WEB zone=B", "web-2"), ("role=w", "web-1 web-2"), ("web dead", ""), ("(*[", "")]
+    for words, names in [*SELECTIONS, *searches, ("lb db healthy", "db-1 lb-1")]:
+        page.fill("#filter", words)
+        assert sorted(page.locator("tbody tr[id] th").all_text_contents()) == names.split(), words

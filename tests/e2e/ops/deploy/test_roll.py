@@ -16,6 +16,9 @@ import pytest
 
 from gossip.cli.main import main
 from gossip.common.control.members import TemplateMember
+from gossip.common.usage.selector import (
+    parse_selector,
+)
 from gossip.ops.deploy.roll_options import build_parser, format_command_for, parse_arguments
 from gossip.ops.deploy.roll_plan import (
     find_blocker,
@@ -57,8 +60,8 @@ def test_order_is_stable_and_alternates_racks() -> None:
 
 def test_members_with_the_same_name_are_identified_by_address() -> None:
     twins = [replace(member("web-1"), id=f"[fd00::{at}]:5001") for at in (1, 2)]
-    assert names(select_members(twins, ["web-1"])) == "[fd00::1]:5001 [fd00::2]:5001"
-    assert select_members(twins, ["[fd00::2]:5001"]) == twins[1:]
+    assert names(select_members(twins, parse_selector(["web-1"]))) == "[fd00::1]:5001 [fd00::2]:5001"
+    assert select_members(twins, parse_selector(["[fd00::2]:5001"])) == twins[1:]
 
 
 @pytest.mark.parametrize(
@@ -75,7 +78,7 @@ def test_members_with_the_same_name_are_identified_by_address() -> None:
 )
 def test_a_group_has_all_tags_and_one_of_the_names(words: str, found: str) -> None:
     everybody = [member("web-1", role="web"), member("web-2", role="web", zone="b"), member("db", role="db")]
-    assert names(select_members(everybody, words.split())) == found
+    assert names(select_members(everybody, parse_selector(words.split()))) == found
 
 
 @pytest.mark.parametrize(

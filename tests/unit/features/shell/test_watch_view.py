@@ -283,7 +283,7 @@ def test_the_filter_is_typed_on_the_last_line_and_bounded() -> None:
     view = WatchState(is_filtering=True)
     view.append_to_filter("10.0\x1b\n")
     assert _text(view, _overview(*ROWS))[-1].rstrip() == "/10.0_"
-    view.append_to_filter("x" * 1000)
+    view.append_to_filter("x" * FILTER_MAX)
     assert len(view.filter) == FILTER_MAX
 
 

@@ -440,7 +440,7 @@ def test_an_incomplete_member_list_stops_the_rotation(
 ) -> None:
     """The members that are missing from the list would be locked out unnoticed."""
     joining = {
-        "picture": {"address": "10.0.0.0:5001", "rows": []},
+        "picture": {"rows": [{"address": "10.0.0.0:5001"}]},
         "incomplete": "it is joining",
         "waiting": None,
     }

@@ -58,10 +58,11 @@ def test_words_in_quotes_may_have_spaces() -> None:
         ("role=db", None),
         ("zone=", None),
         ("role=", "no member has role="),
-        ("role=d*", "no member has role=d*"),
+        ("role=d*", "not sent: event carries only one exact value for each tag; run it with --tag role=db"),
         (
             "role",
-            "expected --tag KEY=VALUE, such as role=web, or KEY= for members without that tag; got role",
+            "expected KEY=VALUE or KEY!=VALUE, such as role=web, "
+            "or KEY= for members without that tag; got role",
         ),
     ],
 )

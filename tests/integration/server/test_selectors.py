@@ -1,0 +1,164 @@
+"""The same words select the same hosts in every command."""
+
+import json
+import re
+
+import pytest
+from msgspec import to_builtins
+from msgspec.structs import replace
+
+from gossip import Refused
+from gossip.core.views.models import HistoryEntry
+from gossip.core.wire.health_tags import FailingCheck
+from gossip.core.wire.record import matches_tags
+from gossip.features.shell.watch_view import WatchState, filter_and_sort_rows
+from gossip.ops.deploy.roll import _select_hosts
+from gossip.ops.deploy.roll_options import build_parser, parse_arguments
+from gossip.ops.deploy.roll_plan import read_members
+from gossip.ops.follow.templates import Template
+from gossip.server.commands.line_completion import complete_line
+from gossip.server.commands.overview import build_overview
+from gossip.server.commands.registry import run_command
+from gossip.testing import World
+from tests.support.rows import decode_view
+from tests.support.selections import BY_TAG, HOSTS, SELECTIONS, build_node, join_names
+
+DEAD = [replace(host, status="dead", blacklisted="refused", is_own=False) for host in HOSTS]
+
+
+def as_options(words):
+    return " ".join(f"--tag {word}" for word in words.split())
+
+
+def list_names(node, line):
+    return " ".join(sorted(row["name"] for row in json.loads(run_command(node, f"{line} --json").lines[0])))
+
+
+def members(words):
+    return list_names(build_node(), f"members {words}")
+
+
+def history(words):
+    node = build_node()
+    node.history = [HistoryEntry(0, "joined", host.entry.address, host.name) for host in HOSTS]
+    return list_names(node, f"history {words}")
+
+
+def watch(words):
+    node = build_node()
+    wanted = run_command(node, f"watch {words}").opens.partition(" ")[2]
+    return join_names(filter_and_sort_rows(build_overview(node), WatchState(filter=wanted)))
+
+
+def retire(words):
+    node = build_node([], DEAD)
+    run_command(node, f"retire {words}")
+    return join_names(host for host in HOSTS for query in node.sent if host.address in query[1].split())
+
+
+def roll(words):
+    parser = build_parser()
+    known = read_members(decode_view({"rows": to_builtins(HOSTS)}))
+    try:
+        args = parse_arguments(parser, [*words.split(), "--", "true"])
+        return join_names(_select_hosts(parser, args, known, "")[1])
+    except SystemExit:
+        return ""
+
+
+@pytest.fixture
+def follow(tmp_path):
+    (tmp_path / "names.j2").write_text(
+        "{% for each in members | sort(attribute='name') %}{{ each.name }} {% endfor %}"
+    )
+    template = Template(str(tmp_path / "names.j2"), {})
+    return lambda words, hosts=HOSTS: template.render(
+        decode_view({"rows": to_builtins(hosts)}), words.split(), ""
+    ).strip()
+
+
+@pytest.mark.parametrize("command", [members, history, watch, retire, roll])
+def test_a_command_passes_the_table(command):
+    assert [(words, command(words)) for words, _ in SELECTIONS] == SELECTIONS
+
+
+@pytest.mark.parametrize(("words", "names"), BY_TAG)
+def test_tag_options_pass_the_table(words, names, follow):
+    assert members(as_options(words)) == retire(as_options(words)) == follow(words) == names
+
+
+@pytest.mark.parametrize(("words", "names"), BY_TAG)
+def test_an_event_or_else_the_commands_that_it_suggests_reach_each_selected_host_once(words, names):
+    node = build_node()
+    result = run_command(node, f"event deploy {as_options(words)}")
+    assert bool(node.sent) is result.ok
+    for options in re.findall("with (--tag[^,]*)", result.lines[0]):
+        assert run_command(node, f"event deploy {options}").ok
+    assert (
+        join_names(host for *_, tags in node.sent for host in HOSTS if matches_tags(host.tags, tags)) == names
+    )
+
+
+def test_a_part_of_a_name_selects_only_in_commands_that_list():
+    assert members("web db") == history("web db") == watch("web db") == "db-1 web-1 web-2"
+    assert roll("web db") == retire("web db") == ""
+
+
+def test_a_word_about_health_is_no_alternative_to_a_name():
+    assert members("web-1 dead") == history("web-1 dead") == ""
+    node = build_node(HOSTS[:2], [DEAD[2], replace(DEAD[3], status="left", blacklisted="left")])
+    assert list_names(node, "members web-1 web-2 dead") == "web-2"
+    assert list_names(node, "members dead left") == "db-1 web-2"
+
+
+@pytest.mark.parametrize("words", ["role!=db,zone=a", "role!=db,lb", "role!==db", "role!=“db”", "!=", "=db"])
+def test_a_malformed_word_is_refused_instead_of_selecting_everybody(words):
+    assert run_command(build_node(), f"members {words}").is_usage_error
+    assert roll(words) == retire(words) == ""
+
+
+@pytest.mark.parametrize(
+    ("words", "note"),
+    [
+        ("role!=bd", "role!=bd excludes no member"),
+        ("role=web role=bd", "no member matches role=bd"),
+        ("web-1 web-9", "no member matches web-9"),
+    ],
+)
+def test_a_word_without_effect_is_reported(words, note, capsys):
+    assert run_command(build_node(), f"members {words}").hint == note
+    assert roll(words) == members(words)
+    assert note in capsys.readouterr().err
+
+
+def test_overlapping_patterns_keep_their_released_result_with_a_note():
+    assert members("web-* *-1") == "web-1"
+    assert run_command(build_node(), "members web-* *-1").hint.endswith("roll would select up to 4")
+
+
+@pytest.mark.parametrize("words", ["role=web", "role=w*", "role=web role=cache"])
+def test_a_check_that_affects_a_role_counts_however_follow_selects_the_role(words, follow):
+    failing = (FailingCheck("shop", 1, "HTTP 503", ("role=web",)),)
+    unhealthy = replace(HOSTS[2], usable=False, unhealthy_reason="shop fails", failing=failing)
+    assert follow(words, [*HOSTS[:2], unhealthy]) == "web-1"
+
+
+@pytest.mark.parametrize("operator", ["=", "==", "!="])
+@pytest.mark.parametrize(
+    "start", ["members a ", "history ", "watch a ", "retire ", "retire --tag ", "ask x --tag "]
+)
+def test_tab_completes_keys_and_values(start, operator):
+    node = build_node(HOSTS, DEAD)
+    assert [each.text for each in complete_line(node, f"{start}zo")] == ["zone=a", "zone=b"]
+    assert [each.text for each in complete_line(node, f"{start}role{operator}w")] == [f"role{operator}web"]
+
+
+@pytest.mark.parametrize("tags", [{"role": "w*"}, {"role": "=web"}, {"role!": "db"}])
+def test_the_tags_of_the_library_stay_exact(tags):
+    world = World()
+    web = world.join(tags={"role": "web"})
+    for send in (web.send_event, web.ask):
+        with pytest.raises(Refused, match="no member has"):
+            send("deploy", **tags)
+    odd = world.join(tags=tags)
+    assert [answer.address for answer in web.ask("load", **tags)] == [odd.me.address]

@@ -1,0 +1,57 @@
+"""One table of selections, which every command and the web UI's filter must pass."""
+
+from gossip.core.views.models import MemberView
+from tests.support.fake_node import FakeNodeApi
+
+HOSTS = [
+    MemberView("10.0.0.2:5002", 0, name="lb-1", tags={"role": "lb"}, is_own=True),
+    MemberView("10.0.0.3:5002", 0, name="web-1", tags={"role": "web", "zone": "a"}),
+    MemberView("10.0.4.4:5002", 0, name="web-2", tags={"role": "web", "zone": "b", "version": "41"}),
+    MemberView("[fd00::5]:5009", 0, name="db-1", tags={"role": "db", "zone": "a"}),
+]
+# The words, and the sorted names of the hosts that they select.
+BY_TAG = [
+    ("role=web", "web-1 web-2"),
+    ("role==web", "web-1 web-2"),
+    ("role=web role=db", "db-1 web-1 web-2"),
+    ("role=web zone=a", "web-1"),
+    ("role=web zone=a role=db", "db-1 web-1"),
+    ("role=w*", "web-1 web-2"),
+    ("role=?b", "db-1 lb-1"),
+    ("role!=db", "lb-1 web-1 web-2"),
+    ("role!=db role!=lb", "web-1 web-2"),
+    ("role!=w*", "db-1 lb-1"),
+    ("role=*b role!=web", "db-1 lb-1"),
+    ("zone!=a", "lb-1 web-2"),
+    ("zone==", "lb-1"),
+    ("role=lb zone=", "lb-1"),
+    ("zone!=", "db-1 web-1 web-2"),
+    ("zone=*", "db-1 web-1 web-2"),
+    ("role=db zone=b", ""),
+    ("role=wbe", ""),
+]
+SELECTIONS = [
+    *BY_TAG,
+    ("web-1", "web-1"),
+    ("web-1 db-1", "db-1 web-1"),
+    ("w*b* db-1", "db-1 web-1 web-2"),
+    ("web-* db-1 zone=a", "db-1 web-1"),
+    ("*-1 role!=db", "lb-1 web-1"),
+    ("10.0.0.*", "lb-1 web-1"),
+    ("10.0.4.4 [fd00::5]:5009", "db-1 web-2"),
+    ("fd00::5 web-1", "db-1 web-1"),
+    ("5009 web-1", "db-1 web-1"),
+    ("web-1 role=db", ""),
+]
+
+
+def build_node(members=HOSTS, tombstones=()):
+    """Return a fake node that knows exactly these hosts."""
+    node = FakeNodeApi()
+    node.members = lambda: list(members)
+    node.blocked = list(tombstones)
+    return node
+
+
+def join_names(hosts) -> str:
+    return " ".join(sorted(host.name for host in hosts))
