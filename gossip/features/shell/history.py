@@ -23,10 +23,12 @@ from prompt_toolkit.history import History
 
 from gossip.common.config.loader import SETTINGS
 from gossip.common.presentation.phrases import escape_text
+from gossip.common.usage.command_names import is_shell_command
 from gossip.common.util.password_redaction import redact_passwords
 from gossip.core.redaction import redact_to_hosts
 from gossip.features.shell import toolkit
 from gossip.features.shell.blocking_io import call_in_thread
+from gossip.features.shell.pasting import strip_program
 from gossip.server.commands.registry import DETACH_COMMANDS, command_in_line, risk_of, split_words
 from gossip.server.log.destinations import Destination
 from gossip.server.log.writer import LogWriter
@@ -40,6 +42,8 @@ FILE_MAX_BYTES = 128 * 1024
 _TRIMMED_BYTES = FILE_MAX_BYTES * 3 // 4  # leaves room, so that few commands cause a rewrite
 _ENTRY_MAX_BYTES = FILE_MAX_BYTES // 8  # one pasted line must not displace the whole history
 _ENTRY_START = re.compile(rb"(?=\n# )")
+_FOREIGN_LINE = re.compile(rb"\n[^#+\r\n\0]")  # a crash can leave zeros in our own file
+_JUDGED_LINES_MIN = 20  # fewer may all be typos
 _RECEIVER_ASSIGNMENT = re.compile(r"""(?i)notify\.urls?["']?[\s=]+[^\s=|>#-]""")
 # A webhook, or a place where one is likely: a pipeline, a program's arguments, or an alert setting.
 _WEBHOOK_CONTEXT = re.compile(r"(?i)hook|ntfy|notify|exec:|\|")
@@ -174,6 +178,7 @@ def has_credentials(line: str) -> bool:
 
 def is_safe_to_persist(line: str) -> bool:
     """Return whether a command may be saved: it must not hold credentials, or stop or endanger a node."""
+    line = strip_program(line)
     return not (risk_of(line) or command_in_line(line).name in DETACH_COMMANDS or has_credentials(line))
 
 
@@ -222,6 +227,11 @@ class HistoryFile(Destination):
         os.makedirs(os.path.dirname(path) or ".", mode=0o700, exist_ok=True)
         with open(path, "r+b", opener=_open_private_file) as file:
             fcntl.flock(file, fcntl.LOCK_EX)
+            if _is_foreign(file):
+                raise OSError(
+                    f"{path} was written by another program, and is left unchanged; "
+                    "set shell.history to another file"
+                )
             yield file
 
 
@@ -232,6 +242,23 @@ def _open_private_file(path: str, flags: int) -> int:
         os.close(fd)
         raise OSError(f"{path} is not a regular file")
     return fd
+
+
+def _is_foreign(file: BinaryIO) -> bool:
+    """Return whether the start or the end of a file shows that another program has written to it.
+
+    Programs such as pgcli use the same format, so a file is also foreign if it has many distinct lines and
+    hardly any of them is one of our commands. Those programs have `help`, `set` and `exit` too.
+    """
+    head = b"\n" + file.read(FILE_MAX_BYTES)
+    file.seek(max(file.tell(), file.seek(0, os.SEEK_END) - FILE_MAX_BYTES))
+    if _FOREIGN_LINE.search(head) or _FOREIGN_LINE.search(file.read(FILE_MAX_BYTES)):
+        return True
+    lines = {strip_program(_decode_entry(entry)).strip() for entry in _ENTRY_START.split(head)} - {""}
+    names = [line.split()[0] for line in lines]
+    if len(names) < _JUDGED_LINES_MIN or "members" in names:  # ours, even if a log was pasted by accident
+        return False
+    return sum(map(is_shell_command, names)) < len(names) / 10
 
 
 def _clean(file: BinaryIO) -> list[bytes]:

@@ -11,7 +11,7 @@ from prompt_toolkit.application import get_app
 from prompt_toolkit.buffer import Buffer
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion, get_common_complete_suffix
 from prompt_toolkit.document import Document
-from prompt_toolkit.filters import Condition, vi_navigation_mode
+from prompt_toolkit.filters import Condition, completion_is_selected, vi_navigation_mode
 from prompt_toolkit.key_binding import KeyBindings, KeyPressEvent
 from prompt_toolkit.keys import Keys
 
@@ -21,6 +21,7 @@ from gossip.common.util.text_file import UnreadableError, read_verbatim
 from gossip.features.shell import toolkit
 from gossip.features.shell.blocking_io import call_in_thread
 from gossip.features.shell.history import HistorySearch, fuzzy_search
+from gossip.features.shell.pasting import strip_program
 from gossip.features.shell.redirection import complete_file_name
 from gossip.features.shell.remote import Shell
 from gossip.server.commands.completion import Suggestion
@@ -62,7 +63,7 @@ def _editing_mode(lines: Iterable[str]) -> str:
 
 
 def prompt_key_bindings(search: HistorySearch, suspend: Callable[[], None]) -> KeyBindings:
-    """Return the prompt's bindings for Tab, pasting, history search, and Ctrl-Z, which calls `suspend`."""
+    """Return the prompt's bindings for the menu, pasting, searching, and Ctrl-Z, which calls `suspend`."""
     bindings = KeyBindings()
 
     bindings.add(Keys.ControlZ)(lambda event: suspend())
@@ -88,6 +89,11 @@ def prompt_key_bindings(search: HistorySearch, suspend: Callable[[], None]) -> K
         toolkit.type_keys(event, [*keys, (Keys.BracketedPaste, last)])
 
     searching = Condition(lambda: search.is_on)
+
+    @bindings.add(Keys.ControlM, filter=completion_is_selected & ~searching)
+    def _accept_completion(event: KeyPressEvent) -> None:
+        """Close the menu without running the line, which already contains the highlighted entry."""
+        toolkit.show_menu(event.current_buffer, [])
 
     # Users press Ctrl-Q to resume output. By default it would insert the next key literally.
     bindings.add(Keys.ControlQ)(lambda event: None)
@@ -166,7 +172,7 @@ class MenuCompleter(Completer):
             for line in fuzzy_search(document.text_before_cursor, lines):
                 yield Completion(line, start_position=-document.cursor_position)
             return
-        suggestions = self._suggest(document.text_before_cursor)
+        suggestions = self._suggest(strip_program(document.text_before_cursor))
         labels = menu_labels(suggestions, get_app().output.get_size().columns)
         for suggestion, display in zip(suggestions, labels, strict=True):
             description = (

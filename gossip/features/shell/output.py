@@ -54,9 +54,37 @@ def wrap_line(line: str, columns: int) -> str:
         return line
     starts = [display_width(line[: match.end()]) for match in _COLUMN_GAP.finditer(line)]
     indent = max((start for start in starts if start <= columns - _CONTINUATION_MIN), default=_INDENT)
+    return ("\n" + " " * indent).join(_break_line(line, columns, indent))
+
+
+def wrap_tags(lines: Sequence[str], columns: int) -> Sequence[str]:
+    """Break the rows of a table that has tags, so that no tag appears under the heading of another column.
+
+    A row continues under `tags` if each of its tags fits there, and otherwise near the left margin. Other
+    output is returned unchanged.
+    """
+    heading = re.search(r"(?<=  )tags\b", lines[0]) if lines and line_kind(lines[0]) == HEADER else None
+    if heading is None:
+        return lines
+    wrapped: list[str] = []
+    for line in lines:
+        start = _index_at_column(line, heading.start())
+        widest = max(map(display_width, line[start:].split()), default=0)
+        if not widest or line[start - 2 : start] != "  ":
+            wrapped.append(line)
+            continue
+        indent = heading.start() if heading.start() + widest <= columns else _INDENT
+        first, *rest = _break_line(line, columns, indent)
+        parts = [first.rstrip(), *(" " * indent + part.strip() for part in rest if part.strip())]
+        wrapped += [StyledLine(part, line_kind(line)) for part in parts]
+    return wrapped
+
+
+def _break_line(line: str, columns: int, indent: int) -> list[str]:
+    """Split a line between words into parts that fit `columns` once all but the first are indented."""
     rows: list[str] = []
     room = columns
-    first = indent
+    first = _index_at_column(line, indent)
     while display_width(line) > room:
         end = _index_at_column(line, room)
         cut = line.rfind(" ", first, end + 1)
@@ -68,7 +96,7 @@ def wrap_line(line: str, columns: int) -> str:
         line = line[cut + 1 :]
         room = max(1, columns - indent)
         first = 1
-    return ("\n" + " " * indent).join([*rows, line])
+    return [*rows, line]
 
 
 def narrow_table(lines: Sequence[str], columns: int) -> Sequence[str]:

@@ -11,6 +11,7 @@ node. `notify` never writes: notices wait in a bounded queue.
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import signal
 import sys
@@ -32,7 +33,9 @@ from prompt_toolkit.output import create_output
 from prompt_toolkit.shortcuts import CompleteStyle
 from prompt_toolkit.styles import Style
 
+from gossip.common.control.rows import MemberRow
 from gossip.common.util.folding import fold_departed
+from gossip.common.util.slices import in_slices
 from gossip.common.util.terminal import print_error
 from gossip.core.redaction import redact_secrets
 from gossip.core.settings import Settings
@@ -42,6 +45,7 @@ from gossip.features.shell.blocking_io import TerminalWriter, open_wakeup_pipe
 from gossip.features.shell.history import HistorySearch, open_history
 from gossip.features.shell.keys import MENU_ROWS, MenuCompleter, prompt_key_bindings, uses_vi_keys
 from gossip.features.shell.notice_queue import NoticeQueue, NoticeStream, add_timestamp
+from gossip.features.shell.pasting import strip_program
 from gossip.features.shell.remote import Shell
 from gossip.features.shell.watch import ESCAPE_TIMEOUT_S, WatchScreen
 from gossip.server.commands import as_text
@@ -55,6 +59,7 @@ from gossip.server.commands.registry import (
     risk_of,
     split_words,
 )
+from gossip.server.commands.stray_selection import explain_stray_selection
 
 _SEARCHING = "search> "
 _NOTHING_FOUND = "no such line> "
@@ -263,13 +268,13 @@ class Prompt:
         """Return the arguments to show after the open line, unless the history is proposing a line."""
         buffer = self._session.default_buffer
         is_recalling = self._search.is_on or (buffer.suggestion is not None and buffer.suggestion.text)
-        return "" if is_recalling or self._session.app.is_done else hint_arguments(buffer.text)
+        return "" if is_recalling or self._session.app.is_done else hint_arguments(strip_program(buffer.text))
 
     def _run_commands(self) -> None:
         """Read, confirm and run lines until end of input, a command that ends the shell, or `close`."""
         while not self._is_closing:
             try:
-                text = self._read_input(self._session)
+                text = strip_program(self._read_input(self._session))
                 if not is_encodable(text):
                     self._print(
                         ["not run: the input is not valid UTF-8; set the terminal's encoding to UTF-8"],
@@ -417,9 +422,16 @@ class Prompt:
             _PROGRESS_DELAY_S, self.notify, f"{progress_message(command)}; press Ctrl-C to stop waiting"
         )
         try:
+            if refusal := explain_stray_selection(command, self._fetch_hosts):
+                return CommandResult(tuple(refusal), ok=False)
             return self._shell.run(command, show)
         finally:
             hint.kill(block=False)
+
+    def _fetch_hosts(self) -> list[MemberRow]:
+        """Return the node's current and former members, or none if it is disconnected."""
+        result = self._shell.run("members --json")
+        return [MemberRow(row) for row in in_slices(json.loads(result.lines[0]))] if result.ok else []
 
     def _output_result(self, result: CommandResult, parsed: ParsedLine) -> None:
         """Print a result or redirect it as typed. Output taller than the terminal goes to the pager.
@@ -430,7 +442,7 @@ class Prompt:
         lines = result.lines
         if not parsed.operator:
             folded = fold_departed(lines, [*map(as_text.line_kind, lines)])
-            lines = tuple(output.narrow_table(folded, size.columns))
+            lines = tuple(output.wrap_tags(output.narrow_table(folded, size.columns), size.columns))
             wrapped = [output.wrap_line(line, size.columns) for line in lines]
             is_long = "\n".join(wrapped).count("\n") + 1 >= size.rows
             may_page = not (toolkit.is_dumb_terminal() or toolkit.has_typeahead(self._session.input))

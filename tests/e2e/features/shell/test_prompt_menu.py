@@ -132,3 +132,18 @@ def test_expected_arguments_are_shown_until_the_line_is_entered(terminal: Prompt
     terminal.type("\r")
     terminal.wait_prompt("")
     assert "127.0.0.1:5001> set gossip.interval_s" in terminal.lines()
+
+
+def test_enter_inserts_a_highlighted_completion_and_otherwise_runs_the_line(terminal: PromptTerminal) -> None:
+    terminal.type("state " + TAB + TAB + "\r --json")
+    terminal.wait_prompt("state 0 --json")
+    terminal.type(CTRL_C + "state " + TAB + "\r")
+    terminal.wait_line("127.0.0.1:5001 --> 3")
+
+
+def test_a_pasted_command_runs_and_a_stray_selection_needs_two_dashes(terminal: PromptTerminal) -> None:
+    terminal.type("gossipd tags role=web\rgossipd event deploy role=web\r")
+    terminal.wait_line("not run: role=web looks like a selection.*")
+    assert "sent deploy to all members" not in terminal.lines()
+    terminal.type("event deploy -- role=web\r")
+    terminal.wait_line("sent deploy to all members")

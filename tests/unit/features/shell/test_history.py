@@ -94,3 +94,32 @@ def test_a_stuck_file_blocks_nothing_and_is_reported_once(tmp_path: Path) -> Non
         for _ in range(150):
             history.append_string("members")
         assert warnings == ["can't save the history: the file system does not respond"]
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        b"ls -l\n",
+        b"#1700000000\nls -l /srv\n" * 9000,
+        b"ls -l\n" + encode_entry("members"),
+        encode_entry("members") * 9000 + b"ls -l\n",
+        b"".join(encode_entry(f"select {number}") for number in range(9000)) + encode_entry("exit"),
+    ],
+    ids=["short", "bash", "foreign start", "foreign end", "pgcli"],
+)
+def test_the_file_of_another_program_is_never_changed(tmp_path, content):
+    path = tmp_path / "history"
+    path.write_bytes(content)
+    history, warning = open_history(str(path), pytest.fail)
+    with history.saving():
+        history.store_string("status")
+    assert "written by another program" in warning
+    assert path.read_bytes() == content
+
+
+@pytest.mark.parametrize(
+    "lines", [["ls", "hlep"], ["members", *(f"pasted {number}" for number in range(99))]]
+)
+def test_typos_and_a_crash_do_not_make_the_file_foreign(tmp_path, lines):
+    (tmp_path / "history").write_bytes(b"".join(map(encode_entry, lines)) + bytes(50))
+    assert HistoryFile(str(tmp_path / "history")).load() == lines

@@ -6,8 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.features.shell.output import narrow_table, shorten_toolbar, wrap_line
+from gossip.core.views.models import MemberView
+from gossip.features.shell.output import narrow_table, shorten_toolbar, wrap_line, wrap_tags
 from gossip.server.commands import as_json, as_text
+from gossip.server.commands.as_text import format_member_table
 
 
 @pytest.mark.parametrize(
@@ -73,3 +75,14 @@ def test_narrow_table_keeps_the_health_and_drops_the_address() -> None:
     assert list(map(as_text.line_kind, narrow_table(lines, 30))) == list(map(as_text.line_kind, lines))
     nameless = [line.replace("東京-1", "-     ") for line in lines]
     assert narrow_table(nameless, 30) == nameless
+
+
+@pytest.mark.parametrize("name_length", range(5, 50, 4))
+def test_tags_continue_under_their_heading_or_at_the_margin(name_length):
+    tags = {"http": "8080", "rack": "a", "role": "web", "version": "1.4.2", "zone": "eu-west-1"}
+    header, row = format_member_table([MemberView("10.0.0.1:5001", 0, name="n" * name_length, tags=tags)])
+    first, *rest = wrap_tags([header, row], 80)[len(wrap_tags([header], 80)) :]
+    has_room = header.index("tags") + len("zone=eu-west-1") <= 80
+    assert {len(line) - len(line.lstrip()) for line in rest} == {header.index("tags") if has_room else 2}
+    assert " ".join([first, *rest]).split() == row.split()
+    assert max(map(len, [first, *rest])) <= 80

@@ -1,0 +1,126 @@
+"""Notice a selection that was typed as free text, as in `event deploy v42 role=web`.
+
+Such a line acts on other hosts than the user means. Only the prompt refuses it, because a script may well
+mean the words as text. A word counts only if it fits the cluster, so `drain ticket=42` is just a reason.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Sequence
+
+from gossip.common.control.rows import MemberRow
+from gossip.common.usage.selector import SelectorError, parse_selector, parse_tag_term, select_named
+from gossip.core.text import normalize_text, printable
+from gossip.server.commands.as_text import DATA, StyledLine
+from gossip.server.commands.registry import Command, UsageError, command_in_line, parse_arguments, split_words
+
+
+def explain_stray_selection(line: str, fetch_hosts: Callable[[], Sequence[MemberRow]]) -> list[str]:
+    """Return the lines that refuse a command, or none. `fetch_hosts` is called only if there is free text."""
+    spec = command_in_line(line)
+    words = split_words(line)[1:]
+    if not spec.has_free_text:
+        return []
+    try:
+        args, given = parse_arguments(spec, words)
+    except UsageError:  # the node reports it
+        return []
+    insisted = len(words) - words.index("--") - 1 if "--" in words else 0
+    doubtful = args[: len(args) - insisted]
+    if not doubtful:
+        return []
+    if "tag" not in spec.options_by_name:
+        return _explain_other_host(spec, args, doubtful, fetch_hosts())
+    options = []
+    for name, values in given.items():
+        for value in values if isinstance(values, tuple) else [values]:
+            options += [f"--{name}"] if value is True else [f"--{name}", value]
+    return _explain_missing_option(spec, args, doubtful, options, fetch_hosts())
+
+
+def _explain_other_host(
+    spec: Command, args: Sequence[str], doubtful: Sequence[str], hosts: Sequence[MemberRow]
+) -> list[str]:
+    """Check a command for this host alone. A name counts only at the start, unlike in `moving to db-2`."""
+    others = [host for host in hosts if not host.is_own]
+    if any(host.is_live and " ".join(args) in (host.name, host.address) for host in others):
+        return []  # the node refuses this itself, even after `--`
+    selection = []
+    is_leading = True
+    for word in doubtful:
+        is_tag = _looks_like_tag(word, hosts)
+        is_leading = is_leading and (is_tag or bool(_find_named(word, hosts)))
+        if is_tag or is_leading:
+            selection.append(word)
+    tags = parse_selector(word for word in selection if "=" in word)
+    selected = [host for word in selection for host in _find_named(word, hosts)] or tags.select(hosts)
+    if not selection or (selected and all(host.is_own for host in selected)):
+        return []
+    return [
+        f"not run: {_join(selection)} looks like a selection, but {spec.name} applies only to this host",
+        "on each host that you mean, run:",
+        _format_command("gossipd", spec.name, *(word for word in args if word not in selection)),
+        f"to {spec.name} this host with that text, type:",
+        _format_command(spec.name, "--", *args),
+    ]
+
+
+def _explain_missing_option(
+    spec: Command,
+    args: Sequence[str],
+    doubtful: Sequence[str],
+    options: Sequence[str],
+    hosts: Sequence[MemberRow],
+) -> list[str]:
+    """Check a command that is sent to all members unless `--tag` or `--to` selects some."""
+    if len(args) == 1 or args[0].isalpha():  # `event backup` is fine, even if a host has that name
+        doubtful = doubtful[1:]
+    tags = [word for word in doubtful if _looks_like_tag(word, hosts)]
+    names = []
+    if "--tag" not in options and "--to" not in options:  # in `ask ping db-1 --to web-1`, db-1 is text
+        names = [word for word in doubtful if word.strip("*?") and _find_named(word, hosts)]
+    if not tags and not names:
+        return []
+    intended = [word for word in args if word not in (*tags, *names)]
+    intended += [*options, *(part for tag in tags for part in ("--tag", tag))]
+    advice = "to select hosts, type:"
+    named = [host for word in names for host in _find_named(word, hosts)]
+    if len(named) == 1 and "to" in spec.options_by_name:
+        intended += ["--to", names[0] if names[0] == named[0].name else named[0].address]
+    elif named:
+        advice = "to select hosts, name a tag that only they have:"
+        intended += ["--tag", "KEY=VALUE"]
+    return [
+        f"not run: {_join([*names, *tags])} looks like a selection, but would be sent as text",
+        advice,
+        _format_command(spec.name, *intended),
+        "to send it as text, type:",
+        _format_command(spec.name, *options, "--", *args),
+    ]
+
+
+def _looks_like_tag(word: str, hosts: Sequence[MemberRow]) -> bool:
+    """Return whether a word is about a tag in use. `role=wbe` is a typo, but a new `version=42` is text."""
+    try:
+        term = parse_tag_term(word)
+    except SelectorError:
+        return False
+    if not any(term.key in host.tags for host in hosts):
+        return False
+    return bool(term.select(hosts)) or not any(map(str.isdigit, term.value))
+
+
+def _find_named(word: str, hosts: Sequence[MemberRow]) -> list[MemberRow]:
+    """Return the hosts that a word such as `web-1:` or `web-1,web-2` names. A number is not a port here."""
+    names = normalize_text(word).removesuffix(":").split(",")
+    return [host for name in names if not name.isdigit() for host in select_named(hosts, name)]
+
+
+def _join(words: Sequence[str]) -> str:
+    return printable(shlex.join(words))
+
+
+def _format_command(*words: str) -> StyledLine:
+    """Return a line to copy, which the prompt does not wrap."""
+    return StyledLine(f"  {_join(words)}", DATA)
