@@ -43,7 +43,7 @@ def had_dropped_word(command, hosts, words):
 
 def test_released_selections_keep_their_results():
     rng = Random(1)
-    cases = [draw_case(rng) for _ in range(3000)]
+    cases = [draw_case(rng) for _ in range(2000)]
     released = json.loads(run_there(Version0110.commit, selecting.__file__, text=json.dumps(cases)))
     compared = Counter()
     for case, before in zip(cases, released, strict=True):

@@ -10,7 +10,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from fnmatch import translate
-from functools import cache
+from functools import cache, partial
+from operator import eq
 from typing import NamedTuple, Protocol, TypeVar
 
 from gossip.common.util.slices import in_slices
@@ -52,7 +53,7 @@ class TagTerm(NamedTuple):
 
     def select(self, hosts: Iterable[_Host]) -> list[_Host]:
         """Return the hosts that satisfy this term, in the given order."""
-        matches = compile_pattern(self.value) if self.is_pattern else self.value.__eq__
+        matches = compile_pattern(self.value) if self.is_pattern else partial(eq, self.value)
 
         @cache  # a cluster has few distinct values
         def is_wanted(value: str | None) -> bool:
@@ -160,10 +161,12 @@ def select_named(hosts: Sequence[_Host], word: str, *, allow_parts: bool = False
     If there are none and `allow_parts` is set, return those whose name or address contains the word.
     """
     matches = compile_pattern(word)
+    may_be_address = may_match_address(word)
     found = [
         host
         for host in in_slices(hosts)
-        if (host.name and matches(host.name)) or matches(host.address) or matches(read_ip(host))
+        if (host.name and matches(host.name))
+        or (may_be_address and (matches(host.address) or matches(read_ip(host))))
     ]
     if not found and word.isdigit():
         found = [host for host in in_slices(hosts) if host.address.endswith(f":{word}")]
@@ -183,6 +186,11 @@ def read_ip(host: Host) -> str:
     return host.address.rpartition(":")[0].strip("[]")
 
 
+def may_match_address(word: str) -> bool:
+    """Return whether a word has only wildcards and the characters of an address."""
+    return not word.strip("0123456789abcdef.:[]*?")
+
+
 def has_wildcard(word: str) -> bool:
     """Return whether a word is a pattern."""
     return "*" in word or "?" in word
@@ -190,6 +198,8 @@ def has_wildcard(word: str) -> bool:
 
 def compile_pattern(pattern: str) -> Callable[[str], object]:
     """Return a test for a case-sensitive glob. A bracket is literal, as in an IPv6 address."""
+    if not has_wildcard(pattern):
+        return partial(eq, pattern)
     return re.compile(translate(pattern.replace("[", "[[]"))).match
 
 

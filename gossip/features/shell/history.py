@@ -43,7 +43,7 @@ _TRIMMED_BYTES = FILE_MAX_BYTES * 3 // 4  # leaves room, so that few commands ca
 _ENTRY_MAX_BYTES = FILE_MAX_BYTES // 8  # one pasted line must not displace the whole history
 _ENTRY_START = re.compile(rb"(?=\n# )")
 _FOREIGN_LINE = re.compile(rb"\n[^#+\r\n\0]")  # a crash can leave zeros in our own file
-_JUDGED_LINES_MIN = 20  # fewer may all be typos
+_SAMPLE_LINES_MIN = 20  # fewer may all be typos
 _RECEIVER_ASSIGNMENT = re.compile(r"""(?i)notify\.urls?["']?[\s=]+[^\s=|>#-]""")
 # A webhook, or a place where one is likely: a pipeline, a program's arguments, or an alert setting.
 _WEBHOOK_CONTEXT = re.compile(r"(?i)hook|ntfy|notify|exec:|\|")
@@ -256,7 +256,7 @@ def _is_foreign(file: BinaryIO) -> bool:
         return True
     lines = {strip_program(_decode_entry(entry)).strip() for entry in _ENTRY_START.split(head)} - {""}
     names = [line.split()[0] for line in lines]
-    if len(names) < _JUDGED_LINES_MIN or "members" in names:  # ours, even if a log was pasted by accident
+    if len(names) < _SAMPLE_LINES_MIN or "members" in names:  # ours, even if a log was pasted by accident
         return False
     return sum(map(is_shell_command, names)) < len(names) / 10
 

@@ -15,6 +15,7 @@ from gossip.common.usage.selector import (
     TagTerm,
     compile_pattern,
     has_wildcard,
+    may_match_address,
     parse_selector,
     parse_tag_term,
     read_ip,
@@ -22,7 +23,7 @@ from gossip.common.usage.selector import (
     select_named,
 )
 from gossip.common.util.slices import in_slices
-from gossip.core.text import normalize_text
+from gossip.core.text import normalize_text, split_key_value
 from gossip.core.views.models import MemberView
 from gossip.server.commands import as_text
 
@@ -33,6 +34,7 @@ _HEALTH_WORDS: Final = (
     *("flapping", "unsteady", "distrusted", "dead", "left", "misbehaving", "banned", "blocked"),
 )
 _HEALTH_PREFIX_MIN: Final = 3
+_NARROWED_NOTE: Final = "roll may select more hosts with these words; check with roll --dry-run"
 
 
 def list_members(
@@ -41,15 +43,16 @@ def list_members(
     """Return the members that `words` and `--tag` values select, and a note or "". Raise SelectorError."""
     selector = parse_selector(words, tags)
     narrowed = list(members) if may_narrow(selector, members) else []
+    names = []  # without the words about health
     for word in map(normalize_text, (*tags, *words)):
-        narrowed = narrow_members(narrowed, word) or _select_by_health(narrowed, [word])
-    if not narrowed:
+        found = narrow_members(narrowed, word)
+        if found and word in selector.names:
+            names.append(word)
+        narrowed = found or _select_by_health(narrowed, [word])
+    if not narrowed and _may_select_more(selector):
         return _select_alternatives(members, selector)
-    if _may_select_more(selector):
-        count = len(_select_alternatives(members, selector)[0])
-        if count > len(narrowed):
-            return narrowed, f"these hosts match every word by name or tag; roll would select up to {count}"
-    return narrowed, ""
+    is_ambiguous = len(narrowed) < len(members) and _may_select_more(Selector(tuple(names), selector.tags))
+    return narrowed, _NARROWED_NOTE if is_ambiguous else ""
 
 
 def may_narrow(selector: Selector, members: Sequence[MemberView]) -> bool:
@@ -80,10 +83,12 @@ def narrow_by_tag(members: Sequence[MemberView], term: TagTerm) -> list[MemberVi
 
 
 def _may_select_more(selector: Selector) -> bool:
-    """Return whether a selector has alternatives, or a pattern that could match addresses too."""
+    """Return whether a selector has an operator, alternatives, or a pattern that could match addresses."""
+    if any((term.key, term.value) != split_key_value(term.word) for term in selector.tags):
+        return True
     if len(selector.names) > 1 or len(selector.group_tags()) < len(selector.tags):
         return True
-    return any(has_wildcard(name) and not name[0].isalpha() for name in selector.names)
+    return any(has_wildcard(name) and may_match_address(name) for name in selector.names)
 
 
 def _select_alternatives(members: Sequence[MemberView], selector: Selector) -> tuple[list[MemberView], str]:
@@ -105,8 +110,9 @@ def _is_health_word(word: str) -> bool:
 
 
 def _select_by_health(members: Sequence[MemberView], words: Sequence[str]) -> list[MemberView]:
-    found = {id(view) for word in words for view in in_slices(members) if _has_health(view, word)}
-    return [view for view in members if id(view) in found] if found else []
+    found = [view for word in words for view in in_slices(members) if _has_health(view, word)]
+    wanted = {*map(id, found)}
+    return [view for view in members if id(view) in wanted] if found else []
 
 
 def _has_health(view: MemberView, text: str) -> bool:

@@ -342,7 +342,7 @@ def _filter_history(
     narrowed = entries if may_narrow(selector, hosts) else []
     for word in words:
         named = {view.host_id for view in narrow_members(hosts, word)}
-        narrowed = [each for each in narrowed if each.host_id in named or _mentions(each, word)]
+        narrowed = [each for each in narrowed if each.host_id in named or _has_text(each, word)]
     if narrowed or not entries:
         return narrowed
     selector.require_sound_exclusions(hosts)
@@ -354,11 +354,11 @@ def _filter_history(
     selector = selector._replace(names=tuple(word for word in selector.names if word not in texts))
     selected = {view.host_id for view in selector.select(hosts, allow_parts=True)}
     return [
-        each for each in entries if each.host_id in selected and all(_mentions(each, text) for text in texts)
+        each for each in entries if each.host_id in selected and all(_has_text(each, text) for text in texts)
     ]
 
 
-def _mentions(entry: HistoryEntry, text: str) -> bool:
+def _has_text(entry: HistoryEntry, text: str) -> bool:
     return text == entry.kind or text in member_text.format_history_entry(entry)
 
 

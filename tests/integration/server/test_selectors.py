@@ -133,7 +133,8 @@ def test_a_word_without_effect_is_reported(words, note, capsys):
 
 def test_overlapping_patterns_keep_their_released_result_with_a_note():
     assert members("web-* *-1") == "web-1"
-    assert run_command(build_node(), "members web-* *-1").hint.endswith("roll would select up to 4")
+    assert run_command(build_node(), "members web-* *-1").hint.startswith("roll may select more")
+    assert run_command(build_node(), "members web-* healthy").hint == ""
 
 
 @pytest.mark.parametrize("words", ["role=web", "role=w*", "role=web role=cache"])

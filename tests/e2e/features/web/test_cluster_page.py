@@ -96,6 +96,7 @@ def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
     if getattr(request, "param", None) is _EXAMPLE_HOSTS:
         for row, host in zip(machines, HOSTS, strict=True):
             row.update(name=host.name, address=host.address, tags=host.tags)
+        news["own"] = HOSTS[0].address
     elif len(machines) == 2:
         machines[-1]["tags"] = {"role": "db"}
     elif len(machines) == 4:
@@ -236,7 +237,6 @@ def test_a_tag_may_be_named_like_a_property_of_every_object(page: Page) -> None:
 
 @pytest.mark.parametrize("page", [_EXAMPLE_HOSTS], indirect=True)
 def test_the_filter_selects_as_the_commands_do_and_still_searches_the_text(page: Page) -> None:
-    page.add_style_tag(content="#controls { display: flex !important }")  # so few hosts get no filter
     searches = [("WEB zone=B", "web-2"), ("role=w", "web-1 web-2"), ("web dead", ""), ("(*[", "")]
     for words, names in [*SELECTIONS, *searches, ("lb db healthy", "db-1 lb-1")]:
         page.fill("#filter", words)
