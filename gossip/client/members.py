@@ -249,9 +249,8 @@ class Answer:
     took_s: float
 
 
-def member_from_row(fields: Mapping[str, Any]) -> Member:
+def member_from_row(row: MemberRow) -> Member:
     """Convert a live member's row from the control socket into a Member, hiding reserved tags."""
-    row = MemberRow(fields)
     tags = row.tags
     started = row.started
     if any(name.startswith(RESERVED_TAG_PREFIX) for name in tags):

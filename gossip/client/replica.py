@@ -25,7 +25,8 @@ from gossip.client.members import (
     member_from_row,
 )
 from gossip.client.snapshot import MemberSnapshot
-from gossip.common.control.client import LIVE_STATUSES, ControlMessage
+from gossip.common.control.client import ControlMessage
+from gossip.common.control.rows import MemberRow
 
 
 class Replica:
@@ -41,7 +42,7 @@ class Replica:
         self.address = address
         self.snapshot = snapshot or MemberSnapshot()
         self.is_frozen = False
-        self._rows_since_request: dict[str, ControlMessage] | None = None  # set while a sync is pending
+        self._rows_since_request: dict[str, MemberRow] | None = None  # set while a sync is pending
         # No lock: threads subscribe while another thread emits, but single dict operations are atomic.
         self._subscribers: dict[int, weakref.ref[Events]] = {}
 
@@ -74,7 +75,7 @@ class Replica:
         Rows received since `begin_full_sync` override the list. A member that is not listed is reported as
         dead, because nothing shows that it has left. A frozen replica discards the list.
         """
-        current = {row["address"]: row for row in rows} | (self._rows_since_request or {})
+        current = {row.address: row for row in map(MemberRow, rows)} | (self._rows_since_request or {})
         self._rows_since_request = None
         if self.is_frozen:
             return
@@ -95,11 +96,11 @@ class Replica:
         """
         if message["lost"]:
             self.emit(EventsLost(message["lost"]))
-        row = message["member"]
         event = message["event"]
-        if row is not None:
+        if message["member"] is not None:
+            row = MemberRow(message["member"])
             if self._rows_since_request is not None:
-                self._rows_since_request[row["address"]] = row
+                self._rows_since_request[row.address] = row
             if not self.is_frozen:
                 changes: dict[str, Member | None] = {}
                 self._publish(changes, [*self._diff_row(row, changes, event["event"] if event else "")])
@@ -114,20 +115,20 @@ class Replica:
             self._publish({self.address: now}, [MemberUpdated(now, before)])
 
     def _diff_row(
-        self, row: ControlMessage, changes: dict[str, Member | None], event: str = ""
+        self, row: MemberRow, changes: dict[str, Member | None], event: str = ""
     ) -> Iterator[Event]:
         """Compare a row with the snapshot: yield the resulting events, and add the update to `changes`.
 
         `event` names the node's event that came with the row.
         """
-        address = row["address"]
+        address = row.address
         before = self.snapshot.members.get(address)
-        if row["status"] not in LIVE_STATUSES:
+        if not row.is_live:
             if before is not None:
                 changes[address] = None
-                yield self._describe_departure(before, row["status"], row["blacklisted"] or "", event)
+                yield self._describe_departure(before, row.status, row.blacklisted or "", event)
             return
-        if before is None and row.get("unconfirmed"):  # only the node's snapshot knows of it
+        if before is None and row.unconfirmed:  # only the node's snapshot knows of it
             return
         now = member_from_row(row)
         if before is None or _compared_fields(before) != _compared_fields(now):

@@ -24,6 +24,7 @@ from gossip.core.effects import Instant
 from gossip.core.host import HostId, address_of
 from gossip.core.membership.feed import HostChange
 from gossip.core.states import Cause
+from gossip.core.views.check_rules import list_unexcused_checks
 from gossip.core.views.models import MemberReport, MemberView, find_successor
 from gossip.core.wire.address import Address
 from gossip.features.alerts.incidents import IncidentTracker
@@ -191,7 +192,7 @@ class _CheckStates(NamedTuple):
 def _read_checks(source: MemberView | ev.MemberUnhealthy) -> _CheckStates:
     """Return the states of a member's checks. Starting checks are undecided, as are a drained host's."""
     if isinstance(source, MemberView):
-        failing = {each.name: 1 for each in source.failing if each.name not in source.excused}
+        failing = {each.name: 1 for each in list_unexcused_checks(source)}
         starting = {each.name for each in source.starting}
     else:
         failing = dict.fromkeys(source.failing, 1)

@@ -14,6 +14,7 @@ from gossip import Member
 from gossip.client.members import Tags, member_from_row
 from gossip.client.rendezvous import OwnerCache
 from gossip.client.snapshot import MemberSnapshot
+from gossip.common.control.rows import MemberRow
 
 MEMBERS = [Member(f"10.0.0.{number}:5001") for number in range(1, 7)]
 
@@ -143,19 +144,19 @@ def test_the_oldest_is_stable_when_members_join() -> None:
 def test_reserved_tags_are_hidden_and_give_the_start_time() -> None:
     row = {"address": "10.0.0.1:5001", "name": None, "state": 3, "status": "ok", "timestamp": 9}
     released = member_from_row(
-        row | {"tags": {"role": "db", "gossipd.since": "1797974325", "gossipd.new": "x"}}
+        MemberRow(row | {"tags": {"role": "db", "gossipd.since": "1797974325", "gossipd.new": "x"}})
     )
-    todays = member_from_row(row | {"tags": {"role": "db"}, "started": 1797974325})
+    todays = member_from_row(MemberRow(row | {"tags": {"role": "db"}, "started": 1797974325}))
     for member in (released, todays):
         assert (member.tags, member.started) == ({"role": "db"}, 1797974325)
-    assert member_from_row(row | {"tags": {"gossipd.since": "soon"}}).started == 0
+    assert member_from_row(MemberRow(row | {"tags": {"gossipd.since": "soon"}})).started == 0
 
 
 def test_health_and_reachability_are_read_from_a_row() -> None:
     row = {"address": "10.0.0.1:5001", "name": None, "state": 3, "status": "ok", "timestamp": 9, "tags": {}}
     healthy, unhealthy = (
-        member_from_row(row),
-        member_from_row(row | {"ill": "drained", "unreachable_s": 5.0, "unsteady_s": None}),
+        member_from_row(MemberRow(row)),
+        member_from_row(MemberRow(row | {"ill": "drained", "unreachable_s": 5.0, "unsteady_s": None})),
     )
     assert (healthy.ill, healthy.unreachable_s, healthy.unsteady_s) == ("", None, None)
     assert (unhealthy.ill, unhealthy.health, unhealthy.unsteady_s) == ("drained", "ok", None)

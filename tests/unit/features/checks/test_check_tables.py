@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from gossip.client.members import FailingCheck, member_from_row
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.loader import load_config, load_settings
+from gossip.common.control.rows import MemberRow
 from gossip.common.presentation.member_text import describe_condition
 from gossip.core import events as ev
 from gossip.core.settings import CheckSettings, HealthSettings, resolve_checks
@@ -198,7 +199,7 @@ def test_every_view_shows_what_a_failure_affects(affects, wording, finding, labe
     assert format_health(own).startswith(f"disk fails: full; {wording}, since ")
     assert describe_condition(own).note == f"disk fails: full; {wording}"
     assert finding in f"{find_host_problems(ClusterState([own], (), (), world.now.wall))[0].message}:"
-    member = member_from_row(to_builtins(own))
+    member = member_from_row(MemberRow(to_builtins(own)))
     assert member.failing == (FailingCheck("disk", "full", affects),)
     assert bool(member.ill) == bool(affects) != own.usable
     _, out_of_service, checks = collect_out_of_service(world.node.views.out_of_service(world.now))
