@@ -59,7 +59,7 @@ def test_order_is_stable_and_alternates_racks() -> None:
 
 
 def test_members_with_the_same_name_are_identified_by_address() -> None:
-    twins = [replace(member("web-1"), id=f"[fd00::{at}]:5001") for at in (1, 2)]
+    twins = [replace(member("web-1"), id=f"[fd00::{at}]:5001", address=f"[fd00::{at}]:5001") for at in (1, 2)]
     assert names(select_members(twins, parse_selector(["web-1"]))) == "[fd00::1]:5001 [fd00::2]:5001"
     assert select_members(twins, parse_selector(["[fd00::2]:5001"])) == twins[1:]
 
