@@ -73,7 +73,7 @@ def _joins(user: TerminalUser, peer: Node, liar: Node) -> None:
     # With two to choose from a Tab shows them, two more choose the second.
     user.screen.type(f"join {TAB}")
     user.screen.wait_line(rf" +{peer.address}  member, state 4, answered \ds ago")
-    user.screen.type(TAB + TAB + ENTER)
+    user.screen.type(TAB + TAB + ENTER + ENTER)
     user.screen.wait_line(rf"{liar.address} --> 5: a member")
     user.wait_for_event("pull_finished", peer=liar.address, purpose="user")
 
@@ -200,7 +200,7 @@ def _finds_a_liar_and_blocks_it(user: TerminalUser, peer: Node, liar: Node) -> N
     screen.type(CTRL_C)
     screen.wait_line(f"no longer tracing {bad}")
     screen.wait(lambda: screen.prompt() == "")
-    user.run(f"blo{TAB}{TAB}{TAB}{TAB}", f"{bad} is blocked")
+    user.run(f"blo{TAB}{TAB}{TAB}{TAB}{ENTER}", f"{bad} is blocked")
     user.wait_for_event("member_blocked", member=bad)
     user.wait_for_row(-1, rf"^ {own} --> 3 \| 2 members \| 1 blocked$")
     user.run("blacklist", rf"{bad} +blocked +\d+s +never \(blocked\) +0")
