@@ -31,6 +31,7 @@ from gossip.client.queries import QueryHandlers
 from gossip.client.replica import Replica
 from gossip.client.snapshot import MemberSnapshot
 from gossip.common.config.loader import ConfigError, flatten_tables, load_settings
+from gossip.common.usage.selector import Selector
 from gossip.common.util.program import FROM_PYTHON_OPTION
 from gossip.core.effects import Instant, Output
 from gossip.core.events import Event
@@ -39,7 +40,6 @@ from gossip.core.user_messages import MAX_ANSWER_BYTES, describe_size_error
 from gossip.core.views.models import MemberReport, MemberView, NodeStatus
 from gossip.core.wire.address import Address, is_in_networks
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.record import matches_tags
 from gossip.lab.sim import world as sim
 from gossip.lab.sim.clock import EPOCH, NodeClock
 from gossip.lab.sim.network import block_between
@@ -391,19 +391,19 @@ class _SimulatedNodeApi:
         self,
         name: str,
         text: str,
-        tags: Mapping[str, str],
+        selector: Selector,
         timeout_s: float,
         on_response: Callable[[QueryResponse], None],
         only: Address | None = None,
     ) -> None:
-        """Query each member with `tags` (or `only` one) in turn, and pass each result to the callback."""
+        """Query each selected member (or `only` one) in turn, and pass each result to the callback."""
         own = self._actor.address
         # Raises ValueError for an invalid query.
         self._actor.node.messages.create_query(own, name, text, self.now)
         question = Question(name, text, str(own))
-        for view in self.members():
+        for view in selector.select(self.members()):
             address = view.entry.address
-            if matches_tags(view.tags, tags) and only in (None, address):
+            if only in (None, address):
                 began = monotonic()
                 reply, problem = self._world.ask(address, question, timeout_s)
                 took_s = round(monotonic() - began, 3)

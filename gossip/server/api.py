@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Literal, Protocol
 
 from msgspec import Struct
 
+from gossip.common.usage.selector import Selector
 from gossip.core.events import Event, PullFailed, PullFinished
 from gossip.core.host import HostId
 from gossip.core.settings import SettingDifference, Settings
@@ -184,12 +185,12 @@ class NodeApi(Protocol):
         self,
         name: str,
         text: str,
-        tags: Mapping[str, str],
+        selector: Selector,
         timeout_s: float,
         on_response: Callable[[QueryResponse], None],
         only: Address | None = None,
     ) -> None:
-        """Query all members that have `tags`, or `only` one of them, and block until all are done.
+        """Query the selected members, or `only` one of them, and block until all are done.
 
         `on_response` is called once per member when it answers, refuses or times out. Raise ValueError,
         with a message for the user, if the query is invalid.

@@ -17,6 +17,7 @@ import gevent
 from msgspec.structs import replace
 
 from gossip.common.config.loader import SettingsLoader, advertised_address
+from gossip.common.usage.selector import Selector
 from gossip.common.util.slices import in_slices
 from gossip.core.adversarial_node import AdversarialNode
 from gossip.core.adversary import controller
@@ -41,7 +42,6 @@ from gossip.core.wire.address import Address, split_host_port
 from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import HealthFailure
-from gossip.core.wire.record import matches_tags
 from gossip.server.api import JoinReport, Problem, QueryResponse, TableReadResult
 from gossip.server.driver.driver import Driver
 from gossip.server.driver.handlers import now
@@ -477,12 +477,12 @@ class Daemon:
         self,
         name: str,
         text: str,
-        tags: Mapping[str, str],
+        selector: Selector,
         timeout_s: float,
         on_response: Callable[[QueryResponse], None],
         only: Address | None = None,
     ) -> None:
-        targets = [view for view in self.members() if matches_tags(view.tags, tags)]
+        targets = selector.select(self.members())
         if only is not None:
             targets = [view for view in targets if view.entry.address == only]
         self.driver.queries.ask(targets, name, text, timeout_s, on_response)

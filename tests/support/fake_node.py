@@ -10,6 +10,7 @@ from typing import Any
 from gevent.event import Event as Flag
 from msgspec.structs import replace
 
+from gossip.common.usage.selector import Selector
 from gossip.core.effects import Instant
 from gossip.core.events import Event
 from gossip.core.settings import LiveSettings, Settings
@@ -235,12 +236,12 @@ class FakeNodeApi:
         self,
         name: str,
         text: str,
-        tags: Mapping[str, str],
+        selector: Selector,
         timeout_s: float,
         tell: Callable[[QueryResponse], None],
         only: Address | None = None,
     ) -> None:
-        self.sent.append((name, text, tags, timeout_s, *filter(None, [only])))
+        self.sent.append((name, text, selector, timeout_s, *filter(None, [only])))
         for answer in self.answers:
             tell(answer)
             self.on_answer()

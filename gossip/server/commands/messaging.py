@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 
 from gossip.common.config.setting_types import parse_seconds
 from gossip.common.usage.selector import (
+    Selector,
     parse_selector,
 )
 from gossip.common.util.typos import find_filter_typo
@@ -56,7 +57,7 @@ def _event(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> Comman
     """Run `event`: broadcast a user event to the members with the given tags. Delivery is not confirmed."""
     name, *words = args
     members = node.members()
-    tags = _require_exact_tags(members, tag, "event")
+    tags = _require_exact_tags(members, tag)
     if not any(matches_tags(view.tags, tags) for view in members):
         raise _no_match_error(tag)
     try:
@@ -124,7 +125,7 @@ def _ask(
 
     name, *words = args
     only = resolve_node(node, to) if to else None
-    tags = _require_exact_tags(node.members(), tag, "ask")
+    selector = _parse_tag_options(node.members(), tag) if tag else Selector()
     try:
         timeout_s = parse_seconds(timeout) if timeout else _TIMEOUT_S
     except ValueError:
@@ -133,7 +134,7 @@ def _ask(
         expected = f"expected --timeout SECONDS, more than 0 and at most {_TIMEOUT_MAX_S:g}"
         raise UsageError(f"{expected}; got {escape_input(timeout)}")
     try:
-        node.ask(name, " ".join(filter(None, words)), tags, timeout_s, on_response, only)
+        node.ask(name, " ".join(filter(None, words)), selector, timeout_s, on_response, only)
     except ValueError as error:
         raise CommandError(str(error)) from None
     if not responses and only is not None:
@@ -144,15 +145,20 @@ def _ask(
     return CommandResult(() if json else tuple(format_query_failures(failed)), ok=not failed)
 
 
-def _require_exact_tags(members: Sequence[MemberView], tag: Sequence[str], name: str) -> dict[str, str]:
+def _parse_tag_options(members: Sequence[MemberView], tag: Sequence[str]) -> Selector:
+    selector = parse_selector(tags=tag).prefer_literal_tags(members)
+    selector.require_sound_exclusions(members)
+    return selector
+
+
+def _require_exact_tags(members: Sequence[MemberView], tag: Sequence[str]) -> dict[str, str]:
     """Return `--tag` values as the wire carries them: one exact value for each key.
 
     For any other selection, raise CommandError with the options that together reach the same members.
     """
-    selector = parse_selector(tags=tag).prefer_literal_tags(members)
+    selector = _parse_tag_options(members, tag)
     if all(first.is_exact and not others for first, *others in selector.group_tags()):
         return {term.key: term.value for term in selector.tags}
-    selector.require_sound_exclusions(members)
     keys = dict.fromkeys(term.key for term in selector.tags)
 
     def format_options(view: MemberView) -> str:
@@ -164,7 +170,7 @@ def _require_exact_tags(members: Sequence[MemberView], tag: Sequence[str], name:
     advice = "run it with " + printable(", then with ".join(options))
     if len(options) > _SUGGESTIONS_MAX:
         advice = "give those members a shared tag, and select that"
-    raise CommandError(f"not sent: {name} carries only one exact value for each tag; {advice}")
+    raise CommandError(f"not sent: event carries only one exact value for each tag; {advice}")
 
 
 def _no_match_error(tag: Sequence[str]) -> CommandError:

@@ -160,7 +160,7 @@ def _split_into_batches(hosts: Sequence[HostId]) -> Iterator[list[str]]:
 def _query(node: NodeApi, batch: Sequence[str], only: Address | None = None) -> list[QueryResponse]:
     """Send one retire query to all members, or to `only`, and return the responses."""
     responses: list[QueryResponse] = []
-    node.ask(RETIRE_QUERY, " ".join(batch), {}, _TIMEOUT_S, responses.append, only)
+    node.ask(RETIRE_QUERY, " ".join(batch), Selector(), _TIMEOUT_S, responses.append, only)
     return responses
 
 

@@ -9,6 +9,7 @@ import pytest
 from gevent import socket
 from gevent.event import AsyncResult
 
+from gossip.common.usage.selector import Selector, parse_selector
 from gossip.core.user_messages import MAX_ANSWER_BYTES, RETIRE_FORGOTTEN
 from gossip.process.wiring import forward_query_to_programs
 from gossip.server.api import QueryResponse
@@ -78,17 +79,17 @@ def test_all_members_with_some_tags_are_asked_at_once(start: StartDaemon) -> Non
         )
     nodes[2].daemon.register(Feature(answer_query=lambda *_: b"x" * 2 * MAX_ANSWER_BYTES))
     answers: list[QueryResponse] = []
-    nodes[0].daemon.ask("uptime", "now", {}, 20.0, answers.append)
+    nodes[0].daemon.ask("uptime", "now", Selector(), 20.0, answers.append)
     found = {answer.member: (answer.text, answer.problem) for answer in answers}
     response = f"{first} uptime now"
     assert found == {first: (response, ""), second: (response, ""), third: ("x" * MAX_ANSWER_BYTES, "")}
     answers.clear()
-    nodes[0].daemon.ask("uptime", "now", {"role": "web"}, 20.0, answers.append)
+    nodes[0].daemon.ask("uptime", "now", parse_selector(["role=w*"]), 20.0, answers.append)
     assert answers == []
-    nodes[0].daemon.ask("uptime", "now", {}, 20.0, answers.append, second)
+    nodes[0].daemon.ask("uptime", "now", Selector(), 20.0, answers.append, second)
     assert [answer.member for answer in answers] == [second]
     with pytest.raises(ValueError, match="a name has"):
-        nodes[0].daemon.ask("two words", "", {}, 20.0, answers.append)
+        nodes[0].daemon.ask("two words", "", Selector(), 20.0, answers.append)
 
 
 class Programs:
@@ -131,7 +132,7 @@ def test_programs_answer_permitted_senders_and_hooks_answer_other_queries(
         forward = partial(forward_query_to_programs, node.daemon, program)
         node.daemon.register(Feature(answer_query=forward))
     answers: list[QueryResponse] = []
-    nodes[0].daemon.ask("load", "now", {}, 20.0, answers.append)
+    nodes[0].daemon.ask("load", "now", Selector(), 20.0, answers.append)
     found = {answer.member: (answer.text, answer.problem) for answer in answers}
     assert found == {
         asker: response,
@@ -140,7 +141,7 @@ def test_programs_answer_permitted_senders_and_hooks_answer_other_queries(
     }
     assert [program.asked for program in programs] == [[f"{asker} load now"], [f"{asker} load now"], []]
     answers.clear()
-    nodes[0].daemon.ask("uptime", "", {}, 20.0, answers.append)
+    nodes[0].daemon.ask("uptime", "", Selector(), 20.0, answers.append)
     assert [answer.text for answer in answers] == ["a hook"] * 3
 
 
@@ -207,5 +208,5 @@ def test_a_client_that_disconnects_before_the_answer_is_no_crash(start: StartDae
         raise BrokenPipeError
 
     with pytest.raises(BrokenPipeError):
-        start(*free_addresses(1)).daemon.ask("load", "", {}, 20.0, send_to_client)
+        start(*free_addresses(1)).daemon.ask("load", "", Selector(), 20.0, send_to_client)
     assert not CRASHES

@@ -56,6 +56,12 @@ def retire(words):
     return join_names(host for host in HOSTS for query in node.sent if host.address in query[1].split())
 
 
+def ask(options):
+    node = build_node()
+    run_command(node, f"ask uptime {options}")
+    return join_names(node.sent[0][2].select(HOSTS))
+
+
 def roll(words):
     parser = build_parser()
     known = read_members(decode_view({"rows": to_builtins(HOSTS)}))
@@ -84,7 +90,8 @@ def test_a_command_passes_the_table(command):
 
 @pytest.mark.parametrize(("words", "names"), BY_TAG)
 def test_tag_options_pass_the_table(words, names, follow):
-    assert members(as_options(words)) == retire(as_options(words)) == follow(words) == names
+    options = as_options(words)
+    assert members(options) == retire(options) == ask(options) == follow(words) == names
 
 
 @pytest.mark.parametrize(("words", "names"), BY_TAG)

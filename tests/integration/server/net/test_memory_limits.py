@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from gevent.event import Event
 from msgspec.structs import replace
 
+from gossip.common.usage.selector import Selector
 from gossip.core.effects import BufferedReply
 from gossip.core.settings import ListenerSettings, StreamSettings
 from gossip.core.wire.reply import RawReply, ReplyEnd
@@ -193,7 +194,7 @@ def test_queries_beyond_the_limit_are_refused_until_others_are_answered(start, m
     asked.daemon.register(Feature(answer_query=lambda *_: may_answer.wait() and b"done"))
 
     def ask():
-        asking.daemon.ask("load", "", {}, WAIT_TIMEOUT_S, answers.append, first)
+        asking.daemon.ask("load", "", Selector(), WAIT_TIMEOUT_S, answers.append, first)
 
     queries = [gevent.spawn(ask) for _ in range(3)]
     wait_until(lambda: answers, "the refusal")

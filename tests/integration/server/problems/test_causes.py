@@ -9,6 +9,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from gossip.common.usage.selector import Selector
 from gossip.common.util import program
 from gossip.core import events as ev
 from gossip.core.wire.address import Address
@@ -180,7 +181,7 @@ def test_a_refused_query_carries_its_reason(start: StartDaemon, monkeypatch):
     wait_until(lambda: len(asker.states()) == len(peer.states()) == 2)
     answers: list[QueryResponse] = []
     for _ in range(2):
-        asker.daemon.ask("load", "", {}, 20.0, answers.append, second)
+        asker.daemon.ask("load", "", Selector(), 20.0, answers.append, second)
     assert answers[0].problem == "it has no hook for load"
     assert answers[1].problem.startswith("it refused the query because of its rate limit")
 

@@ -9,6 +9,7 @@ import gevent
 import pytest
 from gevent.event import Event as Flag
 
+from gossip.common.usage.selector import Selector, parse_selector
 from gossip.core.events import UserEventReceived
 from gossip.core.wire.address import Address
 from gossip.features.shell.local import LocalShell
@@ -69,7 +70,7 @@ def test_invalid_message_gives_a_one_line_error(line: str, error: str, is_misuse
 
 def test_responses_are_listed_before_failures(fake_node: FakeNodeApi) -> None:
     found = run_command(fake_node, "ask uptime a b --tag role=web --timeout 2.5")
-    assert fake_node.sent == [("uptime", "a b", {"role": "web"}, 2.5)]
+    assert fake_node.sent == [("uptime", "a b", parse_selector(["role=web"]), 2.5)]
     assert (found.ok, found.lines) == (False, (*SHOWN, MISSING))
     fake_node.answers = ANSWERS[:2]
     assert run_command(fake_node, "ask uptime").ok
@@ -89,7 +90,7 @@ def test_many_identical_failures_take_two_lines(fake_node: FakeNodeApi) -> None:
 
 def test_one_member_can_be_asked(fake_node: FakeNodeApi) -> None:
     assert run_command(fake_node, f"ask uptime --to {PEER.port}").lines[0] == SHOWN[0]
-    assert fake_node.sent == [("uptime", "", {}, 5.0, PEER)]
+    assert fake_node.sent == [("uptime", "", Selector(), 5.0, PEER)]
 
 
 def test_scripts_get_a_line_of_json_for_each_member(fake_node: FakeNodeApi) -> None:
