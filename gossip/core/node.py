@@ -147,13 +147,7 @@ class Node:
         self._initial_sync = InitialSync(self.membership, self._requests, self._join_schedule, now.mono)
         self._self_check = SelfCheck(live, address, self.membership, is_known=saved is not None)
         self._broadcaster = Broadcaster(live, self._local, self.table, self._streams, signatures)
-        self._liveness = LivenessExchange(
-            membership=self.membership,
-            indirect_probes=self._indirect_probes,
-            refutations=self._refutations,
-            requests=self._requests,
-            broadcaster=self._broadcaster,
-        )
+        self._liveness = self._build_liveness()
         self.messages = UserMessages(live, self._local, self.membership, now, saved.messages if saved else ())
         self.anti_entropy = AntiEntropy(
             live, self.membership, self.messages, self._streams, self._requests, self._initial_sync, rng
@@ -191,6 +185,15 @@ class Node:
         self.membership.exclude_disallowed(now)
         if saved.address != self.local_record.address:
             self._leave_line = self._local.sign_leave_record(saved.address).line + b"\n"
+
+    def _build_liveness(self) -> LivenessExchange:
+        return LivenessExchange(
+            membership=self.membership,
+            indirect_probes=self._indirect_probes,
+            refutations=self._refutations,
+            requests=self._requests,
+            broadcaster=self._broadcaster,
+        )
 
     def _build_views(self) -> NodeViews:
         """Return the read-only views of this node's components."""

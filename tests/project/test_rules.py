@@ -80,7 +80,7 @@ FOUNDATION = {
     "wire": "text redaction",
     "settings": "",
     "host": "wire",
-    "events": "wire settings host",
+    "events": "wire settings",
     "effects": "wire events",
     "states": "events",
     "uptime": "wire",
