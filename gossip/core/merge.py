@@ -182,7 +182,9 @@ class RecordMerger:
         may_be_ahead = record.address in self._table and self._settings.current.gossip.trust == "verify"
         if self.is_from_future(record, now) and not may_be_ahead:
             return
-        if (leaver := self._membership.hosts.displaced.find_leaver(record)) is not None:
+        leaver = self._membership.hosts.displaced.find_leaver(record)
+        # A displaced host may have got its address back. Its leave is then that of the member.
+        if leaver is not None and not self._membership.is_trusted_key(record.address, record.key):
             if self._vet(record, leaver, source, merged, now):
                 merged.records.append(record)
                 merged.events += self._membership.hosts.displaced.change_state(

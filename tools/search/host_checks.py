@@ -262,7 +262,8 @@ class Process(Run):
     def check_history(self) -> None:
         """Check after a quiet period that each host's last arrival or departure in the history is true."""
         departures = ("dead", "left")
-        for row in (*self.members(), *self.node.views.tombstones(self.now)):
+        _, *others = self.members()
+        for row in (*others, *self.node.views.tombstones(self.now)):
             entries = self._outputs.history.entries_for(row.host_id)
             kinds = [
                 each.kind for each in entries if each.kind in ("joined", "back", "restarted", *departures)

@@ -220,3 +220,10 @@ def test_a_failed_retry_reaches_the_directory_but_is_not_saved():
     changed.clear()
     assert SaveSnapshot() not in fail_probe(world).effects and changed == {A}
     assert SaveSnapshot() in world.node.retire(A, world.now).effects
+
+
+def test_a_host_that_has_got_its_address_back_can_leave(world):
+    world.connect_and_reply(A, announce(world, 2, name="db", life=1))
+    world.connect_and_reply(A, announce(world, 3))
+    (leave,) = events_of_type(world.receive(world.relay, announce(world, 3, leaving=True)), HostChange)
+    assert (leave.host, leave.cause) == (A, "left")
