@@ -502,7 +502,7 @@ class Node:
         self._self_check.observe_inbound(client_host, is_native=bool(request))
         if request.startswith((b"#stream ", QUERY_PREFIX)):
             return None
-        self.early_leave.observe_request(client_host, now.mono)
+        self.early_leave.observe_request(client_host, now.mono, is_native=bool(request))
         self.membership.handle_inbound_connection(client_host, now)
         return self._build_reply(client_host, request, now)
 

@@ -20,6 +20,7 @@ from gossip.core.wire.address import Address
 
 _MAX_PEERS = 8
 _DIAL_S = 0.5  # from a peer's request to its stream
+_SILENT_DIAL_S = 0.1  # such a peer needs no TLS handshake, and most silent clients only check the port
 
 
 class EarlyLeave:
@@ -28,25 +29,24 @@ class EarlyLeave:
     def __init__(self, table: MemberTable, streams: StreamOverlay) -> None:
         self._table = table
         self._streams = streams
-        self._requested_at: dict[str, float] = {}  # the first request of each IP
+        self._clients: dict[str, float] = {}  # by IP: until when its first request may lead to a stream
         self._was_dialled = False
 
-    def observe_request(self, client_host: str, now: float) -> None:
-        if not self._was_dialled and client_host not in self._requested_at:
-            put_bounded(self._requested_at, client_host, now, _MAX_PEERS)
+    def observe_request(self, client_host: str, now: float, *, is_native: bool) -> None:
+        if not self._was_dialled and client_host not in self._clients:
+            wait_s = _DIAL_S if is_native else _SILENT_DIAL_S
+            put_bounded(self._clients, client_host, now + wait_s, _MAX_PEERS)
 
     def observe_inbound_stream(self) -> None:
         self._was_dialled = True
-        self._requested_at.clear()
+        self._clients.clear()
 
     def expects_stream(self, now: float) -> bool:
         """Return whether a stop should wait, because an unknown peer may be about to dial this node."""
         unknown = (
-            at
-            for host, at in self._requested_at.items()
-            if not self._table.count_on_network(Address(host, 1))
+            at for host, at in self._clients.items() if not self._table.count_on_network(Address(host, 1))
         )
-        return now < max(unknown, default=-inf) + _DIAL_S
+        return now < max(unknown, default=-inf)
 
     def list_recipients(self) -> list[Address]:
         """Return the members that may have admitted this node, but have no stream with it."""
@@ -54,7 +54,7 @@ class EarlyLeave:
         recipients = (
             peer
             for peer in self._table.native_peers
-            if peer.host in self._requested_at
+            if peer.host in self._clients
             and peer not in neighbours
             and not self._table.members[peer].suspicion.failed_probes
         )

@@ -72,7 +72,7 @@ def blacklist_on_disk(directory: str, address: Address) -> tuple[PersistedTombst
 @pytest.mark.parametrize("knows_peer", [True, False])
 def test_a_node_without_a_stream_delivers_its_leave(start, monkeypatch, knows_peer):
     """The peer has admitted the node. If the node does not know it, the peer's dial is still under way."""
-    monkeypatch.setattr(early_leave, "_DIAL_S", 60.0)
+    monkeypatch.setattr(early_leave, "_SILENT_DIAL_S", 60.0)
     monkeypatch.setattr(driver, "_REQUEST_GRACE_S", 60.0)
     dials = []
     dial = Streams.dial

@@ -47,4 +47,4 @@ def test_only_the_first_request_of_an_unknown_client_delays_a_stop(world):
     for expected in True, False:
         world.node.reply_to(C.host, b"", world.now)
         assert stop(world) == (expected, [])
-        world.mono += 1
+        world.mono += 0.11
