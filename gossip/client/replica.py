@@ -8,7 +8,7 @@ MemberDead, ...) from the difference, so the events always agree with `members()
 from __future__ import annotations
 
 import weakref
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from gossip.client.event_queue import Events
@@ -27,6 +27,7 @@ from gossip.client.members import (
 from gossip.client.snapshot import MemberSnapshot
 from gossip.common.control.client import ControlMessage
 from gossip.common.control.rows import MemberRow
+from gossip.core.wire.address import Address, is_in_networks
 
 
 class Replica:
@@ -36,12 +37,14 @@ class Replica:
 
     address: the address of the node that is replicated.
     is_frozen: while True, member rows are ignored, because a restarted node has not rejoined yet.
+    awaited: the members that a restarted node has yet to verify. They are suspect meanwhile.
     """
 
     def __init__(self, address: str, snapshot: MemberSnapshot | None = None) -> None:
         self.address = address
         self.snapshot = snapshot or MemberSnapshot()
         self.is_frozen = False
+        self.awaited: set[str] = set()
         self._rows_since_request: dict[str, MemberRow] | None = None  # set while a sync is pending
         # No lock: threads subscribe while another thread emits, but single dict operations are atomic.
         self._subscribers: dict[int, weakref.ref[Events]] = {}
@@ -69,11 +72,13 @@ class Replica:
         """Start recording the rows that arrive with events, which may be newer than the full sync."""
         self._rows_since_request = {}
 
-    def apply_full_sync(self, rows: Iterable[ControlMessage]) -> None:
+    def apply_full_sync(
+        self, rows: Iterable[ControlMessage], unverified: Container[str] = (), allow: Sequence[str] = ()
+    ) -> None:
         """Replace the members by the node's full list, and emit events for the differences.
 
         Rows received since `begin_full_sync` override the list. A member that is not listed is reported as
-        dead, because nothing shows that it has left. A frozen replica discards the list.
+        dead, unless it is `unverified` or outside the node's `allow`. A frozen replica discards the list.
         """
         current = {row.address: row for row in map(MemberRow, rows)} | (self._rows_since_request or {})
         self._rows_since_request = None
@@ -81,10 +86,21 @@ class Replica:
             return
         changes: dict[str, Member | None] = {}
         events: list[Event] = []
-        for address, member in self.snapshot.members.items():
-            if address not in current:
-                changes[address] = None
-                events.append(self._describe_departure(member, "unknown"))
+        current = {address: row for address, row in current.items() if row.status != "unknown"}
+        unlisted = [member for address, member in self.snapshot.members.items() if address not in current]
+        self.awaited = {member.address for member in unlisted if member.address in unverified}
+        for member in unlisted:
+            has_moved = member.address == self.snapshot.own_address
+            is_excluded = bool(allow) and not is_in_networks(Address.parse(member.address).host, tuple(allow))
+            if has_moved or is_excluded:
+                changes[member.address] = None
+                events.append(MemberLeft(replace(member, health="left")))
+            elif member.address not in self.awaited:
+                changes[member.address] = None
+                events.append(MemberDead(replace(member, health="dead"), "unknown"))
+            elif member.health != "suspect":
+                suspect = changes[member.address] = replace(member, health="suspect")
+                events.append(MemberUpdated(suspect, member))
         for row in current.values():
             events += self._diff_row(row, changes)
         self._publish(changes, events)
@@ -124,9 +140,10 @@ class Replica:
         address = row.address
         before = self.snapshot.members.get(address)
         if not row.is_live:
-            if before is not None:
+            is_awaited = row.status == "unknown" and address in self.awaited
+            if before is not None and not is_awaited:
                 changes[address] = None
-                yield self._describe_departure(before, row.status, row.blacklisted or "", event)
+                yield _describe_departure(before, row, event)
             return
         if before is None and row.unconfirmed:  # only the node's snapshot knows of it
             return
@@ -140,24 +157,6 @@ class Replica:
             yield MemberJoined(now)
         elif _event_fields(before) != _event_fields(now):
             yield MemberUpdated(now, before)
-
-    def _describe_departure(self, member: Member, status: str, reason: str = "", event: str = "") -> Event:
-        """Return MemberLeft if there is evidence of a leave, and otherwise MemberDead.
-
-        Programs start a failover only for a death. `status` and `reason` are those of the member's tombstone.
-        """
-        if status == "unknown":
-            has_moved = member.address == self.snapshot.own_address
-            has_left = has_moved or event == "member_excluded"
-            reason = "unknown"
-        elif status == "left":  # a host that has crashed has this status too, once it has a successor
-            has_left = reason == "left"
-            reason = "replaced"
-        else:
-            has_left = status == "blocked"
-        if has_left:
-            return MemberLeft(replace(member, health="left"))
-        return MemberDead(replace(member, health="dead"), reason)
 
     def _explain_new_process(self, before: Member, now: Member, event: str) -> str:
         """Return the reason for a MemberDead if another process has a peer's address now, or else "".
@@ -202,6 +201,22 @@ class Replica:
                 return [event.member, event.before]
             case MemberJoined() | MemberLeft() | MemberDead():
                 return [event.member]
+
+
+def _describe_departure(member: Member, row: MemberRow, event: str) -> Event:
+    """Return MemberLeft only if there is evidence of a leave: programs start a failover for MemberDead."""
+    if row.status == "unknown":
+        has_left = event == "member_excluded"
+        reason = "unknown"
+    elif row.status == "left":  # a host that has crashed has this status too, once it has a successor
+        has_left = row.blacklisted == "left"
+        reason = "replaced"
+    else:
+        has_left = row.status == "blocked"
+        reason = row.blacklisted or ""
+    if has_left:
+        return MemberLeft(replace(member, health="left"))
+    return MemberDead(replace(member, health="dead"), reason)
 
 
 def _event_fields(member: Member) -> tuple[object, ...]:

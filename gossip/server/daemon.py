@@ -382,6 +382,10 @@ class Daemon:
     def find_awaited(self) -> Awaited | None:
         return self._node.views.find_awaited(time.monotonic())
 
+    def list_unverified(self) -> list[str]:
+        """Return the addresses that peers list as members, but that have not answered this node."""
+        return [str(address) for address in self._node.membership.candidates.list_unverified()]
+
     def stats(self) -> NodeStats:
         listener = self.driver.listeners.by_address.get(self.address)
         connected, accepted = (0, 0) if listener is None else listener.client_counts

@@ -30,6 +30,7 @@ from gossip.core.wire.address import Address
 # Failed candidates allowed per member on a network before that network goes into back-off.
 _MISSES_PER_MEMBER = 8
 _BACKOFF_DIVISOR = 900
+_LISTED_ROUNDS = 4  # while a peer has a member that this node does not, nearly every round brings its record
 
 
 class _Misses(NamedTuple):
@@ -54,6 +55,7 @@ class Candidates:
         # By address: how many probes timed out or were shed. This outlasts each back-off.
         self._timeout_counts: dict[Address, int] = {}
         self.network_misses: dict[str, _Misses] = {}
+        self._listed_at: dict[Address, float] = {}
 
     def __len__(self) -> int:
         return len(self._waiting) + len(self._rejected)
@@ -71,6 +73,14 @@ class Candidates:
         """Remove the candidate at `address`, if there is one."""
         self._waiting.pop(address, None)
         self._rejected.pop(address, None)
+
+    def note_listing(self, address: Address, now: float) -> None:
+        """Note that a peer has sent the record of an unknown node, whether or not a probe follows."""
+        put_bounded(self._listed_at, address, now, self._settings.current.attention.queue_max)
+
+    def list_unverified(self) -> list[Address]:
+        """Return the nodes that peers have recently listed as members, but that are none here."""
+        return [address for address in self._listed_at if address not in self._table]
 
     # Back-off.
 
@@ -153,6 +163,8 @@ class Candidates:
 
     def expire(self, now: float, queued: Container[Address]) -> list[Address]:
         """Forget networks' old misses, and return the candidates without a probe or back-off for removal."""
+        listed_since = now - _LISTED_ROUNDS * self._settings.current.gossip.interval_s
+        self._listed_at = {address: at for address, at in self._listed_at.items() if at > listed_since}
         long_ago = now - self._settings.current.attention.candidate_retry_s
         self.network_misses = {
             network: each for network, each in self.network_misses.items() if each.again_at > long_ago

@@ -70,6 +70,8 @@ class HearsayVerifier:
         membership = self._membership
         if not membership.allows(subject):
             return []
+        if reason is ProbeReason.CANDIDATE and isinstance(report, Record):
+            membership.candidates.note_listing(subject, now.mono)
         may_probe = membership.candidates.may_probe(subject, now.mono, is_listed=is_listed)
         if reason is ProbeReason.CANDIDATE and not may_probe:
             return []

@@ -99,6 +99,7 @@ class ControlServer:
         why_incomplete: Callable[[], str | None] = lambda: None,
         why_waiting: Callable[[], str | None] = lambda: None,
         on_refusal: Callable[[], None] = lambda: None,
+        list_unverified: Callable[[], list[str]] = list,
     ) -> None:
         self.path = path
         self._inode = path.lstat().st_ino
@@ -108,7 +109,7 @@ class ControlServer:
         self._why_incomplete = why_incomplete
         self._on_refusal = on_refusal
         self._admission = Admission(settings)
-        self._overview = SharedOverview(node, why_incomplete, why_waiting)
+        self._overview = SharedOverview(node, settings, why_incomplete, why_waiting, list_unverified)
         self._clients: set[_Connection] = set()
         self._is_stopping = False
         self._closed = gevent.event.Event()

@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from gevent.lock import Semaphore
+from msgspec import UNSET
 
+from gossip.core.settings import LiveSettings
 from gossip.server.api import NodeApi
 from gossip.server.commands.overview import build_overview
 from gossip.server.control import protocol
@@ -24,11 +26,18 @@ class SharedOverview:
     """
 
     def __init__(
-        self, node: NodeApi, why_incomplete: Callable[[], str | None], why_waiting: Callable[[], str | None]
+        self,
+        node: NodeApi,
+        settings: LiveSettings,
+        why_incomplete: Callable[[], str | None],
+        why_waiting: Callable[[], str | None],
+        list_unverified: Callable[[], list[str]],
     ) -> None:
         self._node = node
         self._why_incomplete = why_incomplete
         self._why_waiting = why_waiting
+        self._settings = settings
+        self._list_unverified = list_unverified
         self._lock = Semaphore()
         self._builds_begun = 0
         self._latest_build = 0  # the number of the build that produced `_tail`
@@ -41,7 +50,9 @@ class SharedOverview:
             if self._latest_build <= begun_before_request:
                 self._builds_begun += 1
                 reasons = self._why_incomplete(), self._why_waiting()  # first, because the build may yield
-                message = protocol.OverviewMessage(0, build_overview(self._node), *reasons)
+                unverified = self._list_unverified() or UNSET
+                allow = self._settings.current.gossip.allow or UNSET
+                message = protocol.OverviewMessage(0, build_overview(self._node), *reasons, unverified, allow)
                 self._tail = protocol.encode_message(message).removeprefix(_HEAD % 0)
                 self._latest_build = self._builds_begun
             return _HEAD % request_id, self._tail

@@ -335,3 +335,14 @@ def test_a_forked_program_keeps_its_members_until_the_restarted_node_has_verifie
         child._handle_full_sync({"incomplete": waiting, "waiting": waiting, "picture": {"rows": listed}})
         assert str(PEER) in child.replica.snapshot.members
     assert [*iter(lambda: events.take(0), None)] == [EventsLost(0)]
+
+
+def test_a_request_that_a_stopping_node_left_unanswered_is_repeated(serve: ControlFactory) -> None:
+    served = serve()
+    with following(served) as feed:
+        feed.subscribe(events := Events())
+        feed.replica.begin_full_sync()
+        served.close()
+        served = serve()
+        wait_until(lambda: events.take(0) == EventsLost(0), "the full sync")
+        assert is_fresh(served, feed)

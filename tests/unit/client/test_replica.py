@@ -75,3 +75,19 @@ def test_a_member_that_a_restarted_node_does_not_list_is_dead_but_the_nodes_form
     left, dead, joined = iter(lambda: events.take(0), None)
     assert (type(left), type(dead), type(joined)) == (MemberLeft, MemberDead, MemberJoined)
     assert (dead.member.address, dead.reason) == (peer["address"], "unknown")
+
+
+@pytest.mark.parametrize("outcome", ["answers", "vanishes", "is excluded"])
+def test_a_member_that_only_peers_list_is_suspect_until_its_fate_is_known(outcome):
+    replica = Replica("10.0.0.1:5001")
+    apply(replica, "member_added")
+    replica.subscribe(events := Events())
+    for _ in range(2):
+        replica.apply_full_sync([], unverified=["10.0.0.2:5001"])
+        apply(replica, "stream_ended", status="unknown")
+    if outcome == "answers":
+        apply(replica, "member_added")
+    else:
+        replica.apply_full_sync([], allow=["10.0.0.1/32" if outcome == "is excluded" else "10.0.0.0/8"])
+    last = {"answers": "ok", "vanishes": "dead", "is excluded": "left"}[outcome]
+    assert [event.member.health for event in iter(lambda: events.take(0), None)] == ["suspect", last]

@@ -227,3 +227,16 @@ def test_a_host_that_has_got_its_address_back_can_leave(world):
     world.connect_and_reply(A, announce(world, 3))
     (leave,) = events_of_type(world.receive(world.relay, announce(world, 3, leaving=True)), HostChange)
     assert (leave.host, leave.cause) == (A, "left")
+
+
+def test_a_node_is_unverified_for_as_long_as_a_peer_lists_it(world):
+    membership = world.node.membership
+    record = announce(world, 2, C, name="db")
+    world.receive(world.relay, record)
+    world.fail(C)
+    for expected in [C], [C], [C], []:
+        if expected:
+            world.receive(world.relay, record)
+        world.mono += 10
+        membership.expire(world.now)
+        assert membership.candidates.list_unverified() == expected
