@@ -336,6 +336,10 @@ class Daemon:
     def health_failure(self) -> HealthFailure | None:
         return self._node.health_failure
 
+    @property
+    def is_health_presumed(self) -> bool:
+        return self.checker is not None and self.checker.is_health_presumed
+
     def run_health_checks(self) -> Mapping[str, str | None]:
         return {} if self.checker is None else self.checker.run_all()
 

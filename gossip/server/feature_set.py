@@ -52,6 +52,8 @@ class ChecksFeature(Protocol):
 
     redirects: dict[str, str]
 
+    @property
+    def is_health_presumed(self) -> bool: ...
     def run_all(self) -> Mapping[str, str | None]: ...
 
 

@@ -27,6 +27,7 @@ class HookedNode:
     """A fake node that has only hooks and a member table."""
 
     address = OWN
+    is_health_presumed = False
 
     def __init__(self, folder: Path) -> None:
         self.members = dict[Address, MemberView]()

@@ -105,12 +105,17 @@ class SimulatedHooks:
             hosts=[*views.members(now), *filter_former_members(views.tombstones(now))],
             saved=convert(to_builtins(saved), SavedReports | None),
         )
+        self._call_later(0.0, lambda: self._enqueue(self._reporter.compare_own_health()))
 
     def list_queued(self) -> list[Report]:
         return [report for queue in (*self._queues.values(), self._unsaved) for report in queue]
 
     def snapshot(self) -> SavedReports | None:
-        return self._reporter.save(self.list_queued()) if self._hooks else None
+        return (
+            self._reporter.save(self.list_queued(), is_final=not self._sim_node.alive)
+            if self._hooks
+            else None
+        )
 
     def handle_event(self, event: Event) -> None:
         self._enqueue(self._reporter.handle_event(event))

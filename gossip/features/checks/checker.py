@@ -107,6 +107,11 @@ class HealthChecker:
         for name, reason in held.items():
             on_result(name, reason)
 
+    @property
+    def is_health_presumed(self) -> bool:
+        """Whether a check without any result counts as passing, because only gossipd has restarted."""
+        return self._was_in_service and "" in self._unproven.values()
+
     def _report_starting(self) -> None:
         """Pass the starting checks to `on_starting`, and set the boot marker once all checks have passed."""
         if not self._unproven:

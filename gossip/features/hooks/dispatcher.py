@@ -39,6 +39,8 @@ class HookNode(Protocol):
 
     @property
     def address(self) -> Address: ...
+    @property
+    def is_health_presumed(self) -> bool: ...
     def member(self, address: Address) -> MemberView | None: ...
     def find_host(self, host: HostId) -> MemberView | None: ...
     def list_hosts(self) -> Sequence[MemberView]: ...
@@ -73,7 +75,8 @@ class Hooks:
             )
             for key, hook in hooks.items()
         }
-        self._resumer = gevent.spawn(self._resume)
+        self._is_stopping = False
+        self._resumers = [gevent.spawn(self._resume_own_health), gevent.spawn(self._resume_departures)]
 
     def _create_reporter(self, hooks: Mapping[str, Hook], saved: object) -> HookReporter:
         node = self._node
@@ -86,7 +89,12 @@ class Hooks:
             node.emit(HookStateDamaged(str(error)))
             return create()
 
-    def _resume(self) -> None:
+    def _resume_own_health(self) -> None:
+        while self._node.is_health_presumed:
+            gevent.sleep(_POLL_S)
+        self._dispatch_reports(self._reporter.compare_own_health())
+
+    def _resume_departures(self) -> None:
         while self._reporter.is_resuming:
             is_complete = self._node.find_awaited() is None
             self._dispatch_reports(self._reporter.poll(time.monotonic(), is_list_complete=is_complete))
@@ -99,18 +107,19 @@ class Hooks:
 
     def snapshot(self) -> SavedReports:
         """Return what the hooks have received. Another thread may encode the result."""
-        runners = self._runners.values()
-        return self._reporter.save(report for runner in runners for report in runner.iter_queued_reports())
+        queued = (report for runner in self._runners.values() for report in runner.iter_queued_reports())
+        return self._reporter.save(queued, is_final=self._is_stopping)
 
     def finish(self) -> None:
         """Start no more programs, so that the next snapshot stays true."""
+        self._is_stopping = True
         for runner in self._runners.values():
             runner.is_stopping = True
 
     def close(self) -> None:
         """Kill the running programs, and log them and the queued runs. A second call logs nothing again."""
         self.finish()
-        greenlets = [self._resumer, *(runner.greenlet for runner in self._runners.values())]
+        greenlets = [*self._resumers, *(runner.greenlet for runner in self._runners.values())]
         with suppress(Timeout):
             gevent.killall(greenlets, timeout=_KILL_TIMEOUT_S)
         for runner in self._runners.values():

@@ -39,6 +39,7 @@ from gossip.features.hooks.state import (
     read_health,
 )
 
+_PRESENCE_EVENTS = ("member-join", "member-failed", "member-leave")
 _EXCLUSION = Departure("member-leave", "not_allowed")
 _ALONE_S = 6.0  # a node that finds no member has retried its dead members within this time
 
@@ -46,20 +47,20 @@ _ALONE_S = 6.0  # a node that finds no member has retried its dead members withi
 class Report(Struct, eq=False):
     """One event for the hook with the key `hook`. Its run must wait for the runs of the reports in `after`.
 
-    `restarts` is as in `Reported`.
+    `before` is what the hook had received until then.
     """
 
     hook: str
     event: str
     member: MemberView
     host: HostReports
-    restarts: int
+    before: Reported
     reason: str = ""
     after: Sequence[Report] = ()
 
 
 class HookReporter:
-    """Turn a node's events into reports. Call `poll` at once, and then regularly while `is_resuming`.
+    """Turn a node's events into reports. Call `poll` regularly while `is_resuming`.
 
     hooks: the hooks, by a key that stays the same across restarts.
     find_host: returns the view of a current or former member, including this node, or None.
@@ -116,18 +117,23 @@ class HookReporter:
             case ev.MemberDescribed(self._own) if own := self._find_member(self._own):
                 self._report_member(own)
             case ev.MemberUnhealthy(self._own) | ev.MemberHealthy(self._own):
+                self._hosts[self._own].reset_restarts()
                 self._report_own_health()
         return self._take_reports()
 
     # Restarts.
 
+    def compare_own_health(self) -> list[Report]:
+        """Return the reports for a change of this host's health across the restart. Call this once."""
+        self._report_own_health()
+        return self._take_reports()
+
     def poll(self, now: float, *, is_list_complete: bool) -> list[Report]:
-        """Return the reports from before the start that no event causes: own health, and departures.
+        """Return the reports of departures from before the start, once they are confirmed.
 
         A dead member may have returned while this node was off. The node knows that once its member list is
         complete. If it was partitioned, only contact with another host can show that a death was real.
         """
-        self._report_own_health()
         if self._alone_since is None or self._was_partitioned:
             self._alone_since = now
         is_confirmed = is_list_complete if self._has_met_member else now >= self._alone_since + _ALONE_S
@@ -136,8 +142,13 @@ class HookReporter:
             self._compare_former_members()
         return self._take_reports()
 
-    def save(self, queued: Iterable[Report]) -> SavedReports:
-        """Return a copy of the state, given the reports whose runs have not started."""
+    def save(self, queued: Iterable[Report], *, is_final: bool = False) -> SavedReports:
+        """Return a copy of the state, given the reports whose runs have not started.
+
+        If the save `is_final`, those runs never start. Hosts that restart together typically drop each
+        other's `member-leave`, and the hooks then need no second `member-join` either.
+        """
+        seen: set[tuple[HostReports, str]] = set()
         copies = {host: replace(host, by_hook=host.by_hook.copy()) for host in self._hosts.values()}
         hosts = {str(host_id): copies[host] for host_id, host in self._hosts.items()}
         for report in queued:
@@ -150,7 +161,10 @@ class HookReporter:
                     hosts.setdefault(str(host_id), copies[host])
             by_hook = copies[host].by_hook
             certain = by_hook.get(report.hook, host.by_hook[report.hook]).without(report.event)
-            by_hook[report.hook] = replace(certain, restarts=max(certain.restarts, report.restarts))
+            if is_final and report.event in _PRESENCE_EVENTS and (host, report.hook) not in seen:
+                seen.add((host, report.hook))  # with a second such run, another hook may have acted between
+                certain = replace(certain, is_present=report.before.is_present)
+            by_hook[report.hook] = replace(certain, restarts=max(certain.restarts, report.before.restarts))
         own = hosts.pop(str(self._own))
         return SavedReports(own, hosts, self._is_partitioned or self._was_partitioned)
 
@@ -174,6 +188,8 @@ class HookReporter:
             restored = replace(host, by_hook=by_hook)
             # Only a new `gossip.allow` removes a member during a start.
             if assumed is None and isinstance(host_id, Address) and self._find_host(host_id) is None:
+                if host.is_missing:
+                    continue
                 restored.departure = host.departure or _EXCLUSION
             self._store(host_id, restored)
 
@@ -182,6 +198,8 @@ class HookReporter:
     def _handle_change(self, change: HostChange[MemberView]) -> None:
         host_id = change.host
         is_flapping = change.before is not None and change.before.flapping_s is not None
+        if change.cause not in (Cause.ANSWERED, Cause.SUSPECTED) and host_id in self._hosts:
+            self._hosts[host_id].reset_restarts()
         match change.cause:
             case Cause.JOINED | Cause.RETURNED | Cause.ANSWERED | Cause.UPDATED | Cause.RESTARTED:
                 assert change.after is not None
@@ -201,11 +219,13 @@ class HookReporter:
             case Cause.EXCLUDED:
                 self._note_departure(host_id, _EXCLUSION)
             case Cause.EXPIRED:
-                if host_id in self._hosts:
-                    self._hosts[host_id].is_reaped = True
+                if host := self._hosts.get(host_id):
+                    host.is_reaped = not host.is_missing
             case Cause.WENT_MISSING | Cause.REPLACED:
                 if change.after is not None and change.after.successor:
                     self._handle_replacement(host_id)
+                elif host := self._hosts.get(host_id):
+                    host.is_missing = True
             case Cause.SUSPECTED | Cause.RETIRED:
                 pass
             case _:
@@ -217,8 +237,11 @@ class HookReporter:
         dead = change.after
         assert dead is not None
         was_unlisted = change.before is None or change.host not in self._hosts
-        if was_unlisted and dead.status in ("dead", "left"):  # it was missing or displaced at the start
-            self._add(dead, Reported(read_description(dead)))
+        if dead.status in ("dead", "left"):
+            # A host that was missing or displaced at the start is unknown to some hooks, or to all.
+            present = Reported(read_description(dead))
+            host = self._add(dead, present) if was_unlisted else self._hosts[change.host]
+            host.by_hook = dict.fromkeys(self._hooks, present) | host.by_hook
         self._note_departure(change.host, Departure("member-failed", change.reason))
         if was_unlisted or dead.displaced or not may_be_brief:
             self._report_departure(change.host)
@@ -242,6 +265,7 @@ class HookReporter:
         host = self._hosts.get(host_id)
         if host is None:
             return
+        host.is_missing = False
         if host.departure is None:
             self._hosts[host_id] = self._hosts.pop(host_id)  # deferred departures keep their order
         if host.departure is None or all(each.is_present for each in host.by_hook.values()):
@@ -269,6 +293,7 @@ class HookReporter:
         host = self._hosts.get(member.host_id) or self._add(member, absent)
         host.departure = None
         host.is_reaped = False
+        host.is_missing = False
         for hook in self._hooks:
             last = host.by_hook.get(hook, absent)
             if member.unconfirmed and not last.is_present:
@@ -278,8 +303,9 @@ class HookReporter:
                 self._forget(member.host_id)
                 host.name = description.name
                 self._store(member.host_id, host)
-                host.by_hook[hook] = Reported(description, health=last.health, restarts=last.restarts)
+                host.by_hook[hook] = last.without("member-join") if is_forced else last
                 self._emit(hook, "member-join" if is_join else "member-update", member, host, after=after)
+                host.by_hook[hook] = Reported(description, health=last.health, restarts=last.restarts)
             self._report_health(hook, member, is_join=is_join, after=after)
 
     def _report_own_health(self) -> None:
@@ -354,9 +380,7 @@ class HookReporter:
         after: Sequence[Report] = (),
     ) -> None:
         if self._hooks[hook].matches(event):
-            self._reports.append(
-                Report(hook, event, member, host, host.by_hook[hook].restarts, reason, after)
-            )
+            self._reports.append(Report(hook, event, member, host, host.by_hook[hook], reason, after))
 
     def _take_reports(self) -> list[Report]:
         reports = self._reports

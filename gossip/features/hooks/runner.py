@@ -158,7 +158,7 @@ class HookRunner:
         saved as started beforehand. With a full disk, even a graceful restart cannot save that. So a run from
         before the start is then skipped, whereas new events run as usual.
         """
-        restarts = run.reports[-1].restarts if run.reports else 0
+        restarts = run.reports[-1].before.restarts if run.reports else 0
         if restarts >= _MAX_REPEATS:
             run.is_last_attempt = True
             run.save = self._save_ahead()

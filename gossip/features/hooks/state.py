@@ -101,6 +101,13 @@ class HostReports(Struct, eq=False, omit_defaults=True):
     by_hook: dict[str, Reported]
     departure: Departure | None = None
     is_reaped: bool = False
+    is_missing: bool = False  # it may have been retired, so its removal is silent
+
+    def reset_restarts(self) -> None:
+        """Note a new event, which is not left over from before the start."""
+        for hook, last in self.by_hook.items():
+            if last.restarts:
+                self.by_hook[hook] = replace(last, restarts=0)
 
 
 class SavedReports(Struct):

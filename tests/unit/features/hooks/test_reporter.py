@@ -36,11 +36,12 @@ class Observer:
             hosts=[*views.members(world.now), *views.tombstones(world.now)],
             saved=saved,
         )
-        self.queued = self.reporter.poll(world.mono, is_list_complete=False)
+        self.queued = self.reporter.compare_own_health()
+        self.poll(is_complete=False)
 
-    def restart(self, **settings):
+    def restart(self, is_final=False, **settings):
         world = self.world
-        saved = json.loads(msgspec.json.encode(self.reporter.save(self.queued)))
+        saved = json.loads(msgspec.json.encode(self.reporter.save(self.queued, is_final=is_final)))
         builder = NodeHarness(**settings) if settings else world
         world.node = builder.new_node(saved=world.node.snapshot(world.now))
         self.start(msgspec.convert(saved, SavedReports))
@@ -105,13 +106,14 @@ def test_a_lone_node_reports_its_queued_deaths_in_order():
     assert node.run() == ["failed db refused", "failed web refused"]
 
 
-def test_a_host_that_has_returned_meanwhile_is_not_reported_as_dead():
+@pytest.mark.parametrize(("is_graceful", "expected"), [(True, []), (False, ["join web"])])
+def test_a_host_that_has_returned_meanwhile_is_not_reported_as_dead(is_graceful, expected):
     node = Observer()
     node.lose(A)
-    node.restart()
+    node.restart(is_graceful)
     node.answer(A)
     node.settle()
-    assert node.run() == ["join web"]
+    assert node.run() == expected
 
 
 def test_a_queued_update_is_reported_when_the_member_answers():
@@ -226,3 +228,27 @@ def test_the_former_address_of_a_host_that_has_moved_meanwhile_leaves(order):
     for step in order.split(", "):
         steps[step]()
     assert [run for run in node.run() if "web" in run] == ["join web", "leave web replaced", "join web"]
+
+
+@pytest.fixture
+def missing():
+    """Return an observer on which `web` is missing."""
+    node = Observer()
+    node.answer(B, "db", started_at=1)
+    node.restart()
+    node.answer(B, "db", started_at=1)
+    node.lose(A)
+    return node
+
+
+def test_a_new_hook_gets_the_death_of_a_host_that_was_missing(missing):
+    missing.hooks = [ALL, "*"]
+    missing.restart()
+    missing.take(missing.world.node.membership.handle_peer_suspicion(A, B, missing.world.now))
+    assert missing.run(ALL) == missing.run("*") == ["failed web refused"]
+
+
+def test_the_exclusion_of_a_missing_host_is_silent(missing):
+    missing.restart(gossip={"allow": (f"{B.host}/32",)})
+    missing.poll(10)
+    assert missing.run() == []

@@ -9,7 +9,7 @@ from gossip.server.log.daemon_events import HookStateDamaged
 from tests.support.hooked_node import OTHER, OWN, WEB, HookedNode
 from tests.support.polling import wait_until
 
-HOOK = "user,member-join,member-unhealthy,member-healthy=true"
+HOOK = "user,member-join,member-failed,member-unhealthy,member-healthy=true"
 
 
 @pytest.fixture
@@ -117,3 +117,26 @@ def test_user_events_and_a_node_without_data_save_nothing(node):
     crash(node)
     node.join(WEB)
     assert (list_runs(node), node.saves) == ([("member-join", "")], [])
+
+
+def test_with_a_full_disk_a_new_death_runs_although_its_hosts_join_was_queued(node):
+    node.run(HOOK)
+    node.join(WEB)
+    assert list_runs(node) == [("member-join", "")]
+    node.save_error = "No space left on device"
+    crash(node)
+    node.lose(WEB)
+    assert list_runs(node) == [("member-failed", "")]
+
+
+def test_a_recovery_waits_for_the_first_results_of_the_checks(node):
+    healthy = node.members[OWN]
+    node.run(HOOK)
+    node.set_health(OWN, "down")
+    list_runs(node)
+    node.members[OWN] = healthy
+    node.is_health_presumed = True
+    crash(node)
+    assert list_runs(node) == []
+    node.is_health_presumed = False
+    assert node.wait(1)[0].on == "member-healthy"
