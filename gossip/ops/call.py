@@ -173,6 +173,8 @@ def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
     elif outcome["is_misuse"] and target is None:
         outcome["lines"] = [*outcome["lines"], *_hint_at_selection(name, more)]
     _print_result(outcome)
+    if outcome.get("warning"):
+        print_note(printable(outcome["warning"]))
     if name in READ_ONLY_COMMANDS and outcome.get("hint") and os.isatty(2):
         print_note(printable(outcome["hint"]))
     if outcome["ok"]:

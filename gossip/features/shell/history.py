@@ -256,9 +256,12 @@ def _is_foreign(file: BinaryIO) -> bool:
         return True
     lines = {strip_program(_decode_entry(entry)).strip() for entry in _ENTRY_START.split(head)} - {""}
     names = [line.split()[0] for line in lines]
-    if len(names) < _SAMPLE_LINES_MIN or "members" in names:  # ours, even if a log was pasted by accident
+    has_setting = any(word in SETTINGS for line in lines for word in line.split()[1:2])
+    # Such a file is ours, even if a log was pasted by accident.
+    if len(names) < _SAMPLE_LINES_MIN or "members" in names or has_setting:
         return False
-    return sum(map(is_shell_command, names)) < len(names) / 10
+    ours = [name for name in names if is_shell_command(name) and name not in ("help", "set", "exit", "quit")]
+    return len(ours) < len(names) / 10
 
 
 def _clean(file: BinaryIO) -> list[bytes]:

@@ -399,7 +399,7 @@ class Prompt:
                 self._redirect(partial_lines, parsed)
                 parsed = ParsedLine(parsed.command)
             self._output_result(result, parsed)
-            self._print(filter(None, [result.hint]))
+            self._print(filter(None, [result.warning, result.hint]))
         except KeyboardInterrupt:
             self._running = None  # a second Ctrl-C must not interrupt the message
             toolkit.discard_typeahead(self._session.input)

@@ -105,7 +105,7 @@ class RemoteShell:
             StyledLine(printable(text), kinds.get(str(at), "")) for at, text in enumerate(outcome["lines"])
         )
         opens = printable(outcome["opens"])
-        hint = printable(outcome.get("hint", ""))
+        hint = printable(outcome.get("warning") or outcome.get("hint", ""))
         return CommandResult(
             lines=tuple(lines),
             ok=outcome["ok"],

@@ -14,9 +14,7 @@ from typing import Any
 from msgspec import Struct
 
 from gossip.common.presentation.phrases import format_duration, format_tombstone_counts
-from gossip.common.usage.selector import (
-    SelectorError,
-)
+from gossip.common.usage.selector import SelectorError
 from gossip.core.text import escape_invisible, format_count, isolate_rtl, printable
 from gossip.core.views.models import ConvergenceView, MemberView
 from gossip.features.shell.toolkit import rendered_width
@@ -162,7 +160,7 @@ def filter_and_sort_rows(overview: NodeOverview, view: WatchState) -> list[Membe
 def _select_rows(rows: Sequence[MemberView], text: str) -> list[MemberView]:
     words = [unquote_word(token.text) for token in scan_tokens(text)]
     try:
-        return list_members(rows, words)[0]
+        return list_members(rows, words).members
     except SelectorError:  # the user may still be typing
         return []
 

@@ -28,10 +28,7 @@ from gossip.common.control.members import TemplateMember
 from gossip.common.control.sockets import SocketError
 from gossip.common.presentation.member_text import join_with_and
 from gossip.common.usage.arguments import CommandLineParser
-from gossip.common.usage.selector import (
-    Selector,
-    SelectorError,
-)
+from gossip.common.usage.selector import Selector, SelectorError
 from gossip.common.util.terminal import print_error, print_note
 from gossip.common.util.typos import find_filter_typo
 from gossip.core.text import printable

@@ -9,10 +9,7 @@ from typing import Any, Final
 
 from gossip.common.config.shell_operators import find_shell_operator_warning_in_words
 from gossip.common.usage.arguments import CommandLineParser
-from gossip.common.usage.selector import (
-    SelectorError,
-    parse_selector,
-)
+from gossip.common.usage.selector import SelectorError, parse_selector
 from gossip.ops.deploy.member_list import add_node_arguments
 
 _DAY_S: Final = 86_400

@@ -12,9 +12,7 @@ from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.control.rows import ClusterView
 from gossip.common.presentation.member_text import join_with_and
-from gossip.common.usage.selector import (
-    Selector,
-)
+from gossip.common.usage.selector import Selector
 from gossip.core.views.selection import Policy, Query, Tier, find_served, find_tier, list_services, select
 
 DRAIN_REASON: Final = "gossipd roll"  # `roll` undrains only hosts drained with this reason

@@ -35,10 +35,11 @@ from gossip.common.control.rows import ClusterView, read_view
 from gossip.common.control.sockets import AmbiguousNodeError, SocketError
 from gossip.common.control.waiting import why_waiting
 from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.usage.selector import parse_selector
 from gossip.common.util.atomic_file import replace_atomically
 from gossip.common.util.paths import expand_path
 from gossip.common.util.program import list_shipped_directory
-from gossip.common.util.terminal import print_error, redirect_to_null
+from gossip.common.util.terminal import print_error, print_note, redirect_to_null
 from gossip.common.util.text_file import UnreadableError, read_verbatim
 from gossip.core.text import printable
 from gossip.ops.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE
@@ -174,6 +175,7 @@ class Follower:
         self._args = args
         self._template = template
         self._command = FollowCommand(args.command, args.path, is_once=args.once)
+        self._has_rendered = False
         self._known: set[str] | None = None  # the other live addresses in the last accepted view
         self._problem = "" if args.once else "it has just begun"  # non-empty, to report the first result
         self._is_busy = self._is_stopping = False
@@ -351,6 +353,9 @@ class Follower:
             # Bytes that are not valid UTF-8 are preserved.
             previous = None if path is None or not path.exists() else read_verbatim(path, OUTPUT_MAX)
             text = self._template.render(view, self._args.tag, previous or "")
+            if not self._has_rendered and (note := describe_idle_tags(view, self._args.tag)):
+                print_note(note)
+            self._has_rendered = True
             if text == previous:
                 return False
             data = text.encode("utf-8", "surrogateescape")
@@ -397,3 +402,9 @@ def _replace_keeping_owner(path: Path, data: bytes) -> None:
             os.chown(file.fileno(), old.st_uid, old.st_gid)
             os.chmod(file.fileno(), stat.S_IMODE(old.st_mode))
         file.write(data)
+
+
+def describe_idle_tags(view: ClusterView, tags: Sequence[str]) -> str:
+    """Return a note about valid values of `--tag` that had no effect, unless the list is visibly empty."""
+    selector = parse_selector(tags).prefer_literal_tags(view.rows)._replace(names=())
+    return selector.describe_idle_words(view.rows) if selector.select(view.rows) else ""

@@ -22,11 +22,7 @@ from jinja2.loaders import split_template_path
 
 from gossip.common.control.members import TemplateMember, list_departed, members_from_view
 from gossip.common.control.rows import ClusterView
-from gossip.common.usage.selector import (
-    Selector,
-    SelectorError,
-    parse_selector,
-)
+from gossip.common.usage.selector import Selector, SelectorError, parse_selector
 from gossip.common.util.paths import expand_path
 from gossip.common.util.program import list_shipped_directory
 from gossip.common.util.text_file import TEMPLATE_MAX, UnreadableError, read_text

@@ -6,10 +6,7 @@ import shlex
 from collections.abc import Callable, Sequence
 
 from gossip.common.config.setting_types import parse_seconds
-from gossip.common.usage.selector import (
-    Selector,
-    parse_selector,
-)
+from gossip.common.usage.selector import Selector, parse_selector
 from gossip.common.util.typos import find_filter_typo
 from gossip.core.text import printable
 from gossip.core.views.models import MemberView, round_seconds
@@ -57,7 +54,7 @@ def _event(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> Comman
     """Run `event`: broadcast a user event to the members with the given tags. Delivery is not confirmed."""
     name, *words = args
     members = node.members()
-    tags = _require_exact_tags(members, tag)
+    tags = _require_exact_tags(node, members, tag)
     if not any(matches_tags(view.tags, tags) for view in members):
         raise _no_match_error(tag)
     try:
@@ -125,7 +122,8 @@ def _ask(
 
     name, *words = args
     only = resolve_node(node, to) if to else None
-    selector = _parse_tag_options(node.members(), tag) if tag else Selector()
+    members = node.members() if tag else ()
+    selector = _parse_tag_options(node, members, tag)
     try:
         timeout_s = parse_seconds(timeout) if timeout else _TIMEOUT_S
     except ValueError:
@@ -142,21 +140,25 @@ def _ask(
     if not responses:
         raise _no_match_error(tag)
     failed = [response for response in responses if response.problem]
-    return CommandResult(() if json else tuple(format_query_failures(failed)), ok=not failed)
+    lines = () if json else tuple(format_query_failures(failed))
+    return CommandResult(lines, ok=not failed, warning=selector.describe_idle_words(members))
 
 
-def _parse_tag_options(members: Sequence[MemberView], tag: Sequence[str]) -> Selector:
-    selector = parse_selector(tags=tag).prefer_literal_tags(members)
+def _parse_tag_options(node: NodeApi, members: Sequence[MemberView], tag: Sequence[str]) -> Selector:
+    if not tag:
+        return Selector()
+    # Former members count too, or a literal tag would turn into a pattern while its host is down.
+    selector = parse_selector(tags=tag).prefer_literal_tags([*members, *node.blacklist()])
     selector.require_sound_exclusions(members)
     return selector
 
 
-def _require_exact_tags(members: Sequence[MemberView], tag: Sequence[str]) -> dict[str, str]:
+def _require_exact_tags(node: NodeApi, members: Sequence[MemberView], tag: Sequence[str]) -> dict[str, str]:
     """Return `--tag` values as the wire carries them: one exact value for each key.
 
     For any other selection, raise CommandError with the options that together reach the same members.
     """
-    selector = _parse_tag_options(members, tag)
+    selector = _parse_tag_options(node, members, tag)
     if all(first.is_exact and not others for first, *others in selector.group_tags()):
         return {term.key: term.value for term in selector.tags}
     keys = dict.fromkeys(term.key for term in selector.tags)

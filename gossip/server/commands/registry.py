@@ -17,9 +17,7 @@ from msgspec.structs import replace
 
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.usage.arguments import looks_like_option, suggest_option
-from gossip.common.usage.selector import (
-    SelectorError,
-)
+from gossip.common.usage.selector import SelectorError
 from gossip.common.usage.subcommands import CLI_SUBCOMMANDS
 from gossip.common.util.program import program_command
 from gossip.common.util.typos import did_you_mean, find_similar
@@ -53,6 +51,7 @@ class CommandResult(Struct, frozen=True):
         opens: a live view that the shell should open now, such as `watch` or `trace ADDRESS`.
         hint: an extra line for interactive users, such as how to undo the command.
         unsaved: why the change could not be saved, in which case a restart undoes it.
+        warning: a line for standard error, also in a script, such as about a word that selects no host.
     """
 
     lines: tuple[str, ...] = ()
@@ -62,6 +61,7 @@ class CommandResult(Struct, frozen=True):
     opens: str = ""
     hint: str = ""
     unsaved: str = ""
+    warning: str = ""
 
 
 class CommandOption(Struct, frozen=True):

@@ -5,12 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import reduce
 
-from gossip.common.usage.selector import (
-    Selector,
-    has_wildcard,
-    parse_selector,
-    select_named,
-)
+from gossip.common.usage.selector import Selector, has_wildcard, parse_selector, select_named
 from gossip.core.host import DisplacedHost, HostId, address_of
 from gossip.core.text import format_count, normalize_text
 from gossip.core.user_messages import MAX_TEXT_BYTES, RETIRE_QUERY, RETIRE_UNKNOWN

@@ -8,7 +8,7 @@ only if it leaves nobody, as for `web-1 db-1`.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from gossip.common.usage.selector import (
     Selector,
@@ -37,10 +37,18 @@ _HEALTH_PREFIX_MIN: Final = 3
 _NARROWED_NOTE: Final = "roll may select more hosts with these words; check with roll --dry-run"
 
 
+class MemberListing(NamedTuple):
+    """Selected members, with a `hint` and a `warning` as in `CommandResult`."""
+
+    members: list[MemberView]
+    hint: str = ""
+    warning: str = ""
+
+
 def list_members(
     members: Sequence[MemberView], words: Sequence[str], tags: Sequence[str] = ()
-) -> tuple[list[MemberView], str]:
-    """Return the members that `words` and `--tag` values select, and a note or "". Raise SelectorError."""
+) -> MemberListing:
+    """Return the members that `words` and `--tag` values select. Raise SelectorError."""
     selector = parse_selector(words, tags)
     narrowed = list(members) if may_narrow(selector, members) else []
     names = []  # without the words about health
@@ -52,7 +60,7 @@ def list_members(
     if not narrowed and _may_select_more(selector):
         return _select_alternatives(members, selector)
     is_ambiguous = len(narrowed) < len(members) and _may_select_more(Selector(tuple(names), selector.tags))
-    return narrowed, _NARROWED_NOTE if is_ambiguous else ""
+    return MemberListing(narrowed, hint=_NARROWED_NOTE if is_ambiguous else "")
 
 
 def may_narrow(selector: Selector, members: Sequence[MemberView]) -> bool:
@@ -91,7 +99,7 @@ def _may_select_more(selector: Selector) -> bool:
     return any(has_wildcard(name) and may_match_address(name) for name in selector.names)
 
 
-def _select_alternatives(members: Sequence[MemberView], selector: Selector) -> tuple[list[MemberView], str]:
+def _select_alternatives(members: Sequence[MemberView], selector: Selector) -> MemberListing:
     """Apply a selector, in which the words about health count as the values of one more key."""
     selector.require_sound_exclusions(members)
     unnamed = [word for word in selector.names if not select_named(members, word, allow_parts=True)]
@@ -101,7 +109,7 @@ def _select_alternatives(members: Sequence[MemberView], selector: Selector) -> t
     if health:
         found = _select_by_health(found, health)
     idle = selector._replace(names=tuple(word for word in unnamed if word not in health))
-    return found, idle.describe_idle_words(members) if found else ""
+    return MemberListing(found, warning=idle.describe_idle_words(members) if found else "")
 
 
 def _is_health_word(word: str) -> bool:

@@ -10,11 +10,7 @@ from typing import Any
 from gossip.common.presentation import member_text
 from gossip.common.presentation.member_text import add_scope
 from gossip.common.presentation.phrases import escape_text
-from gossip.common.usage.selector import (
-    compile_pattern,
-    parse_selector,
-    select_named,
-)
+from gossip.common.usage.selector import compile_pattern, parse_selector, select_named
 from gossip.common.util.slices import in_slices, yield_if_due
 from gossip.common.util.tables import align_columns
 from gossip.common.util.typos import find_filter_typo, find_quote_typo
@@ -143,7 +139,7 @@ def _members(
     if name:
         matches = compile_pattern(normalize_text(name))
         members = [view for view in in_slices(members) if matches(view.name or "")]
-    members, note = list_members(members, args, tag)
+    members, hint, warning = list_members(members, args, tag)
     typos = (find_filter_typo(each, "--tag ") for each in tag)
     if not members and (typo := next(filter(None, [find_quote_typo(name), *typos]), "")):
         wanted = " and ".join(map(as_text.escape_input, filter(None, [name, *tag])))
@@ -157,13 +153,13 @@ def _members(
         members.reverse()
     yield_if_due()
     if json:
-        return CommandResult((as_json.encode_members(members),))
+        return CommandResult((as_json.encode_members(members),), warning=warning)
     if not members:
         return CommandResult(("no member matches",))
     is_filtered = bool(args or state or name or tag or suspect or gone)
     has_times = times or sort in _TIME_COLUMNS
     table = as_text.format_member_table(members, has_times=has_times, may_fold=not is_filtered)
-    return CommandResult((*table, *name_conflicts), hint=note)
+    return CommandResult((*table, *name_conflicts), hint=hint, warning=warning)
 
 
 @command(
@@ -295,7 +291,9 @@ def _watch(node: NodeApi, args: list[str]) -> CommandResult:
         key, equals, value = word.rpartition("=")
         needs_quotes = " " in value and " " not in key and "'" not in value and (equals or args[1:])
         words.append(f"{key}{equals}'{value}'" if needs_quotes else word)
-    return CommandResult(opens=" ".join(["watch", *words]))
+    # The view first searches its rows for the whole filter. With one space between the words, `role=web
+    # zone=a` would find only the hosts that have no other tag between those two.
+    return CommandResult(opens=f"watch {'  '.join(words)}" if words else "watch")
 
 
 @command(
@@ -347,10 +345,17 @@ def _filter_history(
         return narrowed
     selector.require_sound_exclusions(hosts)
     known = {view.host_id: view for view in in_slices(hosts)}
-    for each in entries:  # a retired host is only in the history
-        known.setdefault(each.host_id, MemberView(str(each.member), name=each.name))
+    if not selector.tags:  # a retired host is only in the history, which does not have its tags
+        for each in entries:
+            known.setdefault(each.host_id, MemberView(str(each.member), name=each.name))
     hosts = [*known.values()]
-    texts = [word for word in selector.names if not select_named(hosts, word, allow_parts=True)]
+    unnamed = [word for word in selector.names if not select_named(hosts, word, allow_parts=True)]
+    # `dead` is text even if no host has died, whereas an unknown `db-9` is one more name.
+    texts = [
+        word
+        for word in unnamed
+        if word.replace(" ", "").isalpha() or any(_has_text(each, word) for each in entries)
+    ]
     selector = selector._replace(names=tuple(word for word in selector.names if word not in texts))
     selected = {view.host_id for view in selector.select(hosts, allow_parts=True)}
     return [

@@ -54,7 +54,9 @@ def _explain_other_host(
         if is_tag or is_leading:
             selection.append(word)
     tags = parse_selector(word for word in selection if "=" in word)
-    selected = [host for word in selection for host in _find_named(word, hosts)] or tags.select(hosts)
+    selected = [host for word in selection for host in _find_named(word, hosts)]
+    if tags.tags:
+        selected += tags.select(hosts)
     if not selection or (selected and all(host.is_own for host in selected)):
         return []
     return [
@@ -103,7 +105,7 @@ def _explain_missing_option(
 def _looks_like_tag(word: str, hosts: Sequence[MemberRow]) -> bool:
     """Return whether a word is about a tag in use. `role=wbe` is a typo, but a new `version=42` is text."""
     try:
-        term = parse_tag_term(word)
+        term = parse_tag_term(word.partition(",")[0])  # as in `role=web,zone=a1`
     except SelectorError:
         return False
     if not any(term.key in host.tags for host in hosts):

@@ -110,6 +110,7 @@ class ResultMessage(_ServerMessage, frozen=True, tag="outcome"):
     kinds: dict[int, str] = {}
     hint: str | msgspec.UnsetType = msgspec.UNSET
     unsaved: str | msgspec.UnsetType = msgspec.UNSET
+    warning: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class PartialOutput(_ServerMessage, frozen=True, tag="early"):

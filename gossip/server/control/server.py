@@ -377,6 +377,7 @@ def _result_message(request_id: int, result: CommandResult) -> protocol.ResultMe
         opens=result.opens,
         kinds=marked,
         hint=result.hint or msgspec.UNSET,
+        warning=result.warning or msgspec.UNSET,
         unsaved=result.unsaved or msgspec.UNSET,
     )
 

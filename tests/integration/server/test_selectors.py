@@ -15,6 +15,7 @@ from gossip.features.shell.watch_view import WatchState, filter_and_sort_rows
 from gossip.ops.deploy.roll import _select_hosts
 from gossip.ops.deploy.roll_options import build_parser, parse_arguments
 from gossip.ops.deploy.roll_plan import read_members
+from gossip.ops.follow.command import describe_idle_tags
 from gossip.ops.follow.templates import Template
 from gossip.server.commands.line_completion import complete_line
 from gossip.server.commands.overview import build_overview
@@ -133,7 +134,11 @@ def test_a_malformed_word_is_refused_instead_of_selecting_everybody(words):
     ],
 )
 def test_a_word_without_effect_is_reported(words, note, capsys):
-    assert run_command(build_node(), f"members {words}").hint == note
+    assert run_command(build_node(), f"members {words}").warning == note
+    assert run_command(build_node(), f"members {words} --json").warning == note
+    assert history(words) == members(words)
+    if "=" in words:
+        assert describe_idle_tags(decode_view({"rows": to_builtins(HOSTS)}), words.split()) == note
     assert roll(words) == members(words)
     assert note in capsys.readouterr().err
 
@@ -170,3 +175,15 @@ def test_the_tags_of_the_library_stay_exact(tags):
             send("deploy", **tags)
     odd = world.join(tags=tags)
     assert [answer.address for answer in web.ask("load", **tags)] == [odd.me.address]
+
+
+def test_watch_finds_tags_that_are_not_adjacent():
+    node = build_node([HOSTS[1], replace(HOSTS[2], tags={"role": "web", "version": "1", "zone": "a"})])
+    wanted = run_command(node, "watch role=web zone=a").opens.partition(" ")[2]
+    assert join_names(filter_and_sort_rows(build_overview(node), WatchState(filter=wanted))) == "web-1 web-2"
+
+
+def test_a_literal_tag_stays_literal_while_its_host_is_down():
+    node = build_node(HOSTS[:3], [replace(DEAD[3], tags={"role": "w*"})])
+    run_command(node, "ask uptime --tag role=w*")
+    assert node.sent[0][2].select(HOSTS) == []

@@ -16,9 +16,7 @@ import pytest
 
 from gossip.cli.main import main
 from gossip.common.control.members import TemplateMember
-from gossip.common.usage.selector import (
-    parse_selector,
-)
+from gossip.common.usage.selector import parse_selector
 from gossip.ops.deploy.roll_options import build_parser, format_command_for, parse_arguments
 from gossip.ops.deploy.roll_plan import (
     find_blocker,

@@ -104,8 +104,9 @@ def test_a_stuck_file_blocks_nothing_and_is_reported_once(tmp_path: Path) -> Non
         b"ls -l\n" + encode_entry("members"),
         encode_entry("members") * 9000 + b"ls -l\n",
         b"".join(encode_entry(f"select {number}") for number in range(9000)) + encode_entry("exit"),
+        b"".join(encode_entry(f"set key {number}") for number in range(9000)),
     ],
-    ids=["short", "bash", "foreign start", "foreign end", "pgcli"],
+    ids=["short", "bash", "foreign start", "foreign end", "pgcli", "iredis"],
 )
 def test_the_file_of_another_program_is_never_changed(tmp_path, content):
     path = tmp_path / "history"

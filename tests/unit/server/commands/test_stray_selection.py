@@ -26,6 +26,8 @@ def explain(line):
         ("event role=web deploy", "event deploy --tag role=web"),
         ("event deploy role=wbe", "event deploy --tag role=wbe"),
         ("event deploy --tag role=web zone=a", "event deploy --tag role=web --tag zone=a"),
+        ("event deploy role=web,zone=a1", "event deploy --tag role=web,zone=a1"),
+        ("drain lb-1 role=web disk", "gossipd drain disk"),
         ("event deploy web-1", "event deploy --tag KEY=VALUE"),
         ("ask df -h web-1 --json", "ask df -h --json --to web-1"),
         ("ask web-1 uptime", "ask uptime --to web-1"),
