@@ -164,6 +164,8 @@ class HookReporter:
             if is_final and report.event in _PRESENCE_EVENTS and (host, report.hook) not in seen:
                 seen.add((host, report.hook))  # with a second such run, another hook may have acted between
                 certain = replace(certain, is_present=report.before.is_present)
+                if certain.health != report.before.health:  # as after the join of a namesake
+                    certain = replace(certain, health=None)
             by_hook[report.hook] = replace(certain, restarts=max(certain.restarts, report.before.restarts))
         own = hosts.pop(str(self._own))
         return SavedReports(own, hosts, self._is_partitioned or self._was_partitioned)

@@ -42,7 +42,7 @@ def first_finding(first_seed):
     return next((seed, found) for seed, found in findings if found is not None)
 
 
-@pytest.mark.parametrize("seed", [5, 20])
+@pytest.mark.parametrize("seed", [5, 20, 1003])
 def test_the_search_finds_no_violation(seed):
     assert search_hosts.search_hosts(seed) == []
 
@@ -52,7 +52,7 @@ def test_the_search_finds_no_violation(seed):
     [
         ((IncidentTracker, "displace", lambda *_: None), "incident", 1),
         ((Hosts, "is_other_host", lambda *_: False), "incident|not listed as dead|flapping", 1),
-        ((Membership, "restore_member", lambda self, *member: self.table.add(*member)), "goes back", 1),
+        ((Membership, "restore_member", lambda self, *member: self.table.add(*member)), "goes back", 2),
         ((search_hosts, "find_copy_evidence", lambda *_: []), "the key of another host", 2),
         ((Member, "is_saved_process", True), "has no open incident", 30),
         ((succession, "may_succeed", lambda *_: False), "runs, but has an open incident", 4),
