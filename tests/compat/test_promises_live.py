@@ -157,7 +157,7 @@ def test_a_released_version_opens_todays_data_folder(
 ) -> None:
     """So one can go back after an upgrade."""
     peer: Node = spawn(Node, free_ports(1)[0], "--name", "peer")
-    port, own = free_ports(1)[0], settings(node__data_dir=tmp_path, hooks__run="true")
+    port, own = free_ports(1)[0], settings(node__data_dir=tmp_path, hooks__run=json.dumps(["true"]))
     new: Node = spawn(Node, port, "--name", "web-1", *own, "--join", peer.address)
     wait_until(lambda: seen_by(new).keys() == {"web-1", "peer"}, "the member")
     new.ask("tags rack=r7")

@@ -107,7 +107,7 @@ def test_every_command_is_accepted(page: Path, monkeypatch: pytest.MonkeyPatch) 
             command, *rest = words[1:]
             if rest[-2:-1] == ["--socket"]:
                 del rest[-2:]
-            registry._parse_arguments(registry.find_command(command), rest)
+            registry.parse_arguments(registry.find_command(command), rest)
             continue
         with pytest.raises(Parsed):
             main(words)
