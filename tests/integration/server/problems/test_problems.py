@@ -311,7 +311,11 @@ def test_every_view_shows_the_problem(monkeypatch, kind, cause, severity, verdic
     page = read_page(ClusterFeed(node, "").stream())
     assert page["is_ill"] == (severity != "warning")
     if page["is_ill"]:
-        assert problem["summary"].startswith(page["headline"].removesuffix("."))
+        # The fake node's ages are fixed, so its times move if a new minute begins between two views.
+        summary, headline = (
+            re.sub(r"\d\d:\d\d", "", text) for text in (problem["summary"], page["headline"])
+        )
+        assert summary.startswith(headline.removesuffix("."))
         assert (page["remedy"], page["problems"]) == (problem["remedy"], [])
         assert problem["detail"].lower() in " ".join(page["detail"]).lower()
     else:
