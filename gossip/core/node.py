@@ -128,7 +128,7 @@ class Node:
         self._streams = StreamOverlay(live, rng)
         self.membership = Membership(live, self._local.record, rng, self._streams.peers)
         self.table = self.membership.table
-        self.early_leave = EarlyLeave(self.table, self._streams)
+        self.early_leave = EarlyLeave(self.membership, self._streams)
         self._lag = self.membership.detector.lag
         self._hearsay = HearsayVerifier(live, self.membership, self._local, rng)
         self._renewals = BindingRenewals(self.membership, rng)

@@ -15,7 +15,7 @@ from math import inf
 
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.dissemination.streams import StreamOverlay
-from gossip.core.membership.table import MemberTable
+from gossip.core.membership.lifecycle import Membership
 from gossip.core.wire.address import Address
 
 _MAX_PEERS = 8
@@ -26,8 +26,8 @@ _SILENT_DIAL_S = 0.1  # such a peer needs no TLS handshake, and most silent clie
 class EarlyLeave:
     """The clients of a node that no peer has dialled yet. Times are monotonic seconds."""
 
-    def __init__(self, table: MemberTable, streams: StreamOverlay) -> None:
-        self._table = table
+    def __init__(self, membership: Membership, streams: StreamOverlay) -> None:
+        self._membership = membership
         self._streams = streams
         self._clients: dict[str, float] = {}  # by IP: until when its first request may lead to a stream
         self._was_dialled = False
@@ -43,9 +43,7 @@ class EarlyLeave:
 
     def expects_stream(self, now: float) -> bool:
         """Return whether a stop should wait, because an unknown peer may be about to dial this node."""
-        unknown = (
-            at for host, at in self._clients.items() if not self._table.count_on_network(Address(host, 1))
-        )
+        unknown = (at for host, at in self._clients.items() if not self._membership.has_member_near(host))
         return now < max(unknown, default=-inf)
 
     def list_recipients(self) -> list[Address]:
@@ -53,9 +51,9 @@ class EarlyLeave:
         neighbours = {*self._streams.peers()}
         recipients = (
             peer
-            for peer in self._table.native_peers
+            for peer in self._membership.native_peers
             if peer.host in self._clients
             and peer not in neighbours
-            and not self._table.members[peer].suspicion.failed_probes
+            and not self._membership.members[peer].suspicion.failed_probes
         )
         return [*islice(recipients, _MAX_PEERS)]

@@ -158,10 +158,13 @@ class Hooks:
             raise QueryError(problems[0])
         return b""
 
-    def _dispatch_reports(self, reports: Iterable[Report]) -> None:
+    def _dispatch_reports(self, reports: Sequence[Report]) -> None:
+        if not reports:
+            return
+        own = self._find_own()
         results: dict[Report, AsyncResult[HookResult]] = {}
         for report in reports:
-            hook_event = HookEvent(self._find_own(), report.event, report.member, report.reason)
+            hook_event = HookEvent(own, report.event, report.member, report.reason)
             run = QueuedRun(hook_event, [report], after=[results[each] for each in report.after])
             results[report] = self._runners[report.hook].enqueue(run)
 

@@ -164,7 +164,7 @@ class HookReporter:
             if is_final and report.event in _PRESENCE_EVENTS and (host, report.hook) not in seen:
                 seen.add((host, report.hook))  # with a second such run, another hook may have acted between
                 certain = replace(certain, is_present=report.before.is_present)
-                if certain.health != report.before.health:  # as after the join of a namesake
+                if certain.health != report.before.health:  # as after the join of a host with its name
                     certain = replace(certain, health=None)
             by_hook[report.hook] = replace(certain, restarts=max(certain.restarts, report.before.restarts))
         own = hosts.pop(str(self._own))
@@ -327,10 +327,10 @@ class HookReporter:
         believed = {host.by_hook[hook].health}
         if is_join:
             believed.add(HEALTHY)
-            for namesake in self._list_namesakes(host):
-                by_hook = self._hosts[namesake].by_hook
+            for other in self._list_same_name(host):
+                by_hook = self._hosts[other].by_hook
                 last = by_hook.get(hook)
-                if last is not None and (last.is_present is False or isinstance(namesake, DisplacedHost)):
+                if last is not None and (last.is_present is False or isinstance(other, DisplacedHost)):
                     believed.add(last.health)
                     by_hook[hook] = replace(last, health=HEALTHY)
         health = read_health(member)
@@ -367,8 +367,8 @@ class HookReporter:
             self._emit(hook, event, last.description.build_view(host.address), host, reason)
             host.by_hook[hook] = Reported(last.description, is_present=False, health=last.health)
         after = self._reports[first:]
-        namesakes = [*filter(self._is_reported_member, self._list_namesakes(host))]
-        for host_id in dict.fromkeys([*namesakes[-1:], host.address]):
+        same_name = [*filter(self._is_reported_member, self._list_same_name(host))]
+        for host_id in dict.fromkeys([*same_name[-1:], host.address]):
             if member := self._find_member(host_id):
                 self._report_member(member, after)
 
@@ -399,7 +399,7 @@ class HookReporter:
         has_departed = all(each.is_present is False for each in self._hosts[host_id].by_hook.values())
         return not has_departed and self._find_member(host_id) is not None
 
-    def _list_namesakes(self, host: HostReports) -> Iterable[HostId]:
+    def _list_same_name(self, host: HostReports) -> Iterable[HostId]:
         return self._by_name.get(host.name, ()) if host.name else ()
 
     def _add(self, view: MemberView, reported: Reported) -> HostReports:

@@ -119,7 +119,7 @@ class HookRunner:
             yield from run.reports
 
     def skip_queued_runs(self) -> None:
-        """Log and fail the runs that have not started. Their reports stay, for the last snapshot."""
+        """Log and fail the runs that have not started."""
         for run in (self._next, *self._queue):
             if run is not None and not run.done.ready():
                 self._skip(run, "stopping", "it is stopping")
