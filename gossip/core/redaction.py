@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 
+from gossip.core.sink_schemes import COLLECTOR_SCHEMES
 from gossip.core.text import printable
 
 _URL = re.compile(  # also matches a password with an unescaped /
@@ -107,9 +108,10 @@ def _redact_patterns(text: str) -> str:
 def _redact_url(url: re.Match[str]) -> str:
     """Return a matched URL without its user info, query values and token-like path segments."""
     scheme, user, rest, query = url.groups("")
-    if not scheme.startswith(("tcp:", "syslog+", "loki+")):  # their queries hold gossipd's own options
-        if not scheme.startswith("otlp+"):  # so does this one, but its path may hold a token
-            query = query[:1] + _QUERY_VALUE.sub("…", query[1:])
+    sink = COLLECTOR_SCHEMES.get(scheme.removesuffix("://"))
+    if sink is None or sink.options_mark != "?":  # otherwise the query holds gossipd's own options
+        query = query[:1] + _QUERY_VALUE.sub("…", query[1:])
+    if sink is None or sink.has_secret_path:
         rest = _KEY.sub("…", rest)  # chat webhooks have their token in the path
     return f"{scheme}{user and '…@'}{rest}{query}"
 

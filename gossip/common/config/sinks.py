@@ -24,34 +24,14 @@ from gossip.common.config.urls import parse_url
 from gossip.common.util.formatting import abbreviate, format_choices, format_value
 from gossip.core.redaction import redact_secrets
 from gossip.core.settings import LEVELS, LogSettings
+from gossip.core.sink_schemes import COLLECTOR_SCHEMES, SCHEMES, TLS_OPTIONS, SinkFormat, SinkScheme
 
 FACILITIES: Final = (
     *("kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp"),
     *("ntp", "audit", "alert", "clock"),
     *(f"local{number}" for number in range(8)),
 )
-LOCAL_KINDS: Final = ("stdout", "stderr", "file")
-OTLP_PATH: Final = "/v1/logs"
 _STREAM_FDS: Final = {"stdout": 1, "file:/dev/stdout": 1, "stderr": 2, "file:/dev/stderr": 2}
-_EVERY_SINK = frozenset({"level"})
-_STREAM = _EVERY_SINK | {"confirm", "confirm_s"}
-_SYSLOG = _EVERY_SINK | {"facility", "app"}
-_TLS = frozenset({"ca", "cert", "key"})
-_HTTP = _EVERY_SINK | {"type", "gzip", "authorization", "header"}
-_LOKI = _EVERY_SINK | {"label", "authorization", "header"}
-_OPTIONS: Final[Mapping[str, frozenset[str]]] = {
-    "tcp": _STREAM,
-    "syslog+unix": _SYSLOG,
-    "syslog+udp": _SYSLOG,
-    "syslog+tcp": _SYSLOG | _STREAM | {"framing"},
-    "syslog+tls": _SYSLOG | _STREAM | {"framing"} | _TLS,
-    "http": _HTTP,
-    "https": _HTTP | _TLS,
-    "loki+http": _LOKI,
-    "loki+https": _LOKI | _TLS,
-    "otlp+http": _HTTP | {"resource"},
-    "otlp+https": _HTTP | {"resource"} | _TLS,
-}
 _CHOICES: Final[Mapping[str, Sequence[str]]] = {
     "level": LEVELS,
     "facility": FACILITIES,
@@ -80,7 +60,6 @@ _OPTION_PATTERNS: Final[Mapping[str, tuple[re.Pattern[str], str]]] = {
         "NAME:VALUE, such as X-Scope-OrgID:team-a, of a header that has no option of its own",
     ),
 }
-_HTTP_PORTS: Final = {kind: 443 if kind.endswith("s") else 80 for kind in _OPTIONS if "http" in kind}
 _EXAMPLES: Final = (
     "stdout, stderr, file:/var/log/gossipd/events.jsonl, tcp://host:port, syslog+udp://host:514, "
     "syslog+tcp://host:601, syslog+tls://host:6514?ca=/path, syslog+unix:///dev/log, http://host:port/path, "
@@ -99,9 +78,13 @@ class Sink(Struct, frozen=True):
     user_and_password: bytes = b""  # `user:password` from the URL
 
     @property
+    def scheme(self) -> SinkScheme:
+        return SCHEMES[self.kind]
+
+    @property
     def is_local(self) -> bool:
         """Whether the sink is a file or standard stream, which is written directly without the spool."""
-        return self.kind in LOCAL_KINDS
+        return self.scheme.transport == "local"
 
     @property
     def stream_fd(self) -> int | None:
@@ -114,21 +97,20 @@ class Sink(Struct, frozen=True):
 
     @property
     def is_tls(self) -> bool:
-        return self.kind.endswith(("tls", "https"))
+        return self.scheme.is_tls
 
     @property
     def is_http(self) -> bool:
-        return self.kind in _HTTP_PORTS
+        return self.scheme.transport == "http"
 
     @property
     def is_confirmed_stream(self) -> bool:
         """Whether the sink uses plain TCP or TLS, and wants more evidence of delivery than TCP's ACKs."""
-        return "confirm" in _OPTIONS.get(self.kind, ()) and self.option("confirm") != "sent"
+        return self.scheme.transport == "tcp" and self.option("confirm") != "sent"
 
     @property
-    def format(self) -> str:
-        """How events are encoded: "json", "syslog", "loki" or "otlp"."""
-        return self.kind.partition("+")[0] if "+" in self.kind else "json"
+    def format(self) -> SinkFormat:
+        return self.scheme.format
 
     @property
     def level(self) -> str:
@@ -185,31 +167,32 @@ def parse_sink(text: str) -> Sink:
         if path == "/dev/log":
             raise ValueError("expected syslog+unix:///dev/log, because /dev/log is a socket")
         return Sink("file", target=path, options=_parse_options("file", "".join(options)))
-    if text.lower().startswith("syslog+unix:"):
-        url, _, option_text = text.partition("?")
+    kind = text.partition(":")[0].lower()
+    scheme = COLLECTOR_SCHEMES.get(kind)
+    url, _, option_text = text.partition("?" if scheme is None else scheme.options_mark)
+    if scheme is not None and scheme.transport == "unix":
         found = re.fullmatch(r"(?://)?(/[^/\0][^\0]*)", url.partition(":")[2])
         if not found or not url.isprintable():
-            raise ValueError("expected syslog+unix:///PATH, such as syslog+unix:///dev/log")
-        return Sink("syslog+unix", target=found[1], options=_parse_options("syslog+unix", option_text))
-    return _parse_network_sink(text)
+            raise ValueError(f"expected {kind}:///PATH, such as {kind}:///dev/log")
+        return Sink(kind, target=found[1], options=_parse_options(kind, option_text))
+    return _parse_network_sink(url, option_text)
 
 
-def _parse_network_sink(text: str) -> Sink:
+def _parse_network_sink(base_url: str, option_text: str) -> Sink:
     """Parse a collector's URL and validate its options. Raises ValueError."""
-    has_own_query = text.lower().startswith(("http:", "https:"))
-    base_url, _, option_text = text.partition("#" if has_own_query else "?")
-    url = parse_url(base_url, _OPTIONS, f"expected {_EXAMPLES}")
-    port = url.port or _HTTP_PORTS.get(url.scheme)
+    url = parse_url(base_url, COLLECTOR_SCHEMES, f"expected {_EXAMPLES}")
+    scheme = SCHEMES[url.scheme]
+    port = url.port or scheme.default_port
     if port is None:
         raise ValueError(f"expected {url.scheme}://host:port")
-    if url.username is not None and url.scheme not in _HTTP_PORTS:
+    if url.username is not None and scheme.transport != "http":
         raise ValueError("expected no user or password; only http, loki and otlp sinks take one")
     if url.fragment:
         raise ValueError(f"expected options after ?, found #{abbreviate(url.fragment)}")
     target = ""
-    if url.scheme in _HTTP_PORTS:
-        default_path = OTLP_PATH if url.scheme.startswith("otlp") else "/"
-        target = (default_path if url.path in ("", "/") else url.path) + (url.query and f"?{url.query}")
+    if scheme.transport == "http":
+        path = scheme.default_path if url.path in ("", "/") else url.path
+        target = path + (url.query and f"?{url.query}")
     elif url.path not in ("", "/"):
         raise ValueError(f"expected {url.scheme}://host:port with no path, found {format_value(url.path)}")
     user = b"" if url.username is None else unquote_to_bytes(f"{url.username}:{url.password or ''}")
@@ -234,17 +217,17 @@ def _parse_options(kind: str, text: str) -> tuple[tuple[str, str], ...]:
 
 def _check_option(kind: str, name: str, value: str) -> None:
     """Raise ValueError unless sinks with the scheme `kind` accept this option with this value."""
-    known = _OPTIONS.get(kind, _EVERY_SINK)
+    known = SCHEMES[kind].options
     if name not in known:
         raise ValueError(
             f"{kind} has no option {format_value(name)}; expected {format_choices(sorted(known))}"
         )
-    choices = (_OTLP_CHOICES if kind.startswith("otlp") else _CHOICES).get(name)
+    choices = (_OTLP_CHOICES if SCHEMES[kind].format == "otlp" else _CHOICES).get(name)
     if choices and value not in choices:
         raise ValueError(f"option {name}: expected {format_choices(choices)}, found {format_value(value)}")
     if name in _OPTION_PATTERNS and not _OPTION_PATTERNS[name][0].fullmatch(value):
         raise ValueError(f"option {name}: expected {_OPTION_PATTERNS[name][1]}, found {format_value(value)}")
-    if name in (*_TLS, "authorization") and (not value or "\0" in value):
+    if name in (*TLS_OPTIONS, "authorization") and (not value or "\0" in value):
         raise ValueError(f"option {name}: expected the path of a file")
 
 
@@ -291,7 +274,8 @@ def file_identity(path: str) -> object:
 
 def is_local_sink(name: str) -> bool:
     """Return whether the sink with this name is a file or standard stream, which needs no spool."""
-    return name.partition(":")[0] in LOCAL_KINDS
+    scheme = SCHEMES.get(name.partition(":")[0])
+    return scheme is not None and scheme.transport == "local"
 
 
 def needs_spool(items: Sequence[str]) -> bool:

@@ -5,16 +5,42 @@ from __future__ import annotations
 import gzip
 import time
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple, assert_never
 
 import msgspec
 
 from gossip.common.config.sinks import FACILITIES, Sink
+from gossip.core.sink_schemes import OTLP_PATH, SinkFormat
 from gossip.server.log.ship import otlp
 from gossip.server.log.ship.event_header import parse_event_header, parse_timestamp_ns
 
 _SEVERITIES: Final = {"debug": 7, "info": 6, "warning": 4, "error": 3}  # RFC 5424, table 2
 _GZIP_LEVEL: Final = 1  # level 6 saves a fifth of the size, for three times the CPU
+# These come from a busy collector or from a gateway, never from an event's content.
+_RETRYABLE_STATUSES: Final = frozenset({429, 502, 503, 504})
+
+
+class HttpApi(NamedTuple):
+    """How a format is posted. Only a standard API has a `name` and a `usual_path`."""
+
+    content_type: str
+    name: str = ""
+    usual_path: str = ""
+    retryable_statuses: frozenset[int] = _RETRYABLE_STATUSES
+
+
+def describe_http_api(sink_format: SinkFormat) -> HttpApi:
+    match sink_format:
+        case "json":
+            return HttpApi("application/x-ndjson")
+        case "syslog":
+            return HttpApi("text/plain")
+        case "loki":
+            return HttpApi("application/json", "Loki's API", "/loki/api/v1/push")
+        case "otlp":  # it also retries a request that gets no response
+            return HttpApi(otlp.JSON, "OTLP", OTLP_PATH, _RETRYABLE_STATUSES | {0, 408})
+        case _:
+            assert_never(sink_format)
 
 
 def encode_batch(
@@ -24,23 +50,31 @@ def encode_batch(
 
     `is_early` marks lines that are sent ahead of their order in the spool, which matters only to Loki.
     """
-    if sink.kind == "syslog+unix":
-        return _encode_local_syslog(sink, lines)
-    if sink.format == "syslog":
-        messages = _encode_syslog(sink, hostname, lines)
-        if sink.kind == "syslog+udp":
-            return messages
-        if sink.option("framing") == "newline":  # RFC 6587, 3.4.2; JSON escapes every newline of its own
-            return [b"".join(message + b"\n" for message in messages)]
-        # Octet-counting framing (RFC 6587, 3.4.1): each message is prefixed with its length.
-        return [b"".join(b"%d %b" % (len(message), message) for message in messages)]
-    if sink.format == "loki":
-        data = msgspec.json.encode(_loki_push(sink, lines, is_early))
-    elif sink.format == "otlp":
-        data = otlp.encode_request(sink, hostname, lines)
-    else:
-        data = b"".join(lines)
+    match sink.format:
+        case "syslog":
+            return _frame_syslog(sink, hostname, lines)
+        case "loki":
+            data = msgspec.json.encode(_loki_push(sink, lines, is_early))
+        case "otlp":
+            data = otlp.encode_request(sink, hostname, lines)
+        case "json":
+            data = b"".join(lines)
+        case _:
+            assert_never(sink.format)
     return [_gzip(data) if sink.is_http and sink.option("gzip") != "no" else data]
+
+
+def _frame_syslog(sink: Sink, hostname: str, lines: Sequence[bytes]) -> Sequence[bytes]:
+    """Return syslog messages in the form that the sink's transport needs."""
+    if sink.scheme.transport == "unix":
+        return _encode_local_syslog(sink, lines)
+    messages = _encode_syslog(sink, hostname, lines)
+    if sink.scheme.transport == "udp":
+        return messages
+    if sink.option("framing") == "newline":  # RFC 6587, 3.4.2; JSON escapes every newline of its own
+        return [b"".join(message + b"\n" for message in messages)]
+    # Octet-counting framing (RFC 6587, 3.4.1): each message is prefixed with its length.
+    return [b"".join(b"%d %b" % (len(message), message) for message in messages)]
 
 
 def _encode_syslog(sink: Sink, hostname: str, lines: Sequence[bytes]) -> Sequence[bytes]:

@@ -12,12 +12,14 @@ from http import HTTPStatus
 from time import time
 from typing import Final
 
-from gossip.common.config.sinks import OTLP_PATH, Sink
+from gossip.common.config.sinks import Sink
 from gossip.common.util.text_file import read_text
 from gossip.core.redaction import redact_secrets
+from gossip.core.sink_schemes import OTLP_PATH, name_http_scheme
 from gossip.core.text import describe_error, printable
 from gossip.server.log.ship import otlp
 from gossip.server.log.ship.delivery import DeliveryError, DeliveryTimeoutError, Receipt, tls_options
+from gossip.server.log.ship.formats import describe_http_api
 from gossip.server.net.outbound.bounded_response import RESPONSE_BYTES_MAX
 from gossip.server.net.outbound.http_client import BODY_BYTES_MAX, HttpClient
 from gossip.server.net.outbound.http_messages import (
@@ -37,9 +39,6 @@ _SECRET_MAX_BYTES: Final = 65_536
 _RETRY_AFTER_MAX_S: Final = 3600.0
 _OTLP_PORT: Final = 4318
 _GRPC_PORT: Final = 4317
-_CONTENT_TYPES: Final = {"json": "application/x-ndjson", "loki": "application/json", "otlp": otlp.JSON}
-_USUAL_PATHS: Final = {"loki": "/loki/api/v1/push", "otlp": OTLP_PATH}
-_API_NAMES: Final = {"loki": "Loki's API", "otlp": "OTLP"}
 # Accepts the bare header value, or curl's form: -H "Authorization: Bearer abc"
 _HEADER: Final = re.compile(r"""(?:-H\s*)?(["']?)(?:authorization\s*:\s*)?(.+)\1""", re.IGNORECASE)
 _USER_AND_PASSWORD: Final = re.compile(r"(?:Basic +)?([^\s:]*:.*)", re.IGNORECASE)
@@ -52,7 +51,9 @@ class HttpTransport:
     def __init__(self, sink: Sink) -> None:
         self._sink = sink
         self._client = HttpClient(use_proxy=True, keep_alive=True)
-        self._content_type = sink.option("type", _CONTENT_TYPES[sink.format])
+        self._url = ("https" if sink.is_tls else "http") + sink.name.removeprefix(sink.kind)
+        self._api = describe_http_api(sink.format)
+        self._content_type = sink.option("type", self._api.content_type)
         self._is_payload_gzipped = sink.option("gzip", "yes") == "yes"
         self._sends_gzip = self._is_payload_gzipped
         self._has_responded = False  # then the sink's scheme and port are right
@@ -69,8 +70,7 @@ class HttpTransport:
             raise self._refusal(response, credentials)
         if response.is_body_broken:
             raise DeliveryError("the answer is not HTTP: its body is broken")
-        if self._sink.format in _API_NAMES and _is_web_page(response):
-            api = _API_NAMES[self._sink.format]
+        if (api := self._api.name) and _is_web_page(response):
             raise OSError(errno.EPROTO, f"the answer is a web page, not {api}; {_path_hint(self._sink)}")
         if self._sink.format == "otlp":
             rejected, message = otlp.parse_partial_success(response.body, self._content_type)
@@ -92,7 +92,7 @@ class HttpTransport:
         try:
             response = self._client.request(
                 "POST",
-                self._sink.name.removeprefix(f"{self._sink.format}+"),
+                self._url,
                 Content(body, headers),
                 timeout_s=timeout_s,
                 tls=tls_options(self._sink),
@@ -211,7 +211,7 @@ def _hint(sink: Sink, response: Response, *, is_gzipped: bool) -> str:
     if status == HTTPStatus.TOO_MANY_REQUESTS:
         return "to send less, raise log.batch_wait_s or use log.leave_out"
     if status == HTTPStatus.BAD_REQUEST and not sink.is_tls and b"HTTPS" in response.body:
-        return f"the port expects TLS: use {sink.kind}s://"
+        return f"the port expects TLS: use {name_http_scheme(sink.format, is_tls=True)}://"
     return _format_hint(sink, is_gzipped=is_gzipped) if status in (400, 406, 415, 422) else ""
 
 
@@ -219,7 +219,9 @@ def _protocol_hint(sink: Sink) -> str:
     """Return what to try if a collector accepts connections but sends no HTTP response, or ""."""
     if sink.port == _GRPC_PORT:
         return f"port {_GRPC_PORT} is usually for gRPC: OTLP over HTTP uses port {_OTLP_PORT}"
-    return "" if sink.is_tls else f"if the port expects TLS, use {sink.kind}s://"
+    return (
+        "" if sink.is_tls else f"if the port expects TLS, use {name_http_scheme(sink.format, is_tls=True)}://"
+    )
 
 
 def _format_hint(sink: Sink, *, is_gzipped: bool) -> str:
@@ -227,8 +229,8 @@ def _format_hint(sink: Sink, *, is_gzipped: bool) -> str:
     path = sink.target.partition("?")[0]
     if sink.format != "otlp" and (path.endswith(OTLP_PATH) or sink.port == _OTLP_PORT):
         return _otlp_hint(sink)
-    if sink.format != "loki" and path.endswith(_USUAL_PATHS["loki"]):
-        return f"for Loki, use loki+{sink.kind.rpartition('+')[2]}://"
+    if sink.format != "loki" and path.endswith(describe_http_api("loki").usual_path):
+        return f"for Loki, use {name_http_scheme('loki', is_tls=sink.is_tls)}://"
     if sink.format == "loki":
         return ""
     hint = "see the option type, such as type=application/json"
@@ -239,11 +241,11 @@ def _format_hint(sink: Sink, *, is_gzipped: bool) -> str:
 
 
 def _otlp_hint(sink: Sink) -> str:
-    return f"for an OTLP receiver, use otlp+{sink.kind.rpartition('+')[2]}://"
+    return f"for an OTLP receiver, use {name_http_scheme('otlp', is_tls=sink.is_tls)}://"
 
 
 def _path_hint(sink: Sink) -> str:
-    usual = _USUAL_PATHS.get(sink.format)
+    usual = describe_http_api(sink.format).usual_path
     return "check the path in log.sinks" + (f", which usually ends in {usual}" if usual else "")
 
 

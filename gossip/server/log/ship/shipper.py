@@ -44,7 +44,7 @@ from gossip.server.log.ship.delivery import (
     explain_failure,
 )
 from gossip.server.log.ship.event_header import parse_event_header, parse_timestamp_ns
-from gossip.server.log.ship.formats import encode_batch
+from gossip.server.log.ship.formats import describe_http_api, encode_batch
 from gossip.server.log.ship.spool import (
     REFUSED_SUFFIX,
     SinkOffset,
@@ -65,10 +65,6 @@ _SHIPPING_EVENTS: Final = frozenset(
 _REFUSALS_MAX: Final = 3  # a single event becomes a suspect after this many refusals,
 _FAILURES_MAX: Final = 5  # or after this many other failures
 _CONFIRMATIONS: Final = 3  # rounds with a control event that confirm an ambiguous failure
-# These come from a busy collector or from a gateway, never from an event's content. OTLP lists them as
-# retryable, and also a request that gets no response.
-_RETRYABLE_STATUSES: Final = frozenset({429, 502, 503, 504})
-_OTLP_RETRYABLE_STATUSES: Final = _RETRYABLE_STATUSES | {0, 408}
 
 Emit = Callable[[Event], None]
 
@@ -119,7 +115,7 @@ class Shipper:
         self._transport = transport
         self._is_http = sink.is_http
         self._is_loki = sink.format == "loki"
-        self._retryable_statuses = _OTLP_RETRYABLE_STATUSES if sink.format == "otlp" else _RETRYABLE_STATUSES
+        self._retryable_statuses = describe_http_api(sink.format).retryable_statuses
         self._offset_path = offset_path(spool.directory, sink)
         self._refused_path = spool.directory / f"{sink.key}{REFUSED_SUFFIX}"
         found = load_offset(self._offset_path)

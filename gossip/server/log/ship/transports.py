@@ -8,7 +8,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Sequence
 from time import monotonic
-from typing import Any, Final
+from typing import Any, Final, assert_never
 
 import gevent
 from gevent import socket
@@ -36,11 +36,19 @@ _TLS_REFUSAL_S: Final = 2.0  # how long a collector may take to refuse the clien
 
 def create_transport(sink: Sink) -> SinkTransport:
     """Return the transport for a remote sink, other than one that needs a `ConfirmedStream`."""
-    if sink.is_http:
-        return HttpTransport(sink)
-    if sink.kind == "syslog+unix":
-        return UnixTransport(sink)
-    return DatagramTransport(sink) if sink.kind == "syslog+udp" else StreamTransport(sink)
+    transport = sink.scheme.transport
+    assert transport != "local"
+    match transport:
+        case "http":
+            return HttpTransport(sink)
+        case "unix":
+            return UnixTransport(sink)
+        case "udp":
+            return DatagramTransport(sink)
+        case "tcp":
+            return StreamTransport(sink)
+        case _:
+            assert_never(transport)
 
 
 class _SocketTransport:

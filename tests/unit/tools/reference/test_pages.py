@@ -13,11 +13,12 @@ from prometheus_client import generate_latest
 
 import gossip
 from gossip import aio, testing
-from gossip.common.config import checks, sinks
+from gossip.common.config import checks
 from gossip.common.config.hooks import HEALTH_EVENTS, MEMBER_EVENTS
 from gossip.common.config.loader import SETTINGS
 from gossip.common.config.reference import parse_sections
 from gossip.core.settings import CheckSettings
+from gossip.core.sink_schemes import SCHEMES
 from gossip.features.hooks.invocation import HookEvent
 from gossip.features.http.metrics import EventMetrics, build_registry
 from gossip.server.log.catalogue import CATALOGUE
@@ -79,9 +80,11 @@ def test_every_hook_variable_is_listed() -> None:
 
 
 def test_every_sink_and_sink_option_is_listed() -> None:
-    assert row_names(section(settings, "Sink options")) == set().union(*sinks._OPTIONS.values())
+    assert row_names(section(settings, "Sink options")) == set().union(
+        *(row.options for row in SCHEMES.values())
+    )
     kinds = re.findall(r'`"([\w+]+)', section(settings, "log.sinks"))
-    assert set(kinds) == {*sinks._OPTIONS, *sinks.LOCAL_KINDS}
+    assert set(kinds) == set(SCHEMES)
 
 
 def test_every_check_option_is_listed_with_its_range() -> None:
