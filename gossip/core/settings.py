@@ -30,6 +30,10 @@ class Restart(Struct, frozen=True):
     instead: str = ""
 
 
+class Reload(Struct, frozen=True):
+    """Marks a setting that a reload applies, but that the command `set` refuses."""
+
+
 class NodeSettings(Struct, frozen=True):
     """[node]: this node's addresses, name, initial state, seeds and data directory."""
 
@@ -242,7 +246,7 @@ class CheckSettings(Struct, frozen=True):
 class HookSettings(Struct, frozen=True):
     """[hooks]: programs that run on membership events, user events and queries."""
 
-    run: Annotated[tuple[str, ...], Restart()] = ()
+    run: Annotated[tuple[str, ...], Reload()] = ()
     accept_from: tuple[str, ...] = ()
     timeout_s: Annotated[float, Range(0.1, 86_400)] = 30.0
     queue_max: Annotated[int, Range(1, 100_000)] = 1000
@@ -260,15 +264,15 @@ class LogSettings(Struct, frozen=True):
 
     file: Annotated[str, Restart()] = ""
     format: Annotated[Literal["json", "console"], Restart()] = "json"
-    fields: Annotated[Mapping[str, str], Restart()] = field(default_factory=dict)
+    fields: Mapping[str, str] = field(default_factory=dict)
     level: Literal["debug", "info", "warning", "error"] = "info"
     levels: tuple[str, ...] = ()
-    leave_out: Annotated[tuple[str, ...], Restart()] = ()
+    leave_out: tuple[str, ...] = ()
     repeat_window_s: Annotated[float, Range(0, 3600)] = 10.0
     repeat_burst: Annotated[int, Range(1, 1000)] = 5
     repeat_max_keys: Annotated[int, Range(1, 100_000)] = 256
     buffer_max_events: Annotated[int, Range(16, 1_000_000), Restart()] = 10_000
-    sinks: Annotated[tuple[str, ...], Restart()] = ()
+    sinks: Annotated[tuple[str, ...], Reload()] = ()
     rotate_max_bytes: Annotated[int, Range(4096, 100_000_000_000), Restart()] = 64 * 1024 * 1024
     rotate_max_age_s: Annotated[float, Range(0, 31_536_000), Restart()] = 604_800.0
     rotate_keep: Annotated[int, Range(1, 1000), Restart()] = 5

@@ -30,6 +30,10 @@ class SinkStatus:
         self.print_line = print_line
         self.failing: dict[str, str] = {}
 
+    def forget(self, sink: str) -> None:
+        """Drop the failure of a sink that a reload has removed or replaced."""
+        self.failing.pop(sink, None)
+
     def emit(self, event: Event) -> None:
         """Log an event from a log shipper. If a sink failed, recovered or refused an event, also print a
         line.
@@ -74,11 +78,13 @@ class LogLossWatch:
         """Yield the current problems. Call this regularly, because it samples the counters."""
         now = time.monotonic()
         is_failing = any(map(is_local_sink, self._failing_sinks))
-        for problem, count in self._read_counts():
+        counts = dict(self._read_counts())
+        self._grew_at = {problem: at for problem, at in self._grew_at.items() if problem in counts}
+        for problem, count in counts.items():
             is_explained = problem.subject == _LOCAL and (is_failing or self._was_failing)
-            if count > self._counts[problem] and not is_explained:
+            if count > self._counts.get(problem, count) and not is_explained:
                 self._grew_at[problem] = now
-            self._counts[problem] = count
+        self._counts = counts
         self._was_failing = is_failing
         yield from (problem for problem, at in self._grew_at.items() if now - at < _QUIET_S)
         yield from (

@@ -31,6 +31,7 @@ from gossip.process import wiring
 from gossip.process.address_watch import AddressWatch
 from gossip.process.banner import startup_banner
 from gossip.process.hangup import HangupHandler
+from gossip.process.log_reload import follow_settings
 from gossip.process.log_status import LogLossWatch, SinkStatus, logs_to_stdio
 from gossip.process.parent import crash_at_eof, follow_program, has_program_ended
 from gossip.server.check_config import prepare_start
@@ -132,8 +133,7 @@ def run_daemons(
     has_terminal = sys.stdin.isatty()  # it may close during start-up
     at_terminal = shell and has_terminal and sys.stdout.isatty()
     shell = shell and not _is_in_background()
-    has_prompt = at_terminal and shell
-    above_prompt = PromptLogSink() if has_prompt and find_terminal_levels(settings.log) else None
+    above_prompt = PromptLogSink() if at_terminal and shell else None
     no_shell = not (shell or at_terminal)
     started: list[Daemon] = []
     with ExitStack() as opened:
@@ -157,7 +157,6 @@ def run_daemons(
                 wiring.open_checks(daemon, daemon.config.current)
             _start_daemons(daemons, started)
             first_log = log.bind(str(first.address))
-            first.register(Feature(on_settings=lambda changed: log.apply_settings(changed.log)))
             settings = _open_features(first, settings, first_log, router, open_site, until_eof=until_eof)
         except (LogOpenError, SnapshotStoreError, StartError) as error:
             return _abort_start(error, started, opened)
@@ -165,9 +164,9 @@ def run_daemons(
         opened.callback(_shut_down, started)
         gc.freeze()  # later collections skip the objects created at start-up
         _warn_about_security(first, settings, log, file)
-        sink_status = _start_log_shipping(first, settings, first_log, router)
+        sink_status = _start_log_shipping(first, log, router)
         _install_signal_handlers(daemons, on_stop_signal, has_terminal=has_terminal, is_embedded=is_embedded)
-        if has_prompt:
+        if above_prompt is not None:
             stderr.drain()  # warnings come before the banner
             _run_prompt(first, banner(first, settings), settings, above_prompt, sink_status, narrate)
         else:
@@ -177,11 +176,10 @@ def run_daemons(
     return max(daemon.exit_status for daemon in daemons)
 
 
-def _open_event_log(opened: ExitStack, router: LogRouter | None, settings: Settings) -> EventLog:
+def _open_event_log(opened: ExitStack, router: LogRouter, settings: Settings) -> EventLog:
     """Return a log that writes to `router`. Both are closed with `opened`."""
-    if router is not None:
-        opened.callback(router.close, CLOSE_S, CONFIRM_LAST_S)
-    log = create_event_log(router, settings.log)
+    opened.callback(router.close, CLOSE_S, CONFIRM_LAST_S)
+    log = create_event_log(router, settings.log, has_destination=router.has_destination)
     opened.callback(log.close)
     return log
 
@@ -190,7 +188,7 @@ def _open_features(
     daemon: Daemon,
     settings: Settings,
     log: NodeLog,
-    router: LogRouter | None,
+    router: LogRouter,
     open_site: Callable[[], WebSite] | None,
     *,
     until_eof: bool,
@@ -245,16 +243,18 @@ def _print_attach_hint(opened: ExitStack, first: Daemon, headline: str) -> None:
     print_lines_to(queued, [headline, f"open its shell with:  {program_command()} attach {first.address}"])
 
 
-def _start_log_shipping(
-    first: Daemon, settings: Settings, log: NodeLog, router: LogRouter | None
-) -> SinkStatus:
+def _start_log_shipping(first: Daemon, log: EventLog, router: LogRouter) -> SinkStatus:
     """Start shipping events to the log sinks, and return the object that tracks which of them fail."""
-    sink_status = SinkStatus(log, (lambda _: None) if logs_to_stdio(settings.log) else _print_warning)
+
+    def print_unless_logged(line: str) -> None:
+        if not logs_to_stdio(first.config.current.log):
+            _print_warning(line)
+
+    sink_status = SinkStatus(log.bind(str(first.address)), print_unless_logged)
     first.failing_sinks = sink_status.failing
-    if router is not None:
-        first.register(Feature(problems=LogLossWatch(router, sink_status.failing).list_problems))
-        first.config.before_reload = router.reopen  # logrotate may have moved the log files
-        router.start_shipping(sink_status.emit)
+    first.register(Feature(problems=LogLossWatch(router, sink_status.failing).list_problems))
+    follow_settings(first.config, log, router, sink_status.forget)
+    router.start_shipping(sink_status.emit)
     return sink_status
 
 
@@ -311,22 +311,25 @@ def _run_prompt(
     first: Daemon,
     banner: Sequence[str],
     settings: Settings,
-    log: PromptLogSink | None,
+    log: PromptLogSink,
     sink_status: SinkStatus,
     narrate: Callable[[PrintLine], None] | None,
 ) -> None:
     """Run the interactive shell until the user exits or the node stops, with notices above the prompt.
 
-    `log` is the sink for log lines if they go to this terminal; otherwise sink failures are shown instead.
+    `log` is the sink for log lines that go to this terminal. While none do, sink failures are shown instead.
     """
     # This import costs 100 ms and 7 MiB, which a node without a terminal avoids.
     from gossip.features.shell.prompt import Prompt
 
     prompt = Prompt(LocalShell(first), history_file=settings.shell.history, keys=settings.shell.keys)
-    if log is not None:
-        log.attach(prompt.notify)
-    else:
-        sink_status.print_line = prompt.notify
+    log.attach(prompt.notify)
+
+    def show_sink_status(line: str) -> None:
+        if find_terminal_levels(first.config.current.log) <= {"error"}:
+            prompt.notify(line)
+
+    sink_status.print_line = show_sink_status
 
     def show_notice(event: Event) -> None:
         if line := overview.notice_for_event(first, event):

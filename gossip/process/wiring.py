@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from gossip.features.checks.checker import HealthChecker
     from gossip.features.consul.api import ConsulApi
     from gossip.features.dns import DnsServer
+    from gossip.features.hooks.dispatcher import Hooks
     from gossip.features.http.metrics import StateMetrics
     from gossip.features.http.pages import HttpResponse
     from gossip.features.http.server import HttpServer
@@ -203,10 +204,9 @@ def open_control_socket(daemon: Daemon, settings: Settings, log: NodeLog, *, is_
 def open_programs(daemon: Daemon, settings: Settings) -> None:
     """Start hooks and alerts, which may run the user's programs.
 
-    Alerts start when they are first configured, which may be after a reload.
+    Both start when they are first configured, which may be after a reload.
     """
-    if settings.hooks.run:
-        _open_hooks(daemon)
+    _open_hooks(daemon, settings)
     configure_notifier: Callable[[Settings], None] | None = None
 
     def apply_settings(changed: Settings) -> None:
@@ -224,13 +224,37 @@ def open_programs(daemon: Daemon, settings: Settings) -> None:
         reap_orphans()
 
 
-def _open_hooks(daemon: Daemon) -> None:
-    """Register the programs in `hooks.run`, which receive events and answer queries."""
-    from gossip.features.hooks.dispatcher import Hooks
+def _open_hooks(daemon: Daemon, settings: Settings) -> None:
+    """Register the programs in `hooks.run`, which receive events and answer queries.
 
-    hooks = daemon.hooks = Hooks(daemon.config.live, daemon, daemon.saved_hook_state)
-    daemon.saved_hook_state = None
-    daemon.register(Feature(on_event=hooks.handle_event, follows_hosts=True, answer_query=hooks.answer_query))
+    The feature is registered even without a hook. If a reload did that, the first hook would get the events
+    of the node's start, and would take queries away from the programs on the control socket.
+    """
+    hooks: Hooks | None = None
+
+    def apply_settings(changed: Settings) -> None:
+        nonlocal hooks
+        if hooks is not None:
+            hooks.apply_settings()
+        elif changed.hooks.run and not daemon.stopping.is_set():
+            from gossip.features.hooks.dispatcher import Hooks
+
+            hooks = daemon.hooks = Hooks(daemon.config.live, daemon, daemon.saved_hook_state)
+            daemon.saved_hook_state = None
+
+    def handle_event(event: Event) -> None:
+        if hooks is not None:
+            hooks.handle_event(event)
+
+    def answer_query(sender: Address, name: str, text: str) -> bytes | None:
+        return None if hooks is None else hooks.answer_query(sender, name, text)
+
+    apply_settings(settings)
+    daemon.register(
+        Feature(
+            on_event=handle_event, follows_hosts=True, on_settings=apply_settings, answer_query=answer_query
+        )
+    )
 
 
 def open_checks(daemon: Daemon, settings: Settings) -> None:

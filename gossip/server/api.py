@@ -45,6 +45,9 @@ class ConfigApi(Protocol):
     def warnings(self) -> Sequence[str]:
         """The likely mistakes in the settings in effect and in their files."""
 
+    def list_waiting(self) -> Sequence[SettingDifference]:
+        """Return the changes of the latest successful reload that still need a restart."""
+
     def change(self, text: str) -> ConfigChange:
         """Apply one `section.key=value`, validated like the file. Errors are returned, not raised."""
 

@@ -24,14 +24,15 @@ from gossip.common.config.loader import (
 )
 from gossip.core.adversary.controller import find_unmet_requirement
 from gossip.core.redaction import format_setting
-from gossip.core.settings import LiveSettings, Restart, SettingDifference, Settings, diff_settings
+from gossip.core.settings import LiveSettings, SettingDifference, Settings, diff_settings
 from gossip.core.text import printable
 from gossip.core.views.models import NodeStatus
 from gossip.server.api import ConfigChange
-from gossip.server.log.catalogue import find_shadowed_fields
+from gossip.server.log.catalogue import check_event_names, find_shadowed_fields
 from gossip.server.log.daemon_events import ConfigWarning, ReloadRefused, SettingsReloaded
 from gossip.server.log.logger import NodeLog
 from gossip.server.requirements import find_runtime_faults
+from gossip.server.restart_rules import find_applicable, is_applied_by_command
 
 SettingsListener = Callable[[Settings], object]
 ReloadHook = Callable[[Settings], str | SettingDifference | None]
@@ -55,6 +56,7 @@ class ConfigReloader:
     ) -> None:
         self.live = LiveSettings(settings)  # shared with components that only read the settings
         self.reload_error = ""
+        self._waiting: Sequence[SettingDifference] = ()
         self._warnings: tuple[str, ...] | None = None  # None until they are asked for after a change
         self._reread = reread or (lambda: settings)
         self._subscribers = [on_change]
@@ -63,7 +65,6 @@ class ConfigReloader:
         self._lock = BoundedSemaphore()  # a reload can block, so changes could otherwise interleave
         self._reload_hooks: list[ReloadHook] = []
         self._reload_contexts: list[ReloadContext] = []
-        self.before_reload: Callable[[], None] = lambda: None  # runs even if the reload is refused
         self.check_change: Callable[[Settings], str | None] = lambda _: None  # returns why `change` must fail
 
     @property
@@ -81,6 +82,11 @@ class ConfigReloader:
                 *find_shadowed_fields(self.current.log.fields),
             )
         return self._warnings
+
+    def list_waiting(self) -> Sequence[SettingDifference]:
+        """Return the changes of the latest successful reload that still need a restart."""
+        self._waiting = [each for each in self._waiting if not is_applied_by_command(each, self._status())]
+        return self._waiting
 
     def subscribe(self, listener: SettingsListener) -> None:
         """Call `listener` with the new settings after each change. It must not raise."""
@@ -103,14 +109,8 @@ class ConfigReloader:
         raised.
         """
         key = loader.find_owning_key(text.partition("=")[0].strip())
-        if restart := _restart_rule(key):
-            how = f" ({restart.instead} applies the change immediately)" if restart.instead else ""
-            needs = (
-                "needs a restart" if restart.instead else "needs a restart: write it to the settings first"
-            )
-            return ConfigChange(
-                problem=f"{key} {needs}; it is {format_setting(get_setting_value(self.current, key))}{how}"
-            )
+        if refusal := self._explain_refusal(key):
+            return ConfigChange(problem=refusal)
         try:
             key, value = loader.parse_setting(text)
         except ConfigError as error:
@@ -128,9 +128,18 @@ class ConfigReloader:
             result = self._apply(wanted)
         return self._warn(result, [each for each in _list_warnings(wanted) if each not in known])
 
+    def _explain_refusal(self, key: str) -> str:
+        """Return why `change` cannot set `key`, or ""."""
+        setting = find_setting_type(key)
+        if setting is None or not setting.needs:
+            return ""
+        value = format_setting(get_setting_value(self.current, key))
+        if setting.restart and (command := setting.restart.instead):
+            return f"{key} needs a restart; it is {value} ({command} applies the change immediately)"
+        return f"{key} needs a {setting.needs}: write it to the settings first; it is {value}"
+
     def reload(self) -> ConfigChange:
         """Read and apply the configuration again, undoing every `change`. Log and return the outcome."""
-        self.before_reload()
         with self._lock, ExitStack() as contexts:
             for context in self._reload_contexts:
                 contexts.enter_context(context())
@@ -143,6 +152,7 @@ class ConfigReloader:
         if result.problem:
             self._log.emit(ReloadRefused(result.problem))
             return result
+        self._waiting = result.needs_restart
         changed = tuple(each.setting for each in result.changed)
         needs_restart = tuple(each.setting for each in result.needs_restart)
         self._log.emit(SettingsReloaded(changed, needs_restart))
@@ -160,9 +170,12 @@ class ConfigReloader:
 
     def _apply(self, wanted: Settings, *, is_reload: bool = False) -> ConfigChange:
         """Switch to the `wanted` settings, except for those that need a restart, and notify subscribers."""
-        changes = [each for each in diff_settings(self.current, wanted) if _restart_rule(each.setting)]
-        needs_restart = tuple(each for each in changes if not self._is_live_tls_change(each))
-        settings = with_values(wanted, [(each.setting, each.previous) for each in needs_restart])
+        settings = find_applicable(self.current, wanted)
+        needs_restart = tuple(diff_settings(settings, wanted))
+        try:
+            check_event_names(settings.log.leave_out)
+        except ValueError as error:
+            return ConfigChange(problem=str(error))
         if conflict := self._adversary_conflict(settings):
             return ConfigChange(problem=conflict)
         file_change = self._run_reload_hooks(settings) if is_reload else None
@@ -185,13 +198,6 @@ class ConfigReloader:
                 return result
         return None
 
-    def _is_live_tls_change(self, change: SettingDifference) -> bool:
-        """Return whether `change` alters `tls.secret` or `tls.crl` while TLS stays on: no restart needed."""
-        if change.setting == "tls.crl":
-            return self.current.tls.mode != "off"
-        keeps_a_secret = change.previous and change.value
-        return change.setting == "tls.secret" and bool(keeps_a_secret or self.current.tls.cert)
-
     def _adversary_conflict(self, settings: Settings) -> str | None:
         """Return why `settings` do not permit the running or configured adversarial strategy, or None."""
         strategies = [self._status().strategy, settings.adversary.strategy if settings.adversary.on else None]
@@ -203,10 +209,8 @@ class ConfigReloader:
 
 def _list_warnings(settings: Settings) -> list[str]:
     """Return the warnings that a start with these settings would give about them."""
-    return [*find_setting_warnings(settings), *find_runtime_faults(settings)]
-
-
-def _restart_rule(key: str) -> Restart | None:
-    """Return the restart marker of the setting `key`, or None if it is unknown or can change at run time."""
-    setting = find_setting_type(key)
-    return setting.restart if setting is not None else None
+    return [
+        *find_setting_warnings(settings),
+        *find_shadowed_fields(settings.log.fields),
+        *find_runtime_faults(settings),
+    ]

@@ -58,6 +58,11 @@ class HookedNode:
         self.hooks = Hooks(self.settings, self, json.loads(self.saves[-1]) if self.saves else None)
         return self.hooks
 
+    def reload(self, *lines):
+        current = self.settings.current
+        self.settings.current = replace(current, hooks=replace(current.hooks, run=lines))
+        self.hooks.apply_settings()
+
     def member(self, address):
         return self.members.get(address)
 

@@ -18,13 +18,12 @@ _NEEDS_RESTART = {
     "control": "socket",
     "http": "listen max_callers timeout_s",
     "dns": "listen domain",
-    "hooks": "run",
-    "log": "file format fields "
-    "leave_out buffer_max_events sinks rotate_max_bytes rotate_max_age_s rotate_keep spool_dir "
+    "log": "file format buffer_max_events rotate_max_bytes rotate_max_age_s rotate_keep spool_dir "
     "spool_max_bytes batch_max_events batch_max_bytes batch_wait_s ship_timeout_s retry_base_s retry_max_s",
 }
 NEEDS_RESTART = [f"{section}.{name}" for section, names in _NEEDS_RESTART.items() for name in names.split()]
-LIVE = [key for key in SETTINGS if key not in NEEDS_RESTART]  # components read these from `LiveSettings`
+NEEDS_RELOAD = ["hooks.run", "log.sinks"]
+LIVE = [key for key in SETTINGS if key not in NEEDS_RESTART + NEEDS_RELOAD]  # `set` can change these
 OTHER_VALUES = {
     "adversary.strategy": "forge",
     "adversary.victim": "127.0.0.1:10",
@@ -34,6 +33,8 @@ OTHER_VALUES = {
     "http.datacenter": "eu-west",
     "http.names": ("members.example.org",),
     "hooks.accept_from": ("10.0.0.0/24",),
+    "log.fields": {"env": "prod"},
+    "log.leave_out": ("pull_finished",),
     "log.levels": ("pull=debug",),
     "notify.urls": ("exec:true",),
     "notify.left_after_s": 600.0,

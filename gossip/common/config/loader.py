@@ -48,7 +48,7 @@ from gossip.common.config.setting_types import (
     open_table_setting_type,
     setting_types_of,
 )
-from gossip.common.config.sinks import file_identity, needs_spool, parse_sink, sink_identity
+from gossip.common.config.sinks import file_identity, has_file_sink, needs_spool, sink_identity
 from gossip.common.config.variables import ACCESS_LISTS, Expansion, find_unexpanded_in_option, hide_secrets
 from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.paths import expand_path
@@ -159,8 +159,7 @@ class LoadedConfig(NamedTuple):
         All three limits at their defaults do not count. A file copied from `gossipd settings` lists them, and
         its user would lose old events without having chosen a limit.
         """
-        sinks = map(parse_sink, self.settings.log.sinks)
-        if any(sink.kind == "file" and sink.stream_fd is None for sink in sinks):
+        if has_file_sink(self.settings.log.sinks):
             return False
         keys = {"log.rotate_max_bytes", "log.rotate_max_age_s", "log.rotate_keep"}
         given = {key: get_setting_value(self.settings, key) for key in keys if key in self.origins}
@@ -527,7 +526,6 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
     A key with an empty message is never blamed.
     """
     node = settings.node
-    log = settings.log
     allow = settings.gossip.allow
     for low, high in _ORDERED_PAIRS:
         low_value, high_value = attrgetter(low, high)(settings)
@@ -555,12 +553,18 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
         if address and item != (node.advertise or node.listen) and address.host not in networks:
             problem = f"expected {item}, in node.join, to be in gossip.allow, too"
             yield {"node.join": problem, "gossip.allow": problem, "node.listen": "", "node.advertise": ""}
-    if needs_spool(log.sinks) and not (log.spool_dir or node.data_dir):
-        problem = "expected log.spool_dir or node.data_dir too, to spool events until they are shipped"
-        yield {"log.sinks": problem, "log.spool_dir": "", "node.data_dir": ""}
     if settings.adversary.on and (refused := find_unmet_requirement(settings, settings.adversary.strategy)):
         own = (f"adversary.{name}" for name in AdversarySettings.__struct_fields__)
         yield dict.fromkeys([*own, "node.listen", "node.advertise"], f"expected {refused}")
+    yield from find_sink_conflicts(settings)
+
+
+def find_sink_conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
+    """Yield the broken rules that involve `log.sinks`, in the form of `_conflicts`."""
+    log = settings.log
+    if needs_spool(log.sinks) and not (log.spool_dir or settings.node.data_dir):
+        problem = "expected log.spool_dir or node.data_dir too, to spool events until they are shipped"
+        yield {"log.sinks": problem, "log.spool_dir": "", "node.data_dir": ""}
     # The file would receive every event twice.
     for sink in log.sinks if log.file not in ("", "-") else ():
         if sink_identity(sink) == file_identity(log.file):

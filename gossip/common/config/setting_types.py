@@ -34,7 +34,7 @@ from gossip.common.util.program import install_extra_command
 from gossip.common.util.typos import did_you_mean
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.redaction import SecretUrls
-from gossip.core.settings import CheckSettings, Range, Restart, parse_module_level
+from gossip.core.settings import CheckSettings, Range, Reload, Restart, parse_module_level
 from gossip.core.text import is_encodable, normalize_text
 from gossip.core.wire.address import (
     Address,
@@ -111,7 +111,8 @@ class TextRule(Struct, frozen=True):
 class SettingType(Struct, frozen=True):
     """The declaration of one setting: its key, Python type (`base`), bounds and rule for strings.
 
-    `restart` is None if the setting can change while the node runs.
+    `restart` is None if the setting can change while the node runs. With `needs_reload`, only a reload can
+    change it.
     """
 
     key: str
@@ -119,6 +120,14 @@ class SettingType(Struct, frozen=True):
     bounds: Range | None = None
     restart: Restart | None = None
     rule: TextRule = TextRule()
+    needs_reload: bool = False
+
+    @property
+    def needs(self) -> str:
+        """What a change needs: "restart", "reload", or "" if the command `set` can make it."""
+        if self.restart is not None:
+            return "restart"
+        return "reload" if self.needs_reload else ""
 
     @property
     def is_private(self) -> bool:
@@ -344,7 +353,7 @@ def _type_of(key: str, hint: Any) -> SettingType:
     base, *extras = get_args(hint) if get_origin(hint) is Annotated else (hint,)
     bounds = next((extra for extra in extras if isinstance(extra, Range)), None)
     restart = next((extra for extra in extras if isinstance(extra, Restart)), None)
-    return SettingType(key, base, bounds, restart, TEXT_RULES.get(key, TextRule()))
+    return SettingType(key, base, bounds, restart, TEXT_RULES.get(key, TextRule()), Reload() in extras)
 
 
 # Numbers.

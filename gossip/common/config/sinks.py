@@ -13,8 +13,8 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import chain, count
 from typing import Final
 from urllib.parse import unquote, unquote_to_bytes
 
@@ -119,7 +119,7 @@ class Sink(Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        """The URL without its options. It may contain a secret; see `sink_display_names` for display."""
+        """The URL without its options. It may contain a secret; see `sink_display_name` for display."""
         if self.is_local:
             return f"{self.kind}:{self.target}" if self.target else self.kind
         if not self.host:
@@ -246,14 +246,11 @@ def find_misplaced_options(items: Sequence[str]) -> Iterator[str]:
             )
 
 
-def sink_display_names(sinks: Iterable[Sink]) -> list[str]:
-    """Return each sink's URL with secrets redacted. Names that would be equal get a number appended."""
-    seen = Counter[str]()
-    names = []
-    for name in (redact_secrets(sink.name) for sink in sinks):
-        seen[name] += 1
-        names.append(name if seen[name] == 1 else f"{name} ({seen[name]})")
-    return names
+def sink_display_name(sink: Sink, taken: Collection[str]) -> str:
+    """Return a sink's URL with secrets redacted, and with a number appended if that name is `taken`."""
+    redacted = redact_secrets(sink.name)
+    numbered = (f"{redacted} ({number})" for number in count(2))
+    return next(name for name in chain([redacted], numbered) if name not in taken)
 
 
 def sink_identity(text: str) -> object:
@@ -281,3 +278,8 @@ def is_local_sink(name: str) -> bool:
 def needs_spool(items: Sequence[str]) -> bool:
     """Return whether any of these `log.sinks` is remote, and so needs a spool."""
     return not all(parse_sink(item).is_local for item in items)
+
+
+def has_file_sink(items: Sequence[str]) -> bool:
+    """Return whether any of these `log.sinks` is a file, to which the limits of rotation apply."""
+    return any(sink.kind == "file" and sink.stream_fd is None for sink in map(parse_sink, items))

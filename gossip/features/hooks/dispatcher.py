@@ -64,25 +64,43 @@ class Hooks:
         self._write_ahead = WriteAhead(node.save)
         hooks = _parse_by_key(settings.current.hooks.run)
         self._reporter = self._create_reporter(hooks, saved)
-        self._runners = {
-            key: HookRunner(
-                hook,
-                settings,
-                emit=node.emit,
-                on_exhaustion=node.report_exhaustion,
-                save_ahead=self._save_ahead,
-                schedule_save=node.schedule_save,
-            )
-            for key, hook in hooks.items()
-        }
+        self._runners = {key: self._start_runner(hook) for key, hook in hooks.items()}
+        self._removed: dict[str, HookRunner] = {}  # their programs may still be running
         self._is_stopping = False
         self._resumers = [gevent.spawn(self._resume_own_health), gevent.spawn(self._resume_departures)]
 
+    def _start_runner(self, hook: Hook) -> HookRunner:
+        return HookRunner(
+            hook,
+            self._settings,
+            emit=self._node.emit,
+            on_exhaustion=self._node.report_exhaustion,
+            save_ahead=self._save_ahead,
+            schedule_save=self._node.schedule_save,
+        )
+
+    def apply_settings(self) -> None:
+        """Start the hooks that are new in `hooks.run`, and remove those that it no longer has."""
+        hooks = _parse_by_key(self._settings.current.hooks.run)
+        if hooks.keys() == self._runners.keys() or self._is_stopping:
+            return
+        # A hook that returns while its program runs gets its runner back, or it would run twice at once.
+        unused = self._runners | {key: each for key, each in self._removed.items() if not each.greenlet.dead}
+        self._runners = {}
+        for key, hook in hooks.items():
+            self._runners[key] = unused.pop(key) if key in unused else self._start_runner(hook)
+            self._runners[key].is_removed = False
+        self._removed = unused
+        self._reporter.replace_hooks(_select_member_hooks(hooks), self._node.list_hosts())
+        for runner in unused.values():
+            runner.remove()
+        self._node.schedule_save()
+
     def _create_reporter(self, hooks: Mapping[str, Hook], saved: object) -> HookReporter:
         node = self._node
-        events = (*MEMBER_EVENTS, *HEALTH_EVENTS)
-        member_hooks = {key: hook for key, hook in hooks.items() if any(map(hook.matches, events))}
-        create = partial(HookReporter, member_hooks, node.address, node.find_host, node.list_hosts())
+        create = partial(
+            HookReporter, _select_member_hooks(hooks), node.address, node.find_host, node.list_hosts()
+        )
         try:
             return create(convert(saved, SavedReports | None))
         except ValueError as error:
@@ -119,11 +137,11 @@ class Hooks:
     def close(self) -> None:
         """Kill the running programs, and log them and the queued runs. A second call logs nothing again."""
         self.finish()
-        greenlets = [*self._resumers, *(runner.greenlet for runner in self._runners.values())]
+        greenlets = [*self._resumers, *(each.greenlet for each in (self._runners | self._removed).values())]
         with suppress(Timeout):
             gevent.killall(greenlets, timeout=_KILL_TIMEOUT_S)
         for runner in self._runners.values():
-            runner.skip_queued_runs()
+            runner.skip_queued_runs("stopping", "it is stopping")
 
     def handle_event(self, event: ev.Event) -> None:
         """Queue the hooks that a host change or another event triggers. Never blocks."""
@@ -189,6 +207,11 @@ class Hooks:
         own = self._node.member(self._node.address)
         assert own is not None
         return own
+
+
+def _select_member_hooks(hooks: Mapping[str, Hook]) -> dict[str, Hook]:
+    events = (*MEMBER_EVENTS, *HEALTH_EVENTS)
+    return {key: hook for key, hook in hooks.items() if any(map(hook.matches, events))}
 
 
 def _parse_by_key(texts: Iterable[str]) -> dict[str, Hook]:

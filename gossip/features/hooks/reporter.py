@@ -87,10 +87,8 @@ class HookReporter:
         self._was_partitioned = saved is not None and saved.is_partitioned  # and has had no contact since
         self._has_met_member = False
         self._alone_since: float | None = None
-        for view in hosts:
-            is_missing = view.unconfirmed and view.tombstone_status is not None
-            if not is_missing:
-                self._add(view, assume_reported(view))
+        for view in filter(_is_known, hosts):
+            self._add(view, assume_reported(view))
         if saved is not None:
             self._restore(saved)
 
@@ -120,6 +118,25 @@ class HookReporter:
                 self._hosts[self._own].reset_restarts()
                 self._report_own_health()
         return self._take_reports()
+
+    def replace_hooks(self, hooks: Mapping[str, Hook], hosts: Iterable[MemberView]) -> None:
+        """Continue with other hooks. A new one gets no report about what `hosts` have done so far.
+
+        It does get the reports that a partition or flapping has deferred. It may be an edited hook, which has
+        received a member's join, and would otherwise never learn of that member's death.
+        """
+        new = [hook for hook in hooks if hook not in self._hooks]
+        self._hooks = hooks
+        for view in filter(_is_known, hosts):
+            assumed = assume_reported(view)
+            host = self._hosts.get(view.host_id)
+            if host is None or not host.by_hook:
+                host = self._add(view, assumed)
+                host.by_hook = {}
+            reported = next((each for each in host.by_hook.values() if not each.restarts), assumed)
+            host.by_hook |= dict.fromkeys(new, reported)
+        for host in self._hosts.values():
+            host.by_hook = {hook: last for hook, last in host.by_hook.items() if hook in hooks}
 
     # Restarts.
 
@@ -419,3 +436,8 @@ class HookReporter:
             if not self._by_name[host.name]:
                 del self._by_name[host.name]
         return host
+
+
+def _is_known(host: MemberView) -> bool:
+    """Return False for a host that has been missing since the start, and so may have been retired."""
+    return not host.unconfirmed or host.tombstone_status is None

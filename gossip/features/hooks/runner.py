@@ -86,7 +86,17 @@ class HookRunner:
         self._last_queued: dict[Address, QueuedRun] = {}  # the newest queued run for each member
         self._unsaved_starts = 0
         self.is_stopping = False  # if set, no further program starts
+        self.is_removed = False  # if set, the greenlet ends after the running program
         self.greenlet = gevent.spawn(self._run)
+
+    def remove(self) -> None:
+        """Skip the queued runs, and let a running program finish."""
+        self.skip_queued_runs("removed", "its hook was removed")
+        self._next = None
+        self._queue.clear()
+        self._last_queued.clear()
+        self.is_removed = True
+        self._has_runs.set()
 
     def enqueue(self, run: QueuedRun, refused: str = "") -> AsyncResult[HookResult]:
         """Queue a run and return its result, which fails at once if it is `refused` or the queue is full.
@@ -118,11 +128,11 @@ class HookRunner:
         for run in self._queue:
             yield from run.reports
 
-    def skip_queued_runs(self) -> None:
+    def skip_queued_runs(self, reason: ev.HookSkipReason, problem: str) -> None:
         """Log and fail the runs that have not started."""
         for run in (self._next, *self._queue):
             if run is not None and not run.done.ready():
-                self._skip(run, "stopping", "it is stopping")
+                self._skip(run, reason, problem)
 
     def _skip(self, run: QueuedRun, reason: ev.HookSkipReason, problem: str) -> None:
         self._emit(ev.HookSkipped(self.hook.text, run.hook_event.trigger, run.address, reason))
@@ -130,10 +140,12 @@ class HookRunner:
 
     def _run(self) -> None:
         """Execute the queued runs in order, retrying any that cannot start for lack of resources."""
-        while self._has_runs.wait():
-            run = self._next = self._queue.popleft()
+        while not self.is_removed:
             if not self._queue:
                 self._has_runs.clear()
+                self._has_runs.wait()
+                continue
+            run = self._next = self._queue.popleft()
             if self._last_queued.get(run.address) is run:
                 del self._last_queued[run.address]
             for earlier in run.after:

@@ -311,7 +311,7 @@ def format_settings_table(views: Iterable[SettingRow]) -> list[StyledLine]:
             escape_text(setting.key),
             escape_input(format_setting(value)),
             escape_input(format_setting(default)) if value != default else "",
-            "" if setting.restart is None else "restart",
+            setting.needs,
         )
         for setting, value, default in views
     ]
@@ -336,7 +336,7 @@ def format_setting_details(view: SettingRow) -> list[str]:
         if setting_type.restart and setting_type.restart.instead
         else ""
     )
-    change = f"needs a restart{instead}" if setting_type.restart else "takes effect immediately"
+    change = f"needs a {setting_type.needs}{instead}" if setting_type.needs else "takes effect immediately"
     return [
         f"{escape_text(setting_type.key)} is {value}, {as_default}",
         f"allowed: {setting_type.allowed}{choices}",

@@ -212,7 +212,8 @@ def complete_setting(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
     return [
         Suggestion(
             f"{setting.key} ",
-            f"now {format_setting(now)}, {setting.allowed}{'; needs a restart' if setting.restart else ''}",
+            f"now {format_setting(now)}, {setting.allowed}"
+            + (setting.needs and f"; needs a {setting.needs}"),
         )
         for setting, now, _ in list_settings(node.config.current)
         if setting.key.isprintable()

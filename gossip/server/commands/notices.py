@@ -160,6 +160,7 @@ def _local_notice(event: events.Event) -> str | None:
                 "not_accepted": f"{event.member.host} is not in hooks.accept_from",
                 "queue_full": "its event queue is full",
                 "stopping": "the node is stopping",
+                "removed": "a reload removed or changed it",
                 "not_saved": "the snapshot can't be saved",
             }[event.reason]
             return f"hook {escape_text(event.hook)} didn't run on {escape_text(event.on)}: {why}"

@@ -210,7 +210,8 @@ _EVENT_FIELD_DOCS: Final[Mapping[str, str]] = {
     "hook_failed.duration_ms": "how long the program ran",
     "hook_failed.reason": "the exit status, the signal that ended the program, or why it did not start",
     "hook_skipped.reason": "`not_accepted`: the sender is not in `hooks.accept_from`; `queue_full`: "
-    "`hooks.queue_max` events were already queued; `stopping`: the node stopped first; `not_saved`: the "
+    "`hooks.queue_max` events were already queued; `stopping`: the node stopped first; "
+    "`removed`: a reload removed or changed the hook; `not_saved`: the "
     "event dates from before the node's start, and the snapshot cannot be saved",
     "hook_state_damaged.reason": "what is wrong with the record",
     "strike_given.reason": "`rejected_lines`, `false_hints`, or `forged_word` for a record with an invalid "

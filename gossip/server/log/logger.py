@@ -119,11 +119,12 @@ def _call_later(after_s: float, function: Callable[[], None]) -> Any:
     return timer
 
 
-def create_event_log(writer: LineSink | None, settings: LogSettings) -> EventLog:
+def create_event_log(
+    writer: LineSink | None, settings: LogSettings, *, has_destination: bool = True
+) -> EventLog:
     """Return an EventLog that writes to `writer`, configured from the [log] settings."""
-    sink_levels = [sink.level for sink in map(parse_sink, settings.sinks) if sink.level]
-    log = EventLog(writer, settings.level, fields=settings.fields, sink_levels=sink_levels)
-    log.apply_settings(settings)
+    log = EventLog(writer, settings.level)
+    log.apply_settings(settings, has_destination=has_destination)
     return log
 
 
@@ -132,8 +133,8 @@ class EventLog:
     logged.
 
     `sampling` is `(window_s, burst, max_keys)` for each node's RepeatSampler. The default suppresses nothing.
-    `fields` are added to every line. Events that are logged only for the sake of `sink_levels`, the levels of
-    individual sinks, are marked for the LogRouter.
+    `fields` are added to every line. Events that are logged only for the sake of a sink's own level
+    are marked for the LogRouter.
     """
 
     def __init__(
@@ -145,8 +146,6 @@ class EventLog:
         call_later: CallLater = _call_later,
         clock: Callable[[], float] = time.monotonic,
         fields: Mapping[str, str] | None = None,
-        *,
-        sink_levels: Sequence[str] = (),
     ) -> None:
         """Set the writer's `render_dropped`; raise ValueError for an unknown level or module."""
         self.writer = writer
@@ -157,7 +156,8 @@ class EventLog:
         self.boot_id = f"{time.time_ns() // 1_000_000:x}{os.urandom(2).hex()}"  # different after every start
         self.enabled: dict[type, EventSpec | None] = {}
         self.min_levels: Mapping[Module, int] = {}  # each module's lowest level, as an index into LEVELS
-        self._min_sink_level = min((LEVELS.index(each) for each in sink_levels), default=len(LEVELS))
+        self._min_sink_level = len(LEVELS)
+        self._has_destination = writer is not None
         self._left_out: Sequence[str] = ()
         self._nodes: dict[str, NodeLog] = {}
         self._drop_reports = 0
@@ -173,7 +173,7 @@ class EventLog:
             module: LEVELS.index(own) for module, own in parse_log_levels(level, levels).items()
         }
         for spec in CATALOGUE.values():
-            is_on = self.writer is not None and self.is_logged(spec.module, spec.level)
+            is_on = self._has_destination and self.is_logged(spec.module, spec.level)
             self.enabled[spec.event] = spec if is_on and spec.name not in self._left_out else None
 
     def is_logged(self, module: Module, level: Level) -> bool:
@@ -190,8 +190,17 @@ class EventLog:
             self._nodes[node] = NodeLog(node, self)
         return self._nodes[node]
 
-    def apply_settings(self, settings: LogSettings) -> None:
-        """Apply new levels, omitted events and repeat limits. The destinations do not change."""
+    def apply_settings(self, settings: LogSettings, *, has_destination: bool = True) -> None:
+        """Apply new levels, fields, omitted events and repeat limits.
+
+        `has_destination` is false while the writer discards all lines. No event is then rendered.
+        """
+        self._has_destination = has_destination and self.writer is not None
+        sink_levels = [LEVELS.index(sink.level) for sink in map(parse_sink, settings.sinks) if sink.level]
+        self._min_sink_level = min(sink_levels, default=len(LEVELS))
+        self.fields = settings.fields
+        for node in self._nodes.values():
+            node.set_fields(settings.fields)
         self._left_out = settings.leave_out
         self.set_levels(settings.level, settings.levels)
         sampling = settings.repeat_window_s, settings.repeat_burst, settings.repeat_max_keys
@@ -244,9 +253,10 @@ class NodeLog:
             context_class=dict,
         )
         # These keys come first in every line, in this order; the processors fill in the missing values.
-        self._logger: structlog.BoundLogger = logger.bind(
-            ts=None, level=None, event=None, node=node, id=None, **log.fields
+        self._without_fields: structlog.BoundLogger = logger.bind(
+            ts=None, level=None, event=None, node=node, id=None
         )
+        self.set_fields(log.fields)
         self.sampler = RepeatSampler(*log.sampling)
         self._log = log
         self._enabled = log.enabled
@@ -270,6 +280,10 @@ class NodeLog:
                 self._start_timer(now)
                 return
         self._write(spec, event)
+
+    def set_fields(self, fields: Mapping[str, str]) -> None:
+        """Replace the static fields of all later lines."""
+        self._logger = self._without_fields.bind(**fields)
 
     def set_name_lookup(self, own: Address, name_of: Callable[[Address], str]) -> None:
         """From now on, add `node_name` (of `own`) and `member_name` to lines, as `name_of` returns them."""

@@ -1,4 +1,11 @@
-"""Open `log.file` and all `log.sinks`, and fan each log line out to them without blocking."""
+"""Open `log.file` and all `log.sinks`, and fan each log line out to them without blocking.
+
+A start and a reload take the same three steps:
+
+1. `prepare` opens the destinations that are new. Only this step can fail.
+2. `switch` replaces the routes at once, so that no line is lost or repeated. A refused reload omits it.
+3. `settle` closes the destinations without a route, and starts the new shippers.
+"""
 
 from __future__ import annotations
 
@@ -8,12 +15,13 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 import gevent
+from gevent.lock import BoundedSemaphore
 
 from gossip.common.config.loader import advertised_address
-from gossip.common.config.sinks import Sink, list_sinks, sink_display_names
+from gossip.common.config.sinks import Sink, list_sinks
 from gossip.core.settings import LogSettings, Settings
 from gossip.core.text import describe_error, printable
 from gossip.server.log.daemon_events import ShippingFailed, ShippingResumed
@@ -23,12 +31,11 @@ from gossip.server.log.sink_levels import VERBOSE_MARK, is_wanted
 from gossip.server.log.writer import LineSink, LogOpenError, LogWriter
 
 if TYPE_CHECKING:
+    from gossip.server.log.ship.collectors import Collectors
     from gossip.server.log.ship.shipper import Emit, Shipper, ShipperView
-    from gossip.server.log.ship.spool import Spool
 
 CLOSE_S: Final = 1.0  # how long a process that stops waits for its log
 CONFIRM_LAST_S: Final = 4.0  # and then for TCP sinks; enough for the default of their option `confirm_s`
-_LINGER_S: Final = 0.02  # batches writes to the spool; `kill -9` loses at most this much of the log
 
 
 class _Route(NamedTuple):
@@ -39,24 +46,56 @@ class _Route(NamedTuple):
     keeps_marks: bool = False
 
 
+class _LocalOutput(NamedTuple):
+    """What identifies the writer of a file or stream. `sink` has no options, because only routes use them."""
+
+    sink: Sink
+    format: Literal["json", "console"]
+    rotates: bool
+
+
 class LogRouter:
-    """A LineSink that copies each line to the destinations that want it. Owns writers, spool and shippers."""
+    """A LineSink that copies each line to the destinations that want it. Owns writers, spool and shippers.
+
+    `default` gets the log if the settings name no destination. See `open_log_router` for the other arguments.
+    """
 
     def __init__(
-        self, routes: Sequence[_Route], spool: Spool | None = None, shippers: Sequence[Shipper] = ()
+        self, default: Sink | None, above_prompt: LineSink | None, *, rotates_log_file: bool
     ) -> None:
         self.render_dropped: Callable[[int], bytes] | None = None
-        self._routes = routes
-        self._spool = spool
-        self._shippers = shippers
-        self._writers = [each.destination for each in routes if isinstance(each.destination, LogWriter)]
-        for writer in self._writers:
-            writer.render_dropped = self._render_drop_report
+        self._default = default
+        self._above_prompt = above_prompt
+        self._rotates_log_file = rotates_log_file
+        self._routes: Sequence[_Route] = ()
+        self._remote: Sequence[Sink] = ()
+        self._prepared: tuple[Sequence[_Route], Sequence[Sink]] = (), ()  # the next values of these two
+        self._local: dict[_LocalOutput, LogWriter] = {}
+        self._collectors: Collectors | None = None
+        self._closed_collectors: Collectors | None = None
+        self._dropped_by_closed = 0
+        self._emit: Emit | None = None
+        self._lock = BoundedSemaphore()  # a stop can come during a reload
+
+    @property
+    def has_destination(self) -> bool:
+        return bool(self._routes)
 
     @property
     def dropped(self) -> int:
         """The number of lines dropped since the start, summed over all destinations."""
-        return sum(writer.dropped for writer in self._writers)
+        return self._dropped_by_closed + sum(writer.dropped for writer in self._writers)
+
+    @property
+    def _writers(self) -> list[LogWriter]:
+        writers = [*self._local.values()]
+        if self._collectors is not None:
+            writers.append(self._collectors.writer)
+        return writers
+
+    @property
+    def _shippers(self) -> Sequence[Shipper]:
+        return () if self._collectors is None else self._collectors.shippers
 
     def write(self, line: bytes) -> None:
         for destination, levels, keeps_marks in self._routes:
@@ -65,16 +104,112 @@ class LogRouter:
                     destination.write(line if keeps_marks else line.removeprefix(VERBOSE_MARK))
                     break
 
-    def start_shipping(self, emit: Emit) -> None:
-        """Start the shippers. `emit` logs delivery problems."""
+    def prepare(self, settings: Settings) -> None:
+        """Open the destinations in `settings` that are not open yet. Raises LogOpenError."""
+        log = settings.log
+        sinks = list_sinks(log)
+        if not sinks and self._default is not None:
+            sinks = [("log.file", self._default)]
+        routes = []
+        if self._above_prompt is not None and (levels := find_terminal_levels(log)):
+            routes.append(
+                _Route(_ReformattingSink(self._above_prompt, choose_line_format(log.format)), levels)
+            )
+        for key, sink in sinks:
+            if sink.is_local and not (self._above_prompt is not None and _is_on_terminal(sink)):
+                routes.append(_Route(self._open_local(key, sink, log), {sink.level}))
+        remote = [sink for _, sink in sinks if not sink.is_local]
+        if remote:
+            collectors = self._open_collectors(settings, remote)
+            collectors.prepare(remote)
+            routes.append(_Route(collectors.writer, {sink.level for sink in remote}, keeps_marks=True))
+        self._prepared = routes, remote
 
-        def log_status(name: str, failure: OSError | None) -> None:
+    def switch(self) -> None:
+        """Send all further lines to the prepared destinations. Never blocks."""
+        self._routes, self._remote = self._prepared
+
+    def settle(self) -> list[str]:
+        """Close the unused destinations, and return their display names. May block for a few seconds."""
+        self._prepared = self._routes, self._remote
+        with self._lock:
+            in_use = [route.destination for route in self._routes]
+            unused = [writer for writer in self._writers if writer not in in_use]
+            for writer in unused:
+                writer.watch_failures(lambda _: None)
+            _close_writers(unused, CLOSE_S)
+            names = [writer.name for writer in unused]
+            if self._collectors is not None:
+                names += self._collectors.settle(self._remote, CLOSE_S)
+                if not self._remote:
+                    self._collectors.close(time.monotonic())
+                    self._closed_collectors = self._collectors
+                    self._collectors = None
+            self._local = {output: writer for output, writer in self._local.items() if writer in in_use}
+            self._dropped_by_closed += sum(writer.dropped for writer in unused)
+            self._start_shippers()
+        return names
+
+    def _open_local(self, key: str, sink: Sink, log: LogSettings) -> LogWriter:
+        """Return the writer of a file or a stream that the setting `key` names. Raises LogOpenError."""
+        fd = sink.stream_fd
+        # Programs read a `file:` sink while a person reads the console format elsewhere.
+        log_format = "json" if key == "log.sinks" and sink.kind == "file" else log.format
+        rotates = fd is None and (self._rotates_log_file or key == "log.sinks")
+        output = _LocalOutput(Sink(sink.kind, target=sink.target), log_format, rotates)
+        if output not in self._local:
+            line_format = choose_line_format(log_format, fd)
+            try:
+                destination = LogFile(sink.target, log if rotates else None) if fd is None else os.dup(fd)
+                writer = LogWriter(
+                    destination, log.buffer_max_events, name=sink.name, line_format=line_format
+                )
+            except (OSError, RuntimeError) as error:  # RuntimeError: there is no such ~user
+                where = f'{key} = "{log.file}"' if key == "log.file" else f'{key}: "{sink.name}"'
+                raise LogOpenError(
+                    f"{printable(where)}: cannot be opened ({describe_error(error)})"
+                ) from None
+            self._watch(writer)
+            self._local[output] = writer
+        return self._local[output]
+
+    def _open_collectors(self, settings: Settings, sinks: Sequence[Sink]) -> Collectors:
+        """Open the spool, unless it is open. Raises LogOpenError."""
+        if self._collectors is None:
+            from gossip.server.log.ship.collectors import Collectors
+
+            # A node that has just been stopped may still hold the spool, while it waits for a confirmation.
+            lock_wait_s = CLOSE_S + CONFIRM_LAST_S if any(each.is_confirmed_stream for each in sinks) else 0.0
+            self._collectors = Collectors(spool_directory(settings), settings, sinks, lock_wait_s)
+            if self._closed_collectors is not None:
+                self._collectors.keep_backlogs(self._closed_collectors)
+            self._watch(self._collectors.writer)
+        return self._collectors
+
+    def _watch(self, writer: LogWriter) -> None:
+        """Let a writer report its dropped lines and, once shipping has started, its failures."""
+
+        def log_status(emit: Emit, failure: OSError | None) -> None:
+            name = writer.name
             emit(ShippingFailed(name, describe_error(failure)) if failure else ShippingResumed(name))
 
+        writer.render_dropped = self._render_drop_report
+        if self._emit is not None:
+            writer.watch_failures(partial(log_status, self._emit))
+
+    def start_shipping(self, emit: Emit) -> None:
+        """Discard the backlogs of former sinks, and start the shippers. `emit` logs delivery problems."""
+        self._emit = emit
+        if self._collectors is not None:
+            self._collectors.forget_former_sinks()
         for writer in self._writers:
-            writer.watch_failures(partial(log_status, writer.name))
+            self._watch(writer)
+        self._start_shippers()
+
+    def _start_shippers(self) -> None:
         for shipper in self._shippers:
-            shipper.start(emit)
+            if self._emit is not None and shipper.greenlet is None:
+                shipper.start(self._emit)
 
     def reopen(self) -> None:
         """Reopen all log files after external rotation."""
@@ -90,21 +225,19 @@ class LogRouter:
 
         A TCP sink that has sent everything gets up to `confirm_s` more for the confirmation.
         """
-        deadline = time.monotonic() + timeout_s
-        gevent.joinall([gevent.spawn(writer.close, timeout_s) for writer in self._writers], raise_error=True)
-        for shipper in self._shippers:
-            shipper.finish(deadline + confirm_s)
-        greenlets = [shipper.greenlet for shipper in self._shippers if shipper.greenlet is not None]
-        gevent.joinall(greenlets, timeout=max(0.0, deadline - time.monotonic()))
-        gevent.joinall([each.greenlet for each in self._shippers if each.is_confirming], timeout=confirm_s)
-        for shipper in self._shippers:
-            shipper.close()
-        if self._spool is not None:
-            self._spool.release()
+        with self._lock:
+            deadline = time.monotonic() + timeout_s
+            _close_writers(self._writers, timeout_s)
+            if self._collectors is not None:
+                self._collectors.close(deadline, confirm_s)
 
     def _render_drop_report(self, count: int) -> bytes:
         assert self.render_dropped is not None, "the log that writes to it sets this"
         return self.render_dropped(count)
+
+
+def _close_writers(writers: Sequence[LogWriter], timeout_s: float) -> None:
+    gevent.joinall([gevent.spawn(writer.close, timeout_s) for writer in writers], raise_error=True)
 
 
 class _ReformattingSink:
@@ -127,71 +260,26 @@ def open_log_router(
     at_terminal: bool,
     above_prompt: LineSink | None,
     rotates_log_file: bool = False,
-) -> LogRouter | None:
+) -> LogRouter:
     """Open the destinations in `log.file` and `log.sinks`. Raises LogOpenError.
 
     Without any, the log goes to standard output if there is no shell, and to standard error if commands are
-    piped in. A shell at a terminal has no default log, so the result is None.
+    piped in. A shell at a terminal has no default log.
 
     `above_prompt`, if given, replaces the destinations that would write over the shell's prompt.
     `rotates_log_file` applies the limits of `file:` sinks to `log.file` too. Shipping starts only with
     `LogRouter.start_shipping`.
     """
-    log = settings.log
-    sinks = list_sinks(log)
-    if not sinks and (no_shell or not at_terminal):
-        sinks = [("log.file", Sink("stdout" if no_shell else "stderr"))]
-    routes: list[_Route] = []
-    if above_prompt is not None:
-        prompt_sink = _ReformattingSink(above_prompt, choose_line_format(log.format))
-        routes.append(_Route(prompt_sink, find_terminal_levels(log) or {""}))
-    for key, sink in sinks:
-        if sink.is_local and not (above_prompt is not None and _is_on_terminal(sink)):
-            writer = _open_local_sink(key, sink, log, rotates=rotates_log_file or key == "log.sinks")
-            routes.append(_Route(writer, {sink.level}))
-    remote = [sink for _, sink in sinks if not sink.is_local]
-    if not remote:
-        return LogRouter(routes) if routes else None
-    from gossip.server.log.ship.spool import Spool, adopt_former_spools, remove_stale_offsets
-    from gossip.server.log.ship.stream_shipper import create_shipper
-
-    directory = spool_directory(settings)
-    if not log.spool_dir:
-        adopt_former_spools(directory, advertised_address(settings), log.spool_max_bytes, remote)
-    # A node that has just been stopped may still hold the spool, while it waits for a confirmation.
-    lock_wait_s = CLOSE_S + CONFIRM_LAST_S if any(sink.is_confirmed_stream for sink in remote) else 0.0
-    spool = Spool(directory, log.spool_max_bytes, lock_wait_s)
-    shippers = [
-        create_shipper(name, sink, spool, log)
-        for name, sink in zip(sink_display_names(remote), remote, strict=True)
-    ]
-    # Only now, because a new Shipper may have renamed its sink's offset file.
-    remove_stale_offsets(spool.directory, [sink.key for sink in remote])
-    spool.readers = lambda: [shipper.saved_position for shipper in shippers]
-
-    def wake_shippers() -> None:
-        for shipper in shippers:
-            shipper.on_spool_grown()
-
-    spool_writer = LogWriter(
-        spool, log.buffer_max_events, linger_s=_LINGER_S, on_written=wake_shippers, name=f"file:{directory}"
-    )
-    routes.append(_Route(spool_writer, {sink.level for sink in remote}, keeps_marks=True))
-    return LogRouter(routes, spool, shippers)
-
-
-def _open_local_sink(key: str, sink: Sink, log: LogSettings, *, rotates: bool) -> LogWriter:
-    """Open a file or a standard stream that the setting `key` names. Raises LogOpenError."""
-    fd = sink.stream_fd
-    # Programs read a `file:` sink while a person reads the console format elsewhere.
-    log_format = "json" if key == "log.sinks" and sink.kind == "file" else log.format
-    line_format = choose_line_format(log_format, fd)
+    default = None
+    if no_shell or not at_terminal:
+        default = Sink("stdout" if no_shell else "stderr")
+    router = LogRouter(default, above_prompt, rotates_log_file=rotates_log_file)
     try:
-        destination = LogFile(sink.target, log if rotates else None) if fd is None else os.dup(fd)
-        return LogWriter(destination, log.buffer_max_events, name=sink.name, line_format=line_format)
-    except (OSError, RuntimeError) as error:  # RuntimeError: there is no such ~user
-        where = f'{key} = "{log.file}"' if key == "log.file" else f'{key}: "{sink.name}"'
-        raise LogOpenError(f"{printable(where)}: cannot be opened ({describe_error(error)})") from None
+        router.prepare(settings)
+        router.switch()
+    finally:
+        router.settle()
+    return router
 
 
 def spool_directory(settings: Settings) -> Path:

@@ -15,7 +15,8 @@ from gossip.common.presentation.member_text import format_failure_cause
 from gossip.common.presentation.phrases import REJECTION_REASONS, escape_text, format_clock_skew
 from gossip.common.util.program import adapt_references, manual_page_reference
 from gossip.core.events import CLOCK_AHEAD, Event
-from gossip.core.settings import Settings
+from gossip.core.redaction import format_setting
+from gossip.core.settings import SettingDifference, Settings
 from gossip.core.text import printable
 from gossip.core.user_messages import describe_rejection
 from gossip.core.wire.address import Address, is_loopback
@@ -44,6 +45,7 @@ OWN_TOPICS: Final = {
     "receiver": "notify",
     "exhaustion": "limits",
     "reload_refused": "settings",
+    "restart_needed": "settings",
     "setting": "settings",
     "hook": "hooks",
     "log_loss": "log",
@@ -196,6 +198,15 @@ def describe_refused_reload(why: str) -> Problem:
     summary = "The latest reload was refused, so a restart may fail"
     remedy = f"correct the error, then run {quote_command('reload')}"
     return Problem("reload_refused", "error", "settings", summary, printable(why, _SETTINGS_TEXT_MAX), remedy)
+
+
+def describe_waiting_change(change: SettingDifference) -> Problem:
+    """Describe a setting that a reload has read, but could not apply."""
+    key, running, wanted = change
+    detail = f"it is still {format_setting(running)} instead of {format_setting(wanted)}"
+    remedy = f"restart the node, or undo the change and run {quote_command('reload')}"
+    summary = f"{key} needs a restart"
+    return Problem("restart_needed", "warning", key, summary, printable(detail, _SETTINGS_TEXT_MAX), remedy)
 
 
 def describe_setting_warning(number: int, warning: str) -> Problem:

@@ -151,6 +151,7 @@ class ProblemTracker:
             row = node.explain(peer).row
             if row is not None and row.tombstone_status is None and row.started is None:  # still no record
                 yield problem
+        yield from map(own_problems.describe_waiting_change, node.config.list_waiting())
         yield from starmap(own_problems.describe_setting_warning, enumerate(node.config.warnings, 1))
         if strategy := node.status().strategy:
             yield own_problems.describe_adversary(strategy)

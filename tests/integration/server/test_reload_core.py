@@ -10,6 +10,7 @@ from msgspec import Struct
 from gossip.common.config.loader import with_values
 from gossip.core import events as ev
 from gossip.core.effects import Output, ResolveJoinNames, Schedule, Timer
+from gossip.core.redaction import redact_setting
 from gossip.core.views.provenance import Provenance
 from gossip.core.wire.record import parse_record
 from tests.support.core.harness import (
@@ -64,7 +65,7 @@ def test_after_a_round_a_reconfigured_node_equals_one_started_with_those_setting
     born.node = born.new_node()
     born.wall_ahead = 0.0
     out = changed.node.apply_settings(settings, changed.now)
-    previous, value = attrgetter(key)(changed.settings), other_value(key)
+    previous, value = map(redact_setting, (attrgetter(key)(changed.settings), other_value(key)))
     assert events_of_type(out, ev.SettingChanged) == [ev.SettingChanged(key, previous, value)]
     for world in (changed, born):
         world.tick()

@@ -120,5 +120,7 @@ def running_collector(*faults: str, **settings: Any) -> Iterator[FailingCollecto
     """Run a collector, already started."""
     collector = FailingCollector(*faults, **settings)
     collector.start()
-    yield collector
-    collector.stop()
+    try:
+        yield collector
+    finally:
+        collector.stop()

@@ -15,13 +15,13 @@ from gossip.core.settings import SettingDifference, Settings
 from gossip.server.reload import ConfigReloader
 from tests.support.config_helpers import KEYS
 from tests.support.fake_node import FakeNodeApi
-from tests.support.live_settings import LIVE, NEEDS_RESTART, with_other_value
+from tests.support.live_settings import LIVE, NEEDS_RELOAD, NEEDS_RESTART, with_other_value
 
 
 def test_every_setting_either_changes_at_once_or_needs_a_restart() -> None:
     marked = {key for key, setting in SETTINGS.items() if setting.restart is not None}
     assert marked == set(NEEDS_RESTART), "what only a start reads is marked Restart, in settings.py"
-    assert sorted(KEYS) == sorted([*NEEDS_RESTART, *LIVE])
+    assert sorted(KEYS) == sorted([*NEEDS_RESTART, *NEEDS_RELOAD, *LIVE])
 
 
 # `ConfigReloader.change` and `reload`.
@@ -58,7 +58,7 @@ def test_displayed_value_of_a_setting_is_valid_input(key: str) -> None:
         reloader = reloader_for(console, settings)
         done = reloader.change(f"{key}={format_setting(attrgetter(key)(settings))}")
         assert done.changed == () and console.applied_settings == []
-        assert (done.problem != "") == (key in NEEDS_RESTART)
+        assert (done.problem != "") == (key not in LIVE)
 
 
 def test_subscribers_are_notified_in_order_and_only_of_real_changes() -> None:
@@ -165,3 +165,47 @@ def test_what_changes_while_a_reload_waits_comes_after_it() -> None:
     answered.set()
     assert len(gevent.joinall(waiting)) == 3
     assert [settings.streams.dialled for settings in console.applied_settings] == [3, 5]
+
+
+COLLECTOR = ("http://127.0.0.1:9/",)
+
+
+@pytest.mark.parametrize(
+    ("before", "edit", "waiting"),
+    [
+        ({}, {"log.sinks": COLLECTOR, "log.spool_dir": "s", "log.retry_max_s": 1.0}, []),
+        ({}, {"log.sinks": ("file:a",), "log.rotate_keep": 99}, []),
+        ({}, {"log.sinks": COLLECTOR, "node.data_dir": "d"}, ["node.data_dir", "log.sinks"]),
+        ({"log.file": "a"}, {"log.file": "", "log.sinks": ("file:a",)}, ["log.file", "log.sinks"]),
+        ({"log.file": "a"}, {"log.rotate_max_bytes": 9999}, ["log.rotate_max_bytes"]),
+        ({"log.sinks": COLLECTOR, "log.spool_dir": "s"}, {"log.spool_dir": "t"}, ["log.spool_dir"]),
+        ({"log.sinks": COLLECTOR, "log.spool_dir": "s"}, {"log.sinks": (), "log.spool_dir": ""}, []),
+    ],
+)
+def test_sinks_and_the_settings_that_they_need_change_together(before, edit, waiting):
+    running = with_values(Settings(), before.items())
+    result = reloader_for(FakeNodeApi(), running, lambda: with_values(running, edit.items())).reload()
+    assert [each.setting for each in result.needs_restart] == waiting
+    assert {each.setting for each in result.changed} == edit.keys() - waiting
+
+
+def test_a_change_waits_until_it_is_in_effect_or_taken_back():
+    node = FakeNodeApi()
+    edit = {"http.listen": "127.0.0.1:5101", "adversary.on": True}
+    reloader = reloader_for(node, Settings(), lambda: with_values(Settings(), edit.items()))
+
+    def waiting():
+        return {each.setting for each in reloader.list_waiting()}
+
+    reloader.reload()
+    reloader.change("streams.dialled=3")
+    assert waiting() == {"http.listen", "adversary.on"}
+    node.strategy = "garbage"
+    assert waiting() == {"http.listen"}
+    node.strategy = None
+    edit = {"log.leave_out": ("no_such_event",)}
+    assert reloader.reload().problem
+    assert waiting() == {"http.listen"}
+    edit = {}
+    reloader.reload()
+    assert waiting() == set()

@@ -104,10 +104,17 @@ class Shipper:
     """Ships the spool to one sink until closed. `name` is the sink's display name, without secrets."""
 
     def __init__(
-        self, name: str, sink: Sink, spool: Spool, settings: LogSettings, transport: SinkTransport
+        self,
+        name: str,
+        sink: Sink,
+        spool: Spool,
+        start: SpoolPosition,
+        settings: LogSettings,
+        transport: SinkTransport,
     ) -> None:
-        """Load the sink's saved position. If it is missing or damaged, start at the oldest spooled event."""
+        """Load the sink's saved position. If it is missing or damaged, begin at `start`."""
         self._name = name
+        self.sink = sink
         self._spool = spool
         self._settings = settings
         self._encode = partial(encode_batch, sink, socket.gethostname())
@@ -123,7 +130,7 @@ class Shipper:
         if self._is_offset_damaged:
             with suppress(OSError):
                 quarantine_file(self._offset_path)
-        saved = found or SinkOffset(name, *spool.segment_starts[0])
+        saved = found or SinkOffset(name, *max(start, spool.segment_starts[0]))
         self.position = SpoolPosition(saved.byte, saved.line)
         self.saved_position = self.position  # the spool keeps everything after this
         self._dropped = saved.dropped
@@ -153,6 +160,10 @@ class Shipper:
             emit(daemon_events.OffsetDamaged(self._name, str(self._offset_path)))
         self._log_spool_damage()
         self.greenlet = Greenlet.spawn(self._run)
+
+    @property
+    def is_retrying(self) -> bool:
+        return self._failures > 0
 
     def on_spool_grown(self) -> None:
         """Wake the shipping greenlet if it is idle or a full batch is ready."""

@@ -25,11 +25,13 @@ from gossip.server.log.ship.spool import Spool, SpoolPosition
 from gossip.server.log.ship.transports import create_transport
 
 
-def create_shipper(name: str, sink: Sink, spool: Spool, settings: LogSettings) -> Shipper:
+def create_shipper(
+    name: str, sink: Sink, spool: Spool, start: SpoolPosition, settings: LogSettings
+) -> Shipper:
     """Return the shipper for a remote sink. `name` is the sink's display name, without secrets."""
     if sink.is_confirmed_stream:
-        return StreamShipper(name, sink, spool, settings)
-    return Shipper(name, sink, spool, settings, create_transport(sink))
+        return StreamShipper(name, sink, spool, start, settings)
+    return Shipper(name, sink, spool, start, settings, create_transport(sink))
 
 
 class _Unconfirmed(NamedTuple):
@@ -43,9 +45,11 @@ class _Unconfirmed(NamedTuple):
 class StreamShipper(Shipper):
     """A Shipper that keeps sending while earlier batches wait for their confirmation."""
 
-    def __init__(self, name: str, sink: Sink, spool: Spool, settings: LogSettings) -> None:
+    def __init__(
+        self, name: str, sink: Sink, spool: Spool, start: SpoolPosition, settings: LogSettings
+    ) -> None:
         self._stream = ConfirmedStream(sink)
-        super().__init__(name, sink, spool, settings, self._stream)
+        super().__init__(name, sink, spool, start, settings, self._stream)
         self._current: _Unconfirmed | None = None  # on the open connection
         self._previous: _Unconfirmed | None = None  # on the connection before it
         self._window = sys.maxsize  # events per connection

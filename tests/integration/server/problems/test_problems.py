@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from gossip.common.config.loader import with_values
 from gossip.core import events as ev
 from gossip.core.dissemination.completeness import Awaited
 from gossip.core.settings import DnsSettings, NodeSettings, Settings
@@ -114,6 +115,11 @@ def waiting_dns(node):
     node.awaited = Awaited.MEMBERS
 
 
+def reload_with_listener(node):
+    node.config._reread = lambda: with_values(node.config.current, [("http.listen", "127.0.0.1:5101")])
+    node.config.reload()
+
+
 def receives(*events):
     return lambda node: node.receive(*events)
 
@@ -174,6 +180,7 @@ CASES = [
         *("warning", "note", "the signature is invalid", "which program"),
     ),
     ("reload_refused", receives(TlsReloadFailed("tls.cert: empty")), "error", "fail", "tls.cert", "reload`"),
+    ("restart_needed", reload_with_listener, "warning", "note", "http.listen needs a restart", "undo"),
     (
         "setting",
         lambda node: node.config.change("notify.left_after_s=604800"),

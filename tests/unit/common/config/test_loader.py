@@ -66,6 +66,7 @@ def test_the_reference_explains_each_setting_with_its_bounds(key: str) -> None:
 @pytest.mark.parametrize("key", KEYS)
 def test_the_reference_says_which_settings_need_a_restart(key: str) -> None:
     assert ("Needs a restart" in COMMENTS[key]) == (SETTINGS[key].restart is not None)
+    assert ("Needs a reload" in COMMENTS[key]) == SETTINGS[key].needs_reload
 
 
 def test_adversarial_settings_are_listed_last() -> None:

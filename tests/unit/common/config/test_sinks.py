@@ -10,7 +10,7 @@ import pytest
 
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.loader import load_settings
-from gossip.common.config.sinks import Sink, parse_sink, sink_display_names
+from gossip.common.config.sinks import Sink, parse_sink, sink_display_name
 from gossip.common.util.formatting import format_value
 from gossip.server.log.ship.spool import offset_path
 from tests.support.config_helpers import error_of
@@ -196,7 +196,11 @@ def test_the_manual_names_all_fields_whose_names_with_dots_elasticsearch_may_ref
 
 def test_display_names_are_redacted_and_distinct(tmp_path: Path) -> None:
     sinks = [parse_sink(f"https://h/in?key=SECRET-{number}") for number in range(2)]
-    assert sink_display_names(sinks) == ["https://h:443/in?key=…", "https://h:443/in?key=… (2)"]
+    first = sink_display_name(sinks[0], [])
+    assert [first, sink_display_name(sinks[1], [first])] == [
+        "https://h:443/in?key=…",
+        "https://h:443/in?key=… (2)",
+    ]
     before = tmp_path / f"https-h-443-in-key-SECRET-1-{sinks[1].digest}.offset"  # as older versions called it
     before.touch()
     path = offset_path(tmp_path, sinks[1])

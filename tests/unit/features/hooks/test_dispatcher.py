@@ -567,3 +567,60 @@ def test_a_missing_member_runs_no_hook(node: HookedNode, ending: list[ev.Event])
     node.join(WEB, "new")
     node.wait(1)
     assert node.read() == "member-join new\n"
+
+
+# Reloads.
+
+
+@pytest.mark.parametrize("earlier", ["user=true", "member-reap=true"])
+def test_a_new_hook_gets_only_later_changes(node, earlier):
+    node.run(earlier)
+    node.join(WEB, "web")
+    node.set_health(WEB, "down")
+    node.reload(earlier, "*,member-healthy,member-unhealthy=true")
+    node.publish(WEB, Cause.ANSWERED)
+    node.set_health(WEB)
+    node.lose(WEB)
+    assert [run.on for run in node.wait(2)] == ["member-healthy", "member-failed"]
+
+
+def test_a_hook_that_is_edited_during_a_partition_gets_the_deferred_death(node):
+    node.run("member-failed=echo old")
+    node.join(WEB)
+    node.take(ev.PartitionDetected(3))
+    node.lose(WEB)
+    node.reload("member-failed=echo new")
+    node.take(ev.PartitionHealed(60.0))
+    assert [(run.hook, run.on) for run in node.wait(1)] == [("member-failed=echo new", "member-failed")]
+
+
+@pytest.mark.parametrize("returns", [False, True])
+def test_a_removed_hook_finishes_its_run_and_skips_its_queue(node, returns):
+    hook = node.script("echo start >>out; until [ -e go ]; do sleep 0.05; done; echo end >>out")
+    node.run(hook)
+    node.join(WEB)
+    node.join(OTHER)
+    wait_until((node.folder / "out").exists, "the first run")
+    node.reload()
+    assert node.told == [ev.HookSkipped(hook, "member-join", OTHER, "removed")]
+    assert node.save() == ""
+    if returns:
+        node.reload(hook)
+    node.lose(WEB)
+    (node.folder / "go").touch()
+    assert all(isinstance(run, ev.HookFinished) for run in node.wait(2 + returns)[1:])
+    assert node.read() == "start\nend\n" * (1 + returns)
+
+
+def test_reloads_leave_an_unchanged_hook_alone_and_leak_no_greenlet(node, monkeypatch):
+    node.run("user=true", queue_max=100)
+    started = []
+    monkeypatch.setattr(
+        gevent, "spawn", lambda *args: started.append(gevent.Greenlet.spawn(*args)) or started[-1]
+    )
+    for number in range(100):
+        node.send(OWN, str(number))
+        node.reload(f"member-join=echo {number}", "user=true")
+    monkeypatch.undo()
+    assert [run.on for run in node.wait(100)] == [f"user:{number}" for number in range(100)]
+    assert [each.dead for each in started] == [True] * 99 + [False]

@@ -309,8 +309,14 @@ def test_set_warns_about_a_missing_program_and_does_not_show_its_password(fake_n
     assert "hunter22" not in warning + shown
 
 
-def test_one_name_of_a_table_needs_the_restart_that_the_table_needs(fake_node: FakeNodeApi) -> None:
-    assert "log.fields needs a restart" in run_command(fake_node, "set log.fields.env=prod").lines[0]
+def test_set_changes_fields_and_omitted_events_but_no_sink_or_hook(fake_node: FakeNodeApi) -> None:
+    def answer(line):
+        return run_command(fake_node, line).lines[0]
+
+    assert answer("set log.fields.env=prod") == "log.fields: [] -> env=prod"
+    assert "did you mean pull_finished" in answer("set log.leave_out pull_finishd")
+    assert "log.sinks needs a reload" in answer("set log.sinks stdout")
+    assert "hooks.run needs a reload" in answer("set hooks.run true")
 
 
 def test_set_escapes_the_names_that_users_choose(fake_node: FakeNodeApi) -> None:

@@ -320,7 +320,7 @@ def test_the_path_of_a_standard_stream_reaches_the_journals_socket(
 
 
 def test_destinations(tmp_path: Path) -> None:
-    assert open_log_file("") is None
+    assert not open_log_file("").has_destination
     with pytest.raises(LogOpenError, match=r'log\.file = ".*/no/log": cannot be opened'):
         open_log_file(str(tmp_path / "no" / "log"))
     os.mkfifo(tmp_path / "fifo")

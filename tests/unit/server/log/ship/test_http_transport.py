@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from gevent import ssl
 
-from gossip.common.config.sinks import parse_sink, sink_display_names
+from gossip.common.config.sinks import parse_sink, sink_display_name
 from gossip.core.redaction import redact_secrets
 from gossip.server.log.ship import http_transport
 from gossip.server.log.ship.delivery import explain_failure
@@ -83,7 +83,7 @@ def test_a_password_in_the_url_is_sent_and_never_shown(scheme: str, serve: Start
     assert deliver(url).startswith("401 Unauthorized: … Basic …; check the credentials")
     assert collector.requests[0].headers["authorization"] == basic("you:open@sesame")
     sink = parse_sink(url)
-    assert "sesame" not in f"{sink_display_names([sink])} {sink.key} {redact_secrets(url)}"
+    assert "sesame" not in f"{sink_display_name(sink, [])} {sink.key} {redact_secrets(url)}"
 
 
 def test_redaction_keeps_the_options_of_an_otlp_sink() -> None:

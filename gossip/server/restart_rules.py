@@ -1,0 +1,58 @@
+"""Decide which changes of the settings must wait for a restart.
+
+These are the settings marked `Restart`, with the exceptions that depend on other settings.
+"""
+
+from __future__ import annotations
+
+from gossip.common.config.loader import find_setting_type, find_sink_conflicts, with_values
+from gossip.common.config.sinks import has_file_sink, needs_spool
+from gossip.core.settings import SettingDifference, Settings, diff_settings
+from gossip.core.views.models import NodeStatus
+
+_COLLECTOR_SETTINGS = (
+    "log.spool_dir",
+    "log.spool_max_bytes",
+    "log.batch_max_events",
+    "log.batch_max_bytes",
+    "log.batch_wait_s",
+    "log.ship_timeout_s",
+    "log.retry_base_s",
+    "log.retry_max_s",
+)
+_FILE_SINK_SETTINGS = ("log.rotate_max_bytes", "log.rotate_max_age_s", "log.rotate_keep")
+
+
+def find_applicable(current: Settings, wanted: Settings) -> Settings:
+    """Return the `wanted` settings, but with the `current` value of each one that needs a restart."""
+    changes = diff_settings(current, wanted)
+    waiting = [(each.setting, each.previous) for each in changes if _needs_restart(each, current, wanted)]
+    settings = with_values(wanted, waiting)
+    if settings.log.sinks == current.log.sinks:
+        return settings
+    if any(find_sink_conflicts(settings)):
+        # The sinks depend on a change that waits, such as a new `node.data_dir` for their spool.
+        return find_applicable(current, with_values(wanted, [("log.sinks", current.log.sinks)]))
+    return settings
+
+
+def _needs_restart(change: SettingDifference, current: Settings, wanted: Settings) -> bool:
+    key = change.setting
+    if key == "tls.crl":
+        return current.tls.mode == "off"
+    if key == "tls.secret":
+        keeps_a_secret = change.previous and change.value
+        return not (keeps_a_secret or current.tls.cert)
+    # The first sink of its kind usually comes and goes with its settings, such as a directory for the spool.
+    if key in _COLLECTOR_SETTINGS:
+        return needs_spool(current.log.sinks) == needs_spool(wanted.log.sinks)
+    if key in _FILE_SINK_SETTINGS:
+        return has_file_sink(current.log.sinks) or not has_file_sink(wanted.log.sinks)
+    setting = find_setting_type(key)
+    return setting is not None and setting.restart is not None
+
+
+def is_applied_by_command(change: SettingDifference, status: NodeStatus) -> bool:
+    """Return whether the command that `Restart.instead` names has put a waiting change into effect."""
+    actual = {"node.state": status.own.state, "adversary.on": status.strategy is not None}
+    return actual.get(change.setting) == change.value
