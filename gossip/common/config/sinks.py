@@ -54,7 +54,7 @@ _OPTION_PATTERNS: Final[Mapping[str, tuple[re.Pattern[str], str]]] = {
     ),
     "header": (
         re.compile(
-            r"(?!(?:authorization|connection|host|content-\w+|transfer-encoding):)[\w!#$%&'*.^`|~+-]+:[ -~]+",
+            r"(?!(?:connection|host|content-\w+|transfer-encoding):)[\w!#$%&'*.^`|~+-]+:[ -~]+",
             re.ASCII | re.IGNORECASE,
         ),
         "NAME:VALUE, such as X-Scope-OrgID:team-a, of a header that has no option of its own",
@@ -201,6 +201,9 @@ def _parse_network_sink(base_url: str, option_text: str) -> Sink:
         raise ValueError("expected option cert too: key is the private key of that certificate")
     if user and sink.option("authorization"):
         raise ValueError("expected either a user and password or the option authorization, not both")
+    has_header = any(each.lower().startswith("authorization:") for each in sink.option_values("header"))
+    if has_header and (user or sink.option("authorization")):
+        raise ValueError("expected an Authorization header only without a user and the option authorization")
     if sink.option("confirm_s") and not sink.is_confirmed_stream:
         raise ValueError("expected no option confirm_s with confirm=sent, which does not wait")
     return sink

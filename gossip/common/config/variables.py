@@ -50,10 +50,12 @@ _PLACEHOLDER: Final = "x"
 _SEPARATORS: Final = ",; \t\n"  # one string may hold several URLs
 _FILE: Final = r"file:|[~.]?/"
 _ITEM_START: Final = rf"[\w+]{{1,20}}://|std(?:out|err)\b|exec:|{_FILE}"
+# A space ends a URL, except at the start of a header's value, as in `header=Authorization:Bearer ${TOKEN}`.
+_HEADER_START: Final = rf"(?<=[?&#]header=)[\w-]++: *+(?:[A-Za-z]++ ++)?(?!{_ITEM_START})"
 _URL_PARTS: Final = re.compile(
     rf"(?<![^{_SEPARATORS}])(?:{_FILE})[^,;]*"  # matched only so that it is skipped
     r"|(?::/{1,2}|^)(?P<credentials>[^/?#\s]*)@"
-    rf"|[?&#][^=?&#\s]*=(?P<option>(?:(?![,;](?:{_ITEM_START}))[^&#\s])*)"
+    rf"|[?&#][^=?&#\s]*=(?P<option>(?:{_HEADER_START})?(?:(?![,;](?:{_ITEM_START}))[^&#\s])*)"
 )
 _DELIMITERS: Final = {"credentials": re.compile(r"[/?#\[\]\s]"), "option": re.compile(r"[&#\s]")}
 # No encoder escapes a letter or a digit, so `%41` is no sign of encoding.

@@ -128,6 +128,7 @@ class HttpTransport:
             part for part in self._sink.target.partition("?")[0].split("/") if part not in redacted_name
         ]
         scheme, _, encoded = credentials.get("Authorization", "").partition(" ")
+        secrets += encoded.split()  # a token may be shorter than `_SECRETS` expects
         if scheme == "Basic":
             with suppress(ValueError):
                 secrets += _SECRETS.findall(b64decode(encoded).decode().partition(":")[2])
@@ -154,8 +155,10 @@ def _credentials(sink: Sink) -> dict[str, str]:
 
     Any of them may hold a key. Raises OSError.
     """
-    given = (header.partition(":") for header in sink.option_values("header"))
-    headers = {name: value.strip() for name, _, value in given}
+    headers = {}
+    for header in sink.option_values("header"):
+        name, _, value = header.partition(":")
+        headers["Authorization" if name.lower() == "authorization" else name] = value.strip()
     if sink.user_and_password:
         headers["Authorization"] = basic_authorization(sink.user_and_password)
     elif path := sink.option("authorization"):

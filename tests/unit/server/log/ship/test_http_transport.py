@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 from gevent import ssl
 
+from gossip.common.config.loader import ConfigError, load_settings
 from gossip.common.config.sinks import parse_sink, sink_display_name
-from gossip.core.redaction import redact_secrets
+from gossip.core.redaction import format_setting, redact_secrets
 from gossip.server.log.ship import http_transport
 from gossip.server.log.ship.delivery import explain_failure
 from gossip.server.log.ship.formats import encode_batch
@@ -84,6 +85,35 @@ def test_a_password_in_the_url_is_sent_and_never_shown(scheme: str, serve: Start
     assert collector.requests[0].headers["authorization"] == basic("you:open@sesame")
     sink = parse_sink(url)
     assert "sesame" not in f"{sink_display_name(sink, [])} {sink.key} {redact_secrets(url)}"
+
+
+def load_sink(directory, url):
+    (directory / "node.toml").write_text(f'[log]\nspool_dir = "spool"\nsinks = ["{url}"]\n')
+    return load_settings(str(directory / "node.toml")).log.sinks[0]
+
+
+@pytest.mark.parametrize("url", ["http://{}/#", "loki+http://{}/?", "otlp+http://{}?"])
+@pytest.mark.parametrize(
+    "header", ["Authorization:Bearer ", "authorization: Bearer ", "Authorization:Bearer%20"]
+)
+@pytest.mark.parametrize("token", ["fennel", "a&b#c'fennel%41", "/a+fennel=="])
+def test_a_bearer_token_from_a_variable(url, header, token, serve, tmp_path, monkeypatch):
+    monkeypatch.setenv("T", token)
+    other = serve()
+    collector = serve(lambda request: Reply(401, request.headers["authorization"].encode()))
+    sink = load_sink(tmp_path, f"{url.format(collector.address)}header={header}${{T}}&level=info")
+    assert "fennel" not in deliver(sink) + format_setting(sink)
+    assert collector.requests[0].headers["authorization"] == f"Bearer {token}"
+    collector.reply = Reply(307, b"", {"Location": f"http://{other.address}/"})
+    assert deliver(sink) == ""
+    assert "authorization" not in other.requests[0].headers
+
+
+@pytest.mark.parametrize("start", ["http://me:pass@h/#", "loki+http://h/?authorization=file&", "tcp://h:1?"])
+def test_an_error_hides_a_bearer_token(start, tmp_path):
+    with pytest.raises(ConfigError) as caught:
+        load_sink(tmp_path, f"{start}header=Authorization:Bearer fennel")
+    assert "fennel" not in str(caught.value)
 
 
 def test_redaction_keeps_the_options_of_an_otlp_sink() -> None:
