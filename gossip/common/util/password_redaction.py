@@ -76,18 +76,25 @@ def redact_passwords(printed: str, program: Sequence[str]) -> str:
     `program` is the command line that produced the output. Secrets in unknown formats are not removed.
     """
     printed = printed[:_READ_CHARS]
-    variables = (f"{name}={value}" for name, value in os.environ.items())
-    for secret in _find_secrets("\n".join([*program, *variables])):
+    environment = "\n".join(f"{name}={value}" for name, value in os.environ.items())
+    secret_in_variables, plain_in_variables = _classify_environment(environment)
+    secret_in_program, plain_in_program = _classify_tokens("\n".join(program))
+    secrets = (secret_in_variables | secret_in_program) - plain_in_variables - plain_in_program
+    for secret in sorted({*secrets, *map(unquote, secrets)}, key=len, reverse=True):
         printed = printed.replace(secret, "…")
     return _redact_patterns(printed)
 
 
-@lru_cache(maxsize=16)
-def _find_secrets(given: str) -> list[str]:
-    """Return the tokens that redaction removes from `given`, also URL-decoded, longest first."""
+def _classify_tokens(given: str) -> tuple[set[str], set[str]]:
+    """Return the tokens that redaction removes from `given`, and those that it leaves."""
     given = _ATTACHED_PASSWORD_OPTION.sub("-p ", given)
-    secrets = {*_TOKEN.findall(given)} - {*_TOKEN.findall(_redact_patterns(given))}
-    return sorted({*secrets, *map(unquote, secrets)}, key=len, reverse=True)
+    plain = {*_TOKEN.findall(_redact_patterns(given))}
+    return {*_TOKEN.findall(given)} - plain, plain
+
+
+# The environment is long, and the same for all programs. A cache for each program would overflow on a host
+# with many hooks and health checks.
+_classify_environment = lru_cache(maxsize=1)(_classify_tokens)
 
 
 def _redact_patterns(text: str) -> str:

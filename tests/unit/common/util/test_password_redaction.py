@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from gossip.common.util import password_redaction
 from gossip.common.util.password_redaction import redact_passwords
 
 PROGRAM = ["psql", "postgres://app:s3cret@db/x", "mysql -pglued-1", "redis://:a%21b%21c@10.0.0.7"]
@@ -105,3 +106,12 @@ def test_a_port_is_no_password() -> None:
     assert (
         redact_passwords(printed, ["redis-cli", "-h", "10.0.0.7", "-p", "6379", "-a", "hunter2"]) == printed
     )
+
+
+def test_the_environment_is_scanned_once_for_any_number_of_programs(monkeypatch):
+    scanned = []
+    monkeypatch.setattr(password_redaction, "redact_secrets", lambda text: scanned.append(text) or text)
+    monkeypatch.setenv("SCANNED_ONCE_TOKEN", "abcdef")
+    for number in range(200):
+        assert redact_passwords("got abcdef", ["hook", str(number)]) == "got …"
+    assert sum("SCANNED_ONCE" in text for text in scanned) == 1
