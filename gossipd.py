@@ -27,8 +27,8 @@ def patch() -> None:
 
 def run() -> int:
     """Run the program `gossipd`, and return its exit status."""
-    # Blocked until the node can handle it; otherwise a reload would kill a node that is still starting.
-    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
+    # Blocked until the node can handle them; otherwise a reload or logrotate would kill a starting node.
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP, signal.SIGUSR1})
     # gevent needs this signal to notice that a child has ended, and the parent may have blocked it.
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGCHLD})
     preflight.open_standard_streams()

@@ -55,8 +55,9 @@ def _dispatch(argv: Sequence[str], patch: Callable[[], None]) -> int:
         with defer_interrupt():
             patch()
         return _report_config_errors(partial(run_node, args))
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGUSR1})  # `gossipd.py` blocks both, for nodes
     if command.ends_on_hangup:
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})  # `gossipd.py` blocks it, for nodes
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})
     with defer_interrupt():
         if command.needs is Needs.GEVENT:
             patch()

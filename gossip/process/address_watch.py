@@ -112,7 +112,7 @@ class AddressWatch:
                 print_error(f"restarting at this host's new address, {self.new_ip}", "info")
         flush_output()
         # From here on, these signals stay pending until the new program can handle them.
-        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP, signal.SIGTERM})
+        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP, signal.SIGUSR1, signal.SIGTERM})
         signal.signal(signal.SIGTERM, signal.SIG_DFL)  # another thread may receive the signal
         gevent.sleep(_SIGNAL_DELIVERY_S)
         if self.new_ip is not None:

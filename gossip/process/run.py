@@ -165,7 +165,9 @@ def run_daemons(
         gc.freeze()  # later collections skip the objects created at start-up
         _warn_about_security(first, settings, log, file)
         sink_status = _start_log_shipping(first, log, router)
-        _install_signal_handlers(daemons, on_stop_signal, has_terminal=has_terminal, is_embedded=is_embedded)
+        _install_signal_handlers(
+            daemons, router, on_stop_signal, has_terminal=has_terminal, is_embedded=is_embedded
+        )
         if above_prompt is not None:
             stderr.drain()  # warnings come before the banner
             _run_prompt(first, banner(first, settings), settings, above_prompt, sink_status, narrate)
@@ -372,6 +374,7 @@ def _run_stdin_commands(first: Daemon) -> None:
 
 def _install_signal_handlers(
     daemons: Sequence[Daemon],
+    router: LogRouter,
     on_stop_signal: Callable[[], None],
     *,
     has_terminal: bool,
@@ -379,7 +382,8 @@ def _install_signal_handlers(
 ) -> None:
     """Stop on SIGTERM, unless the node is embedded. On SIGHUP, reload, or stop if the terminal has gone.
 
-    The handlers stay until the process ends, so that a second signal cannot interrupt the shutdown.
+    SIGUSR1 reopens the log files. The handlers stay until the process ends, so that a second signal cannot
+    interrupt the shutdown.
     """
 
     def stop() -> None:
@@ -396,7 +400,8 @@ def _install_signal_handlers(
     is_under_nohup = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
     terminal = sys.stdin.fileno() if has_terminal and not is_under_nohup else None
     gevent.signal_handler(signal.SIGHUP, HangupHandler(terminal, reload=reload, stop=stop).handle_signal)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})  # `gossipd.py` blocked it during start-up
+    gevent.signal_handler(signal.SIGUSR1, router.reopen)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP, signal.SIGUSR1})  # `gossipd.py` blocked them
 
 
 def _is_in_background() -> bool:

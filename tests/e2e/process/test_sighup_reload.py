@@ -142,6 +142,19 @@ def test_sighup_during_start_up_is_deferred(spawn: Spawn, file: Path, pipe: Path
     assert node.stop() == 0
 
 
+def test_sigusr1_only_reopens_the_log_even_during_start_up(spawn, pipe, tmp_path):
+    log = tmp_path / "events.jsonl"
+    node = spawn(Node, free_ports(1)[0], "--config", pipe.name, "--log-file", str(log))
+    with pipe.open("w"):
+        node.popen.send_signal(signal.SIGUSR1)
+    wait_until(lambda: log.exists() and "control_opened" in log.read_text(), "the start")
+    log.rename(tmp_path / "events.jsonl.1")
+    node.popen.send_signal(signal.SIGUSR1)
+    node.ask("state 3")
+    assert node.stop() == 0
+    assert "own_state_set" in log.read_text() and "reload" not in log.read_text()
+
+
 def test_sighup_ends_a_command_that_runs_no_node(spawn: Spawn, pipe: Path) -> None:
     simulation = spawn(Process, "sim", "--config", pipe.name)
     with pipe.open("w"):  # by now, `gossipd.py` has blocked the signal, and `main` must have unblocked it
