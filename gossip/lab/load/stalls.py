@@ -81,7 +81,12 @@ class StallMonitor:
     def _extend_silence(self, now: float, waited_s: float) -> None:
         """Count `waited_s` as the node's silence, and keep a canary in progress once that is long."""
         tally = self._load.tally
+        was_stalled = self._silent_s > STALL_MIN_S
         self._silent_s += waited_s
+        if was_stalled:
+            tally.stalls_s[-1] = self._silent_s
+        elif self._silent_s > STALL_MIN_S:
+            tally.stalls_s.append(self._silent_s)
         if self._silent_s < _CANARY_AFTER_S:
             return
         if self._canary is None:

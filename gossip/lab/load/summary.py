@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from gossip.core.text import format_significant
@@ -66,6 +67,31 @@ class Expectation(NamedTuple):
         value = self.measured_value(summary)
         return value is not None and bool(_COMPARE[self.comparison](value, self.limit))
 
+    def is_broken_by_stalls(self, summary: LoadSummary) -> bool:
+        """Return whether the node's stalls alone would have exceeded this limit, had pulls kept arriving.
+
+        If a node hangs for 14 of 20 s, four waiting clients record a few slow pulls among thousands of fast
+        ones (coordinated omission). Of pulls that arrive evenly, 13.5 / 20 would take more than 500 ms, and
+        4 / 20 would reach a timeout of 10 s. By the same rule, one second in an hour does not affect p99.
+        """
+        stalls_s = summary.hidden_stalls_s
+        elapsed_s = summary.total.elapsed_s
+        if not stalls_s or self.metric in ("rate", "cpu") or self.comparison.startswith(">"):
+            return False
+
+        def share_slower_than(wait_s: float) -> float:
+            return sum(max(0.0, stall_s - wait_s) for stall_s in stalls_s) / elapsed_s
+
+        if self.metric == "failed":
+            whole = 100 if self.unit == "%" else summary.outcomes.due
+            return whole * share_slower_than(summary.options.timeout_s) > self.limit
+        limit_s = self.limit * MS_PER_UNIT[self.unit] / 1000
+        if self.metric == "max":
+            return max(stalls_s) > limit_s
+        if self.metric == "mean":  # a pull that arrives during a stall waits for half of it on average
+            return sum(stall_s / elapsed_s * stall_s / 2 for stall_s in stalls_s) > limit_s
+        return share_slower_than(limit_s) > 1 - float(self.metric[1:]) / 100
+
 
 class Verdict(NamedTuple):
     """An `--expect` limit, and the load test that decides it. An incomplete run meets no limit."""
@@ -76,7 +102,8 @@ class Verdict(NamedTuple):
 
     @property
     def is_met(self) -> bool:
-        return self.is_complete and self.expectation.holds(self.summary)
+        limit = self.expectation
+        return self.is_complete and limit.holds(self.summary) and not limit.is_broken_by_stalls(self.summary)
 
     def format(self) -> str:
         """Return the report's line with the verdict and the measured value."""
@@ -84,6 +111,9 @@ class Verdict(NamedTuple):
         value = limit.measured_value(self.summary)
         formatted = "unknown" if value is None else f"{format_significant(value, 4)}{limit.unit}"
         caveat = "" if self.is_complete else " in an incomplete test"
+        if limit.holds(self.summary) and limit.is_broken_by_stalls(self.summary):
+            stalled_s = sum(self.summary.hidden_stalls_s)
+            caveat += f", but the node stalled for {stalled_s:.1f} of {self.summary.total.elapsed_s:.1f} s"
         return f"expected {limit.text}: {'yes' if self.is_met else 'NO'}, it was {formatted}{caveat}"
 
     def to_json(self) -> dict[str, object]:
@@ -340,14 +370,29 @@ class LoadSummary:
         )
 
     @property
-    def stall_s(self) -> float:
-        """For how long the node answered nobody, or 0 if that was never much longer than a pull takes."""
+    def _stall_min_s(self) -> float:
+        """The longest silence of the node that is not a stall, given how long a pull usually takes."""
         latencies = self.total.latency_us
         usual_s = max((each.quantile(0.0) / 1_000_000 for each in latencies.values()), default=0.0)
         if not self.includes_hello_wait:
             usual_s = min(usual_s, self.baseline.pull_s or 0.0)
         elif "honest" not in latencies:  # the wait is longer than the test
-            return 0.0
+            return inf
+        return max(STALL_MIN_S, 2 * usual_s)
+
+    @property
+    def stall_s(self) -> float:
+        """For how long the node answered nobody, or 0 if that was never much longer than a pull takes."""
         # A node that kept answering one worker did not stall, however long another worker waited.
         stall_s = min(self.total.longest_stall_s, *(each.longest_gap_s for each in self.worker_tallies))
-        return stall_s if stall_s > max(STALL_MIN_S, 2 * usual_s) else 0.0
+        return stall_s if stall_s > self._stall_min_s else 0.0
+
+    @cached_property
+    def hidden_stalls_s(self) -> list[float]:
+        """The length of each stall of the node, unless an open loop had the clients to keep sending."""
+        longest_s = self.stall_s
+        if not longest_s or (self.options.rate is not None and not self.ran_out_of_clients):
+            return []
+        shortest_s = self._stall_min_s
+        observed_s = max((tally.stalls_s for tally in self.worker_tallies), key=sum)
+        return [min(each, longest_s) for each in observed_s if each > shortest_s]

@@ -52,6 +52,7 @@ class Tally:
     seconds: the ended pulls again, by the whole seconds since the monotonic time `began`.
     longest_stall_s, stall_activity: the longest time that the worker spent waiting for any response, and what
     the target's process did meanwhile.
+    stalls_s: the length of every such wait that was long enough to report; not merged.
     longest_gap_s: the longest time without a response, for whatever reason.
     longest_pause_s: the longest stall of the worker's own event loop.
     cpu_s, wait_s: the worker's own CPU time, and its time spent waiting for a core.
@@ -73,6 +74,7 @@ class Tally:
     began: float = 0.0
     longest_stall_s: float = 0.0
     stall_activity: NodeActivity = "unknown"
+    stalls_s: list[float] = field(default_factory=list)
     longest_gap_s: float = 0.0
     longest_pause_s: float = 0.0
     elapsed_s: float = 0.0

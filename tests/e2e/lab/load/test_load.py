@@ -304,6 +304,18 @@ def test_an_open_loop_does_not_hide_a_stall() -> None:
     assert report["elapsed_s"] >= 0.99
 
 
+def test_a_closed_loop_does_not_pass_a_node_that_hung() -> None:
+    def answer(nth: int) -> bytes:
+        if nth == 20:
+            time.sleep(4.0)
+        return TABLE
+
+    limits = ("--expect", "p99<500ms", "--expect", "failed<1%")
+    with closing(TableServer(answer)) as node:
+        status, report = run_load(node.address, "--clients", "2", "--pulls", "500", *limits)
+    assert (status, [each["is_met"] for each in report["expected"]]) == (3, [False, True])
+
+
 def test_a_pause_of_the_node_is_named_and_visible_in_its_second() -> None:
     def answer(nth: int) -> bytes:
         if nth == 20:

@@ -1,0 +1,45 @@
+"""A stall of the node fails the thresholds that evenly arriving pulls would have missed, and no others."""
+
+import pytest
+
+from tests.unit.lab.load.test_notes import summary, worker
+
+
+def stalled(*stalls_s, **fields):
+    """Return the tally of a 20 s test whose answered pulls all took a millisecond."""
+    longest = {"longest_stall_s": max(stalls_s), "longest_gap_s": max(stalls_s)}
+    return worker(elapsed_s=20.0, stalls_s=[*stalls_s], **longest, **fields)
+
+
+@pytest.mark.parametrize(
+    ("stalls_s", "missed", "met"),
+    [
+        ([14], "p99<500ms p50<1s max<5s mean<1s failed<1% failed<10", "rate>1 p99>1us p99<15s failed<30%"),
+        ([2], "p99<500ms p100<1s mean<50ms", "p50<5ms failed<1% failed<=0"),
+        ([0.8], "max<500ms", "p99<1s max<1s mean<1s p90<500ms"),
+        ([0.8] * 10, "p90<500ms", "p99<1s"),
+    ],
+)
+def test_which_thresholds_a_stall_fails(stalls_s, missed, met):
+    wanted = dict.fromkeys(missed.split(), 3) | dict.fromkeys(met.split(), 0)
+    assert {
+        each: summary(stalled(*stalls_s), args=("--expect", each)).exit_status for each in wanted
+    } == wanted
+
+
+def test_the_verdict_names_the_stall():
+    (verdict,) = summary(stalled(14), args=("--expect", "failed<1%")).verdicts
+    assert verdict.format() == "expected failed<1%: NO, it was 0%, but the node stalled for 14.0 of 20.0 s"
+
+
+def test_an_open_loop_hides_a_stall_only_if_it_runs_out_of_clients():
+    args = ("--rate", "5", "--expect", "failed<1%")
+    assert summary(stalled(14), args=args).exit_status == 0
+    assert summary(stalled(14, clients_busy=60), args=args).exit_status == 3
+
+
+def test_the_status_stays_without_a_threshold_or_without_a_stall_of_the_node():
+    args = ("--expect", "p99<500ms")
+    assert summary(stalled(14)).exit_status == 0
+    assert summary(worker(longest_pause_s=14.0, longest_gap_s=14.0), args=args).exit_status == 0
+    assert summary(stalled(14), worker(longest_gap_s=0.02), args=args).exit_status == 0
