@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -9,6 +10,8 @@ from contextlib import suppress
 from gossip.common.util.terminal import make_encodable
 
 _BAR_WIDTH = 30
+_BAR_WIDTH_MIN = 5
+_DEFAULT_COLUMNS = 80
 _CLEAR_LINE = "\r\x1b[K"
 
 
@@ -19,20 +22,31 @@ class ProgressLine:
         self.is_terminal = sys.stderr.isatty()
         self._current_text = ""
 
+    @property
+    def columns(self) -> int:
+        """The room for text. A line that reached the last column could wrap, and then not be redrawn."""
+        width = 0
+        with suppress(OSError):
+            width = os.get_terminal_size(sys.stderr.fileno()).columns
+        return (width or _DEFAULT_COLUMNS) - 1
+
     def draw(self, text: str) -> None:
-        """Replace the line by `text`. An empty text clears the line."""
+        """Replace the line by `text`, cut to fit. An empty text clears the line."""
         if self.is_terminal and text != self._current_text:
             self._current_text = text
             with suppress(OSError):  # the terminal has gone, but the results may go to a file
-                sys.stderr.write(_CLEAR_LINE + make_encodable(text, sys.stderr.encoding))
+                sys.stderr.write(_CLEAR_LINE + make_encodable(text, sys.stderr.encoding)[: self.columns])
                 sys.stderr.flush()
 
 
-def format_progress_bar(share: float, text: str) -> str:
-    """Return a bar filled to `share` (0 to 1), followed by the percentage and `text`."""
+def format_progress_bar(share: float, text: str, room: int = _BAR_WIDTH) -> str:
+    """Return a bar of at most `room` columns, filled to `share` (0 to 1), the percentage and `text`."""
     share = min(1.0, share)
-    full = int(_BAR_WIDTH * share)
-    return f"{'█' * full}{'░' * (_BAR_WIDTH - full)} {share:4.0%}  {text}"
+    if room < _BAR_WIDTH_MIN:
+        return f"{share:.0%}  {text}"
+    width = min(room, _BAR_WIDTH)
+    full = int(width * share)
+    return f"{'█' * full}{'░' * (width - full)} {share:4.0%}  {text}"
 
 
 def make_progress_callback(runs: int) -> Callable[[int, float], None]:

@@ -22,10 +22,11 @@ from gevent import Greenlet, subprocess
 from gevent.event import Event
 
 from gossip.client.subprocesses import GOSSIPD_SCRIPT
-from gossip.common.util.progress import ProgressLine, format_progress_bar
+from gossip.common.util.progress import ProgressLine
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK
 from gossip.lab.load.clients import CLIENT_KINDS, HTTP_PROBLEM, PULLING_CLIENTS, LoadContext, speaks_http
+from gossip.lab.load.progress import format_progress
 from gossip.lab.load.replies import ReplyChecker
 from gossip.lab.load.summary import Baseline, LoadOptions, LoadSummary, ServerUsage
 from gossip.lab.load.tally import UNANSWERED, BadReply, RequestError, Tally
@@ -157,19 +158,10 @@ def _start_worker() -> subprocess.Popen:
 
 
 def _draw_progress(line: ProgressLine, options: LoadOptions, tallies: Sequence[Tally]) -> None:
-    """Redraw the progress bar with the number of pulls, their rate and the failures, until killed."""
-    began = monotonic() + options.warmup_s
+    """Redraw the progress line until killed."""
+    began = monotonic()
     while True:
-        elapsed_s = max(0.0, monotonic() - began)
-        pulls = sum(each.pulls for each in tallies)
-        failed = sum(
-            count for each in tallies for (kind, _), count in each.errors.items() if kind in PULLING_CLIENTS
-        )
-        share = (pulls + failed) / (options.pulls or 1)
-        if options.duration_s is not None:
-            share = elapsed_s / options.duration_s
-        speed = pulls / elapsed_s if elapsed_s else 0.0
-        line.draw(format_progress_bar(share, f"{pulls:,} pulls, {speed:,.0f}/s, {failed:,} failed"))
+        line.draw(format_progress(options, tallies, monotonic() - began, line.columns))
         gevent.sleep(_PAINT_EVERY_S)
 
 

@@ -3,6 +3,7 @@
 import io
 import os
 import sys
+import termios
 
 from gossip.common.util.progress import ProgressLine
 
@@ -16,3 +17,13 @@ def test_a_closed_terminal_does_not_end_the_command(monkeypatch):
         assert os.read(emulator, 100)
         os.close(emulator)
         line.draw("")
+
+
+def test_a_long_line_does_not_wrap(monkeypatch):
+    emulator, terminal = os.openpty()
+    termios.tcsetwinsize(terminal, (24, 20))
+    with io.TextIOWrapper(io.FileIO(terminal, "w"), "utf-8") as stderr, monkeypatch.context() as patch:
+        patch.setattr(sys, "stderr", stderr)
+        ProgressLine().draw("x" * 50)
+        with io.FileIO(emulator) as screen:
+            assert screen.read(100).count(b"x") == 19
