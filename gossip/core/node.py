@@ -480,8 +480,11 @@ class Node:
         out = Output(events=self._join_schedule.handle_lookup(names))
         self.membership.tombstones.set_seeds(frozenset(addresses), now.mono)
         reused = [address for address in addresses if address in self.membership.reused_addresses]
-        for address in [*self._join_schedule.addresses_to_pull(addresses, now.mono), *reused]:
-            if self._requests.may_open(address):
+        due = self._join_schedule.addresses_to_pull(addresses, now.mono)
+        for address in self._join_schedule.order_by_turn([*due, *reused]):
+            if not self._requests.has_free_slot():
+                self._join_schedule.postpone(address)
+            elif self._requests.may_open(address):
                 out.effects.append(self._first_request(address, RequestPurpose.JOIN, now))
         return self._finish(out, now)
 

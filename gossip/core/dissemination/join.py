@@ -6,6 +6,8 @@ knows them all, it only resolves their names again, with exponential back-off.
 
 In a mass start every node calls the same seed. So a seed that times out or sheds the request is left alone
 for a while, with exponential back-off and jitter. A refused connection costs the seed nothing.
+
+With more seeds than request slots, the seeds take turns: those that got no slot go first at the next attempt.
 """
 
 from __future__ import annotations
@@ -41,6 +43,7 @@ class JoinSchedule:
     def __init__(self, settings: LiveSettings, membership: Membership, rng: Random, now: Instant) -> None:
         self._rng = rng
         self._busy_seeds: dict[Address, _Backoff] = {}
+        self._postponed: list[Address] = []  # got no request slot at the last attempt; longest wait first
         self._names: tuple[str, ...] = ()
         self._addresses: dict[str, set[Address]] = {}  # by name, without this node's own
         self._failed: set[Address] = set()  # addresses whose last pull yielded no member
@@ -111,6 +114,16 @@ class JoinSchedule:
             self._answered = set(addresses) == {table.local_record.address}
             return due
         return [each for each in due if each not in table and each not in tombstones]
+
+    def order_by_turn(self, seeds: Sequence[Address]) -> list[Address]:
+        """Begin an attempt: return `seeds`, starting with those that the previous attempt postponed."""
+        turns = {seed: turn for turn, seed in enumerate(self._postponed)}
+        self._postponed = []
+        return sorted(dict.fromkeys(seeds), key=lambda seed: turns.get(seed, inf))
+
+    def postpone(self, seed: Address) -> None:
+        """Note that the current attempt has no request slot left for `seed`."""
+        self._postponed.append(seed)
 
     def handle_lookup(self, found: Mapping[str, Sequence[Address] | str]) -> list[ev.Event]:
         """Store each name's addresses or lookup error. Return JoinFailed for errors not yet reported."""

@@ -100,13 +100,16 @@ class RequestScheduler:
         assert request is not None, f"no call to {peer} is open"
         return request
 
+    def has_free_slot(self) -> bool:
+        return len(self._open) < self._settings.current.attention.max_open_pulls
+
     def may_open(self, peer: Address) -> bool:
         """Return whether a slot is free, and `peer` is not busy, blocked or this node itself."""
         return (
             peer != self._local_address
             and peer not in self._open
             and not self._membership.tombstones.is_blocked(peer)
-            and len(self._open) < self._settings.current.attention.max_open_pulls
+            and self.has_free_slot()
         )
 
     def may_ask(self, peer: Address) -> bool:

@@ -178,3 +178,16 @@ def test_twenty_candidates_on_one_host_are_all_probed_within_the_round() -> None
         asked = [peer for out in answers for peer in requested_peers(out.effects)]
     assert records.keys() <= world.accepted_records().keys()
     assert steps <= 4
+
+
+@pytest.mark.parametrize("has_joined", [False, True])
+def test_more_seeds_than_request_slots_take_turns(has_joined: bool) -> None:
+    world = joined_through_a() if has_joined else NodeHarness(node=NAMES)
+    seeds = [Address(f"10.9.0.{number}", 5001) for number in range(1, 161)]
+    for _ in range(4):
+        tried = set()
+        for _ in range(3):  # attempts, with 64 slots each
+            for seed in requested_peers(world.node.handle_join(seeds, world.now).effects):
+                tried.add(seed)
+                world.fail(seed)
+        assert tried == {*seeds}
