@@ -33,7 +33,7 @@ from gossip.client.signals import run_before_fatal_signal
 from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
 from gossip.common.control.client import ControlClient
 from gossip.common.util.lifeline import EMBEDDED_OPTION, PROGRAM_FAILED, PROGRAM_FINISHED
-from gossip.common.util.program import FROM_PYTHON_OPTION
+from gossip.common.util.python_settings import format_settings_option
 from gossip.core.bounded_dict import put_bounded
 
 _START_TIMEOUT_S = 60.0  # starting a program on a busy host can take this long
@@ -135,12 +135,15 @@ class NodeProcess:
             self.begin_stop()
         log, node_stdout = socket.socketpair()
         try:
-            with _anonymous_file() as stderr:
+            with _anonymous_file() as stderr, _anonymous_file() as settings:
+                settings.write(json.dumps(self._settings).encode())
+                settings.flush()
                 # A new session keeps Ctrl-C at the terminal from reaching the node.
                 self._popen = subprocess.Popen(
                     gossipd_command(
-                        "--until-eof", EMBEDDED_OPTION, f"{FROM_PYTHON_OPTION}={json.dumps(self._settings)}"
+                        "--until-eof", EMBEDDED_OPTION, format_settings_option(settings.fileno())
                     ),
+                    pass_fds=[settings.fileno()],
                     stdin=self._lifeline_read_end,
                     stdout=node_stdout.fileno(),
                     stderr=stderr,

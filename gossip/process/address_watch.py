@@ -21,6 +21,7 @@ import gevent
 from gossip.common.addressing import own_address
 from gossip.common.addressing.listen import ListenRule
 from gossip.common.config.loader import ConfigError, ConfigSource
+from gossip.common.util.python_settings import keep_settings_across_exec
 from gossip.common.util.terminal import flush_output, print_error
 from gossip.core.wire.address import Address, is_loopback
 from gossip.server.daemon import Daemon
@@ -116,4 +117,5 @@ class AddressWatch:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)  # another thread may receive the signal
         gevent.sleep(_SIGNAL_DELIVERY_S)
         if self.new_ip is not None:
+            keep_settings_across_exec()
             os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], self._environment)

@@ -34,6 +34,7 @@ from msgspec.structs import replace
 from gossip.common.control.credentials import has_write_access
 from gossip.common.control.sockets import LINE_MAX_BYTES, has_inode
 from gossip.common.presentation.phrases import escape_text
+from gossip.common.util.python_settings import inline_settings
 from gossip.common.util.slices import enable_time_slicing, in_slices
 from gossip.core.events import Event, SettingChanged
 from gossip.core.settings import LiveSettings
@@ -203,7 +204,7 @@ class ControlServer:
             directory = ""  # deleted, or its name is not valid UTF-8
         settings = self._node.config.current
         data_dir = settings.node.data_dir
-        launch = (sys.argv[1:], directory, self._address.rpartition(":")[2])
+        launch = (inline_settings(sys.argv[1:]), directory, self._address.rpartition(":")[2])
         return protocol.Hello(
             self._address,
             pid=os.getpid(),
