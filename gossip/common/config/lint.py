@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,6 +19,14 @@ from gossip.common.util.typos import did_you_mean, find_quote_typo, find_tag_typ
 from gossip.core.redaction import redact_to_hosts
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import printable
+
+# The one-word names of settings that are unlikely keys in each table. Others, such as `domain` and `level`,
+# are ordinary keys. So are `cluster` and `name` in a log line.
+_UNLIKELY_KEYS = ("listen", "advertise", "join", "allow", "trust", "sinks", "secret")
+_UNLIKELY_KEYS_BY_TABLE = {
+    "tags": (*_UNLIKELY_KEYS, "name", "state", "cluster"),
+    "log.fields": (*_UNLIKELY_KEYS, "levels"),
+}
 
 
 def find_setting_warnings(settings: Settings, *, is_typed: bool = True) -> Iterator[str]:
@@ -51,10 +59,9 @@ def find_omitted_edits(paths: Iterable[str]) -> Iterator[str]:
 
 def _find_typos(settings: Settings) -> Iterator[str]:
     """Yield a warning for each misplaced setting, stray separator and typographic quote."""
+    yield from _find_misplaced_settings("tags", settings.tags, settings)
+    yield from _find_misplaced_settings("log.fields", settings.log.fields, settings)
     for name, value in settings.tags.items():
-        if intended := _setting_mistaken_for_tag(name, value, settings):
-            tag = f"{abbreviate(name)} = {format_value(value)}"
-            yield f"{tag} is in the [tags] section; {did_you_mean(intended)}"
         if typo := find_tag_typo(f"{name}={value}"):
             yield f"tags.{abbreviate(name)} = {format_value(value)}: {typo}"
     for key, texts in {"node.name": [settings.node.name], "hooks.run": settings.hooks.run}.items():
@@ -79,22 +86,29 @@ def _find_command_warnings(settings: Settings) -> Iterator[str]:
             yield f"notify.urls, item {number}: {warning}"
 
 
-def _setting_mistaken_for_tag(name: str, value: str, settings: Settings) -> str:
-    """Return the key of the setting that the tag `name = value` was probably meant to be, or "".
+def _find_misplaced_settings(table: str, entries: Mapping[str, str], settings: Settings) -> Iterator[str]:
+    """Yield a warning for each entry of `table` that was probably meant to be a setting.
 
-    In TOML, a line appended after [tags] becomes a tag. A setting matches if it has the tag's name, still has
-    its default, and would accept the value.
+    In TOML, a line appended after [tags] becomes a tag, and one after [log.fields] a field.
     """
+    for name, value in entries.items():
+        is_distinctive = "_" in name or name in _UNLIKELY_KEYS_BY_TABLE[table]
+        if is_distinctive and (intended := _find_intended_setting(name, value, settings)):
+            entry = name if name == "secret" else f"{name} = {format_value(value)}"
+            yield f"{entry} is in the [{table}] section; {did_you_mean(intended)}"
+
+
+def _find_intended_setting(name: str, value: str, settings: Settings) -> str:
+    """Return the key of a setting called `name` that still has its default and accepts `value`, or ""."""
     for key in SETTINGS:
         section, _, own = key.partition(".")
-        # `domain` and `level` are ordinary tags.
-        is_distinctive = section == "node" or "_" in own or own in ("allow", "trust", "sinks")
-        if (
-            own == name
-            and is_distinctive
-            and get_setting_value(settings, key) == get_setting_value(Settings(), key)
-        ):
-            with suppress(ConfigError):
-                validate_setting(key, value)
-                return key
+        if own != name or get_setting_value(settings, key) != get_setting_value(Settings(), key):
+            continue
+        if own == "listen" and section != "node":  # beside `node.listen`, probably an application's address
+            continue
+        if key == "tls.secret":  # the secret itself is no valid value, but is the worse mistake
+            return key
+        with suppress(ConfigError):
+            validate_setting(key, value)
+            return key
     return ""

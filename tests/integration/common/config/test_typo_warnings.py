@@ -47,6 +47,17 @@ def test_typos_in_tags(tag: str, slip: str) -> None:
             ['allow = "10.0.0.0/8" is in the [tags] section; did you mean gossip.allow?'],
         ),
         (["tags.allow=yes"], []),
+        (["tags.secret=cluster.secret"], ["secret is in the [tags] section; did you mean tls.secret?"]),
+        (
+            [f"log.fields.secret=gossipd-secret-1-{'a' * 64}"],
+            ["secret is in the [log.fields] section; did you mean tls.secret?"],
+        ),
+        (
+            ["log.fields.rotate_keep=90"],
+            ['rotate_keep = "90" is in the [log.fields] section; did you mean log.rotate_keep?'],
+        ),
+        ([f"log.fields.{name}=prod" for name in ("env", "service", "cluster", "datacenter", "team_id")], []),
+        (["tags.listen=127.0.0.1:80", "node.listen=127.0.0.1:7000"], []),
         (["tags.a=b;"], ['tags.a = "b;": the final ";" is part of the value; remove it']),
         (
             ["tags.interval_s=3"],
