@@ -320,7 +320,8 @@ def offset_path(directory: Path, sink: Sink) -> Path:
 def load_offset(path: Path) -> SinkOffset | None:
     """Return a saved offset, or None if the file is missing or damaged."""
     try:
-        return msgspec.json.decode(path.read_bytes(), type=SinkOffset)
+        with path.open("rb") as file:
+            return msgspec.json.decode(file.read(_READ_BYTES), type=SinkOffset)
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
         return None
 
@@ -413,8 +414,8 @@ def adopt_former_spools(directory: Path, own: Address, max_bytes: int, sinks: Se
             elif _copy_unsent(former_spool, directory, max_bytes, sinks):
                 with suppress(OSError):  # the disk is full: the next start tries again
                     for path in former.glob(f"*{REFUSED_SUFFIX}*"):
-                        with (directory / path.name).open("ab") as file:
-                            file.write(path.read_bytes())
+                        with path.open("rb") as refused, (directory / path.name).open("ab") as file:
+                            shutil.copyfileobj(refused, file)
                     shutil.rmtree(former)
         finally:
             former_spool.close()
