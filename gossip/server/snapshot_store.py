@@ -12,6 +12,7 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from typing import BinaryIO
 
 import gevent
 import msgspec
@@ -22,13 +23,17 @@ from gossip.common.config.data_dir import FileLock, quarantine_file, translate_d
 from gossip.common.util.atomic_file import replace_atomically
 from gossip.common.util.exhaustion import run_in_thread
 from gossip.core.snapshot import Snapshot
-from gossip.core.text import describe_error
+from gossip.core.text import describe_error, format_size
 from gossip.core.wire.address import Address
 from gossip.server.log import daemon_events
 from gossip.server.log.logger import NodeLog
 
 _FORMAT = "gossipd snapshot"
 _VERSION = 2
+# With full tags, a member takes about 1.9 kB, and 0.65 kB more for each hook. So this is enough for the
+# highest `gossip.max_members`, 100,000, with 25 hooks.
+_FILE_MAX_BYTES = 1792 << 20
+_CHUNK_BYTES = 65_536
 _SAVE_DELAY_S = 1.0
 _RETRY_S = 5.0  # after a failed save
 SAVE_WAIT_S = 5.0  # how long a command waits for the disk
@@ -75,13 +80,12 @@ class SnapshotStore:
         read or renamed.
         """
         try:
-            data = self.path.read_bytes()
+            with self.path.open("rb") as file:
+                return _decode_body(_read_verified_body(file))
         except FileNotFoundError:
             return None
         except OSError as error:
             raise SnapshotStoreError(f"{self.path}: cannot be read ({error.strerror})") from None
-        try:
-            return self._parse(data)
         except (ValueError, msgspec.MsgspecError) as error:
             reason = str(error)
         try:
@@ -120,21 +124,38 @@ class SnapshotStore:
         """Release the lock; a second call does nothing."""
         self._lock.release()
 
-    def _parse(self, data: bytes) -> Snapshot:
-        """Decode a file and verify its version, digest and addresses. Raise ValueError or MsgspecError."""
-        head, _, body = data.partition(b"\n")
-        header = msgspec.json.decode(head, type=_Header)
-        if header.format != _FORMAT or header.version != _VERSION:
-            raise ValueError(f"it is {header.format!a} version {header.version}, not {_FORMAT!a} {_VERSION}")
-        body = body.removesuffix(b"\n")
-        if hashlib.sha256(body).hexdigest() != header.sha256:
-            raise ValueError("its digest does not match")
-        snapshot = msgspec.json.decode(body, type=Snapshot)
-        addresses = [member.entry.address for member in snapshot.members]
-        addresses += [record.address for record in snapshot.tombstones]
-        for address in [*addresses, *(entry.member for entry in snapshot.history)]:
-            Address.parse(str(address))
-        return snapshot
+
+def _read_verified_body(file: BinaryIO) -> bytes:
+    """Return a file's JSON body if its size, version and digest are right. Raise ValueError or MsgspecError.
+
+    The digest is computed in chunks first, so a damaged file takes no memory, however large it is.
+    """
+    if os.fstat(file.fileno()).st_size > _FILE_MAX_BYTES:
+        raise ValueError(f"it is larger than {format_size(_FILE_MAX_BYTES)}, which is the limit")
+    head = file.readline(_CHUNK_BYTES)
+    header = msgspec.json.decode(head, type=_Header)
+    if header.format != _FORMAT or header.version != _VERSION:
+        raise ValueError(f"it is {header.format!a} version {header.version}, not {_FORMAT!a} {_VERSION}")
+    digest = hashlib.sha256()
+    last = b""
+    while chunk := file.read(_CHUNK_BYTES):
+        digest.update(last)
+        last = chunk
+    digest.update(last.removesuffix(b"\n"))
+    if digest.hexdigest() != header.sha256:
+        raise ValueError("its digest does not match")
+    file.seek(len(head))
+    return file.read()
+
+
+def _decode_body(body: bytes) -> Snapshot:
+    """Decode a snapshot and verify its addresses. Raise ValueError or MsgspecError."""
+    snapshot = msgspec.json.decode(body, type=Snapshot)
+    addresses = [member.entry.address for member in snapshot.members]
+    addresses += [record.address for record in snapshot.tombstones]
+    for address in [*addresses, *(entry.member for entry in snapshot.history)]:
+        Address.parse(str(address))
+    return snapshot
 
 
 class SnapshotWriter:

@@ -54,7 +54,7 @@ from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.paths import expand_path
 from gossip.common.util.program import FROM_PYTHON_OPTION, SHIPPED_DIR, format_python_argument
 from gossip.common.util.text_file import SETTINGS_MAX, UnreadableError
-from gossip.common.util.toml_file import read_toml
+from gossip.common.util.toml_file import has_overlong_name, read_toml
 from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core.adversary.controller import find_unmet_requirement
 from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings, as_check_table
@@ -743,7 +743,7 @@ def _parse_assignment(text: str, command: str) -> _RawValue:
 def _parse_assigned_value(setting: SettingType, raw: str) -> object:
     """Parse a `--set` value as TOML, falling back to a comma-separated list or a plain string."""
     try:
-        parsed = tomllib.loads(f"value = {raw}")
+        parsed = {} if has_overlong_name(raw) else tomllib.loads(f"value = {raw}")
     except (ValueError, RecursionError):
         parsed = {}
     is_table = setting.key.startswith(tuple(_KEYS_BY_PREFIX)) and isinstance(parsed.get("value"), dict)

@@ -14,9 +14,9 @@ from gossip.common.util.text_file import SETTINGS_MAX, UnreadableError, read_tex
 from gossip.common.util.typos import TYPOGRAPHIC_QUOTES
 
 _ERROR_POSITION: Final = re.compile(r"\(at line (\d+), column (\d+)\)")
-# tomllib takes quadratic time in the parts of a dotted name. No setting has more than two parts.
-_MANY_PARTS: Final = re.compile(r"(?<![\w-])(?:[\w-]++[ \t]*+\.[ \t]*+){100}")
-_STRING: Final = re.compile(r""""(?:[^"\\\n]|\\.)*"|'[^'\n]*'""")
+_STRING: Final = re.compile(r""""(?:[^"\\\n]|\\.)*+"|'[^'\n]*+'""")
+# A match starts at a dot. Starting at each quote would take quadratic time in a string of escaped quotes.
+_MANY_PARTS: Final = re.compile(rf"\.(?:[ \t]*+(?:[\w-]++|{_STRING.pattern})[ \t]*+\.){{99}}")
 _FORMATS: Final = {"{": "JSON", "<": "XML or HTML", "---": "YAML"}
 # Hints for syntax errors. Each pattern is matched against tomllib's message, a tab, and the offending line
 # with ‸ at the error's position.
@@ -56,9 +56,14 @@ def read_toml(
     return parse_toml(text, parse_float)
 
 
+def has_overlong_name(text: str) -> bool:
+    """Return whether a dotted name has over 100 parts. tomllib would take quadratic time and memory."""
+    return _MANY_PARTS.search(text) is not None
+
+
 def parse_toml(text: str, parse_float: Callable[[str], Any] = float) -> dict[str, Any]:
     """Parse TOML text; raise UnreadableError with the position and, if possible, a hint."""
-    if _MANY_PARTS.search(text):
+    if has_overlong_name(text):
         raise UnreadableError("not valid TOML: a name has more than 100 parts")
     try:
         return tomllib.loads(text, parse_float=parse_float)

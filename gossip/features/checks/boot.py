@@ -10,10 +10,12 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
+from gossip.common.config.data_dir import quarantine_file
 from gossip.core.wire.address import Address
 
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _INIT_STAT = Path("/proc/1/stat")
+_MARKER_MAX_BYTES = 1024
 _START_TIME_FIELD = 19  # counted from the field after the program's name; see proc_pid_stat(5)
 
 
@@ -42,8 +44,11 @@ class BootMarker:
 
     def is_set(self) -> bool:
         """Return whether `set` was called since the host booted, by this process or an earlier one."""
+        if not self._boot:
+            return False
         try:
-            return bool(self._boot) and self._path.read_bytes() == self._boot
+            with self._path.open("rb") as file:
+                return file.read(_MARKER_MAX_BYTES) == self._boot
         except OSError:
             return False
 
@@ -51,4 +56,6 @@ class BootMarker:
         """Record that all checks have passed. The file is not synced, because a reboot voids it anyway."""
         if self._boot and not self.is_set():
             with suppress(OSError):
+                if self._path.is_file() and self._path.stat().st_size > _MARKER_MAX_BYTES:
+                    quarantine_file(self._path)  # no node wrote this, so somebody may still need it
                 self._path.write_bytes(self._boot)

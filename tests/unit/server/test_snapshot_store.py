@@ -11,6 +11,7 @@ import signal
 import subprocess
 import sys
 import time
+import tracemalloc
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -355,3 +356,31 @@ def test_lock_is_per_directory_and_address_and_held_until_close(tmp_path: Path) 
     with pytest.raises(SnapshotStoreError, match="another process"):
         SnapshotStore(str(tmp_path), ADDRESS)
     again.close()
+
+
+@pytest.mark.parametrize(
+    ("size", "has_header", "reason"),
+    [(2 * 10**9, True, "which is the limit"), (10**9, False, "malformed"), (10**7, True, "digest")],
+)
+def test_a_huge_file_is_set_aside_without_being_loaded(
+    store: SnapshotStore, size: int, has_header: bool, reason: str
+) -> None:
+    store.path.touch()
+    if has_header:
+        store.save(OLD)
+    os.truncate(store.path, size)
+    tracemalloc.start()
+    try:
+        with pytest.raises(DamagedSnapshotError, match=reason) as damaged:
+            store.load()
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 5 * 10**6
+    assert damaged.value.moved_to.stat().st_size == size
+    damaged.value.moved_to.unlink()
+
+
+def test_a_snapshot_of_the_most_members_allowed_loads(store: SnapshotStore) -> None:
+    store.save(replace(OLD, members=OLD.members[:1] * 100_000))
+    assert len(store.load().members) == 100_000

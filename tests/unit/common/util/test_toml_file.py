@@ -36,6 +36,8 @@ from gossip.common.util.toml_file import parse_toml
         ("b: 1", '; TOML has "=" between a name and its value'),
         ("größe = 1", "; a name with ö needs quotes"),
         ("a." * 101 + "b = 1", "a name has more than 100 parts"),
+        ('"a".' * 101 + "b = 1", "a name has more than 100 parts"),
+        ("[" + r"""'' . "\"." . c.""" * 34 + "b]", "a name has more than 100 parts"),
     ],
 )
 def test_a_syntax_error_gets_a_hint(text: str, reason: str) -> None:
@@ -59,3 +61,8 @@ def test_long_names_take_no_longer_than_others() -> None:
         with pytest.raises(UnreadableError):
             parse_toml(text)
     assert time.process_time() - began < 2
+
+
+def test_a_long_list_of_dotted_strings_is_not_a_name() -> None:
+    hosts = ["10.0.0.1", "seed.example.com.", "./secret"] * 200
+    assert parse_toml(f"a = {hosts}") == {"a": hosts}

@@ -140,6 +140,17 @@ def test_a_result_expires_while_the_check_cannot_run(
     wait_until(lambda: host.results == {"web": "cannot run: out of processes"}, "the failure")
 
 
+def test_a_huge_boot_marker_counts_as_a_reboot_and_is_kept(tmp_path: Path) -> None:
+    with (tmp_path / f"{A.file_name}.boot").open("wb") as file:
+        file.truncate(2 * 10**9)
+    marker = BootMarker(str(tmp_path), A)
+    assert not marker.is_set()
+    marker.set()
+    (kept,) = tmp_path.glob("*.damaged-1")
+    assert marker.is_set() and kept.stat().st_size == 2 * 10**9
+    kept.unlink()
+
+
 def test_without_a_usable_directory_every_start_is_a_reboot(tmp_path: Path) -> None:
     for directory in ("", str(tmp_path / "missing")):
         marker = BootMarker(directory, A)
