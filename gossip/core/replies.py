@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from gossip.core import events as ev
 from gossip.core.bounded_dict import put_bounded
+from gossip.core.cause_limit import CauseLimit
 from gossip.core.detection.refutation import Refutations
 from gossip.core.dissemination.anti_entropy import AntiEntropy
 from gossip.core.dissemination.broadcast import Broadcaster
@@ -177,7 +178,7 @@ class ReplyHandler:
         # These three only keep the log from repeating itself.
         self._failures = FailureNovelty(membership)
         self._mismatch_muted_until: dict[Address, float] = {}
-        self._rejected_records: dict[Address, None] = {}
+        self._rejected_records: dict[Address, tuple[str, CauseLimit]] = {}
 
     def handle_reply(self, peer: Address, raw: RawReply, now: Instant) -> Output:
         """Handle the reply to the open request to `peer`."""
@@ -361,7 +362,9 @@ class ReplyHandler:
             self._rejected_records.pop(reply.peer, None)
             return record
         problem = describe_malformed_record(line) if record is None else "the signature is invalid"
-        if put_bounded(self._rejected_records, reply.peer, None, _MAX_REJECTED_RECORDS):
+        reported, limit = self._rejected_records.get(reply.peer, ("", CauseLimit()))
+        if problem != reported and limit.try_report(reply.now.mono):
+            put_bounded(self._rejected_records, reply.peer, (problem, limit), _MAX_REJECTED_RECORDS)
             reply.merged.events.append(ev.RecordRejected(reply.peer, problem))
         return None
 

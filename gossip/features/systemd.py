@@ -21,6 +21,7 @@ from msgspec import Struct
 from gossip.common.presentation.phrases import format_tombstone_counts
 from gossip.core.text import format_count
 from gossip.server.api import Problem, RunningNode
+from gossip.server.log.cause_log import CauseLog
 from gossip.server.log.daemon_events import ServiceManagerUnreachable
 from gossip.server.log.logger import NodeLog
 from gossip.server.problems.own_problems import describe_unreachable_manager
@@ -67,10 +68,10 @@ class SystemdNotifier:
         self._node = node
         self._readiness = readiness
         self._manager = manager
-        self._log = log
         self._last_status = ""
         self._is_ready_sent = False  # whether the latest READY=1, after the start or a reload, was accepted
         self._send_error = ""  # why the latest message was not accepted
+        self._failures = CauseLog[ServiceManagerUnreachable](log.emit)
         self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         # A send waits while the manager's queue is full, and gevent allows one waiting writer per socket.
         self._send_lock = Semaphore()
@@ -143,7 +144,7 @@ class SystemdNotifier:
         return [f"STATUS={line}"]
 
     def _send(self, *assignments: str) -> None:
-        """Send the assignments, if any, as one message. A failure is logged once per outage."""
+        """Send the assignments, if any, as one message. A failure is logged if its reason is new."""
         if not assignments:
             return
         try:
@@ -151,11 +152,11 @@ class SystemdNotifier:
                 self._manager.send("\n".join(assignments), self._sock)
         except OSError as error:
             reason = error.strerror or str(error)
-            if not self._send_error:
-                self._log.emit(ServiceManagerUnreachable(self._manager.path, reason))
+            self._failures.report(ServiceManagerUnreachable(self._manager.path, reason))
             self._send_error = reason
             self._last_status = ""
         else:
             self._send_error = ""
+            self._failures.clear()
         if "READY=1" in assignments:
             self._is_ready_sent = not self._send_error

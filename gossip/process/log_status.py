@@ -14,6 +14,7 @@ from gossip.core.settings import LogSettings
 from gossip.core.text import printable
 from gossip.server.api import Problem
 from gossip.server.log import daemon_events
+from gossip.server.log.cause_log import CauseLog
 from gossip.server.log.logger import NodeLog
 from gossip.server.log.router import LogRouter
 from gossip.server.problems.own_problems import describe_log_loss, describe_unsaved_offset
@@ -23,23 +24,23 @@ _QUIET_S = 60.0  # a loss counts as over after this time without another
 
 
 class SinkStatus:
-    """Track failing log sinks. `failing` maps each to the reason; `print_line` informs the user."""
+    """Track failing log sinks. `failing` maps each to its latest reason; `print_line` informs the user."""
 
     def __init__(self, log: NodeLog, print_line: Callable[[str], None]) -> None:
         self._log = log
         self.print_line = print_line
         self.failing: dict[str, str] = {}
+        self._causes: dict[str, CauseLog[daemon_events.ShippingFailed]] = {}
 
     def emit(self, event: Event) -> None:
         """Log an event from a log shipper. If a sink failed, recovered or refused an event, also print a
         line.
         """
+        if isinstance(event, daemon_events.ShippingFailed):
+            self._record_failure(event)
+            return
         self._log.emit(event)
         match event:
-            case daemon_events.ShippingFailed(sink, reason):
-                self.failing[sink] = printable(reason)
-                consequence = "are lost" if is_local_sink(sink) else "wait in the spool"
-                self.print_line(f"{sink} is not accepting events: {printable(reason)}; events {consequence}")
             case daemon_events.ShippingResumed(sink):
                 self.failing.pop(sink, None)
                 self.print_line(f"{sink} is accepting events again")
@@ -49,6 +50,20 @@ class SinkStatus:
                 self.print_line(
                     f"{sink} rejected a {name} event, which was moved to {path}: {printable(reason)}"
                 )
+
+    def _record_failure(self, event: daemon_events.ShippingFailed) -> None:
+        causes = self._causes.setdefault(event.sink, CauseLog(self._log_failure))
+        if event.sink not in self.failing:
+            causes.clear()
+        self.failing[event.sink] = printable(event.reason)
+        causes.report(event)
+
+    def _log_failure(self, event: daemon_events.ShippingFailed) -> None:
+        sink = event.sink
+        if sink in self.failing:  # a delayed report may come after the recovery
+            self._log.emit(event)
+            consequence = "are lost" if is_local_sink(sink) else "wait in the spool"
+            self.print_line(f"{sink} is not accepting events: {self.failing[sink]}; events {consequence}")
 
 
 def logs_to_stdio(log: LogSettings) -> bool:

@@ -25,6 +25,7 @@ from gossip.core.snapshot import Snapshot
 from gossip.core.text import describe_error
 from gossip.core.wire.address import Address
 from gossip.server.log import daemon_events
+from gossip.server.log.cause_log import CauseLog
 from gossip.server.log.logger import NodeLog
 
 _FORMAT = "gossipd snapshot"
@@ -141,7 +142,7 @@ class SnapshotWriter:
     """Save the result of `take_snapshot` a second after a change (debounced), and once more at shutdown.
 
     A thread does the writing, so a slow disk delays nothing else. A failed save is retried, and only the
-    first failure in a row is logged. `last_error` describes why the latest save failed, or is "".
+    changes of the cause are logged. `last_error` describes why the latest save failed, or is "".
     """
 
     def __init__(self, store: SnapshotStore, take_snapshot: Callable[[], Snapshot], log: NodeLog) -> None:
@@ -154,6 +155,7 @@ class SnapshotWriter:
         self._waiting: list[Flag] = []  # each is set when the next save has finished
         self._saver: Greenlet | None = None
         self.last_error = ""
+        self._failures = CauseLog[daemon_events.SnapshotFailed](log.emit)
 
     def schedule_save(self) -> None:
         """Request a save soon. Never blocks, and does nothing after `close`."""
@@ -218,11 +220,12 @@ class SnapshotWriter:
             self._is_due = self._is_due or bool(self.last_error)
 
     def _record_result(self, error: OSError | None) -> None:
-        """Update `last_error`, and log when saving starts to fail or recovers."""
+        """Update `last_error`, and log when saving fails for a new reason or recovers."""
         path = str(self._store.path)
         previous_error = self.last_error
         self.last_error = "" if error is None else f"{path}: {describe_error(error)}"
-        if error is not None and not previous_error:
-            self._log.emit(daemon_events.SnapshotFailed(path, describe_error(error)))
-        elif error is None and previous_error:
+        if error is not None:
+            self._failures.report(daemon_events.SnapshotFailed(path, describe_error(error)))
+        elif previous_error:
+            self._failures.clear()
             self._log.emit(daemon_events.SnapshotRecovered(path))

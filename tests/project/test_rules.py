@@ -75,6 +75,7 @@ FOUNDATION = {
     "text": "",
     "backoff": "",
     "bounded_dict": "",
+    "cause_limit": "",
     "rate_limit": "bounded_dict",
     "redaction": "text",
     "wire": "text redaction",

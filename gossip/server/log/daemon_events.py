@@ -98,7 +98,7 @@ class OwnKeyGenerated(Event, name="own_key_made", module="store", level="warning
 class SnapshotFailed(
     Event, name="snapshot_failed", module="store", level="error", repeats=("path", "reason")
 ):
-    """The snapshot could not be saved. The node keeps retrying, and logs only the first failure."""
+    """The snapshot could not be saved. The node keeps retrying, and logs when the reason changes."""
 
     path: str
     reason: str
@@ -283,7 +283,7 @@ class ResourceExhaustionEnded(Event, name="shortage_ended", module="process", re
 class ServiceManagerUnreachable(
     Event, name="manager_unreachable", module="process", level="warning", repeats=("reason",)
 ):
-    """The service manager did not accept a message. Logged once, until it accepts messages again."""
+    """The service manager did not accept a message. Logged again when the reason changes."""
 
     socket: str
     reason: str

@@ -93,7 +93,7 @@ class LogWriter:
         self._destination.reopen()
 
     def watch_failures(self, on_change: Callable[[OSError | None], object]) -> None:
-        """Call `on_change` with the error when writes start failing, and with None when they succeed again.
+        """Call `on_change` whenever writes fail with another error, and with None when they succeed again.
 
         If writes are already failing, `on_change` is called immediately.
         """
@@ -154,7 +154,7 @@ class LogWriter:
             self._report_drops()
         before = self._failure
         self._failure = error
-        if (before is None) != (error is None):
+        if (before and before.args) != (error and error.args):
             self._on_failure_change(error)
 
     def _put(self, batch: Sequence[bytes | int], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:

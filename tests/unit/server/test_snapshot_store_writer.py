@@ -161,6 +161,8 @@ def test_failing_disk_is_logged_once_and_retried_and_recovery_is_logged(
     rig.store.error = FULL
     rig.ask()
     wait_until(lambda: rig.logged() == [FAILED, RECOVERED, FAILED], "the second failure")
+    rig.store.error = OSError(errno.EROFS, "Read-only file system")
+    wait_until(lambda: rig.logged()[3:] == [("snapshot_failed", "Read-only file system")], "the new reason")
 
 
 def test_changes_while_the_disk_fails_do_not_make_more_retries(rig: WriterFixture, times: Times) -> None:

@@ -34,6 +34,7 @@ from gossip.core.events import Event
 from gossip.core.settings import LogSettings
 from gossip.core.text import describe_error
 from gossip.server.log import daemon_events
+from gossip.server.log.cause_log import CauseLog
 from gossip.server.log.ship.delivery import (
     REFUSAL_STATUSES,
     DatagramTooLongError,
@@ -140,7 +141,9 @@ class Shipper:
         self._last_accepted: Batch | None = None  # usable as a control
         self._lookahead_level = 0
         self._last_warning = ""
-        self._is_failing = self._is_idle = self._closing = self._is_unsaved = False
+        self._failure_reason: str | None = None  # as last reported
+        self._offset_failures = CauseLog[Event](lambda event: self._emit(event))
+        self._is_idle = self._closing = self._is_unsaved = False
         self._confirm_by = 0.0
         self.is_confirming = False  # finishing: everything is sent, and only the confirmation is missing
         self._oldest_s = time.time()
@@ -179,6 +182,7 @@ class Shipper:
         """Stop immediately. Events that were not accepted stay in the spool."""
         if self.greenlet is not None:
             self.greenlet.kill()
+        self._offset_failures.clear()
         self._transport.close()
         gevent.spawn(self._thread.wait_until_idle).join(_KILL_S)  # bounded, because the disk may hang
         self._thread.stop()
@@ -461,7 +465,7 @@ class Shipper:
     # The remaining methods run in the shipping greenlet.
 
     def _advance_to(self, position: SpoolPosition) -> None:
-        """Move and save the sink's position. A failure to save is logged once; shipping continues."""
+        """Move and save the sink's position. A failure to save is logged; shipping continues."""
         self.position = position
         self._tries = 0
         self._lookahead_level = max(0, self._lookahead_level - 2)
@@ -469,29 +473,30 @@ class Shipper:
         try:
             self._thread.call(lambda: save_offset(self._offset_path, offset))
             self._is_unsaved = False
+            self._offset_failures.clear()
         except OSError as error:  # a full disk: after a crash, some events are sent again
-            if not self._is_unsaved:
-                self._is_unsaved = True
-                self._emit(daemon_events.OffsetUnsaved(self._name, describe_error(error)))
+            self._is_unsaved = True
+            self._offset_failures.report(daemon_events.OffsetUnsaved(self._name, describe_error(error)))
         self.saved_position = position
 
     def _on_success(self) -> None:
         """Reset the back-off, and log ShippingResumed if a failure was logged."""
         self._failures = 0
-        if self._is_failing:
-            self._is_failing = False
+        if self._failure_reason is not None:
+            self._failure_reason = None
             self._emit(daemon_events.ShippingResumed(self._name))
 
     def _back_off(self, failure: OSError, *, should_log: bool = True) -> None:
         """Count a failure and sleep before the retry, at least as long as the collector's Retry-After.
 
-        Only the first of consecutive failures is logged, because the log itself is shipped.
+        A failure is reported only if its reason has changed, because the log itself is shipped.
         """
         self._failures += 1
         self._retries += 1
-        if should_log and not self._is_failing:
-            self._is_failing = True
-            self._emit(daemon_events.ShippingFailed(self._name, explain_failure(failure)))
+        reason = explain_failure(failure)
+        if should_log and reason != self._failure_reason:
+            self._failure_reason = reason
+            self._emit(daemon_events.ShippingFailed(self._name, reason))
         after_s = failure.retry_after_s if isinstance(failure, DeliveryError) else 0.0
         wait_s = backoff_s(self._settings.retry_base_s, self._failures - 1, self._settings.retry_max_s)
         gevent.sleep(max(full_jitter(wait_s, self._rng), after_s))

@@ -110,6 +110,7 @@ class TlsPolicy:
         self._logged_until: dict[tuple[str, str], float] = {}
         self._files = FileWatch(settings)
         self._renewal_failed_at: float | None = None  # Unix time
+        self._load_error = ""  # as last logged
         self._identity = self._load(settings, check_binding, allow_invalid_dates=allow_invalid_dates)
         self._activate(self._identity)
 
@@ -123,7 +124,7 @@ class TlsPolicy:
         try:
             identity = self._load(settings, check_binding or self._check_binding)
         except TlsFileError as error:
-            self._emit(TlsReloadFailed(str(error)))
+            self._report_load_error(str(error))
             return str(error)
         self.settings = settings
         self._files = files
@@ -398,10 +399,16 @@ class TlsPolicy:
         failed_at = self._renewal_failed_at
         if self._files.take_change():
             if problem := self._renew():
-                self._emit(TlsReloadFailed(problem))
+                self._report_load_error(problem)
         elif failed_at is not None and abs(now - failed_at) >= retry_delay_s(expiries, now):
-            self._renew()
+            problem = self._renew()
+            if problem and problem != self._load_error:
+                self._report_load_error(problem)
         self._warn_of_expiry()
+
+    def _report_load_error(self, problem: str) -> None:
+        self._load_error = problem
+        self._emit(TlsReloadFailed(problem))
 
     def _renew(self) -> str | None:
         """Switch to the files if their chain or a CRL is new. Return an error message or None."""

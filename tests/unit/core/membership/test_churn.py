@@ -258,3 +258,11 @@ def test_an_invalid_own_record_is_reported_once(field: int, value: bytes, detail
     outs = [world.connect_and_reply(A, record.entry, b" ".join(fields)) for _ in range(2)]
     assert [events_of_type(out, ev.RecordRejected) for out in outs] == [[ev.RecordRejected(A, detail)], []]
     assert world.accepted_records() == {A: record.entry}
+
+
+def test_another_fault_in_an_own_record_is_reported_too() -> None:
+    world = NodeHarness()
+    record = world.record(A, name="web")
+    for name in (b" unsigned ", " é ".encode()):
+        out = world.connect_and_reply(A, record.entry, record.line.replace(b" web ", name))
+        assert events_of_type(out, ev.RecordRejected)

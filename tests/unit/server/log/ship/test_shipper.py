@@ -328,3 +328,12 @@ def test_a_crash_in_a_writer_is_reported(tmp_path: Path) -> None:
     wait_until(lambda: CRASHES, "the crash")
     outlet.close(1)
     assert CRASHES.pop() is writer.greenlet.exception
+
+
+def test_a_changed_reason_is_reported(ship: ShippingLogFactory, tmp_path: Path) -> None:
+    with running_collector("500", "500", "429") as collector:
+        one = ship(tmp_path, collector.url)
+        one.emit_numbered(100)
+        wait_until(lambda: one.router.shipper_views()[0].sent == 100, "all sent")
+    reasons = [fields["reason"][:3] for name, fields in one.reports if name == "shipping_failed"]
+    assert reasons == ["500", "429"]

@@ -139,3 +139,15 @@ def test_a_slow_renewal_does_not_undo_a_reload(node, tmp_path, monkeypatch):
     node.check_at(3000)
     in_use = [event for event in node.events if isinstance(event, TlsCertificate)][-1]
     assert in_use.subject.startswith("CN=other,")
+
+
+def test_a_retry_reports_only_a_new_reason(node, monkeypatch):
+    node.renew()
+    for age_s, reason in [(3000, "Too many open files"), (3060, "No memory"), (3120, "No memory")]:
+
+        def fail(_, reason=reason):
+            raise OSError(errno.EMFILE, reason)
+
+        monkeypatch.setattr(identity, "_as_file", fail)
+        node.check_at(age_s)
+    assert ["No memory" in each for each in node.failures] == [False, True]
