@@ -45,6 +45,7 @@ class JoinSchedule:
         self._addresses: dict[str, set[Address]] = {}  # by name, without this node's own
         self._failed: set[Address] = set()  # addresses whose last pull yielded no member
         self._reported: dict[str, set[str]] = {}  # by name, the reasons logged since it last led to a member
+        self.failures: dict[str, ev.JoinFailed] = {}  # by name, the latest since then, logged or not
         self._settings = settings
         self.apply_settings()
         self._membership = membership
@@ -58,6 +59,7 @@ class JoinSchedule:
         if names != self._names:
             self._names = names
             self._reported = {name: each for name, each in self._reported.items() if name in self._names}
+            self.failures = {name: self.failures[name] for name in self._reported}
             self._schedule_lookup(self._tick_s / 2, -inf)
 
     def tick(self, mono: float) -> bool:
@@ -128,6 +130,8 @@ class JoinSchedule:
         if isinstance(finished, ev.PullFinished) and finished.purpose is RequestPurpose.JOIN:
             self._answered = True
             self._busy_seeds.pop(finished.peer, None)
+        if isinstance(finished, ev.PullFailed):
+            self._update_failures(finished)
         match finished:
             case ev.PullFailed(peer=peer, purpose=RequestPurpose.JOIN, reason=reason, detail=detail):
                 self._failed.add(peer)
@@ -144,6 +148,7 @@ class JoinSchedule:
                 names = [name for name in self._reported if peer in self._addresses.get(name, ())]
                 for name in names:
                     del self._reported[name]
+                    del self.failures[name]
                 return [ev.JoinRecovered(name) for name in names]
             case _:
                 return []
@@ -153,6 +158,12 @@ class JoinSchedule:
             if peer in addresses and addresses <= self._failed
         ]
         return [event for name in names for event in self._report(name, reason, detail)]
+
+    def _update_failures(self, failed: ev.PullFailed) -> None:
+        """Replace the cause for the failing names of a peer. A dead seed gets retries instead of joins."""
+        for name in self.failures:
+            if failed.peer in self._addresses.get(name, ()):
+                self.failures[name] = ev.JoinFailed(name, failed.reason, failed.detail)
 
     def _has_left_since_start(self, seed: Address) -> bool:
         """Return whether the seed has left since this node started, so that its silence is expected."""
@@ -174,10 +185,11 @@ class JoinSchedule:
 
     def _report(self, name: str, reason: str, detail: str | None) -> Iterator[ev.Event]:
         """Yield JoinFailed, unless this reason was already reported for the name."""
+        self.failures[name] = ev.JoinFailed(name, reason, detail)
         reported = self._reported.setdefault(name, set())
         if reason not in reported:
             reported.add(reason)
-            yield ev.JoinFailed(name, reason, detail)
+            yield self.failures[name]
 
     @property
     def _tick_s(self) -> float:

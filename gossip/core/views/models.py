@@ -14,6 +14,7 @@ from typing import Any, Literal, cast
 
 from msgspec import UNSET, Struct, UnsetType
 
+from gossip.core.events import JoinFailed
 from gossip.core.host import DisplacedHost, HostId
 from gossip.core.membership.tombstones import TombstoneStatus
 from gossip.core.views.check_rules import is_only_starting
@@ -145,6 +146,7 @@ class NodeStatus(Struct, frozen=True):
     displaced: int = 0  # how many of `tombstones` have lost their address, and so are not on the blacklist
     restored: int = 0  # members from the snapshot that have neither answered nor been given up
     policy: Policy = Policy()  # of its service discovery
+    seed_failures: Mapping[str, JoinFailed] = {}  # the latest of each failing entry of `node.join`
 
     @property
     def blacklisted(self) -> int:

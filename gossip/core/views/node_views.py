@@ -119,6 +119,7 @@ class NodeViews:
             displaced=len(displaced),
             restored=len(membership.restored),
             policy=self.policy,
+            seed_failures=dict(self._join_schedule.failures),
         )
 
     def stats(self, clients: int, accepted: int) -> NodeStats:
