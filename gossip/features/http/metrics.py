@@ -29,6 +29,7 @@ from gossip.core.views.node_views import MAX_DEAD_IN_METRICS, MAX_OUT_OF_SERVICE
 from gossip.core.wire.health_tags import OTHER_CHECKS, HealthFailure
 from gossip.core.wire.legacy_table import RejectReason
 from gossip.server.api import Problem, RunningNode
+from gossip.version import __version__
 
 if TYPE_CHECKING:
     from gossip.server.log.ship.shipper import ShipperView
@@ -344,6 +345,8 @@ class StateMetrics(Struct, frozen=True, eq=False):
         stats = self.node.stats()
         about = {"node": str(now.own.address), "trust": now.trust, "cluster": settings.node.cluster}
         yield InfoMetricFamily("gossipd", "Always 1; the labels identify this node.", value=about)
+        build = {"version": __version__}
+        yield InfoMetricFamily("gossipd_build", "Always 1; the label is the running version.", value=build)
         members = GaugeMetricFamily(
             "gossipd_members",
             "Known nodes by status, including this node. Only `ok` and `suspect` (last request unanswered) "
