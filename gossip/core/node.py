@@ -663,11 +663,13 @@ class Node:
 
     def set_health_check_result(self, name: str, why: str | None, now: Instant) -> Output:
         """Store why a health check fails, or None if it passes, and announce any change."""
-        return self._announce_health(self._local.set_health_check_result(name, why, now), now)
+        self._local.set_health_check_result(name, why, now)
+        return self._announce_health(self._local.should_announce_checks(now), now)
 
     def set_starting_checks(self, starting: Mapping[str, str], now: Instant) -> Output:
         """Store the checks that have not passed yet, with any failure reason, and announce any change."""
-        return self._announce_health(self._local.set_starting_checks(starting), now)
+        self._local.set_starting_checks(starting)
+        return self._announce_health(self._local.should_announce_checks(now), now)
 
     @property
     def health_failure(self) -> HealthFailure | None:

@@ -20,6 +20,7 @@ _INVISIBLE = (
 _RTL_WORD = r"[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\U00010800-\U00010fff\U0001e800-\U0001efff]+"
 _RTL_RUN = rf"{_RTL_WORD}(?:[ ._-]{_RTL_WORD})*"
 _SURROGATE = r"[\ud800-\udfff]"  # Python's stand-ins for bytes that are not valid UTF-8
+MAX_CAUSE_CHARS = 400  # of the cause of a problem, on the host that has the problem
 TAG_SEPARATORS = ",;&"  # users put them between tags, but they are valid in a value
 _SECOND_TAG = re.compile(rf"(?:[{TAG_SEPARATORS}]\s*|\s+)(?=[A-Za-z][\w.-]*=)")
 
@@ -43,6 +44,19 @@ def printable(text: str, limit: int | None = None) -> str:
     head = text if limit is None else text[: limit + 1]
     escaped = head if head.isprintable() else "".join(map(_escape_character, head))
     return escaped if limit is None or len(escaped) <= limit else escaped[: limit - 3] + "..."
+
+
+def shorten_middle(text: str, limit: int) -> str:
+    """Escape text as `printable` does, and replace its middle with `...` if it is longer than `limit`.
+
+    This suits an error message, which names its subject first and its cause last.
+    """
+    escaped = printable(text)
+    if len(escaped) <= limit:
+        return escaped
+    head = (limit - 3) // 2
+    tail = limit - 3 - head
+    return f"{escaped[:head]}...{escaped[len(escaped) - tail :]}"
 
 
 def _escape_character(character: str) -> str:

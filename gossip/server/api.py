@@ -76,6 +76,10 @@ class NodeApi(Protocol):
         """The peers that refused this node's latest stream to them, each with its unverified reason."""
 
     @property
+    def health_failure(self) -> HealthFailure | None:
+        """This host's health problems, including those that do not fit in its record, or None."""
+
+    @property
     def save_error(self) -> str:
         """Why the latest snapshot could not be saved in `node.data_dir`, or ""."""
 
@@ -219,10 +223,6 @@ class RunningNode(NodeApi, Protocol):
 
     def stats(self) -> NodeStats:
         """Return the numbers for monitoring that `status` does not include."""
-
-    @property
-    def health_failure(self) -> HealthFailure | None:
-        """This host's health problems, including those that do not fit in its record, or None."""
 
     def out_of_service(self) -> OutOfService:
         """Count the unhealthy, starting and drained members, and list a bounded number of them."""

@@ -72,6 +72,7 @@ class Outage(NamedTuple):
         total_hosts: The size of the cluster, including hosts that are down.
         check: The failing health check, or "".
         reason: The cause in a few words, or "".
+        local_reason: The whole cause, escaped, if the check fails on this host. It replaces `reason`.
         ambiguous_names: Names that several hosts have or had.
         is_flapping: Whether all the affected hosts or checks are flapping.
         wall: When the outage was computed, in Unix seconds.
@@ -86,6 +87,7 @@ class Outage(NamedTuple):
     total_hosts: int
     check: str = ""
     reason: str = ""
+    local_reason: str = ""
     ambiguous_names: Collection[str] = ()
     is_flapping: bool = False
     wall: float = 0.0

@@ -65,7 +65,7 @@ def describe_outage(
         who = format_host_name(hosts[0], escape, outage.ambiguous_names)
     domain = escape(outage.failure_domain)
     if kind == OutageKind.UNHEALTHY:
-        why = escape(outage.reason, MAX_REASON_CHARS)
+        why = outage.local_reason or escape(outage.reason, MAX_REASON_CHARS)
         state = "flapping" if outage.is_flapping else "failing"
         details = f"{names}. Reason: {why}" if names and why else names or why
         details = member_text.add_scope(details, _escape_scope(outage.affects, escape))

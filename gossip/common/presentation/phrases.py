@@ -6,7 +6,7 @@ import math
 from collections.abc import Mapping
 
 from gossip.core.membership.tombstones import TOMBSTONE_STATUSES, TombstoneStatus
-from gossip.core.text import escape_invisible, printable
+from gossip.core.text import MAX_CAUSE_CHARS, escape_invisible, printable, shorten_middle
 
 _TEXT_MAX = 200  # characters of untrusted text to display
 REJECTION_REASONS = {  # why a peer that responded was not admitted
@@ -24,6 +24,11 @@ REJECTION_REASONS = {  # why a peer that responded was not admitted
 def escape_text(text: str) -> str:
     """Escape untrusted text, such as a name or a reason, for a terminal, and cut it to 200 characters."""
     return printable(escape_invisible(text), _TEXT_MAX)
+
+
+def escape_cause(text: str) -> str:
+    """Escape the cause of a local problem for a terminal. A very long one keeps its beginning and its end."""
+    return shorten_middle(escape_invisible(text), MAX_CAUSE_CHARS)
 
 
 def format_duration(seconds: float | None) -> str:

@@ -16,13 +16,21 @@ from math import ceil
 from msgspec import Struct, field
 
 from gossip.core.bounded_dict import put_bounded
+from gossip.core.cause_limit import CauseLimit
 from gossip.core.effects import Instant
 from gossip.core.events import ClientRejection
 from gossip.core.settings import LiveSettings, resolve_checks
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.health_tags import FailingCheck, HealthFailure, build_health_failure, mark_final_leave
+from gossip.core.wire.health_tags import (
+    FailingCheck,
+    HealthFailure,
+    build_health_failure,
+    encode_health_tags,
+    mark_final_leave,
+    parse_health_tags,
+)
 from gossip.core.wire.messages import StreamHello
 from gossip.core.wire.record import Record, check_tags_size, fingerprint_receivers, merge_tags, sign_record
 from gossip.core.wire.signing import SignatureScheme, is_line_disputed, sign_line, verify_line
@@ -70,6 +78,7 @@ class LocalNode:
         self._failing = {each.name: each for each in failing if each.name in settings.current.checks}
         self._starting: dict[str, str] = {}
         self._announced_health: HealthFailure | None = None
+        self._reason_limit = CauseLimit()
         self._is_leaving = False
         self.is_leave_final = False  # not an override, so that the next start knows nothing of it
         self.disputed_keys: dict[bytes, None] = {}  # these have made a signature that libraries disagree on
@@ -118,20 +127,30 @@ class LocalNode:
         self.record = self._next_record(now)
         return self.record
 
-    def set_health_check_result(self, name: str, why: str | None, now: Instant) -> bool:
-        """Store why a health check fails, or None if it passes. Return whether that is a change."""
-        before = self._failing.get(name)
+    def set_health_check_result(self, name: str, why: str | None, now: Instant) -> None:
+        """Store why a health check fails, or None if it passes."""
         if why is None:
-            return self._failing.pop(name, None) is not None
+            self._failing.pop(name, None)
+            return
+        before = self._failing.get(name)
         since = before.since if before is not None else int(now.wall)
         self._failing[name] = FailingCheck(name, since, why)
-        return self._failing[name] != before
 
-    def set_starting_checks(self, starting: Mapping[str, str]) -> bool:
-        """Store the checks that have not passed yet, with any failure reason. Return whether they changed."""
-        has_changed = starting != self._starting
+    def set_starting_checks(self, starting: Mapping[str, str]) -> None:
+        """Store the checks that have not passed yet, with any failure reason."""
         self._starting = dict(starting)
-        return has_changed
+
+    def should_announce_checks(self, now: Instant) -> bool:
+        """Return whether the results of the checks call for a new record, which the caller must announce.
+
+        Every member logs such a record, so changes of only a reason are limited. The first result after the
+        limit has passed announces the latest reasons.
+        """
+        health = self.health_failure
+        if _list_verdicts(health) != _list_verdicts(self._announced_health):
+            self._reason_limit = CauseLimit()
+            return True
+        return health != self._announced_health and self._reason_limit.try_report(now.mono)
 
     def drain(self, why: str | None, now: Instant) -> bool:
         """Store the reason for draining this host, or undrain it for None. Return whether to announce."""
@@ -260,6 +279,9 @@ class LocalNode:
             started_at=self._started_at,
             health_failure=mark_final_leave(health, int(now.wall)) if self.is_leave_final else health,
         )
+        if health is not None and not record.is_final_leave and _hides_checks(record, health):
+            # The tags leave no room in the signed line. This node's own views must still show the failure.
+            record = record._replace(health_failure=_describe_unannounced(health))
         if (
             record.entry.supersedes(self._highest_entry)
             or incarnation_ms < 1000 * self._highest_entry.timestamp
@@ -295,3 +317,23 @@ class LocalNode:
     def max_incarnation_ms(self, now: Instant) -> int:
         """Return the highest incarnation to use: the clock plus half the skew that peers tolerate."""
         return ceil(1000 * (now.wall + self._settings.current.gossip.max_clock_skew_s / 2))
+
+
+def _list_verdicts(health: HealthFailure | None) -> tuple[set[str], dict[str, bool]]:
+    """Return the names of the failing checks, and for each starting check whether it has failed yet."""
+    if health is None:
+        return set(), {}
+    failing = {check.name for check in health.failing}
+    return failing, {check.name: bool(check.why) for check in health.starting}
+
+
+def _hides_checks(record: Record, health: HealthFailure) -> bool:
+    """Return whether a full record makes its host look healthy, or drained although it is only starting."""
+    announced = record.health_failure
+    return announced is None or (announced.drained is not None and health.drained is None)
+
+
+def _describe_unannounced(health: HealthFailure) -> HealthFailure | None:
+    """Return the checks as a record with room would give them. A drain that no peer knows of is no drain."""
+    checks = build_health_failure(health.failing, None, health.starting)
+    return None if checks is None else parse_health_tags(encode_health_tags(checks, lambda _: True))

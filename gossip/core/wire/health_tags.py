@@ -27,13 +27,15 @@ from urllib.parse import quote, unquote_plus
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.core.text import normalize_text, printable
+from gossip.core.text import normalize_text, printable, shorten_middle
 
 UNHEALTHY_TAG: Final = "gossipd.ill"
 FAILING_TAG: Final = "gossipd.failing"
 MAX_REASON_CHARS: Final = 80  # characters
 OTHER_CHECKS: Final = "(other)"
 FINAL_LEAVE: Final = "final leave"  # the drain reason in the leave record of a node that will not return
+_MIN_REASON_CHARS: Final = 12  # keeps the drain reasons whole that programs compare, such as FINAL_LEAVE
+_REASON_SIZES: Final = range(MAX_REASON_CHARS, _MIN_REASON_CHARS - 1, -4)
 _NAME_MAX: Final = 64
 _DRAINED: Final = "drained"
 _STARTING: Final = "starting"
@@ -42,6 +44,7 @@ _SCOPE_ROW: Final = ("", "affects")  # the first two fields of such a row
 _DRAIN_ROW_NAME: Final = ""  # takes the place of a check's name in the row of a drained host
 _SECONDS = re.compile(r"[0-9]{1,12}", re.ASCII)
 _ESCAPES: Final = {ord(" "): "+"} | {ord(mark): quote(mark) for mark in "+%,;"}
+_Fits = Callable[[Mapping[str, str]], bool]
 
 
 class FailingCheck(Struct, frozen=True):
@@ -168,47 +171,82 @@ def minimal_health_tags(failure: HealthFailure) -> dict[str, str]:
     return {UNHEALTHY_TAG: f"{failure.since} {_DRAINED}" if is_drained else str(failure.since)}
 
 
-def encode_health_tags(failure: HealthFailure, fits: Callable[[Mapping[str, str]], bool]) -> dict[str, str]:
-    """Encode as much of `failure` as `fits` accepts, omitting reasons, then check names, then scopes.
+def encode_health_tags(failure: HealthFailure, fits: _Fits) -> dict[str, str]:
+    """Encode as much of `failure` as `fits` accepts: shorten reasons, then omit them, names, and scopes.
 
     Without its scope, a check affects the whole host. Return no tags if even the minimal tag does not fit.
     """
-    checks = (*failure.failing, *failure.starting)
-    bare = ({FAILING_TAG: _encode_failing_tag(failure, named, set())} for named in range(len(checks) + 1))
+    count = len(failure.failing) + len(failure.starting)
+    bare = ({FAILING_TAG: _encode_failing_tag(failure, named, {})} for named in range(count + 1))
     if not any(fits(minimal_health_tags(failure) | table) for table in bare):
         failure = failure.with_scopes({})
     tags = minimal_health_tags(failure)
     if not fits(tags):
         return {}
-    for explained, named in product(({_DRAIN_ROW_NAME}, set[str]()), range(len(checks), -1, -1)):
-        table = {FAILING_TAG: _encode_failing_tag(failure, named, explained)}
+    for sizes, named in product(({_DRAIN_ROW_NAME: _MIN_REASON_CHARS}, {}), range(count, -1, -1)):
+        table = {FAILING_TAG: _encode_failing_tag(failure, named, sizes)}
         if fits(tags | table):
-            tags |= table
+            tags = _add_reasons(failure, tags | table, named, sizes, fits)
             break
-    summary = f"{_DRAINED}: {failure.why}" if failure.is_only_starting else failure.why
-    reason = printable(normalize_text(summary), MAX_REASON_CHARS)
-    for size in range(len(reason), 0, -8) if UNHEALTHY_TAG in tags else ():
-        text = {UNHEALTHY_TAG: f"{failure.since} {reason[:size].rstrip(':; ')}"}
-        if len(text[UNHEALTHY_TAG]) > len(tags[UNHEALTHY_TAG]) and fits(tags | text):
-            tags |= text
-            break
-    for check in checks[:named] if FAILING_TAG in tags else ():
-        table = {FAILING_TAG: _encode_failing_tag(failure, named, explained | {check.name})}
+    return _add_summary(failure, tags, MAX_REASON_CHARS, fits)
+
+
+def _add_reasons(
+    failure: HealthFailure, tags: dict[str, str], named: int, sizes: dict[str, int], fits: _Fits
+) -> dict[str, str]:
+    """Return `tags`, whose rows were encoded with `named` and `sizes`, with the longest reasons that fit.
+
+    The reasons and the summary share one limit, so the longest text is shortened first. A Japanese character
+    takes nine bytes, so a summary that took its room first would leave none for any reason.
+    """
+    names = [check.name for check in (*failure.failing, *failure.starting)[:named]]
+    for size in _REASON_SIZES:
+        table = {FAILING_TAG: _encode_failing_tag(failure, named, dict.fromkeys([*sizes, *names], size))}
+        if fits(complete := _encode_summary(failure, size) | table):
+            return complete
+    tags = _add_summary(failure, tags, _MIN_REASON_CHARS, fits)
+    for name in names:
+        wanted = sizes | {name: _MIN_REASON_CHARS}
+        table = {FAILING_TAG: _encode_failing_tag(failure, named, wanted)}
         if fits(tags | table):
-            tags |= table
-            explained.add(check.name)
+            tags = tags | table
+            sizes = wanted
     return tags
 
 
-def _encode_failing_tag(failure: HealthFailure, named: int, explained: set[str]) -> str:
+def _add_summary(failure: HealthFailure, tags: dict[str, str], limit: int, fits: _Fits) -> dict[str, str]:
+    """Return `tags` with the longest summary of up to `limit` characters that fits, if any does."""
+    candidates = (tags | _encode_summary(failure, size) for size in range(limit, len(_DRAINED) - 1, -4))
+    return next(filter(fits, candidates), tags)
+
+
+def _encode_summary(failure: HealthFailure, size: int) -> dict[str, str]:
+    """Return the tag `gossipd.ill` with a summary of at most `size` characters, if the host needs the tag.
+
+    Only the last reason loses its middle. A cut across several checks would give one the cause of another.
+    """
+    if failure.is_advisory:
+        return {}
+    summary = f"{_DRAINED}: {failure.why}" if failure.is_only_starting else failure.why
+    summary = printable(normalize_text(summary))
+    for why in (*(check.why for check in (*failure.failing, *failure.starting)), failure.drained or ""):
+        reason = printable(normalize_text(why))
+        head = summary.removesuffix(reason)
+        if head != summary and size - len(head) >= _MIN_REASON_CHARS:
+            summary = head + shorten_middle(reason, size - len(head))
+            break
+    return {UNHEALTHY_TAG: f"{failure.since} {printable(summary, MAX_REASON_CHARS)[:size].rstrip(':; ')}"}
+
+
+def _encode_failing_tag(failure: HealthFailure, named: int, sizes: Mapping[str, int]) -> str:
     """Encode the drain and the first `named` checks, failing before starting ones.
 
-    Only the names in `explained` get a reason.
+    Only the names in `sizes` get a reason, of at most that many characters.
     """
     start = 0 if failure.is_advisory else failure.since
 
     def encode_row(check: FailingCheck, *flags: str) -> str:
-        reason = printable(normalize_text(check.why), MAX_REASON_CHARS) if check.name in explained else ""
+        reason = shorten_middle(normalize_text(check.why), sizes[check.name]) if check.name in sizes else ""
         row = ",".join([_escape(check.name), str(check.since - start), _escape(reason), *flags])
         if check.affects is None:
             return row

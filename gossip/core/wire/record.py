@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
 from gossip.core.redaction import redact_to_hosts_for_fingerprint
-from gossip.core.text import normalize_text, printable
+from gossip.core.text import format_count, normalize_text, printable
 from gossip.core.wire.address import Address, try_parse_address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import (
@@ -64,6 +64,7 @@ _LINE = re.compile(
     + rb")"
 )
 _EMPTY_FIELD = "-"
+_TIME_DIGITS = 10  # of Unix seconds
 _STARTED_TAG = "gossipd.since"  # when the process started, in Unix seconds
 RECEIVERS_TAG: Final = "gossipd.notify"  # fingerprints of the node's alert receivers
 FINGERPRINT_SEPARATOR: Final = ","
@@ -302,6 +303,18 @@ def check_tags_size(tags: Mapping[str, str], name: str = "") -> str | None:
     if not "".join(chain(tags, tags.values())).isascii():
         hints.append("a letter outside ASCII takes 6 or more")
     return "; ".join([f"expected at most {MAX_TAGS_BYTES} bytes for all tags, not {len(text)}", *hints])
+
+
+def check_health_room(tags: Mapping[str, str], name: str) -> str | None:
+    """Return a warning if a record with these tags and this name cannot mark its host as unhealthy."""
+    wire_tags = add_metadata(tags, name, started_at=None, health_failure=None, receivers="")
+    excess = len(encode_tags({**wire_tags, UNHEALTHY_TAG: "0" * _TIME_DIGITS})) - MAX_TAGS_BYTES
+    if excess <= 0:
+        return None
+    return (
+        "the tags leave no room to announce a failing health check, so other hosts keep this one in service; "
+        f"free at least {format_count(excess, 'byte', 'bytes')}"
+    )
 
 
 def parse_tags(text: str) -> dict[str, str]:

@@ -22,7 +22,7 @@ from gossip.common.config.receivers import ReceiverSpec
 from gossip.common.util.child_process import SpawnResourceError, run_program
 from gossip.common.util.password_redaction import redact_passwords
 from gossip.core.redaction import redact_to_hosts
-from gossip.core.text import printable
+from gossip.core.text import shorten_middle
 from gossip.features.alerts.formatting import AlertMessage
 from gossip.features.alerts.responses import describe_response, is_doubtful, reports_error
 from gossip.server.net.outbound.http_client import HttpClient
@@ -169,7 +169,9 @@ def _last_line(output: bytes, program: Sequence[str]) -> str:
         output = re.sub(rb"^\S*", b"", output)
     lines = output.decode("utf-8", "replace").strip().splitlines()
     return (
-        printable(redact_to_hosts(redact_passwords(lines[-1], program)), _REASON_CHARS_MAX) if lines else ""
+        shorten_middle(redact_to_hosts(redact_passwords(lines[-1], program)), _REASON_CHARS_MAX)
+        if lines
+        else ""
     )
 
 

@@ -15,14 +15,14 @@ from gossip.common.util.child_process import SpawnResourceError, run_program
 from gossip.common.util.exhaustion import exhausted_resource
 from gossip.common.util.password_redaction import redact_passwords
 from gossip.core.redaction import redact_secrets
-from gossip.core.text import printable
+from gossip.core.text import MAX_CAUSE_CHARS, printable, shorten_middle
 from gossip.features.checks.sandbox import explain_failure, read_sandbox
 from gossip.server.net.outbound.dial import open_socket
 from gossip.server.net.outbound.http_client import HttpClient
 from gossip.server.net.outbound.http_messages import Content, Response, describe_request_error
 from gossip.server.net.outbound.https import TlsOptions
 
-_REASON_CHARS_MAX = 60  # of a program's output
+_LOCATION_CHARS_MAX = 60
 _OUTPUT_BYTES = 4096
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _BODY_BYTES = 256 * 1024  # closing with unread data resets the connection, which servers log as an error
@@ -58,7 +58,9 @@ def run_check(
                 return None
             response = _send_request(check, monotonic() + _BODY_TIME_SHARE * timeout_s)
             if 300 <= response.status < 400:
-                location = printable(redact_secrets(response.headers.get("Location", "")), _REASON_CHARS_MAX)
+                location = printable(
+                    redact_secrets(response.headers.get("Location", "")), _LOCATION_CHARS_MAX
+                )
                 on_redirect(
                     f"HTTP {response.status} to {location}" if location else f"HTTP {response.status}"
                 )
@@ -100,9 +102,9 @@ def _run_exec_check(program: Sequence[str], timeout_s: float) -> str | None:
     if monotonic() >= began + timeout_s:  # after a timeout, the output is not the reason
         return problem
     text = output.decode("utf-8", "replace")
-    reason = printable(redact_passwords(_failure_line(text), program), _REASON_CHARS_MAX) or problem
+    reason = redact_passwords(_failure_line(text), program) or problem
     hint = explain_failure(program, f"{text}\n{problem}", read_sandbox(os.environ))
-    return f"{hint} ({reason})" if hint else reason
+    return shorten_middle(f"{hint} ({reason})" if hint else reason, MAX_CAUSE_CHARS)
 
 
 def _failure_line(output: str) -> str:

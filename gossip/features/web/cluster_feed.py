@@ -156,7 +156,8 @@ class ClusterFeed:
         """Rebuild the state that all browsers share, if its inputs have changed."""
         with self._refresh_lock:
             directory = self._node.directory
-            inputs = (directory.revision, self._node.history.revision, self._node.own_problems())
+            node = self._node
+            inputs = (directory.revision, node.history.revision, node.own_problems(), node.health_failure)
             if inputs == self._inputs:
                 return
             now = read_alerting_state(self._node, time.time(), directory.list_everyone())

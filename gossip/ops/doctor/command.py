@@ -96,6 +96,7 @@ _RETESTED_KINDS = {
     ("address", "fail"): "no_inbound",
     ("allow", "fail"): "open_to_all",
     ("allow", "note"): "open_to_all",
+    ("seeds", "fail"): "no_peers",
 }
 _DESCRIPTORS_MIN = 1024
 _DESCRIPTORS_RESERVED = 128

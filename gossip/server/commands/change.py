@@ -15,6 +15,7 @@ from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.typos import did_you_mean, find_similar, find_tag_typo
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import Address, normalize_host_port
+from gossip.core.wire.record import check_health_room
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_json, as_text, completion
 from gossip.server.commands.arguments import parse_tag_argument, resolve_node
@@ -150,8 +151,9 @@ def _state(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResu
     reports="settings",
 )
 def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
-    """Run `tags`: apply any `KEY=VALUE` changes, then show the local tags and warn of likely typos."""
-    tags = next(view.tags for view in node.members() if view.is_own)
+    """Run `tags`: apply any `KEY=VALUE` changes, then show the local tags and warn of likely mistakes."""
+    own = next(view for view in node.members() if view.is_own)
+    tags = own.tags
     if args:
         changes = dict(
             parse_tag_argument(text, "expected KEY=VALUE, or KEY= to remove a tag") for text in args
@@ -161,11 +163,13 @@ def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResul
         except ValueError as error:
             raise CommandError(str(error)) from None
     text_line = as_text.format_tags(tags) or "this node has no tags; tags role=db sets one"
-    typos = [typo for text in args if (typo := find_tag_typo(text, ""))]
-    fields: as_json.JsonObject = {"tags": dict(tags), **({"warnings": typos} if typos else {})}
+    warnings = [typo for text in args if (typo := find_tag_typo(text, ""))]
+    if args and node.config.current.checks and (no_room := check_health_room(tags, own.name or "")):
+        warnings.append(no_room)
+    fields: as_json.JsonObject = {"tags": dict(tags), **({"warnings": warnings} if warnings else {})}
     result = _change_result(json, text_line, fields, unsaved=node.save() if args else "")
-    warnings = [f"warning: {typo}" for typo in typos if not json]
-    return replace(result, lines=(*result.lines, *warnings))
+    warning_lines = [f"warning: {each}" for each in warnings if not json]
+    return replace(result, lines=(*result.lines, *warning_lines))
 
 
 _drain_command = partial(

@@ -15,7 +15,7 @@ from gossip.common.util.slices import in_slices, yield_if_due
 from gossip.common.util.tables import align_columns
 from gossip.common.util.typos import find_filter_typo, find_quote_typo
 from gossip.core.settings import resolve_checks
-from gossip.core.text import normalize_text
+from gossip.core.text import escape_invisible, normalize_text, printable
 from gossip.core.views.models import HistoryEntry, MemberView, filter_former_members
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_json, as_text, completion, explain
@@ -207,7 +207,7 @@ def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandRes
             verdict = f"ok, but saw only a redirect ({redirect}); check its target instead"
         else:
             verdict = "ok"
-        rows.append((name, escape_text(verdict)))
+        rows.append((escape_text(name), printable(escape_invisible(verdict))))
     return CommandResult(
         tuple(align_columns(rows)) or ("this host has no health checks; define them under [checks]",)
     )

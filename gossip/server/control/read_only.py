@@ -24,6 +24,7 @@ _READABLE = (
     "explain",
     "failing_receivers",
     "failing_sinks",
+    "health_failure",
     "history",
     "members",
     "own_problems",

@@ -16,6 +16,7 @@ from gossip.common.presentation.outage import (
 )
 from gossip.core.views.check_rules import list_unexcused_checks
 from gossip.core.views.models import MemberView, filter_former_members
+from gossip.core.wire.health_tags import FailingCheck
 from gossip.server.api import NodeApi
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ class ClusterState(NamedTuple):
     outages: Sequence[Outage]
     wall: float
     services: Sequence[ServiceReport] = ()
+    own_checks: Sequence[FailingCheck] = ()  # this host's that do not pass, with their latest, whole reasons
 
 
 def read_cluster_state(node: NodeApi, wall: float) -> ClusterState:
@@ -62,7 +64,9 @@ def _derive_state(node: NodeApi, hosts: Sequence[MemberView], wall: float) -> Cl
     outages = detect_outages(
         members, tombstones, wall, node.history.entries_for, is_partitioned=node.status().is_partitioned
     )
-    return ClusterState(members, tombstones, outages, wall)
+    health = node.health_failure
+    own_checks = () if health is None else (*health.failing, *health.excused)
+    return ClusterState(members, tombstones, outages, wall, own_checks=own_checks)
 
 
 def _find_overdue(node: NodeApi) -> list[MemberView]:

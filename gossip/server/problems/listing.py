@@ -16,13 +16,14 @@ from msgspec.structs import replace
 from gossip.common.presentation import member_text, outage_text
 from gossip.common.presentation.member_text import Label
 from gossip.common.presentation.outage import Outage, OutageKind
-from gossip.common.presentation.phrases import escape_text
+from gossip.common.presentation.phrases import escape_cause, escape_text
 from gossip.common.util.program import operator_command
 from gossip.common.util.slices import in_slices
 from gossip.core.membership.bindings import CONTRADICTS_CERTIFICATE
 from gossip.core.text import format_count
 from gossip.core.views.models import MemberView
-from gossip.core.wire.health_tags import FailingCheck
+from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck
+from gossip.core.wire.record import check_health_room
 from gossip.server.api import NodeApi, Problem, ProblemSeverity
 from gossip.server.problems.cluster_state import ClusterState, read_alerting_state
 from gossip.server.problems.own_problems import OTHER_HOSTS, OWN_TOPICS
@@ -105,17 +106,19 @@ def _drop_symptoms(node: NodeApi, of_hosts: list[Problem]) -> list[Problem]:
 def find_host_problems(state: ClusterState) -> list[Problem]:
     """Return one problem per outage, in their order, and then the other problems of hosts. May yield."""
     own = next(view for view in state.members if view.is_own)
-    found = [_describe_outage(each, own) for each in state.outages]
+    reasons = _list_own_reasons(own, state.own_checks)
+    found = [_describe_outage(each, own, reasons) for each in state.outages]
     check_remedy = _format_remedy(_CHECK_REMEDY)
     if unnamed := outage_text.count_unnamed_checks(state.outages):
         kind = "check_failing" if own.more_failing else "member_unhealthy"
         summary = outage_text.format_more_checks(unnamed)
-        found.append(Problem(kind, "error", "", summary, "", check_remedy, since=int(state.wall)))
+        detail = reasons[OTHER_CHECKS]
+        found.append(Problem(kind, "error", "", summary, detail, check_remedy, since=int(state.wall)))
     covered = {each.subject for each in found if each.kind == "check_failing"}
-    found += [each for each in _find_own_checks(own, state.wall) if each.subject not in covered]
+    found += [each for each in _find_own_checks(own, reasons, state.wall) if each.subject not in covered]
     if own.more_failing and not any(each.kind == "check_failing" for each in found):
         summary = f"{format_count(own.more_failing, 'health check fails', 'health checks fail')} on this host"
-        detail = "their names do not fit in its record"
+        detail = reasons[OTHER_CHECKS] or "their names do not fit in its record"
         found.append(
             Problem("check_failing", "error", "", summary, detail, check_remedy, own.unhealthy_since)
         )
@@ -129,6 +132,18 @@ def find_host_problems(state: ClusterState) -> list[Problem]:
         since = max(view.started or 0 for view in state.members if view.name == name) or None
         found.append(Problem("name_conflict", "error", name, summary, detail, remedy, since))
     return [*found, *_find_service_problems(state), *_find_conditions(state)]
+
+
+def _list_own_reasons(own: MemberView, checks: Sequence[FailingCheck]) -> dict[str, str]:
+    """Return the whole, escaped reason of each of this host's failing `checks`, by name.
+
+    The placeholders for checks without room in the record get the names and reasons of those checks.
+    """
+    reasons = {check.name: escape_cause(check.why) for check in checks}
+    named = {check.name for check in (*own.failing, *own.starting)}
+    unnamed = {escape_text(name): why for name, why in reasons.items() if name not in named}
+    placeholders = ("", OTHER_CHECKS, member_text.UNNAMED_CHECK)
+    return dict.fromkeys(placeholders, member_text.format_failing_checks(unnamed)) | reasons
 
 
 def _find_service_problems(state: ClusterState) -> Iterator[Problem]:
@@ -149,7 +164,7 @@ def _format_remedy(template: str) -> str:
     return template.format(program=operator_command())
 
 
-def _describe_outage(outage: Outage, own: MemberView) -> Problem:
+def _describe_outage(outage: Outage, own: MemberView, own_reasons: Mapping[str, str]) -> Problem:
     """Describe an outage in the sentence of its alert. A check that fails on this host has its own kind."""
     kind, template = _OUTAGES[outage.kind]
     remedy = _format_remedy(template)
@@ -157,7 +172,10 @@ def _describe_outage(outage: Outage, own: MemberView) -> Problem:
     if outage.check and any(view.is_own for view in outage.hosts):
         kind = "check_failing"
         remedy = _format_remedy(_CHECK_REMEDY)
-        if own.host_id not in outage.scopes:  # otherwise the sentence gives the scope
+        summary = outage_text.format_outage(outage._replace(local_reason=own_reasons.get(outage.check, "")))
+        if no_room := check_health_room(own.tags, own.name or ""):
+            summary += f" But {no_room}."
+        elif own.host_id not in outage.scopes:  # otherwise the sentence gives the scope
             summary += " This host is out of service."
     reasons = {view.blacklisted or "" for view in outage.hosts}
     reason = reasons.pop() if kind == "member_dead" and len(reasons) == 1 else ""
@@ -172,15 +190,17 @@ def _describe_outage(outage: Outage, own: MemberView) -> Problem:
     return Problem(kind, "error", subject, summary, "", remedy, since=int(outage.since), reason=reason)
 
 
-def _find_own_checks(own: MemberView, wall: float) -> Iterator[Problem]:
+def _find_own_checks(own: MemberView, reasons: Mapping[str, str], wall: float) -> Iterator[Problem]:
     """Describe this host's checks that do not pass. Within a drain or the start-up, they are warnings."""
     waiting = {check.name: check for check in own.starting}
     failing = {check.name: check for check in own.failing}
     for name, check in sorted((waiting | failing).items()):
         subject = f"Health check {escape_text(name)}" if name else "A health check"
-        detail = "; ".join(filter(None, [escape_text(check.why), _describe_effect(check)]))
+        why = reasons.get(name) or escape_text(check.why)
+        effect = check_health_room(own.tags, own.name or "") or _describe_effect(check)
+        detail = "; ".join(filter(None, [why, effect]))
         since = int(min(wall, check.since))
-        if name not in failing and not check.why:
+        if name not in failing and not why:
             remedy = "wait until the check passes"
             yield Problem("starting", "warning", name, f"{subject} has not passed yet", detail, remedy, since)
             continue

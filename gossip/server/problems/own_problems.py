@@ -12,9 +12,9 @@ from typing import Final
 from gossip.common.config.loader import advertised_address, get_setting_value
 from gossip.common.config.sinks import is_local_sink
 from gossip.common.presentation.member_text import format_failure_cause
-from gossip.common.presentation.phrases import REJECTION_REASONS, escape_text, format_clock_skew
+from gossip.common.presentation.phrases import REJECTION_REASONS, escape_cause, escape_text, format_clock_skew
 from gossip.common.util.program import adapt_references, manual_page_reference
-from gossip.core.events import CLOCK_AHEAD, Event
+from gossip.core.events import CLOCK_AHEAD, Event, PullFailed
 from gossip.core.settings import Settings
 from gossip.core.text import printable
 from gossip.core.user_messages import describe_rejection
@@ -65,7 +65,7 @@ def _describe_cause(reason: str, detail: str | None) -> str:
     """Say why a connection or a request failed, given the `reason` and `detail` of an event."""
     if reason == "tls_other_secret":  # the detail names a secret only by its fingerprint
         return "that node has a different secret"
-    return escape_text(detail or REJECTION_REASONS.get(reason) or format_failure_cause(reason))
+    return escape_cause(detail or REJECTION_REASONS.get(reason) or format_failure_cause(reason))
 
 
 def describe_failed_seed(name: str, reason: str, detail: str | None) -> Problem:
@@ -78,18 +78,29 @@ def describe_failed_seed(name: str, reason: str, detail: str | None) -> Problem:
     return Problem("seed_failing", "warning", name, summary, why, remedy, reason=reason)
 
 
-def describe_no_peers(own: Address, tls_error: str, *, had_peers: bool) -> Problem:
+def describe_no_peers(own: Address, tls_failure: PullFailed | None, *, had_peers: bool) -> Problem:
     """Describe a node that has seeds but no member that replies, while none of the seeds has failed."""
     summary = "This node has lost all its peers" if had_peers else "This node has not joined yet"
+    detail = ""
     remedy = f"if this lasts, run {quote_command('doctor')}, which tests the seeds"
-    return Problem("no_peers", "critical", str(own), summary, escape_text(tls_error), remedy)
+    if tls_failure is not None:
+        detail = escape_cause(tls_failure.detail or tls_failure.reason)
+        remedy = remedies.find_peer_remedy(tls_failure.reason)
+    return Problem("no_peers", "critical", str(own), summary, detail, remedy)
 
 
-def describe_waiting_discovery(why: str) -> Problem:
-    """Describe a node that declines discovery queries, because its member list is incomplete."""
-    remedy = "wait; meanwhile, clients get 503 or SERVFAIL and keep their lists"
+def describe_waiting_discovery(why: str, *, is_blocked: bool) -> Problem:
+    """Describe a node that declines discovery queries, because its member list is incomplete.
+
+    `is_blocked` means that the node cannot join, and that another problem gives the cause.
+    """
+    action = "wait"
+    if is_blocked:
+        why = "this node cannot join its cluster"
+        action = "correct the cause of the failed join"
+    remedy = f"{action}; meanwhile, clients get 503 or SERVFAIL and keep their lists"
     return Problem(
-        "discovery_waiting", "warning", "discovery", "Discovery is waiting", escape_text(why), remedy
+        "discovery_waiting", "warning", "discovery", "Discovery is waiting", escape_cause(why), remedy
     )
 
 
@@ -122,7 +133,7 @@ def describe_no_inbound(own: Address, tls_error: str = "") -> Problem:
     )
     if tls_error:
         remedy = f"check the secrets and certificates: {manual_page_reference('SECURITY.md')}"
-    detail = escape_text(tls_error) or f"its port {own.port} seems closed to them"
+    detail = escape_cause(tls_error) or f"its port {own.port} seems closed to them"
     return Problem("no_inbound", "critical", str(own), _NO_INBOUND, detail, remedy)
 
 
@@ -188,7 +199,7 @@ def describe_rejected_record(peer: Address, why: str) -> Problem:
     """Describe a member whose own record is invalid."""
     summary = f"The name, tags and health of {peer} are ignored"
     remedy = "find out which program runs at that address, and upgrade or restart it"
-    return Problem("record_rejected", "warning", str(peer), summary, escape_text(why), remedy)
+    return Problem("record_rejected", "warning", str(peer), summary, escape_cause(why), remedy)
 
 
 def describe_refused_reload(why: str) -> Problem:
@@ -209,7 +220,7 @@ def describe_failing_hook(hook: str, on: str, why: str) -> Problem:
     """Describe a hook whose latest run, for the event `on`, failed."""
     summary = f"Hook {escape_text(hook)} failed on {escape_text(on)}"
     remedy = f"fix the program; its next successful run or {quote_command('reload')} clears this"
-    return Problem("hook", "warning", hook, summary, escape_text(why), remedy)
+    return Problem("hook", "warning", hook, summary, escape_cause(why), remedy)
 
 
 def describe_overloaded_hook(hook: str) -> Problem:
@@ -234,14 +245,14 @@ def describe_missing_control_socket(why: str) -> Problem:
     """Describe a node that could not open its control socket at the default path."""
     summary = "This node has no control socket, so commands cannot reach it"
     remedy = 'set control.socket to a usable path, or to "" for none, and restart the node'
-    return Problem("control_socket", "warning", "control.socket", summary, escape_text(why), remedy)
+    return Problem("control_socket", "warning", "control.socket", summary, escape_cause(why), remedy)
 
 
 def describe_unreachable_manager(path: str, why: str) -> Problem:
     """Describe a service manager that does not accept the node's messages."""
     summary = "The service manager does not accept this node's status and watchdog messages"
     remedy = "make the socket in NOTIFY_SOCKET available to the node, or unset the variable"
-    return Problem("service_manager", "warning", path, summary, escape_text(why), remedy)
+    return Problem("service_manager", "warning", path, summary, escape_cause(why), remedy)
 
 
 def describe_tls_warning(event: Event) -> Problem | None:
@@ -293,7 +304,7 @@ def describe_faults(
     if save_error:
         summary = "This node cannot save its state, so a restart would undo changes"
         remedy = "free disk space or fix the permissions; the node retries automatically"
-        yield Problem("unsaved", "error", "node.data_dir", summary, escape_text(save_error), remedy)
+        yield Problem("unsaved", "error", "node.data_dir", summary, escape_cause(save_error), remedy)
     for sink, why in failing_sinks.items():
         page = manual_page_reference("LOGGING.md")
         remedy = f"fix the collector or log.sinks; until then events wait in the spool: {page}"
@@ -305,4 +316,4 @@ def describe_faults(
         reload = quote_command("reload")
         remedy = f"fix the receiver or notify.urls, confirm with {test}, then run {reload} to clear this"
         summary = f"The latest alert to {name} was not delivered"
-        yield Problem("receiver", "error", name, summary, escape_text(why), remedy)
+        yield Problem("receiver", "error", name, summary, escape_cause(why), remedy)

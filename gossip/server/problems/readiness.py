@@ -45,8 +45,8 @@ class Readiness:
         self._node = node
         self._settings = settings
         self._has_joined = False  # a member has replied
-        self._join_error = self._tls_error = ""
-        self._failed_seeds: dict[str, Problem] = {}  # by their entry in `node.join`
+        self._tls_failures: dict[Address, PullFailed] = {}  # of each peer's latest request, newest last
+        self._failed_seeds: dict[str, JoinFailed] = {}  # by their entry in `node.join`
         self._has_remote_peer = False  # a member on another host has replied
         self._refusal: Problem | None = None  # of the latest stream that this node dialled
         self.refused_by: dict[Address, str] = {}  # as in `NodeApi`
@@ -71,25 +71,37 @@ class Readiness:
     def handle_event(self, event: Event) -> None:
         """Record the first successful pull and the latest join and TLS errors. Never blocks."""
         match event:
-            case PullFailed(peer=peer, reason=reason, detail=detail):
+            case PullFailed(peer=peer, reason=reason):
+                self._tls_failures.pop(peer, None)
                 if reason in _TLS_REASONS:
-                    self._tls_error = detail or reason
-                if self._failed_seeds and (name := str(peer)) in self._failed_seeds:
-                    # JoinFailed does not repeat a reason, so it may not give the latest.
-                    self._failed_seeds[name] = own_problems.describe_failed_seed(name, reason, detail)
+                    put_bounded(self._tls_failures, peer, event, _REFUSALS_MAX)
             case StreamOpened(peer, dialled=True):
                 self._refusal = None
                 self.refused_by.pop(peer, None)
             case PullFinished(peer=peer, against=None):
-                self._tls_error = ""
+                self._tls_failures.clear()
                 self._has_remote_peer = self._has_remote_peer or not peer.is_loopback
                 self._has_joined = True
-            case JoinFailed(name, reason, detail):
-                self._join_error = f"{name}: {detail or reason}"
-                self._failed_seeds[name] = own_problems.describe_failed_seed(name, reason, detail)
+            case PullFinished(peer=peer):
+                self._tls_failures.pop(peer, None)
+            case JoinFailed(name):
+                self._failed_seeds[name] = event
             case JoinRecovered(name):
-                self._join_error = ""
                 self._failed_seeds.pop(name, None)
+
+    @property
+    def _tls_failure(self) -> PullFailed | None:
+        return next(reversed(self._tls_failures.values()), None)
+
+    @property
+    def _tls_error(self) -> str:
+        failure = self._tls_failure
+        return "" if failure is None else failure.detail or failure.reason
+
+    def _list_seed_failures(self) -> list[JoinFailed]:
+        """Return each failing seed's latest failure. The events alone would miss a reason that returns."""
+        latest = {**self._failed_seeds, **self._node.status().seed_failures}
+        return [latest[name] for name in self._seeds if name in latest]
 
     def record_refusal(self, peer: Address, reason: str) -> None:
         """Record why `peer` refused a stream. The reason is unverified, so it only explains a problem."""
@@ -133,14 +145,17 @@ class Readiness:
             yield replace(own_problems.describe_skewed_clock(own, ahead_s), readyz=format_clock_skew(ahead_s))
         if refused := self._node.certificate_problem():
             yield replace(own_problems.describe_invalid_certificate(own, refused), readyz=refused)
-        failed_seeds = [self._failed_seeds[name] for name in self._seeds if name in self._failed_seeds]
+        failed_seeds = [
+            own_problems.describe_failed_seed(each.name, each.reason, each.detail)
+            for each in self._list_seed_failures()
+        ]
         if ahead_s is not None or refused:  # peers reject this node, which explains the symptoms below
             yield from (each for each in failed_seeds if each.reason in remedies.NETWORK_REASONS)
             return
         is_alone = status.is_bootstrap and status.members < 2
         if not is_alone and (why := self._why_not_joined()):
             causes = failed_seeds or [
-                own_problems.describe_no_peers(own, self._tls_error, had_peers=self._has_joined)
+                own_problems.describe_no_peers(own, self._tls_failure, had_peers=self._has_joined)
             ]
             yield from (replace(each, severity="critical", readyz=why) for each in causes)
         else:
@@ -168,7 +183,11 @@ class Readiness:
         if self._seeds and self._node.status().members < 2:
             names = format_count(len(self._seeds), "name", "names")
             why = f"the node knows no other member yet; node.join has {names}"
-            error = self._join_error or self._tls_error
+            error = self._tls_error
+            if failures := self._list_seed_failures():
+                # A seed that replies and refuses says more than one that is down.
+                seed = min(failures, key=lambda each: each.reason in remedies.NETWORK_REASONS)
+                error = f"{seed.name}: {seed.detail or seed.reason}"
         elif self._seeds and not self._has_joined:
             why = "no member from the snapshot has responded yet"
             error = self._tls_error

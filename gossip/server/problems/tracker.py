@@ -62,6 +62,7 @@ class ProblemTracker:
         self._rejected_records: dict[Address, Problem] = {}
         self._expiries: dict[tuple[str, str], Problem] = {}  # of the TLS files in use
         self._renewal_error = ""
+        self._outdated_reload_error = ""  # about TLS files that have failed to load again since
         self._exhausted: set[str] = set()
         self._began: dict[tuple[str, str], int] = {}  # by kind and subject
 
@@ -98,6 +99,8 @@ class ProblemTracker:
             case ev.HookFinished(hook) if hook in self._hooks and self._hooks[hook].until == inf:
                 del self._hooks[hook]
             case TlsReloadFailed(reason):
+                if self._renewal_error and self._renewal_error == self._node.config.reload_error:
+                    self._outdated_reload_error = self._renewal_error
                 self._renewal_error = reason
             case TlsCertificate():  # the warnings that apply to the new files follow
                 self._expiries.clear()
@@ -131,10 +134,11 @@ class ProblemTracker:
         settings = node.config.current
         has_discovery = settings.dns.listen or settings.http.listen or settings.services
         if has_discovery and not node.stopping.is_set() and (why := self._readiness.why_not_discoverable()):
-            yield own_problems.describe_waiting_discovery(why)
+            is_blocked = any(each.readyz == why and each.detail for each in readiness)
+            yield own_problems.describe_waiting_discovery(why, is_blocked=is_blocked)
         if why := self._readiness.why_unhealthy():
             yield own_problems.describe_internal_error(node.address, why)
-        if why := node.config.reload_error or self._renewal_error:
+        if why := self._find_reload_error():
             yield own_problems.describe_refused_reload(why)
         yield from own_problems.describe_faults(node.save_error, node.failing_sinks, node.failing_receivers)
         yield from map(own_problems.describe_exhaustion, sorted(self._exhausted))
@@ -154,6 +158,13 @@ class ProblemTracker:
         yield from starmap(own_problems.describe_setting_warning, enumerate(node.config.warnings, 1))
         if strategy := node.status().strategy:
             yield own_problems.describe_adversary(strategy)
+
+    def _find_reload_error(self) -> str:
+        """Return why the settings or the TLS files could not be loaded at the latest attempt, or ""."""
+        error = self._node.config.reload_error
+        if error in ("", self._outdated_reload_error):
+            return self._renewal_error or error
+        return error
 
     def _find_refusals(self, readiness: Sequence[Problem]) -> Iterator[Problem]:
         """Yield the recent refusals, unless a failing seed or a dead member already shows the same cause."""

@@ -412,3 +412,38 @@ def test_a_daemon_reports_a_dead_seed_until_the_seed_starts():
         assert node.readiness.why_not_ready() == released
         start(seed)
         wait_until(lambda: not node.own_problems())
+
+
+def test_a_later_failure_of_the_same_peer_replaces_a_tls_error():
+    node = Node()
+    failure = ev.PullFailed(STRANGER, ev.RequestPurpose.JOIN, 1.0, 0, "tls_other_secret", 1, "another secret")
+    refused = replace(failure, reason="refused", detail=None)
+    node.start_joining(failure, replace(refused, peer=Address.parse(SEED)))
+    (problem,) = read_status(node)["problems"]
+    assert "another secret" in problem["readyz"] and "same secret" in problem["remedy"]
+    node.receive(refused)
+    assert "secret" not in str(read_status(node)["problems"])
+
+
+def test_waiting_discovery_does_not_repeat_the_cause_of_a_failed_join(monkeypatch):
+    node = Node()
+    wrong_secret(node)
+    node.config.live.current = replace(node.config.current, dns=DnsSettings(listen="127.0.0.1:5053"))
+    monkeypatch.setattr(node, "find_awaited", lambda: Awaited.FIRST_PEER)
+    seed, discovery = node.own_problems()
+    assert "secret" in seed.message and "secret" not in discovery.message
+    assert not discovery.remedy.startswith("wait")
+
+
+def test_a_later_tls_error_replaces_that_of_a_refused_reload():
+    node = Node()
+    node.receive(TlsReloadFailed("no such file"))
+    node.config.reload_error = "no such file"
+    node.receive(TlsReloadFailed("the key does not match"))
+    assert [each.detail for each in node.own_problems()] == ["the key does not match"]
+
+
+def test_the_metrics_have_the_version_that_status_shows():
+    node = Node()
+    line = f'gossipd_build_info{{version="{read_status(node)["version"]}"}} 1'
+    assert line in fetch(node, "/metrics").body.decode()

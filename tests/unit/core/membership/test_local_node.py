@@ -217,10 +217,8 @@ def test_a_check_that_failed_before_a_restart_fails_until_it_runs_again() -> Non
     again = LocalNode(live, OWN, ED, at(WALL + 60), own.identity)
     assert again.record.health_failure is not None
     assert [(each.name, each.since) for each in again.record.health_failure.failing] == [("web", WALL)]
-    assert (
-        again.set_health_check_result("web", None, at(WALL + 61))
-        and again.announce(at(WALL + 61)).health_failure is None
-    )
+    again.set_health_check_result("web", None, at(WALL + 61))
+    assert again.announce(at(WALL + 61)).health_failure is None
 
 
 def test_tags_that_no_longer_fit_beside_those_of_the_settings_are_dropped() -> None:

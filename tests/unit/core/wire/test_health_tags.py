@@ -86,7 +86,7 @@ def test_checks_without_room_are_counted(room: int) -> None:
     services = [FailingCheck(name, 1_800_000_000, "no answer within 10 s") for name in NAMES]
     found = round_trip(build_health_failure(services), {"a": "x" * (MAX_TAGS_BYTES - room)})
     assert found is not None and len(found.failing) + found.more_failing == len(NAMES)
-    assert {each.why for each in found.failing} <= {"", "no answer within 10 s"}
+    assert {each.why[:4] + each.why[-5:] for each in found.failing} <= {"", "no a 10 s"}
     if room > 150:
         assert [each.name for each in found.failing] == NAMES
 
@@ -106,3 +106,18 @@ def test_untrusted_tags_are_parsed_safely(table: str) -> None:
         5, "x", more_failing=1
     )
     assert parse_health_tags({UNHEALTHY_TAG: "soon x", FAILING_TAG: table}) is None
+
+
+@pytest.mark.parametrize("letter", ["x", "ж", "接", ","])
+@pytest.mark.parametrize("count", [1, 3])
+def test_a_long_reason_keeps_both_ends_in_any_language(letter: str, count: int) -> None:
+    checks = [FailingCheck(name, 1_800_000_000, f"psql{letter * 200}full") for name in NAMES[:count]]
+    found = round_trip(build_health_failure(checks), {"a": "x" * 100})
+    assert [(each.why[:4], each.why[-4:]) for each in found.failing] == [("psql", "full")] * count
+    assert found.why.startswith("backup fails")
+    assert found.why.endswith("full") == (count == 1)
+
+
+def test_a_long_drain_reason_is_shortened() -> None:
+    drain = FailingCheck("", 1_800_000_000, "交" * 40 + "換" * 40)
+    assert "交...換" in round_trip(build_health_failure([], drain), {}).drained
