@@ -84,8 +84,10 @@ class Hooks:
         hooks = _parse_by_key(self._settings.current.hooks.run)
         if hooks.keys() == self._runners.keys() or self._is_stopping:
             return
+        self._removed = {key: each for key, each in self._removed.items() if not each.greenlet.dead}
+        self._hand_over_edited(hooks)
         # A hook that returns while its program runs gets its runner back, or it would run twice at once.
-        unused = self._runners | {key: each for key, each in self._removed.items() if not each.greenlet.dead}
+        unused = self._runners | self._removed
         self._runners = {}
         for key, hook in hooks.items():
             self._runners[key] = unused.pop(key) if key in unused else self._start_runner(hook)
@@ -95,6 +97,19 @@ class Hooks:
         for runner in unused.values():
             runner.remove()
         self._node.schedule_save()
+
+    def _hand_over_edited(self, hooks: Mapping[str, Hook]) -> None:
+        """Let a hook with new arguments continue the queue of its former version, one run at a time."""
+        for key, hook in hooks.items():
+            if key in self._runners or key in self._removed:
+                continue
+            for former_key, runner in self._runners.items():
+                is_same = (runner.hook.events, runner.hook.program[0]) == (hook.events, hook.program[0])
+                if is_same and former_key not in hooks:
+                    self._reporter.rename_hook(former_key, key, runner.list_reports())
+                    runner.hook = hook
+                    self._runners[key] = self._runners.pop(former_key)
+                    break
 
     def _create_reporter(self, hooks: Mapping[str, Hook], saved: object) -> HookReporter:
         node = self._node

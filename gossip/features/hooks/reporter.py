@@ -119,6 +119,15 @@ class HookReporter:
                 self._report_own_health()
         return self._take_reports()
 
+    def rename_hook(self, former: str, key: str, queued: Sequence[Report]) -> None:
+        """Give a hook a new key, also in its `queued` reports."""
+        self._hooks = {key if each == former else each: hook for each, hook in self._hooks.items()}
+        for host in (*self._hosts.values(), *(report.host for report in queued)):
+            if former in host.by_hook:
+                host.by_hook[key] = host.by_hook.pop(former)
+        for report in queued:
+            report.hook = key
+
     def replace_hooks(self, hooks: Mapping[str, Hook], hosts: Iterable[MemberView]) -> None:
         """Continue with other hooks. A new one gets no report about what `hosts` have done so far.
 

@@ -121,6 +121,10 @@ class HookRunner:
             self._has_runs.set()
         return run.done
 
+    def list_reports(self) -> list[Report]:
+        """Return the reports of all runs that have not started."""
+        return [report for run in (self._next, *self._queue) if run is not None for report in run.reports]
+
     def iter_queued_reports(self) -> Iterator[Report]:
         """Yield the reports that a restart must make up for."""
         if self._next is not None and (self.is_stopping or not self._next.is_last_attempt):
@@ -187,32 +191,35 @@ class HookRunner:
 
     def _execute(self, hook_event: HookEvent) -> HookResult:
         """Run the program once, emit the outcome and return the result. Raises SpawnResourceError."""
+        hook = self.hook  # a reload may replace it meanwhile
         began = time.monotonic()
         timeout_s = self._settings.current.hooks.timeout_s
         environment = {**os.environ, **hook_event.variables}
         try:
             problem, output = run_program(
-                self.hook.program,
+                hook.program,
                 environment,
                 stdin=hook_event.stdin,
                 timeout_s=timeout_s,
                 output_max=MAX_ANSWER_BYTES,
             )
         except GreenletExit:
-            self._log_outcome(hook_event, began, "killed because the node is stopping", b"")
+            self._log_outcome(hook, hook_event, began, "killed because the node is stopping", b"")
             raise
-        self._log_outcome(hook_event, began, problem, output)
+        self._log_outcome(hook, hook_event, began, problem, output)
         return problem and f"its hook failed: {problem}", output
 
-    def _log_outcome(self, hook_event: HookEvent, began: float, problem: str, output: bytes) -> None:
+    def _log_outcome(
+        self, hook: Hook, hook_event: HookEvent, began: float, problem: str, output: bytes
+    ) -> None:
         took_ms = round(1000 * (time.monotonic() - began), 3)
         printed = output.decode("utf-8", "replace").strip()
-        logged = printable(redact_passwords(printed, self.hook.program), _LOGGED_MAX) if printed else None
+        logged = printable(redact_passwords(printed, hook.program), _LOGGED_MAX) if printed else None
         address = hook_event.member.entry.address
         if problem:
-            self._emit(ev.HookFailed(self.hook.text, hook_event.trigger, address, took_ms, logged, problem))
+            self._emit(ev.HookFailed(hook.text, hook_event.trigger, address, took_ms, logged, problem))
         else:
-            self._emit(ev.HookFinished(self.hook.text, hook_event.trigger, address, took_ms, logged))
+            self._emit(ev.HookFinished(hook.text, hook_event.trigger, address, took_ms, logged))
 
 
 def _supersedes(event: str, earlier: str) -> bool:

@@ -585,7 +585,7 @@ def test_a_new_hook_gets_only_later_changes(node, earlier):
 
 
 def test_a_hook_that_is_edited_during_a_partition_gets_the_deferred_death(node):
-    node.run("member-failed=echo old")
+    node.run("member-failed=true")
     node.join(WEB)
     node.take(ev.PartitionDetected(3))
     node.lose(WEB)
@@ -620,7 +620,21 @@ def test_reloads_leave_an_unchanged_hook_alone_and_leak_no_greenlet(node, monkey
     )
     for number in range(100):
         node.send(OWN, str(number))
-        node.reload(f"member-join=echo {number}", "user=true")
+        node.reload(f"user:other{number}=true", "user=true")
     monkeypatch.undo()
     assert [run.on for run in node.wait(100)] == [f"user:{number}" for number in range(100)]
     assert [each.dead for each in started] == [True] * 99 + [False]
+
+
+def test_a_hook_with_new_arguments_continues_its_queue(node):
+    hook = node.script('echo "start $1" >>out; until [ -e go ]; do sleep 0.05; done; echo end >>out')
+    node.run(f"{hook} old")
+    node.join(WEB)
+    node.join(OTHER)
+    wait_until((node.folder / "out").exists, "the first run")
+    node.reload(f"{hook} new")
+    node.lose(WEB)
+    assert node.save() == ""
+    (node.folder / "go").touch()
+    assert [run.hook[-3:] for run in node.wait(3)] == ["old", "new", "new"]
+    assert node.read() == "start old\nend\n" + "start new\nend\n" * 2
