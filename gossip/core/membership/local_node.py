@@ -10,6 +10,7 @@ generates a new key, under which the incarnation can start lower.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from math import ceil
 
@@ -36,6 +37,8 @@ from gossip.core.wire.record import Record, check_tags_size, fingerprint_receive
 from gossip.core.wire.signing import SignatureScheme, is_line_disputed, sign_line, verify_line
 
 _STATE, _TAG, _DRAINED = "node.state", "tags.", "drained"
+_FIGURE = re.compile(r"\d+")
+_MILLISECONDS = re.compile(r"[\d.]+ ?(?:ms|milliseconds)\b")
 
 
 class ManualOverride(Struct, frozen=True):
@@ -79,6 +82,7 @@ class LocalNode:
         self._starting: dict[str, str] = {}
         self._announced_health: HealthFailure | None = None
         self._reason_limit = CauseLimit()
+        self._figure_limit = CauseLimit()
         self._is_leaving = False
         self.is_leave_final = False  # not an override, so that the next start knows nothing of it
         self.disputed_keys: dict[bytes, None] = {}  # these have made a signature that libraries disagree on
@@ -144,13 +148,20 @@ class LocalNode:
         """Return whether the results of the checks call for a new record, which the caller must announce.
 
         Every member logs such a record, so changes of only a reason are limited. The first result after the
-        limit has passed announces the latest reasons.
+        limit has passed announces the latest reasons. A figure that keeps changing has a limit of its own, or
+        it would hold back a new cause. Milliseconds, which curl prints with every error, are no change.
         """
         health = self.health_failure
         if _list_verdicts(health) != _list_verdicts(self._announced_health):
             self._reason_limit = CauseLimit()
+            self._figure_limit = CauseLimit()
             return True
-        return health != self._announced_health and self._reason_limit.try_report(now.mono)
+        announced = self._announced_health
+        if _list_reasons(health, _MILLISECONDS) == _list_reasons(announced, _MILLISECONDS):
+            return False
+        is_same_cause = _list_reasons(health, _FIGURE) == _list_reasons(announced, _FIGURE)
+        limit = self._figure_limit if is_same_cause else self._reason_limit
+        return limit.try_report(now.mono)
 
     def drain(self, why: str | None, now: Instant) -> bool:
         """Store the reason for draining this host, or undrain it for None. Return whether to announce."""
@@ -325,6 +336,11 @@ def _list_verdicts(health: HealthFailure | None) -> tuple[set[str], dict[str, bo
         return set(), {}
     failing = {check.name for check in health.failing}
     return failing, {check.name: bool(check.why) for check in health.starting}
+
+
+def _list_reasons(health: HealthFailure | None, ignored: re.Pattern[str]) -> list[str]:
+    checks = () if health is None else (*health.failing, *health.starting)
+    return [ignored.sub("", check.why) for check in checks]
 
 
 def _hides_checks(record: Record, health: HealthFailure) -> bool:

@@ -183,7 +183,8 @@ def encode_health_tags(failure: HealthFailure, fits: _Fits) -> dict[str, str]:
     tags = minimal_health_tags(failure)
     if not fits(tags):
         return {}
-    for sizes, named in product(({_DRAIN_ROW_NAME: _MIN_REASON_CHARS}, {}), range(count, -1, -1)):
+    drain_sizes = ({_DRAIN_ROW_NAME: MAX_REASON_CHARS}, {_DRAIN_ROW_NAME: _MIN_REASON_CHARS}, {})
+    for sizes, named in product(drain_sizes, range(count, -1, -1)):
         table = {FAILING_TAG: _encode_failing_tag(failure, named, sizes)}
         if fits(tags | table):
             tags = _add_reasons(failure, tags | table, named, sizes, fits)
@@ -197,11 +198,13 @@ def _add_reasons(
     """Return `tags`, whose rows were encoded with `named` and `sizes`, with the longest reasons that fit.
 
     The reasons and the summary share one limit, so the longest text is shortened first. A Japanese character
-    takes nine bytes, so a summary that took its room first would leave none for any reason.
+    takes nine bytes, so a summary that took its room first would leave none for any reason. But no reason
+    gets less than it has in `sizes`: an operator's note on a drain stays whole if it fits.
     """
     names = [check.name for check in (*failure.failing, *failure.starting)[:named]]
     for size in _REASON_SIZES:
-        table = {FAILING_TAG: _encode_failing_tag(failure, named, dict.fromkeys([*sizes, *names], size))}
+        wanted = {name: max(size, sizes.get(name, 0)) for name in (*sizes, *names)}
+        table = {FAILING_TAG: _encode_failing_tag(failure, named, wanted)}
         if fits(complete := _encode_summary(failure, size) | table):
             return complete
     tags = _add_summary(failure, tags, _MIN_REASON_CHARS, fits)
@@ -216,6 +219,8 @@ def _add_reasons(
 
 def _add_summary(failure: HealthFailure, tags: dict[str, str], limit: int, fits: _Fits) -> dict[str, str]:
     """Return `tags` with the longest summary of up to `limit` characters that fits, if any does."""
+    if failure.drained and FAILING_TAG not in tags:  # peers then take all that follows for the drain's reason
+        limit = min(limit, len(f"{_DRAINED}: {failure.drained}"))
     candidates = (tags | _encode_summary(failure, size) for size in range(limit, len(_DRAINED) - 1, -4))
     return next(filter(fits, candidates), tags)
 

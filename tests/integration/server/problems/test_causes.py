@@ -77,8 +77,8 @@ def test_the_tags_command_warns_too(start_node):
 def test_a_reason_that_keeps_changing_is_current_in_status_but_rare_in_the_log(start_node):
     running = start_node()
     for attempt in range(30):
-        running.daemon.set_check_result("db", f"no answer after {attempt} ms")
-    assert "after 29 ms" in show(running.daemon, "status")
+        running.daemon.set_check_result("db", f"no answer after {attempt} s")
+    assert "after 29 s" in show(running.daemon, "status")
     assert len(running.log.of_type(ev.MemberUnhealthy)) == 5
     running.daemon.set_check_result("db", None)
     assert running.log.of_type(ev.MemberHealthy)

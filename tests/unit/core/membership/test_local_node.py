@@ -244,3 +244,15 @@ def test_a_changed_tag_is_broadcast_and_an_oversized_one_is_refused() -> None:
     assert sent_lines(world.node.set_tags({"role": "db"}, world.now)) == {}
     with pytest.raises(ValueError, match="expected at most 512 bytes for all tags, not 516"):
         world.node.set_tags({"big": "x" * 504}, world.now)
+
+
+@pytest.mark.parametrize(("output", "records"), [("refused after {} ms", 1), ("{} jobs are waiting", 5)])
+def test_a_changing_figure_neither_floods_nor_holds_back_a_new_cause(output, records):
+    world = NodeHarness()
+    lines = set()
+    for number in range(20):
+        world.node.set_health_check_result("db", output.format(number), world.now)
+        lines.add(world.node.local_record.line)
+    assert len(lines) == records
+    world.node.set_health_check_result("db", "wrong user", world.now)
+    assert world.node.local_record.health_failure.why.endswith("wrong user")

@@ -121,3 +121,14 @@ def test_a_long_reason_keeps_both_ends_in_any_language(letter: str, count: int) 
 def test_a_long_drain_reason_is_shortened() -> None:
     drain = FailingCheck("", 1_800_000_000, "交" * 40 + "換" * 40)
     assert "交...換" in round_trip(build_health_failure([], drain), {}).drained
+
+
+@pytest.mark.parametrize(
+    ("reason", "sizes"),
+    [("замена диска, не включать до понедельника, спросить Алису", [1]), ("gossipd roll", range(380, 440))],
+)
+def test_a_drain_reason_that_fits_stays_whole(reason, sizes):
+    check = FailingCheck("web", 1_800_000_000, "refuses connections")
+    failure = build_health_failure([check], FailingCheck("", 1_800_000_000, reason))
+    found = {round_trip(failure, {"a": "x" * size}).drained for size in sizes}
+    assert reason in found and all(reason.startswith(each) for each in found)
