@@ -77,9 +77,11 @@ def redact_passwords(printed: str, program: Sequence[str]) -> str:
     """
     printed = printed[:_READ_CHARS]
     environment = "\n".join(f"{name}={value}" for name, value in os.environ.items())
-    secret_in_variables, plain_in_variables = _classify_environment(environment)
+    secret_in_variables, _ = _classify_environment(environment)
     secret_in_program, plain_in_program = _classify_tokens("\n".join(program))
-    secrets = (secret_in_variables | secret_in_program) - plain_in_variables - plain_in_program
+    secrets = secret_in_program | (secret_in_variables - plain_in_program)
+    if "', '" in printed:  # a command in a Python exception: ['redis-cli', '-a', 'hunter2']
+        secrets |= _classify_tokens(printed.replace("', '", " ").replace("']", " "))[0]
     for secret in sorted({*secrets, *map(unquote, secrets)}, key=len, reverse=True):
         printed = printed.replace(secret, "…")
     return _redact_patterns(printed)

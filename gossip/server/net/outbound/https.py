@@ -14,6 +14,7 @@ from gevent import ssl
 from gossip.common.util.paths import expand_path
 from gossip.common.util.standard_ssl import describe_replaced_ssl
 from gossip.common.util.text_file import UnreadableError, read_pem
+from gossip.core.redaction import redact_secrets
 
 
 class TlsOptions(NamedTuple):
@@ -104,6 +105,6 @@ def name_file_in_errors(path: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise UnusableFileError(error.errno, f"{path}: {error.strerror or error}") from None
+        raise UnusableFileError(error.errno, f"{redact_secrets(path)}: {error.strerror or error}") from None
     except UnreadableError as error:
-        raise UnusableFileError(errno.EINVAL, f"{path}: {error}") from None
+        raise UnusableFileError(errno.EINVAL, f"{redact_secrets(path)}: {error}") from None

@@ -115,3 +115,13 @@ def test_the_environment_is_scanned_once_for_any_number_of_programs(monkeypatch)
     for number in range(200):
         assert redact_passwords("got abcdef", ["hook", str(number)]) == "got …"
     assert sum("SCANNED_ONCE" in text for text in scanned) == 1
+
+
+def test_a_secret_of_the_program_is_hidden_even_if_a_plain_variable_has_it(monkeypatch):
+    monkeypatch.setenv("A", "hunter2abc")
+    assert redact_passwords("bad hunter2abc", ["curl", "-H", "Authorization: Bearer hunter2abc"]) == "bad …"
+
+
+def test_a_password_in_a_python_exception_is_hidden():
+    printed = "Command '['redis-cli', '-h', 'db', '-a', 'hunter2']' returned non-zero exit status 1."
+    assert redact_passwords(printed, ["check.py"]) == printed.replace("hunter2", "…")

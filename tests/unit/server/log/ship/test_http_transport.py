@@ -116,6 +116,12 @@ def test_an_error_hides_a_bearer_token(start, tmp_path):
     assert "fennel" not in str(caught.value)
 
 
+def test_a_token_in_place_of_the_authorization_file_is_hidden(tmp_path, monkeypatch):
+    monkeypatch.setenv("TOKEN", "coriander")
+    sink = load_sink(tmp_path, f"http://{HOST}:1/#authorization=Bearer ${{TOKEN}}")
+    assert deliver(sink).startswith("Bearer …: cannot be read")
+
+
 def test_redaction_keeps_the_options_of_an_otlp_sink() -> None:
     url = "otlp+https://h/abcd1234abcd1234abcd/v1/logs?gzip=no&header=Api:secret"
     assert redact_secrets(url) == "otlp+https://h/…/v1/logs?gzip=no&header=Api:…"
