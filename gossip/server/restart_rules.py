@@ -30,7 +30,8 @@ def find_applicable(current: Settings, wanted: Settings) -> Settings:
     settings = with_values(wanted, waiting)
     if settings.log.sinks == current.log.sinks:
         return settings
-    if any(find_sink_conflicts(settings)):
+    would_lose_stdout = wanted.log.file == "-" and not current.log.file
+    if would_lose_stdout or any(find_sink_conflicts(settings)):
         # The sinks depend on a change that waits, such as a new `node.data_dir` for their spool.
         return find_applicable(current, with_values(wanted, [("log.sinks", current.log.sinks)]))
     return settings
@@ -47,7 +48,7 @@ def _needs_restart(change: SettingDifference, current: Settings, wanted: Setting
     if key in _COLLECTOR_SETTINGS:
         return needs_spool(current.log.sinks) == needs_spool(wanted.log.sinks)
     if key in _FILE_SINK_SETTINGS:
-        return has_file_sink(current.log.sinks) or not has_file_sink(wanted.log.sinks)
+        return has_file_sink(current.log.sinks) == has_file_sink(wanted.log.sinks)
     setting = find_setting_type(key)
     return setting is not None and setting.restart is not None
 

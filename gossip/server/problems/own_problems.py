@@ -214,7 +214,7 @@ def describe_refused_reload(why: str) -> Problem:
 def describe_waiting_change(change: SettingDifference) -> Problem:
     """Describe a setting that a reload has read, but could not apply."""
     key, running, wanted = change
-    detail = f"it is still {format_setting(running)} instead of {format_setting(wanted)}"
+    detail = f"it was changed from {format_setting(running)} to {format_setting(wanted)}"
     remedy = f"restart the node, or undo the change and run {quote_command('reload')}"
     summary = f"{key} needs a restart"
     return Problem("restart_needed", "warning", key, summary, printable(detail, _SETTINGS_TEXT_MAX), remedy)
