@@ -44,7 +44,7 @@ def _needs_restart(change: SettingDifference, current: Settings, wanted: Setting
     if key == "tls.secret":
         keeps_a_secret = change.previous and change.value
         return not (keeps_a_secret or current.tls.cert)
-    # The first sink of its kind usually comes and goes with its settings, such as a directory for the spool.
+    # The only sink of its kind is usually added or removed with its settings, such as `log.spool_dir`.
     if key in _COLLECTOR_SETTINGS:
         return needs_spool(current.log.sinks) == needs_spool(wanted.log.sinks)
     if key in _FILE_SINK_SETTINGS:

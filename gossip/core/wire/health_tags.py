@@ -183,7 +183,7 @@ def encode_health_tags(failure: HealthFailure, fits: _Fits) -> dict[str, str]:
     tags = minimal_health_tags(failure)
     if not fits(tags):
         return {}
-    drain_sizes = ({_DRAIN_ROW_NAME: MAX_REASON_CHARS}, {_DRAIN_ROW_NAME: _MIN_REASON_CHARS}, {})
+    drain_sizes = [{_DRAIN_ROW_NAME: MAX_REASON_CHARS}, {_DRAIN_ROW_NAME: _MIN_REASON_CHARS}, {}]
     for sizes, named in product(drain_sizes, range(count, -1, -1)):
         table = {FAILING_TAG: _encode_failing_tag(failure, named, sizes)}
         if fits(tags | table):

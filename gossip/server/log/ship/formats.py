@@ -30,6 +30,7 @@ class HttpApi(NamedTuple):
 
 
 def describe_http_api(sink_format: SinkFormat) -> HttpApi:
+    """Return how a format is posted. A `match` instead of a mapping lets mypy find a missing format."""
     match sink_format:
         case "json":
             return HttpApi("application/x-ndjson")
