@@ -35,6 +35,7 @@ from gossip.common.usage.selector import Selector
 from gossip.common.util.program import FROM_PYTHON_OPTION
 from gossip.core.effects import Instant, Output
 from gossip.core.events import Event
+from gossip.core.settings import LiveSettings
 from gossip.core.text import format_significant
 from gossip.core.user_messages import MAX_ANSWER_BYTES, describe_size_error
 from gossip.core.views.models import MemberReport, MemberView, NodeStatus
@@ -353,6 +354,10 @@ class _SimulatedNodeApi:
     def __init__(self, world: World, node: _SimulatedSession) -> None:
         self._world = world
         self._actor = node.actor
+
+    @property
+    def config(self) -> LiveSettings:
+        return LiveSettings(self._actor.settings)
 
     @property
     def now(self) -> Instant:
