@@ -250,9 +250,18 @@ def test_call_imports_few_modules(spawn: Spawn, tmp_path: Path) -> None:
         "common": (),
         "ops": ("call",),
         "common.control": ("client", "credentials", "progress", "sockets"),
-        "core": ("redaction", "text", "wire", "wire.address"),
+        "core": ("redaction", "sink_schemes", "text", "wire", "wire.address"),
         "common.usage": ("arguments", "command_names", "subcommands"),
-        "common.util": ("folding", "journal", "lifeline", "program", "standard_ssl", "terminal", "typos"),
+        "common.util": (
+            "folding",
+            "journal",
+            "lifeline",
+            "program",
+            "python_settings",
+            "standard_ssl",
+            "terminal",
+            "typos",
+        ),
         "version": (),
     }
     modules = {f"{package}.{name}" for package, names in expected_by_package.items() for name in names}
