@@ -86,6 +86,10 @@ def _switch_to_venv() -> None:
     Returns only if there is no .venv, or if its Python is already running.
     """
     if sys.executable != _VENV_PYTHON and os.access(_VENV_PYTHON, os.X_OK):
+        # Not imported here, because this Python may be too old for the package.
+        python_settings = sys.modules.get("gossip.common.util.python_settings")
+        if python_settings is not None:
+            python_settings.keep_settings_across_exec()
         os.execv(_VENV_PYTHON, [_VENV_PYTHON, *sys.argv])
 
 
