@@ -7,12 +7,12 @@ therefore arrives later, as an alert. Every function here that reads raises such
 from __future__ import annotations
 
 import errno
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from time import monotonic
 from typing import Any, Final
 
-import gevent
 from gevent import socket, ssl
 from gevent.socket import wait_read, wait_write
 
@@ -93,8 +93,23 @@ def shutdown_and_drain(sock: Any) -> None:
             _send_close_notify(sock)
         # Through the base class, because an SSLSocket would stop decrypting, and so miss an alert.
         socket.socket.shutdown(sock, socket.SHUT_WR)
+        _wait_for_end(sock)
         while sock.recv(_READ_BYTES):
-            gevent.sleep(0)  # a collector that keeps sending must not block the hub
+            _wait_for_end(sock)
+
+
+def _wait_for_end(sock: Any) -> None:
+    """Wait until the peer has closed the TCP connection or sent a full buffer. Raises OSError after a reset.
+
+    A reset is the only sign that a collector has closed with unread events, as rsyslog does when it refuses
+    a certificate. TLS must not read before this check: the kernel reports a reset only once, and some Pythons
+    (3.11.7) turn it into an ordinary end of file. The low-water mark keeps a session ticket or close_notify
+    from ending the wait.
+    """
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, _READ_BYTES)
+    wait_read(sock.fileno())  # always yields, so a collector that keeps sending does not block the hub
+    if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+        raise OSError(code, os.strerror(code))
 
 
 def _send_close_notify(sock: Any) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import struct
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -212,6 +213,65 @@ def test_events_wait_while_the_collector_refuses_the_certificate(
     wait_until(lambda: log.reports or view(log).sent, "the outcome")
     assert (view(log).sent, view(log).lag_events) == (0, 3)
     assert re.search("certificate required.*cert=FILE", str(log.reports[0][1]["reason"]))
+
+
+@pytest.mark.parametrize("confirm_s", [0, CONFIRM_S])
+@pytest.mark.parametrize("before_reset", ["data", "close_notify"])
+def test_a_tls_connection_that_ends_with_a_reset_confirms_nothing(
+    before_reset: str,
+    confirm_s: float,
+    ship: ShippingLogFactory,
+    collect: Callable[..., Collector],
+    tmp_path: Path,
+) -> None:
+    collector = collect()
+    context = server_context(tmp_path)
+
+    def reset_after_the_half_close(sock: Any) -> None:
+        """Refuse like a busy rsyslog: without an alert, and after TCP has acknowledged everything."""
+        with context.wrap_socket(sock, server_side=True) as tls:
+            while socket.socket.recv(tls, 65_536):
+                pass
+            tls.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            if before_reset == "data":
+                tls.sendall(b"x")  # carries the acknowledgement, which the kernel would delay
+            else:
+                tls.settimeout(0)
+                with suppress(ssl.SSLError):
+                    tls.unwrap()
+                gevent.sleep(0.02)  # the node has time to read close_notify alone
+
+    collector.handle = reset_after_the_half_close
+    log = ship(tmp_path / "spool", collector.url("syslog+tls", confirm_s) + f"&ca={tmp_path}/ca.pem")
+    log.emit_numbered(3)
+    wait_until(lambda: log.reports or view(log).sent, "the outcome")
+    assert (view(log).sent, view(log).lag_events) == (0, 3)
+    assert "certificate" in str(log.reports[0][1]["reason"])
+
+
+@pytest.mark.parametrize("answer_bytes", [0, 1, 20_000_000])
+@pytest.mark.parametrize("scheme", ["tcp", "syslog+tls"])
+def test_a_collector_may_answer_before_it_closes(
+    scheme: str,
+    answer_bytes: int,
+    ship: ShippingLogFactory,
+    collect: Callable[..., Collector],
+    tmp_path: Path,
+) -> None:
+    collector = collect()
+    context = server_context(tmp_path)
+
+    def store_and_answer(sock: Any) -> None:
+        with sock if scheme == "tcp" else context.wrap_socket(sock, server_side=True) as accepted:
+            collector.store(accepted)
+            accepted.sendall(bytes(answer_bytes))
+
+    collector.handle = store_and_answer
+    ca_option = "" if scheme == "tcp" else f"&ca={tmp_path}/ca.pem"
+    log = ship(tmp_path / "spool", collector.url(scheme, confirm_s=0) + ca_option)
+    log.emit_numbered(3)
+    wait_until(lambda: log.reports or view(log).sent == 3, "the outcome")
+    assert (collector.numbers(), log.reports) == ([0, 1, 2], [])
 
 
 def test_the_lag_never_ends_before_the_events_count_as_sent(
