@@ -133,8 +133,7 @@ class EventLog:
     logged.
 
     `sampling` is `(window_s, burst, max_keys)` for each node's RepeatSampler. The default suppresses nothing.
-    `fields` are added to every line. Events that are logged only for the sake of a sink's own level
-    are marked for the LogRouter.
+    Events that are logged only for the sake of a sink's own level are marked for the LogRouter.
     """
 
     def __init__(
@@ -145,14 +144,13 @@ class EventLog:
         sampling: tuple[float, int, int] = (0.0, 1, 1),
         call_later: CallLater = _call_later,
         clock: Callable[[], float] = time.monotonic,
-        fields: Mapping[str, str] | None = None,
     ) -> None:
         """Set the writer's `render_dropped`; raise ValueError for an unknown level or module."""
         self.writer = writer
         self.sampling = sampling
         self.call_later = call_later
         self.clock = clock
-        self.fields = fields or {}
+        self.fields: Mapping[str, str] = {}  # added to every line
         self.boot_id = f"{time.time_ns() // 1_000_000:x}{os.urandom(2).hex()}"  # different after every start
         self.enabled: dict[type, EventSpec | None] = {}
         self.min_levels: Mapping[Module, int] = {}  # each module's lowest level, as an index into LEVELS

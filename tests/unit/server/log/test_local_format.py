@@ -9,10 +9,11 @@ from collections.abc import Iterator
 import pytest
 
 from gossip.core.events import Event, MemberAdded, MemberBlacklisted
+from gossip.core.settings import LogSettings
 from gossip.core.wire.address import Address
 from gossip.server.log.daemon_events import ControlOpened, HubError
 from gossip.server.log.local_format import choose_line_format
-from gossip.server.log.logger import EventLog
+from gossip.server.log.logger import create_event_log
 from tests.support.log.collectors import as_lines, sample_events
 from tests.support.log.recording_sink import RecordingSink
 
@@ -22,7 +23,7 @@ DEATH = MemberBlacklisted(PEER, "refused", 1.5, "web 2")
 
 def json_line(event: Event) -> bytes:
     sink = RecordingSink()
-    EventLog(sink, "debug", fields={"env": "prod"}).bind("n:1").emit(event)
+    create_event_log(sink, LogSettings(level="debug", fields={"env": "prod"})).bind("n:1").emit(event)
     return sink.lines[0]
 
 

@@ -14,7 +14,7 @@ from gossip.core.redaction import format_setting, redact_setting
 from gossip.core.settings import LogSettings
 from gossip.server.log.daemon_events import ControlOpened
 from gossip.server.log.event_docs import COMMON_FIELD_DOCS
-from gossip.server.log.logger import EventLog, create_event_log
+from gossip.server.log.logger import create_event_log
 from tests.support.log.recording_sink import RecordingSink
 
 
@@ -63,7 +63,7 @@ def test_events_and_reports_of_drops_carry_the_fields() -> None:
 
 def test_an_events_own_field_wins_with_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
     sink = RecordingSink()
-    EventLog(sink, "info", fields={"socket": "static"}).bind("n").emit(ControlOpened("/x"))
+    create_event_log(sink, LogSettings(fields={"socket": "static"})).bind("n").emit(ControlOpened("/x"))
     assert sink.read()[0]["socket"] == "/x"
     assert main(["--check-config", "--set", "log.fields.socket=static"]) == 0
     assert "warning: log.fields.socket: events such as control_opened" in capsys.readouterr().out
