@@ -35,6 +35,8 @@ class SinkStatus:
     def forget(self, sink: str) -> None:
         """Drop the failure of a sink that a reload has removed or replaced."""
         self.failing.pop(sink, None)
+        if causes := self._causes.pop(sink, None):
+            causes.clear()
 
     def emit(self, event: Event) -> None:
         """Log an event from a log shipper. If a sink failed, recovered or refused an event, also print a

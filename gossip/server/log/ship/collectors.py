@@ -1,8 +1,8 @@
 """The remote sinks of a process: their common spool, and one shipper for each.
 
 A sink whose URL and options stay the same keeps its shipper across a reload. For any other, a reload does
-what a restart would do: the old shipper stops, and a new one continues at the saved position. A stopped
-shipper still counts as a reader of the spool, so a sink that was removed by mistake finds its backlog again.
+what a restart would do: the old shipper stops, and a new one continues at the saved position. A removed
+sink still counts as a reader of the spool, so a sink that was removed by mistake finds its backlog again.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import gevent
 
@@ -23,6 +23,13 @@ from gossip.server.log.ship.stream_shipper import create_shipper
 from gossip.server.log.writer import LogWriter
 
 _LINGER_S: Final = 0.02  # batches writes to the spool; `kill -9` loses at most this much of the log
+
+
+class _RemovedSink(NamedTuple):
+    """What remains of a stopped Shipper. The Shipper itself may hold a whole batch, and its former spool."""
+
+    sink: Sink
+    saved_position: SpoolPosition
 
 
 class Collectors:
@@ -39,7 +46,8 @@ class Collectors:
         self.spool.readers = self._list_positions
         self.shippers: Sequence[Shipper] = ()  # in use
         self._prepared: list[Shipper] = []
-        self._readers: Sequence[Shipper] = ()  # replaced, never mutated: the writer's thread reads it
+        # Replaced, never mutated: the writer's thread reads it.
+        self._readers: Sequence[Shipper | _RemovedSink] = ()
         self.writer = LogWriter(
             self.spool,
             log.buffer_max_events,
@@ -103,7 +111,8 @@ class Collectors:
         self.shippers = [*self.shippers, *self._prepared]
         self._prepared = []
         latest = {each.sink.name: each for each in self._readers if each not in unused}
-        self._readers = [*latest.values()]
+        stopped = [each for each in latest.values() if each not in self.shippers]
+        self._readers = [*self.shippers, *(_RemovedSink(each.sink, each.saved_position) for each in stopped)]
         return [each.view().name for each in removed]
 
     def close(self, deadline: float, confirm_s: float = 0.0) -> None:

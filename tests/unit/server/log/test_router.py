@@ -6,6 +6,8 @@ import os
 import gevent
 import pytest
 
+from gossip.common.config.sinks import parse_sink
+from gossip.server.log.ship.shipper import Shipper
 from gossip.server.log.writer import LogOpenError
 from tests.support.log.collectors import event_numbers, shipping_logs, with_sinks
 from tests.support.log.failing_collector import FailingCollector, running_collector
@@ -65,6 +67,25 @@ def test_a_hundred_reloads_disturb_no_other_sink_and_leak_nothing(ship, tmp_path
     assert steady.numbers() == [*range(500)]
     assert event_numbers((tmp_path / "steady").read_bytes().splitlines()) == [*range(500)]
     assert event_numbers((tmp_path / "7").read_bytes().splitlines()) == [*range(35, 40)]
+
+
+@pytest.mark.parametrize("closes_the_spool", [False, True])
+def test_a_removed_sink_leaves_no_shipper_in_memory(ship, tmp_path, closes_the_spool):
+    def list_shippers():
+        gc.collect()
+        return [each for each in gc.get_objects() if type(each) is Shipper and each.sink.name in names]
+
+    urls = [f"{FailingCollector().url}/{number}" for number in range(5)]
+    names = [parse_sink(url).name for url in urls]
+    log = ship(urls[0])
+    for url in urls[1:]:
+        log.emit_numbered(5)
+        if closes_the_spool:
+            log.reload(f"file:{tmp_path}/log")
+        log.reload(url)
+    wait_until(
+        lambda: len(list_shippers()) == 1, "only the shipper in use, once the other threads have ended"
+    )
 
 
 def test_a_corrected_url_gets_the_backlog_but_its_next_change_does_not(ship):
