@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import socket
 import time
+import traceback
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -189,6 +190,7 @@ class Shipper:
         """Stop immediately. Events that were not accepted stay in the spool."""
         if self.greenlet is not None:
             self.greenlet.kill()
+            _release_frames(self.greenlet.value)  # GreenletExit, unless it had finished
         self._offset_failures.clear()
         self._transport.close()
         gevent.spawn(self._thread.wait_until_idle).join(_KILL_S)  # bounded, because the disk may hang
@@ -500,6 +502,7 @@ class Shipper:
         """
         self._failures += 1
         self._retries += 1
+        _release_frames(failure)
         reason = explain_failure(failure)
         if should_log and reason != self._failure_reason:
             self._failure_reason = reason
@@ -507,3 +510,16 @@ class Shipper:
         after_s = failure.retry_after_s if isinstance(failure, DeliveryError) else 0.0
         wait_s = backoff_s(self._settings.retry_base_s, self._failures - 1, self._settings.retry_max_s)
         gevent.sleep(max(full_jitter(wait_s, self._rng), after_s))
+
+
+def _release_frames(error: BaseException | None) -> None:
+    """Drop the tracebacks of a handled error and its causes, so that the batch in their frames is freed.
+
+    An error that is stored in a local variable forms a reference cycle with its frames. On a quiet node,
+    the garbage collector runs so rarely that dozens of retries would each leave a batch in memory.
+    """
+    while error is not None and error.__traceback__ is not None:
+        traceback.clear_frames(error.__traceback__)
+        error.__traceback__ = None
+        _release_frames(error.__cause__)
+        error = error.__context__

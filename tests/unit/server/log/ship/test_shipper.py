@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,12 +12,13 @@ import pytest
 
 from gossip.core.redaction import redact_secrets
 from gossip.server.log.router import open_log_router
+from gossip.server.log.ship.shipper import Batch
 from gossip.server.log.ship.spool import load_offset
 from tests.support.crashes import CRASHES
 from tests.support.log.collectors import ShippingLogFactory, event_numbers, shipping_logs, with_sinks
 from tests.support.log.failing_collector import FAULTS, FailingCollector, running_collector
 from tests.support.polling import wait_until
-from tests.support.processes import DEADLINE_S, HOST
+from tests.support.processes import DEADLINE_S, HOST, free_ports
 
 pytestmark = pytest.mark.filterwarnings("error::ResourceWarning")
 
@@ -40,6 +42,26 @@ def test_a_collector_that_fails_twice_gets_everything(
         assert (view.retries, view.dropped, view.refused) == (2, 0, 0)
     assert sorted(set(collector.numbers())) == list(range(250))
     assert [name for name, _ in one.reports] == ["shipping_failed", "shipping_resumed"]  # once, not twice
+
+
+@pytest.mark.parametrize("scheme", ["http", "tcp"])
+def test_failed_batches_are_freed_without_the_garbage_collector(
+    scheme: str, ship: ShippingLogFactory, tmp_path: Path
+) -> None:
+    def count_batches() -> int:
+        return sum(type(each) is Batch for each in gc.get_objects())
+
+    gc.collect()
+    gc.disable()
+    try:
+        before = count_batches()
+        one = ship(tmp_path, f"{scheme}://{HOST}:{free_ports(1)[0]}")
+        one.emit_numbered(3)
+        wait_until(lambda: one.router.shipper_views()[0].retries >= 10, "ten failures")
+        one.router.close(0)
+        wait_until(lambda: count_batches() <= before, "no batch in memory")
+    finally:
+        gc.enable()
 
 
 def test_a_collector_that_is_down_at_first_gets_everything_in_order(
