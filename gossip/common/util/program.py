@@ -46,6 +46,11 @@ _RENAMED_PAGES: Final = {
     "SITES": "DEPLOYMENT",
     "TERMS": "GLOSSARY",
     "TLS": "SECURITY",
+    "measured/churn": "MEASUREMENTS",
+    "measured/hosts": "MEASUREMENTS",
+    "measured/methods": "PERFORMANCE",
+    "measured/outages": "MEASUREMENTS",
+    "measured/protocol": "MEASUREMENTS",
 }
 
 
