@@ -31,7 +31,7 @@ from gossip.lab.sim.invariants import InvariantViolation
 from gossip.lab.sim.scenario import FAULTS, Clocks, Fault, Links, Scenario
 from gossip.lab.sim.simulation import reduced_gc, run_scenario
 from tools.search.cluster import ATTACK_STEPS, BINDING_STEPS, STEP_HANDLERS, SearchCluster, SearchStep
-from tools.search.honest.generate import INCIDENTS, MAX_NODES, MIN_NODES, generate_plan
+from tools.search.honest.generate import INCIDENT_NAMES, MAX_NODES, MIN_NODES, generate_plan
 from tools.search.honest.runner import HonestSearch
 from tools.search.hosts import describe_finding, play_steps, search_hosts
 from tools.search.rounds import draw_interval_s
@@ -117,8 +117,8 @@ def _parse_sizes(text: str) -> range:
 def _parse_incidents(text: str) -> tuple[str, ...]:
     """Parse kinds of incident that are separated by commas."""
     for name in text.split(","):
-        if name not in INCIDENTS:
-            raise ArgumentTypeError(f"unknown fault {name!r}; expected some of {','.join(INCIDENTS)}")
+        if name not in INCIDENT_NAMES:
+            raise ArgumentTypeError(f"unknown fault {name!r}; expected some of {','.join(INCIDENT_NAMES)}")
     return tuple(text.split(","))
 
 
@@ -130,7 +130,7 @@ def _parse_arguments(argv: Sequence[str]) -> Namespace:
     )
     add = parser.add_argument
     clusters = "play random clusters, and search with every second seed only"
-    faults = f"honest clusters with only these faults: {','.join(INCIDENTS)}"
+    faults = f"honest clusters with only these faults: {','.join(INCIDENT_NAMES)}"
     trace = "replay an honest cluster with the events of these nodes (default: those of its first violation)"
     add("--seed", type=int, default=1, metavar="N", help="the first seed (default 1)")
     add("--seeds", type=int, default=0, metavar="N", help="how many (default: until Ctrl-C)")

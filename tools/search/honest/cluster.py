@@ -1,4 +1,4 @@
-"""Play a plan in the simulator. Each node has its own host, with one core."""
+"""Play a plan in the simulator. Each node has its own host with one core, unless all share a core."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from gossip.lab.sim.world import SimulatedWorld
 from tools.search.honest.plan import (
     START_S,
     CpuQuota,
+    CpuShortage,
     Cut,
     Distance,
     FailingCheck,
@@ -35,7 +36,28 @@ _LAN = Links(delay_low_s=0.0001, delay_high_s=0.001)
 _MAX_DRIFT = 0.0001
 _MAX_UPTIME_S = 1e6
 
+_CROWDED_HANDSHAKE_S = 0.007  # measured on each end, among 200 real nodes on two cores
+_COMPETITOR_JOB_S = 0.003
+
 _Link = tuple[Address, Address]
+
+
+def _choose_cpu_limit(plan: Plan) -> CpuLimit:
+    """Return a core for each node, or one for all on which handshakes take `nodes_per_core` into account."""
+    if not plan.nodes_per_core:
+        return CpuLimit(cores=plan.nodes, start_s=0.0)
+    usual = CpuLimit()
+    slowdown = plan.nodes_per_core / plan.nodes
+    return CpuLimit(
+        cores=1,
+        handshake_s=slowdown * _CROWDED_HANDSHAKE_S,
+        handler_s=slowdown * usual.handler_s,
+        line_s=slowdown * usual.line_s,
+        start_s=0.0,
+        accept_s=slowdown * usual.accept_s,
+        drop_s=slowdown * usual.drop_s,
+        shed_s=slowdown * usual.shed_s,
+    )
 
 
 class HonestCluster:
@@ -43,7 +65,7 @@ class HonestCluster:
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
-        self.world = SimulatedWorld(plan.random_seed, _LAN, CpuLimit(cores=plan.nodes, start_s=0.0))
+        self.world = SimulatedWorld(plan.random_seed, _LAN, _choose_cpu_limit(plan))
         self.addresses = {node: make_node_address(node) for node in range(1, plan.nodes + 1)}
         for subnet, nodes in enumerate(plan.subnets, start=1):
             for node in nodes:
@@ -110,6 +132,9 @@ class HonestCluster:
         """Inject a fault."""
         world = self.world
         self._update_environment(fault)
+        if isinstance(fault, CpuShortage):
+            for port in range(1, 1 + round(self.plan.nodes * (1 / fault.share - 1))):
+                self._compete(Address("127.0.0.1", port), fault.until_s)
         for node in fault.nodes:
             sim_node = self.find_running(node)
             match fault:
@@ -124,6 +149,12 @@ class HonestCluster:
                     world.when_awake(sim_node, sim_node.generation, join)
                 case FailingCheck():
                     self._set_check_result(node, "refused")
+
+    def _compete(self, process: Address, until_s: float) -> None:
+        """Keep a process that is no node runnable until `until_s`."""
+        assert self.world.cpus is not None
+        if self.world.now < until_s:
+            self.world.cpus.run(process, _COMPETITOR_JOB_S, partial(self._compete, process, until_s))
 
     def _repair(self, fault: Fault) -> None:
         """End a fault."""

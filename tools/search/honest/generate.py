@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from tools.search.honest.plan import (
     START_S,
     CpuQuota,
+    CpuShortage,
     Cut,
     Distance,
     FailingCheck,
@@ -47,6 +48,9 @@ _OFTEN_MINUTES_UP_TO_NODES = 16
 _LARGE_NODES = 50
 _RELAYING_S = 60.0
 _TAILS_S = (30.0, 30.0, 120.0)  # the longest lets the cluster become idle
+_SHORTAGE_EVERY = 20  # seeds
+_SHORTAGE_SIZES = range(30, 46)
+_NODES_PER_CORE = 25  # the limit under Sizing in docs/DEPLOYMENT.md
 _MAX_GROUP_LINKS = 1600  # each link that a fault breaks costs CPU time for as long as the fault lasts
 
 
@@ -314,8 +318,32 @@ INCIDENTS: dict[str, Callable[[_Draw, float], Iterator[Fault]]] = {
 }
 
 
+_SHORTAGE = "shortage"  # it needs a shared core, so it is not combined with other incidents
+INCIDENT_NAMES = (*INCIDENTS, _SHORTAGE)
+
+
+def _generate_shortage(seed: int, sizes: Sequence[int]) -> Plan:
+    """Return a plan in which nodes share a core, and lose most of it while they form a cluster or later."""
+    rng = Random(f"{seed} shortage")
+    nodes = rng.choice(sizes or _SHORTAGE_SIZES)
+    forming_s = nodes * _NODES_PER_CORE / 50  # with time to spare: two handshakes per pair, at both ends
+    at_s = round(START_S + forming_s * rng.uniform(0.2, 1.5), 1)
+    everyone = tuple(range(1, nodes + 1))
+    shortage = CpuShortage(everyone, at_s, rng.choice((20.0, 60.0, 60.0)), share=rng.choice((0.3, 0.5)))
+    return Plan(
+        nodes=nodes,
+        faults=(shortage,),
+        nodes_per_core=_NODES_PER_CORE,
+        tail_s=120.0 + forming_s,
+        random_seed=seed,
+    )
+
+
 def generate_plan(seed: int, sizes: Sequence[int] = (), incidents: Collection[str] = ()) -> Plan:
     """Return a seed's plan. `sizes` and `incidents`, unless empty, are the only ones to choose from."""
+    names = {*(incidents or INCIDENT_NAMES)}
+    if names == {_SHORTAGE} or (_SHORTAGE in names and (seed + 1) % _SHORTAGE_EVERY == 0):
+        return _generate_shortage(seed, sizes)
     rng = Random(f"{seed} honest")
     low, high = rng.choices(list(_SIZES), list(_SIZES.values()))[0]
     nodes = rng.choice(sizes or range(low, high + 1))

@@ -37,6 +37,12 @@ class CpuQuota(Fault, frozen=True, kw_only=True):
     share: float
 
 
+class CpuShortage(Fault, frozen=True, kw_only=True):
+    """Other processes compete for the core that all nodes share, and leave the nodes about this share."""
+
+    share: float
+
+
 class WrongClock(Fault, frozen=True, kw_only=True):
     """The wall clocks step by `offset_s`, and step back at the repair."""
 
@@ -103,12 +109,16 @@ class Plan(Struct, frozen=True, kw_only=True):
     A node joins through its entry in `seeds`, or else through node 1, which has no seeds by default. The run
     ends `tail_s` after the last fault has begun or was repaired. The nodes of each group in `subnets` share
     an IPv6 /64, and all other nodes have IPv4 addresses.
+
+    Each node has a core of its own, unless `nodes_per_core` is set. All nodes then share one core, which is
+    so slow that each gets as much of it as one of that many real nodes would.
     """
 
     nodes: int
     faults: tuple[Fault, ...] = ()
     seeds: Mapping[int, Nodes] = {}
     subnets: tuple[Nodes, ...] = ()
+    nodes_per_core: int = 0
     has_secret: bool = True
     cluster_name: str = ""
     clock_error_s: float = 0.0  # the largest offset of a clock that is not wrong

@@ -8,14 +8,18 @@ from math import inf
 from gossip.lab.sim.simulation import reduced_gc
 from tools.search.honest.checks.accuracy import Accuracy
 from tools.search.honest.checks.agreement import Agreement
-from tools.search.honest.checks.base import POLL_S, Violation
+from tools.search.honest.checks.base import POLL_S, Check, Violation
 from tools.search.honest.checks.blame import Blame
 from tools.search.honest.checks.completeness import Completeness
 from tools.search.honest.checks.discovery import Discovery
 from tools.search.honest.checks.idle_cost import IdleCost
+from tools.search.honest.checks.overload import Overload
 from tools.search.honest.checks.recovery import Recovery
 from tools.search.honest.cluster import HonestCluster
 from tools.search.honest.plan import Plan
+
+_CHECKS: tuple[type[Check], ...] = (Accuracy, Discovery, Recovery, Agreement, Blame, IdleCost)
+_SHARED_CORE_CHECKS: tuple[type[Check], ...] = (Accuracy, Overload)
 
 
 def check_plan(plan: Plan, until_s: float = inf) -> list[Violation]:
@@ -31,7 +35,9 @@ class PropertyChecker:
         self._ends_at = cluster.plan.list_changes()[-1] + cluster.plan.tail_s
         self._violations: list[Violation] = []
         self._completeness = Completeness(cluster, self._violations)
-        for check in (Accuracy, Discovery, Recovery, Agreement, Blame, IdleCost):
+        # Nodes that share a core need minutes to form a cluster, so the bounds of most checks do not apply.
+        checks = _SHARED_CORE_CHECKS if cluster.plan.nodes_per_core else _CHECKS
+        for check in checks:
             check(cluster, self._violations)
 
     def run(self, until_s: float = inf) -> list[Violation]:

@@ -45,7 +45,8 @@ def format_cluster(plan: Plan) -> str:
     name = "a cluster name" if plan.cluster_name else "no cluster name"
     subnets = "".join(f"; one /64 for {format_nodes(nodes)}" for nodes in plan.subnets)
     rounds = f"rounds of {plan.interval_s:g} s"
-    return f"{plan.nodes} nodes, {secret}, {name}; seeds {'; '.join(seeds)}{subnets}; {rounds}"
+    density = f" on a shared core, as with {plan.nodes_per_core} per core" if plan.nodes_per_core else ""
+    return f"{plan.nodes} nodes{density}, {secret}, {name}; seeds {'; '.join(seeds)}{subnets}; {rounds}"
 
 
 def summarise(violations: Sequence[Violation]) -> Iterator[str]:

@@ -19,6 +19,7 @@ from tools.search.honest.cluster import HonestCluster
 from tools.search.honest.generate import generate_plan
 from tools.search.honest.plan import (
     CpuQuota,
+    CpuShortage,
     Cut,
     Distance,
     FailingCheck,
@@ -265,6 +266,31 @@ def test_traffic_must_return_to_the_idle_level_after_the_faults(fault, is_idle):
         cluster.world.call_at(at_s, pull)
     reported = [(each.property, each.text.split()[1]) for each in PropertyChecker(cluster).run()]
     assert reported == [("idle cost", "requests"), ("idle cost", "bytes")] * is_idle
+
+
+@pytest.mark.parametrize(("nodes_per_core", "recovers"), [(25, True), (400, False)])
+def test_an_overload_that_outlasts_a_shortage_of_cpu_is_reported(nodes_per_core, recovers):
+    shortage = CpuShortage(tuple(range(1, 13)), 20, 20, share=0.3)
+    plan = Plan(nodes=12, faults=(shortage,), nodes_per_core=nodes_per_core, tail_s=120)
+    reported = " ".join(each.text for each in check_plan(plan) if each.property == "overload")
+    assert ("requests fail" not in reported) is recovers
+    assert ("does not list" not in reported) is recovers
+
+
+def test_a_shortage_leaves_the_nodes_little_cpu_until_its_repair():
+    shortage = CpuShortage((1, 2, 3), 10, 10, share=0.25)
+    world = HonestCluster(Plan(nodes=3, faults=(shortage,), nodes_per_core=25)).world
+
+    def time_work(at_s):
+        world.run_until(at_s)
+        ended = []
+        for address in world.nodes:
+            world.cpus.run(address, 0.3, lambda: ended.append(world.now))
+        world.run_until(at_s + 5)
+        return max(ended) - at_s
+
+    assert time_work(10) == pytest.approx(0.9 / 0.25, rel=0.1)
+    assert time_work(21) == pytest.approx(0.9, rel=0.1)
 
 
 def test_the_nodes_of_a_subnet_share_an_ipv6_prefix_and_form_a_cluster():

@@ -15,7 +15,9 @@ RECOVERY_S = 30.0
 POLL_S = 1.0
 _RELAY_S = 2.0  # a new stream needs this long to carry an indirect probe and its ack
 
-PropertyName = Literal["accuracy", "completeness", "discovery", "recovery", "agreement", "blame", "idle cost"]
+PropertyName = Literal[
+    "accuracy", "completeness", "discovery", "recovery", "agreement", "blame", "idle cost", "overload"
+]
 
 
 class Violation(NamedTuple):
