@@ -30,8 +30,9 @@ def find_applicable(current: Settings, wanted: Settings) -> Settings:
     settings = with_values(wanted, waiting)
     if settings.log.sinks == current.log.sinks:
         return settings
-    would_lose_stdout = wanted.log.file == "-" and not current.log.file
-    if would_lose_stdout or any(find_sink_conflicts(settings)):
+    # A new `log.file` takes over from a sink or from standard output, but only at the restart.
+    awaits_log_file = wanted.log.file and not current.log.file
+    if awaits_log_file or any(find_sink_conflicts(settings)):
         # The sinks depend on a change that waits, such as a new `node.data_dir` for their spool.
         return find_applicable(current, with_values(wanted, [("log.sinks", current.log.sinks)]))
     return settings

@@ -178,6 +178,8 @@ COLLECTOR = ("http://127.0.0.1:9/",)
         ({}, {"log.sinks": COLLECTOR, "node.data_dir": "d"}, ["node.data_dir", "log.sinks"]),
         ({"log.file": "a"}, {"log.file": "", "log.sinks": ("file:a",)}, ["log.file", "log.sinks"]),
         ({}, {"log.file": "-", "log.sinks": ("file:a",)}, ["log.file", "log.sinks"]),
+        ({}, {"log.file": "b", "log.sinks": ("file:a",)}, ["log.file", "log.sinks"]),
+        ({"log.sinks": ("file:a",)}, {"log.file": "a", "log.sinks": ("stderr",)}, ["log.file", "log.sinks"]),
         ({"log.sinks": ("file:a",), "log.rotate_keep": 2}, {"log.sinks": (), "log.rotate_keep": 5}, []),
         ({"log.file": "a"}, {"log.rotate_max_bytes": 9999}, ["log.rotate_max_bytes"]),
         ({"log.sinks": COLLECTOR, "log.spool_dir": "s"}, {"log.spool_dir": "t"}, ["log.spool_dir"]),
