@@ -38,7 +38,7 @@ from gossip.core.wire.signing import SignatureScheme, is_line_disputed, sign_lin
 
 _STATE, _TAG, _DRAINED = "node.state", "tags.", "drained"
 _FIGURE = re.compile(r"\d+")
-_MILLISECONDS = re.compile(r"[\d.]+ ?(?:ms|milliseconds)\b")
+_ELAPSED = re.compile(r"\bafter [\d.]+ ?(?:ms|milliseconds)\b")
 
 
 class ManualOverride(Struct, frozen=True):
@@ -149,7 +149,7 @@ class LocalNode:
 
         Every member logs such a record, so changes of only a reason are limited. The first result after the
         limit has passed announces the latest reasons. A figure that keeps changing has a limit of its own, or
-        it would hold back a new cause. Milliseconds, which curl prints with every error, are no change.
+        it would hold back a new cause. The "after 3 ms" that curl prints with every error is no change.
         """
         health = self.health_failure
         if _list_verdicts(health) != _list_verdicts(self._announced_health):
@@ -157,7 +157,7 @@ class LocalNode:
             self._figure_limit = CauseLimit()
             return True
         announced = self._announced_health
-        if _list_reasons(health, _MILLISECONDS) == _list_reasons(announced, _MILLISECONDS):
+        if _list_reasons(health, _ELAPSED) == _list_reasons(announced, _ELAPSED):
             return False
         is_same_cause = _list_reasons(health, _FIGURE) == _list_reasons(announced, _FIGURE)
         limit = self._figure_limit if is_same_cause else self._reason_limit

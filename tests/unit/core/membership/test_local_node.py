@@ -246,7 +246,9 @@ def test_a_changed_tag_is_broadcast_and_an_oversized_one_is_refused() -> None:
         world.node.set_tags({"big": "x" * 504}, world.now)
 
 
-@pytest.mark.parametrize(("output", "records"), [("refused after {} ms", 1), ("{} jobs are waiting", 5)])
+@pytest.mark.parametrize(
+    ("output", "records"), [("refused after {} ms", 1), ("{} jobs are waiting", 5), ("the lag is {} ms", 5)]
+)
 def test_a_changing_figure_neither_floods_nor_holds_back_a_new_cause(output, records):
     world = NodeHarness()
     lines = set()
