@@ -219,7 +219,8 @@ def _add_reasons(
 
 def _add_summary(failure: HealthFailure, tags: dict[str, str], limit: int, fits: _Fits) -> dict[str, str]:
     """Return `tags` with the longest summary of up to `limit` characters that fits, if any does."""
-    if failure.drained and FAILING_TAG not in tags:  # peers then take all that follows for the drain's reason
+    if failure.drained is not None and FAILING_TAG not in tags:
+        # Peers then take all that follows for the drain's reason.
         limit = min(limit, len(f"{_DRAINED}: {failure.drained}"))
     candidates = (tags | _encode_summary(failure, size) for size in range(limit, len(_DRAINED) - 1, -4))
     return next(filter(fits, candidates), tags)

@@ -132,3 +132,9 @@ def test_a_drain_reason_that_fits_stays_whole(reason, sizes):
     failure = build_health_failure([check], FailingCheck("", 1_800_000_000, reason))
     found = {round_trip(failure, {"a": "x" * size}).drained for size in sizes}
     assert reason in found and all(reason.startswith(each) for each in found)
+
+
+def test_a_drain_without_a_reason_gets_none_from_a_failing_check():
+    checks = [FailingCheck(f"check{number}", 1_800_000_000, "refuses connections") for number in range(3)]
+    failure = build_health_failure(checks, FailingCheck("", 1_800_000_000, ""))
+    assert {round_trip(failure, {"a": "x" * size}).drained for size in range(400, 460)} == {""}
