@@ -77,11 +77,14 @@ def redact_passwords(printed: str, program: Sequence[str]) -> str:
     """
     printed = printed[:_READ_CHARS]
     environment = "\n".join(f"{name}={value}" for name, value in os.environ.items())
-    secret_in_variables, _ = _classify_environment(environment)
-    secret_in_program, plain_in_program = _classify_tokens("\n".join(program))
-    secrets = secret_in_program | (secret_in_variables - plain_in_program)
+    command = "\n".join(program)
+    secret_in_variables, plain_in_variables = _classify_environment(environment)
+    secret_in_program, plain_in_program = _classify_tokens(command)
+    # A URL's user name or query is often an ordinary word, such as the value of USER. A password is not.
+    secrets = (secret_in_variables | secret_in_program) - plain_in_variables - plain_in_program
+    secrets |= _find_passwords(command)
     if "', '" in printed:  # a command in a Python exception: ['redis-cli', '-a', 'hunter2']
-        secrets |= _classify_tokens(printed.replace("', '", " ").replace("']", " "))[0]
+        secrets |= _find_passwords(printed.replace("', '", " ").replace("']", " "))
     for secret in sorted({*secrets, *map(unquote, secrets)}, key=len, reverse=True):
         printed = printed.replace(secret, "…")
     return _redact_patterns(printed)
@@ -94,6 +97,12 @@ def _classify_tokens(given: str) -> tuple[set[str], set[str]]:
     return {*_TOKEN.findall(given)} - plain, plain
 
 
+def _find_passwords(given: str) -> set[str]:
+    """Return the tokens of `given` that `_PATTERNS` remove, which excludes the mere parts of a URL."""
+    given = _ATTACHED_PASSWORD_OPTION.sub("-p ", given)
+    return {*_TOKEN.findall(given)} - {*_TOKEN.findall(_redact_by_context(given))}
+
+
 # The environment is long, and the same for all programs. A cache for each program would overflow on a host
 # with many hooks and health checks.
 _classify_environment = lru_cache(maxsize=1)(_classify_tokens)
@@ -101,7 +110,10 @@ _classify_environment = lru_cache(maxsize=1)(_classify_tokens)
 
 def _redact_patterns(text: str) -> str:
     """Replace the secrets in URLs, and everything that `_PATTERNS` match, by `…`."""
-    text = redact_secrets(text)
+    return _redact_by_context(redact_secrets(text))
+
+
+def _redact_by_context(text: str) -> str:
     for pattern in _PATTERNS:
         text = re.sub(pattern, r"\1…", text)
     return text

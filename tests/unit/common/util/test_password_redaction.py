@@ -125,3 +125,21 @@ def test_a_secret_of_the_program_is_hidden_even_if_a_plain_variable_has_it(monke
 def test_a_password_in_a_python_exception_is_hidden():
     printed = "Command '['redis-cli', '-h', 'db', '-a', 'hunter2']' returned non-zero exit status 1."
     assert redact_passwords(printed, ["check.py"]) == printed.replace("hunter2", "…")
+
+
+@pytest.mark.parametrize(
+    ("printed", "program"),
+    [
+        ('role "gossipd" does not exist', ["psql", "postgres://gossipd@db/app"]),
+        ("production is degraded", ["curl", "http://127.0.0.1/health?env=production"]),
+    ],
+)
+def test_a_part_of_a_url_stays_readable_if_a_plain_variable_has_it(monkeypatch, printed, program):
+    monkeypatch.setenv("USER", "gossipd")
+    monkeypatch.setenv("APP_ENV", "production")
+    assert redact_passwords(printed, program) == printed
+
+
+def test_a_user_name_in_a_python_exception_is_hidden_only_in_its_url():
+    printed = "Command '['psql', 'postgresql://postgres@localhost/shop']' returned non-zero exit status 2."
+    assert redact_passwords(printed, ["check.py"]) == printed.replace("postgres@", "…@")
