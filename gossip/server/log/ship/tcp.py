@@ -22,6 +22,7 @@ from gossip.server.net.outbound import dial
 from gossip.server.net.outbound.https import start_tls
 
 _READ_BYTES: Final = 65_536
+_TCP_CLOSE_S: Final = 0.2  # twice this still counts as a prompt close
 
 
 def connect(sink: Sink) -> Any:
@@ -73,43 +74,51 @@ def stays_open(sock: Any, seconds: float = 0.0) -> bool:
 
 def _is_open(sock: Any) -> bool:
     """Read once without blocking. Unlike `dial.is_open`, raise a TLS alert."""
-    sock.settimeout(0.0)
     try:
-        return bool(sock.recv(_READ_BYTES))
-    except (BlockingIOError, ssl.SSLWantReadError):
-        return True
+        return not _is_at_end(sock)
     except OSError as error:
         if "_ALERT_" in (getattr(error, "reason", None) or ""):
             raise
         return False
-    finally:
-        sock.settimeout(None)
 
 
 def shutdown_and_drain(sock: Any) -> None:
     """Half-close a connection, then read until the peer closes it. Raises OSError, as after a reset."""
     with _explain_reset(sock):
+        # A session ticket or close_notify must not end a wait. macOS refuses options on a closed connection.
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, _READ_BYTES)
         if isinstance(sock, ssl.SSLSocket):
             _send_close_notify(sock)
         # Through the base class, because an SSLSocket would stop decrypting, and so miss an alert.
         socket.socket.shutdown(sock, socket.SHUT_WR)
-        _wait_for_end(sock)
-        while sock.recv(_READ_BYTES):
-            _wait_for_end(sock)
+        _wait_for_tcp_close(sock)
+        while not _is_at_end(sock):
+            _wait_for_tcp_close(sock)
+        _wait_for_tcp_close(sock)  # a reset may follow close_notify, but a collector need not close at all
 
 
-def _wait_for_end(sock: Any) -> None:
-    """Wait until the peer has closed the TCP connection or sent a full buffer. Raises OSError after a reset.
+def _wait_for_tcp_close(sock: Any) -> None:
+    """Wait briefly until the peer closes the connection or sends a full buffer. Raises OSError after a reset.
 
     A reset is the only sign that a collector has closed with unread events, as rsyslog does when it refuses
     a certificate. TLS must not read before this check: the kernel reports a reset only once, and some Pythons
-    (3.11.7) turn it into an ordinary end of file. The low-water mark keeps a session ticket or close_notify
-    from ending the wait.
+    (3.11.7) turn it into an ordinary end of file.
     """
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, _READ_BYTES)
-    wait_read(sock.fileno())  # always yields, so a collector that keeps sending does not block the hub
+    with suppress(TimeoutError):
+        wait_read(sock.fileno(), _TCP_CLOSE_S)  # always yields, so a flood does not block the hub
     if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
         raise OSError(code, os.strerror(code))
+
+
+def _is_at_end(sock: Any) -> bool:
+    """Read once without blocking, and return whether the peer has ended its data. Raises OSError."""
+    sock.settimeout(0.0)
+    try:
+        return not sock.recv(_READ_BYTES)
+    except (BlockingIOError, ssl.SSLWantReadError):
+        return False
+    finally:
+        sock.settimeout(None)
 
 
 def _send_close_notify(sock: Any) -> None:

@@ -249,6 +249,26 @@ def test_a_tls_connection_that_ends_with_a_reset_confirms_nothing(
     assert "certificate" in str(log.reports[0][1]["reason"])
 
 
+def test_close_notify_confirms_even_if_the_collector_keeps_the_connection(ship, collect, tmp_path):
+    collector = collect()
+    context = server_context(tmp_path)
+    has_outcome = Flag()
+
+    def store_and_linger(sock):
+        with context.wrap_socket(sock, server_side=True) as tls:
+            collector.store(tls)
+            gevent.sleep(0.02)  # as across a network, the node is already waiting
+            tls.unwrap()
+            has_outcome.wait()
+
+    collector.handle = store_and_linger
+    log = ship(tmp_path / "spool", collector.url("syslog+tls", confirm_s=0) + f"&ca={tmp_path}/ca.pem")
+    log.emit_numbered(3)
+    wait_until(lambda: log.reports or view(log).sent == 3, "the outcome")
+    has_outcome.set()
+    assert (collector.numbers(), log.reports) == ([0, 1, 2], [])
+
+
 @pytest.mark.parametrize("answer_bytes", [0, 1, 20_000_000])
 @pytest.mark.parametrize("scheme", ["tcp", "syslog+tls"])
 def test_a_collector_may_answer_before_it_closes(
