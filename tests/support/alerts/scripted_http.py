@@ -26,6 +26,8 @@ def scripted_servers() -> Iterator[StartServer]:
         def answer(sock: Any, _: object) -> None:
             with sock.makefile("rb") as asked:
                 begin = asked.readline().decode().split()
+                if not begin:  # a health check that is closed just after connecting sends nothing
+                    return
                 headers = dict(line.decode().strip().split(": ") for line in iter(asked.readline, b"\r\n"))
                 asked.read(int(headers.get("Content-Length", 0)))
             REQUESTS.append((*begin[:2], headers.get("Authorization", "")))
