@@ -36,14 +36,14 @@ _LAN = Links(delay_low_s=0.0001, delay_high_s=0.001)
 _MAX_DRIFT = 0.0001
 _MAX_UPTIME_S = 1e6
 
-_CROWDED_HANDSHAKE_S = 0.007  # measured on each end, among 200 real nodes on two cores
+_CROWDED_HANDSHAKE_S = 0.007  # on each end: 200 real nodes complete about 135 requests/s on two cores
 _COMPETITOR_JOB_S = 0.003
 
 _Link = tuple[Address, Address]
 
 
 def _choose_cpu_limit(plan: Plan) -> CpuLimit:
-    """Return a core for each node, or one for all on which handshakes take `nodes_per_core` into account."""
+    """Return a core for each node, or one shared core whose costs are scaled to `nodes_per_core`."""
     if not plan.nodes_per_core:
         return CpuLimit(cores=plan.nodes, start_s=0.0)
     usual = CpuLimit()
@@ -151,7 +151,7 @@ class HonestCluster:
                     self._set_check_result(node, "refused")
 
     def _compete(self, process: Address, until_s: float) -> None:
-        """Keep a process that is no node runnable until `until_s`."""
+        """Run a busy loop on the shared core until `until_s`, as a process outside the cluster."""
         assert self.world.cpus is not None
         if self.world.now < until_s:
             self.world.cpus.run(process, _COMPETITOR_JOB_S, partial(self._compete, process, until_s))
