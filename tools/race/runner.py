@@ -41,13 +41,12 @@ from tools.launcher import (
     unpack_baseline,
     write_credentials,
 )
+from tools.observations import LISTENING_EVENT, STATE_EVENT, Observation
 from tools.race.systems import (
     DEAD_EVENTS,
     KINSHIP_PYTHON,
-    LISTENING_EVENT,
     MODES,
     SUSPECT_EVENTS,
-    Observation,
     RaceError,
     SystemUnderTest,
     alive_to_all_since,
@@ -437,10 +436,7 @@ def _time_state_change(cluster: RaceCluster, nth: int, rng: Random) -> float:
     cluster.set_state(address, state)
     others = cluster.nodes.keys() - {address}
     observations = cluster.observations[address]
-    return (
-        cluster.wait(lambda: observed_by_all_at(observations, others, ["state_changed"], since, state))
-        - since
-    )
+    return cluster.wait(lambda: observed_by_all_at(observations, others, [STATE_EVENT], since, state)) - since
 
 
 def _time_failure_detection(

@@ -1,15 +1,13 @@
-"""The systems in the comparison benchmark: how to start a node, change its state and parse its log."""
+"""The systems in the comparison benchmark: how to start a node, change its state and read its log."""
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import subprocess
 import sys
 from base64 import b64encode
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from datetime import datetime
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -20,45 +18,11 @@ from typing import Final, NamedTuple
 
 from gossip.client.subprocesses import GOSSIPD_SCRIPT
 from tools.launcher import BASELINE_COMMITS, node_command, serf_command
+from tools.observations import Observation, parse_gossipd_log, parse_serf_log
 
 DEAD_EVENTS = ("member_blacklisted",)
 SUSPECT_EVENTS = ("member_suspected", *DEAD_EVENTS)
 ALIVE_EVENTS = ("member_added", "member_forgiven")
-LISTENING_EVENT = "listener_started"
-_SERF_EVENTS = {"Join": ALIVE_EVENTS[0], "Failed": DEAD_EVENTS[0], "Update": "state_changed"}
-_SERF_LOG_LINE = re.compile(rb"serf: EventMember(Join|Failed|Update): (\S+)")
-
-
-class Observation(NamedTuple):
-    """A log event of the node `observer` about `member`, under gossipd's event name. `at` is Unix time."""
-
-    at: float
-    observer: str
-    event: str
-    member: str
-    state: int | None  # None if the log line has no state
-
-
-def parse_gossipd_log(observer: str, lines: Iterable[bytes], now: float = 0.0) -> Iterator[Observation]:
-    """Yield the observations in lines of gossipd's JSON log. They have timestamps, so `now` is unused."""
-    for line in lines:
-        if b'"member"' in line or b'"listener_started"' in line:
-            fields = json.loads(line)
-            at = datetime.fromisoformat(fields["ts"]).timestamp()
-            yield Observation(
-                at, observer, fields["event"], fields.get("member", observer), fields.get("state")
-            )
-
-
-def parse_serf_log(observer: str, lines: Iterable[bytes], now: float) -> Iterator[Observation]:
-    """Yield the observations in lines of Serf's log, dated `now` because Serf logs only whole seconds."""
-    for line in lines:
-        if match := _SERF_LOG_LINE.search(line):
-            event, member = (part.decode("utf-8") for part in match.groups())
-            is_start = event == "Join" and member == observer
-            yield Observation(
-                now, observer, LISTENING_EVENT if is_start else _SERF_EVENTS[event], member, None
-            )
 
 
 def observed_by_all_at(

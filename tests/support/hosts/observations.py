@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from collections.abc import Collection, Iterator
 from itertools import permutations
 from math import inf
 from pathlib import Path
 
-from tests.support.hosts.systems import MembershipSystem, Observation
+from tests.support.hosts.systems import MembershipSystem
+from tools.observations import Observation
 
 
 class ObservationLog:
@@ -34,7 +36,9 @@ class ObservationLog:
                 lines = log.read().rpartition(b"\n")[0]  # the last one may be unfinished
             if lines:
                 self._logs[path] = observer, at + len(lines) + 1
-                for observation in self._system.parse_log(observer, lines.split(b"\n")):
+                for observation in self._system.parse_log(observer, lines.split(b"\n"), time.time()):
+                    if observation.status is None:
+                        continue
                     self._observations.append(observation)
                     pair = observer, observation.member
                     if observation.status != "suspect" or self._latest_status(*pair) in (

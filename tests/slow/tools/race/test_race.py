@@ -1,4 +1,4 @@
-"""The comparison benchmark: log parsing, result tables, and short runs with real nodes."""
+"""The comparison benchmark: result tables, and short runs with real nodes."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ import pytest
 from tests.support.processes import ROOT
 from tools import doc_tables
 from tools.launcher import write_credentials
+from tools.observations import Observation
 from tools.race import runner
 from tools.race import table as race_table
 from tools.race.runner import (
@@ -29,39 +30,17 @@ from tools.race.runner import (
 from tools.race.systems import (
     DEAD_EVENTS,
     SUSPECT_EVENTS,
-    Observation,
     RaceError,
     SystemUnderTest,
     alive_to_all_since,
     gossipd_system,
     kinship_system,
     observed_by_all_at,
-    parse_gossipd_log,
-    parse_serf_log,
     serf_system,
 )
 from tools.race.table import RaceResult, format_manual_tables, format_report, format_summary, publish
 
 A, B, C = "127.0.0.1:21001", "127.0.0.1:21002", "127.0.0.1:21003"
-OURS = b"""\
-{"ts":"2026-12-17T08:51:30.094712Z","level":"info","event":"listener_started","node":"127.0.0.1:21002","id":"127.0.0.1:21002/1a283330aada0b8/1","listen":"127.0.0.1:21002","trust":"verify"}
-{"ts":"2026-12-17T08:51:30.172083Z","level":"info","event":"pull_finished","node":"127.0.0.1:21002","id":"127.0.0.1:21002/1a283330aada0b8/3","peer":"127.0.0.1:21001","purpose":"join","duration_ms":4.05,"bytes":29,"lines":1,"taken":1,"rejected":{},"end":"empty_line","entries":1}
-{"ts":"2026-12-17T08:51:30.172292Z","level":"info","event":"member_added","node":"127.0.0.1:21002","id":"127.0.0.1:21002/1a283330aada0b8/4","member":"127.0.0.1:21001","state":3,"timestamp":1797497489,"source":"join"}
-{"ts":"2026-12-17T08:51:41.561895Z","level":"warning","event":"member_blacklisted","node":"127.0.0.1:21002","id":"127.0.0.1:21002/1a283330aada0b8/13","member":"127.0.0.1:21001","reason":"left","retry_in_s":9.495}
-"""
-KINSHIP = b"""\
-{"ts": "2026-12-17T08:54:01.250000+00:00", "event": "listener_started", "member": "127.0.0.1:21003", "state": 0}
-{"ts": "2026-12-17T08:54:02.500000+00:00", "event": "state_changed", "member": "127.0.0.1:21001", "state": 4}
-"""  # noqa: E501
-SERF = b"""\
-==> Serf agent running!
-    2026/12/23 04:04:53 [INFO] serf: EventMemberJoin: 127.0.0.1:21002 127.0.0.1
-    2026/12/23 04:04:54 [INFO] agent: Received event: member-join
-    2026/12/23 04:04:54 [INFO] serf: EventMemberJoin: 127.0.0.1:21001 127.0.0.1
-    2026/12/23 04:04:55 [INFO] serf: EventMemberUpdate: 127.0.0.1:21001
-    2026/12/23 04:05:04 [INFO] memberlist: Suspect 127.0.0.1:21001 has failed, no acks received
-    2026/12/23 04:05:08 [INFO] serf: EventMemberFailed: 127.0.0.1:21001 127.0.0.1
-"""
 LIFECYCLE = {
     "joined": [0.25],
     "changed": [0.01, 0.02, 0.5],
@@ -76,25 +55,6 @@ LIFECYCLE = {
 
 def system(name: str, target: int | None = None) -> SystemUnderTest:
     return SystemUnderTest(name, lambda *_: (), limit_index=target)
-
-
-def test_observations_are_parsed_from_each_systems_log() -> None:
-    began = 1797497490.094712
-    assert list(parse_gossipd_log(B, OURS.splitlines())) == [
-        Observation(began, B, "listener_started", B, None),
-        Observation(pytest.approx(began + 0.07758), B, "member_added", A, 3),
-        Observation(pytest.approx(began + 11.467183), B, "member_blacklisted", A, None),
-    ]
-    assert list(parse_gossipd_log(C, KINSHIP.splitlines())) == [
-        Observation(1797497641.25, C, "listener_started", C, 0),
-        Observation(1797497642.5, C, "state_changed", A, 4),
-    ]
-    assert list(parse_serf_log(B, SERF.splitlines(), 7.0)) == [
-        Observation(7.0, B, "listener_started", B, None),
-        Observation(7.0, B, "member_added", A, None),
-        Observation(7.0, B, "state_changed", A, None),
-        Observation(7.0, B, "member_blacklisted", A, None),
-    ]
 
 
 def test_an_event_is_known_to_all_when_the_last_observer_logs_it() -> None:
