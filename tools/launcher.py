@@ -17,11 +17,10 @@ from typing import Any, Final
 from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
 from gossip.lab.load.target import HOST, process_group
 
-BASELINE_VERSION: Final = "0.5.1"  # the reference for idle cost and speed
-DETECTION_BASELINE_VERSION: Final = "0.8.0"  # the reference for failure detection and memory
-BASELINE_COMMITS: Final = {BASELINE_VERSION: "22c545da", DETECTION_BASELINE_VERSION: "5e872c5a"}
-DISCOVERY_BASELINE_VERSION: Final = "0.9.0"  # the reference for `make bench`
-_COMMITS: Final = BASELINE_COMMITS | {DISCOVERY_BASELINE_VERSION: "1f04671e"}
+# The release with which every benchmark compares this checkout. It is pinned: against a baseline that moved
+# with each release, small losses would add up without ever missing a target.
+BASELINE_VERSION: Final = "0.11.0"
+_BASELINE_COMMIT: Final = "2d92441f"
 _ARCHIVES: Final = GOSSIPD_SCRIPT.parent / "tests/compat/released"
 
 
@@ -76,17 +75,23 @@ def write_credentials(directory: Path) -> dict[str, Sequence[str]]:
     return {"plaintext": (), "secret": ("--secret", secret), "passes": ("--secret", host_pass)}
 
 
-def unpack_baseline(directory: Path, version: str = BASELINE_VERSION) -> Path:
-    """Unpack a release with which this checkout is compared, and return the path of its script.
-
-    Both versions are compiled to bytecode, which would otherwise count as CPU time of the first start.
-    """
-    with tarfile.open(_ARCHIVES / f"gossipd-{_COMMITS[version]}.tar.xz") as archive:
+def unpack_release(commit: str, directory: Path) -> None:
+    """Write the files of the release with this commit into `directory`."""
+    with tarfile.open(_ARCHIVES / f"gossipd-{commit}.tar.xz") as archive:
         for member in archive:
             if member.isfile() and (content := archive.extractfile(member)) is not None:
                 path = directory / member.name
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_bytes(content.read())
+
+
+def unpack_baseline(parent: Path) -> Path:
+    """Unpack the baseline into a directory below `parent`, and return the path of its script.
+
+    Both versions are compiled to bytecode, which would otherwise count as CPU time of the first start.
+    """
+    directory = parent / BASELINE_VERSION
+    unpack_release(_BASELINE_COMMIT, directory)
     packages = (directory / "gossip", GOSSIPD_SCRIPT.parent / "gossip")
     subprocess.run((sys.executable, "-m", "compileall", "-q", *packages), check=True, capture_output=True)
     return directory / "gossipd.py"

@@ -11,12 +11,12 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import tarfile
 import tempfile
 from contextlib import suppress
 from pathlib import Path
 
 from tests.support.processes import ROOT, Node, Process
+from tools.launcher import unpack_release
 
 FOLDER = Path(__file__).with_name("released")
 _UNPACKED = ROOT / ".pytest_cache" / "released"  # shared by all workers and runs, and so is the bytecode
@@ -32,19 +32,10 @@ def unpack(commit: str) -> Path:
     if not folder_of(commit).exists():
         _UNPACKED.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=_UNPACKED) as staging:
-            _extract(commit, Path(staging, commit))
+            unpack_release(commit, Path(staging, commit))
             with suppress(OSError):  # another worker was faster
                 Path(staging, commit).rename(folder_of(commit))
     return folder_of(commit)
-
-
-def _extract(commit: str, directory: Path) -> None:
-    with tarfile.open(FOLDER / f"gossipd-{commit}.tar.xz") as sources:
-        for member in sources:
-            if member.isfile():
-                path = directory / member.name
-                path.parent.mkdir(parents=True, exist_ok=True)
-                path.write_bytes(sources.extractfile(member).read())
 
 
 def run_there(commit: str, *command: str | Path, text: str = "") -> str:

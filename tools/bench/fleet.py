@@ -39,20 +39,20 @@ from tools.bench.rows import (
     row_with_baseline,
 )
 from tools.bench.servers import BenchError, measure_cpu_s, run_helper_process
-from tools.launcher import DISCOVERY_BASELINE_VERSION, unpack_baseline
+from tools.launcher import BASELINE_VERSION, unpack_baseline
 
 _MEMBERS = 1000
 _RECORDS_PER_S = 200
 _SETTLE_S = 10.0  # per node; excludes start-up, the first round and the first snapshot
 _IDLE_RATIO_MAX = 1.05  # features that are not in use should cost nothing
-_BUSY_RATIO_MAX = 1.2  # each update now also feeds the host changes, and the ratio varies by a tenth
+_BUSY_RATIO_MAX = 1.15  # the margin is for noise: the ratio varies by a tenth
 
 
 def measure(directory: Path, for_s: float = 60.0, pairs: int = 3) -> list[BenchRow]:
     """Measure a node with many members beside a release: while both receive signed updates, and idle."""
     subject = f"a node with {_MEMBERS:,} members"
-    release = f"in release {DISCOVERY_BASELINE_VERSION}"
-    baseline = unpack_baseline(directory / DISCOVERY_BASELINE_VERSION, DISCOVERY_BASELINE_VERSION)
+    release = f"in release {BASELINE_VERSION}"
+    baseline = unpack_baseline(directory)
     busy, _ = _measure_nodes([GOSSIPD_SCRIPT, baseline], _RECORDS_PER_S, for_s / 3)
     idle, rss_mib = _measure_nodes([GOSSIPD_SCRIPT, baseline] * pairs, 0, for_s)
     busy_label = f"CPU of {subject} that receives {_RECORDS_PER_S} updates per second"

@@ -1,4 +1,4 @@
-"""Benchmark idle nodes beside those of 0.9.0: `python -m tools.bench.idle`.
+"""Benchmark idle nodes beside those of the baseline release: `python -m tools.bench.idle`.
 
 Small clusters of both versions run at the same time with default settings, so that other load on the host
 affects both alike.
@@ -27,21 +27,20 @@ from tools.bench.rows import (
     row_with_baseline,
 )
 from tools.bench.servers import BenchError
-from tools.launcher import DISCOVERY_BASELINE_VERSION, launch, node_command, unpack_baseline
+from tools.launcher import BASELINE_VERSION, launch, node_command, unpack_baseline
 
 _NODES = 5  # enough for four outbound streams each
 _SETTLE_S = 10.0
 _START_TIMEOUT_S = 60.0
 _POLL_S = 0.01
-# Features that are not in use should cost nothing, so the margins are only for noise. `make race` has the
-# comparison with 0.5.1.
+# Features that are not in use should cost nothing, so the margins are only for noise.
 _CPU_RATIO_MAX = 1.15
 _RSS_RATIO_MAX = 1.05
 
 
 def measure(directory: Path, nodes: int = _NODES, for_s: float = 30.0) -> list[BenchRow]:
     """Measure the CPU time to start, and the CPU and memory of an idle node without a shell."""
-    baseline = unpack_baseline(directory / DISCOVERY_BASELINE_VERSION, DISCOVERY_BASELINE_VERSION)
+    baseline = unpack_baseline(directory)
     with _run_clusters([GOSSIPD_SCRIPT, baseline], directory, nodes) as start_cpu_s:
         pids = [*start_cpu_s]
         sleep(min(_SETTLE_S, for_s))
@@ -49,7 +48,7 @@ def measure(directory: Path, nodes: int = _NODES, for_s: float = 30.0) -> list[B
         sleep(for_s)
         idle = [(read_cpu_s(pid) - before[pid]) / for_s for pid in pids]
         rss_mib = read_rss_mib(pids)
-    release = f"in release {DISCOVERY_BASELINE_VERSION}"
+    release = f"in release {BASELINE_VERSION}"
     return [
         row_with_baseline(label, both[::2], both[1::2], formatter, release, target)
         for label, both, formatter, target in (

@@ -1,8 +1,8 @@
 """Compare gossipd with other membership programs: `python -m tools.race.runner [--write FILE]`.
 
-The others are kinship, a library in Python and Rust, and Serf, if it is installed. The idle cost and the
-speed are also compared with those of gossipd 0.5.1, and detection and memory with those of 0.8.0. All run as
-real processes on loopback with default settings. Timings come from the logs, so observing costs little.
+The others are kinship, a library in Python and Rust, and Serf, if it is installed. gossipd is also compared
+with its baseline, an earlier release. All run as real processes on loopback with default settings. Timings
+come from the logs, so observing costs little.
 With `--write`, tables for users replace the text between `<!-- race -->` and `<!-- end of race -->` in FILE.
 If FILE is docs/PERFORMANCE.md, the summary in README.md is rewritten from the same run.
 """
@@ -18,7 +18,7 @@ import subprocess
 import sys
 import tempfile
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from io import RawIOBase
 from itertools import count
@@ -34,13 +34,7 @@ from gossip.common.util import terminal
 from gossip.lab.load.target import HOST, free_ports
 from gossip.lab.load.usage import ProcessUsage, read_usage
 from tools import doc_tables
-from tools.launcher import (
-    BASELINE_COMMITS,
-    DETECTION_BASELINE_VERSION,
-    launch,
-    unpack_baseline,
-    write_credentials,
-)
+from tools.launcher import BASELINE_VERSION, launch, unpack_baseline, write_credentials
 from tools.observations import LISTENING_EVENT, STATE_EVENT, Observation
 from tools.race.systems import (
     DEAD_EVENTS,
@@ -68,6 +62,7 @@ from tools.race.table import (
 _WAIT_S = 90.0
 _POLL_S = 0.05  # also the timing error for logs without exact timestamps
 _SETTLE_S = 10.0
+_STARTS = 3  # with a secret, one cluster may take three times as long to form as the next
 _MASS_START_S = 50.0
 _MASS_START_POLL_S = 0.5
 _MASS_START_TIMEOUT_S = 1200.0
@@ -112,9 +107,7 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--keep-logs", type=Path, metavar="DIR", help="copy each mass start's logs to a new directory in DIR")
     only = parser.add_mutually_exclusive_group().add_argument
     only("--only-mass-start", action="store_true", help="measure only the mass start, and only of gossipd")
-    detection = (
-        f"compare only with gossipd {DETECTION_BASELINE_VERSION}, in the first size, without a mass start"
-    )
+    detection = f"compare only with gossipd {BASELINE_VERSION}, in the first size, without a mass start"
     only("--only-detection", action="store_true", help=detection)
     modes = f"how gossipd's nodes authenticate: {', '.join(MODES)} (default all); CPU ratios need plaintext"
     add("--modes", nargs="+", choices=MODES, default=[*MODES], metavar="MODE", help=modes)
@@ -144,29 +137,14 @@ def _measure(args: argparse.Namespace, directory: Path) -> Iterator[RaceResult]:
 
 
 def _measure_detection(args: argparse.Namespace, directory: Path) -> Iterator[RaceResult]:
-    """Yield the lifecycle of gossipd, and of the release that sets its targets for failure detection."""
+    """Yield the lifecycle of gossipd and of its baseline, which includes failure detection."""
     options = write_credentials(directory)
-    programs = _unpack_baselines(directory, [DETECTION_BASELINE_VERSION])
+    program = unpack_baseline(directory)
     size = args.nodes[0]
     for mode in args.modes:
         if mode != "passes":
-            system = gossipd_system(mode, options[mode])
-            yield RaceResult(system, size, _run_lifecycle(system, size, args))
-            yield from _measure_baselines(programs, mode, options[mode], args)
-
-
-def _unpack_baselines(directory: Path, versions: Iterable[str]) -> dict[str, Path]:
-    """Unpack releases, and return the script of each version."""
-    return {version: unpack_baseline(directory / version, version) for version in versions}
-
-
-def _measure_baselines(
-    programs: dict[str, Path], mode: str, options: Sequence[str], args: argparse.Namespace
-) -> list[RaceResult]:
-    """Return the lifecycle of each unpacked release, in a cluster of the first size."""
-    size = args.nodes[0]
-    systems = [baseline_system(program, version, mode, options) for version, program in programs.items()]
-    return [RaceResult(system, size, _run_lifecycle(system, size, args)) for system in systems]
+            for system in gossipd_system(mode, options[mode]), baseline_system(program, mode, options[mode]):
+                yield RaceResult(system, size, _run_lifecycle(system, size, args))
 
 
 def _measure_mass_starts(args: argparse.Namespace, directory: Path) -> Iterator[RaceResult]:
@@ -180,7 +158,7 @@ def _measure_mass_starts(args: argparse.Namespace, directory: Path) -> Iterator[
 def _measure_systems(args: argparse.Namespace, directory: Path) -> Iterator[RaceResult]:
     """Yield the results of each system and cluster size in turn. `directory` is for temporary files."""
     options = write_credentials(directory)
-    programs = _unpack_baselines(directory, BASELINE_COMMITS)
+    program = unpack_baseline(directory)
     first, *others = args.nodes
     serf = serf_system()
     rivals = [kinship_system(KINSHIP_PYTHON), *([serf] if serf else [])]
@@ -190,9 +168,10 @@ def _measure_systems(args: argparse.Namespace, directory: Path) -> Iterator[Race
         system = gossipd_system(mode, options[mode])
         if mode != "passes":
             # The versions run back to back, because the host's speed varies.
-            released = _measure_baselines(programs, mode, options[mode], args)
+            baseline = baseline_system(program, mode, options[mode])
+            released = RaceResult(baseline, first, _run_lifecycle(baseline, first, args))
             yield _run_all_scenarios(system, first, args)
-            yield from released
+            yield released
         elif args.start:
             yield RaceResult(system, first, _run_mass_start(system, args))
     for system in rivals:
@@ -242,19 +221,22 @@ def measure_lifecycle(
 ) -> Measurements:
     """Start a cluster and measure its convergence, idle cost, update latency and failure detection.
 
-    There are `changes` state changes, then `deaths` nodes are killed and as many frozen. The result's keys
-    are those of the rows in `tools.race.table`.
+    The start is repeated with fresh clusters. The last one gets `changes` state changes, then `deaths` nodes
+    are killed and as many frozen. The result's keys are those of the rows in `tools.race.table`.
     """
+    starts = []
+    for _ in range(_STARTS - 1):
+        with temporary_cluster(system, size) as (cluster, addresses):
+            starts.append(_form_cluster(cluster, addresses))
     with temporary_cluster(system, size) as (cluster, addresses):
-        start_cpu_s = _start_nodes(cluster, addresses)
-        joined_s = cluster.wait(cluster.converged_since) - cluster.all_listen_at()
+        starts.append(_form_cluster(cluster, addresses))
         sleep(_SETTLE_S)
         cpu, wake_ups, rss_bytes = _measure_idle(cluster, rest_s)
         changes_s = [_time_state_change(cluster, nth, rng) for nth in range(changes)]
         killed = [_time_failure_detection(cluster, signal.SIGKILL, rng) for _ in range(deaths)]
         stopped = [_time_failure_detection(cluster, signal.SIGSTOP, rng) for _ in range(deaths)]
         return {
-            "joined": [joined_s],
+            "joined": [joined_s for joined_s, _ in starts],
             "changed": changes_s,
             "suspected": [suspected_s for suspected_s, _ in killed if system.logs_suspicions],
             "killed": [dead_s for _, dead_s in killed],
@@ -262,7 +244,7 @@ def measure_lifecycle(
             "cpu": [cpu],
             "wake_ups": [wake_ups],
             "rss_mib": [rss_bytes / 2**20],
-            "start_cpu": [start_cpu_s],
+            "start_cpu": [cpu_s for _, cpu_s in starts],
             "disk_mb": [system.disk_bytes / 1e6] if system.disk_bytes else [],
             "mistakes": [cluster.count_false_positives()],
         }
@@ -276,8 +258,7 @@ def measure_mass_failure(
     Return the seconds until all others have declared all of those nodes dead, and the number of false deaths.
     """
     with temporary_cluster(system, size) as (cluster, addresses):
-        _start_nodes(cluster, addresses)
-        cluster.wait(cluster.converged_since)
+        _form_cluster(cluster, addresses)
         sleep(_SETTLE_S + rest_s)
         _, dead_s = _time_failure_detection(cluster, signum, rng, victims=size // 2)
         return dead_s, cluster.count_false_positives()
@@ -378,8 +359,11 @@ def _simulate_overload(cluster: RaceCluster) -> float:
     return time()
 
 
-def _start_nodes(cluster: RaceCluster, addresses: Sequence[str]) -> float:
-    """Start the seed node, then all others at once. Return the CPU seconds that the seed took to start."""
+def _form_cluster(cluster: RaceCluster, addresses: Sequence[str]) -> tuple[float, float]:
+    """Start the seed node, then all others at once, and wait until they converge.
+
+    Return the seconds from the last start until then, and the CPU seconds that the seed took to start.
+    """
     seed, *others = addresses
     cpu_s = 0.0
     for started in ([seed], others):
@@ -388,7 +372,7 @@ def _start_nodes(cluster: RaceCluster, addresses: Sequence[str]) -> float:
         if cluster.wait(cluster.all_listen_at) == inf:
             raise RaceError(f"not all nodes listened within {_WAIT_S:.0f} s")
         cpu_s = cpu_s or cluster.total_cpu_s()
-    return cpu_s
+    return cluster.wait(cluster.converged_since) - cluster.all_listen_at(), cpu_s
 
 
 def _measure_idle(cluster: RaceCluster, rest_s: float) -> tuple[float, float, float]:

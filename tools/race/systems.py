@@ -7,7 +7,7 @@ import re
 import subprocess
 import sys
 from base64 import b64encode
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -17,7 +17,7 @@ from threading import Thread
 from typing import Final, NamedTuple
 
 from gossip.client.subprocesses import GOSSIPD_SCRIPT
-from tools.launcher import BASELINE_COMMITS, node_command, serf_command
+from tools.launcher import BASELINE_VERSION, node_command, serf_command
 from tools.observations import Observation, parse_gossipd_log, parse_serf_log
 
 DEAD_EVENTS = ("member_blacklisted",)
@@ -64,7 +64,7 @@ def alive_to_all_since(observations: Iterable[Observation], observers: Iterable[
 KINSHIP_PYTHON: Final = Path(".venv-race/bin/python")
 KINSHIP_PROGRAMS: Final = Path(__file__).with_name("kinship_programs.py")
 # How gossipd's nodes authenticate, and what that adds to the name of the column.
-MODES: Final = {"plaintext": "", "secret": " with a secret", "passes": " with node certificates"}
+MODES: Final = {"plaintext": "", "secret": " with a secret", "passes": " with passes"}
 _REPLY_TIMEOUT_S: Final = 120.0
 _PACKAGE_SIZE_SCRIPT: Final = """
 import sys
@@ -99,8 +99,8 @@ class SystemUnderTest(NamedTuple):
     limit_index: which of a row's limits applies: 0 in plaintext, 1 with TLS, None for other programs.
     shell_command: returns the command line of a node with an interactive shell, given address and socket.
     mass_start_options: further arguments of a node in the mass start.
-    baselines: the names of the systems with which this one is compared, by their version.
-    is_published: whether the manual and the README show this system; false for earlier releases.
+    baseline: the name of the system with which this one is compared, if any.
+    is_published: whether the manual and the README show this system; false for the baseline.
     """
 
     name: str
@@ -112,7 +112,7 @@ class SystemUnderTest(NamedTuple):
     limit_index: int | None = None
     shell_command: Callable[[str, Path], Sequence[str]] | None = None
     mass_start_options: Sequence[str] = ()
-    baselines: Mapping[str, str] = {}
+    baseline: str | None = None
     is_published: bool = True
 
 
@@ -134,18 +134,18 @@ def gossipd_system(mode: str = "plaintext", options: Sequence[str] = ()) -> Syst
         limit_index=int(mode != "plaintext"),
         shell_command=shell_command,
         mass_start_options=("--set", "log.repeat_window_s=0"),  # so that every failed request is logged
-        baselines={version: _baseline_name(version, mode) for version in BASELINE_COMMITS},
+        baseline=_baseline_name(mode),
     )
 
 
-def baseline_system(program: Path, version: str, mode: str, options: Sequence[str]) -> SystemUnderTest:
+def baseline_system(program: Path, mode: str, options: Sequence[str]) -> SystemUnderTest:
     """Return the release that `unpack_baseline` put at `program`, in one of `MODES`."""
     command = partial(node_command, options=options, program=program)
-    return SystemUnderTest(_baseline_name(version, mode), command, is_published=False)
+    return SystemUnderTest(_baseline_name(mode), command, is_published=False)
 
 
-def _baseline_name(version: str, mode: str) -> str:
-    return f"gossipd {version}{MODES[mode]}"
+def _baseline_name(mode: str) -> str:
+    return f"gossipd {BASELINE_VERSION}{MODES[mode]}"
 
 
 def kinship_system(python: Path) -> SystemUnderTest:

@@ -1,7 +1,7 @@
 """The result tables of the comparison benchmark: for the terminal, the manual and the README.
 
-All are written from the same results, so they cannot disagree. Only the terminal shows targets and earlier
-releases.
+All are written from the same results, so they cannot disagree. Only the terminal shows targets and the
+baseline.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from gossip.common.util.program import ROOT
 from tools import doc_tables
-from tools.launcher import BASELINE_VERSION, DETECTION_BASELINE_VERSION
+from tools.launcher import BASELINE_VERSION
 from tools.race.systems import SystemUnderTest
 
 PERFORMANCE_PAGE: Final = ROOT / "docs" / "PERFORMANCE.md"
@@ -43,22 +43,15 @@ class RaceResult(NamedTuple):
     measurements: Measurements
 
 
-def _ratio_row(subject: str, limit: float, version: str = BASELINE_VERSION) -> RaceRow:
-    """Return a row that compares a measurement with that of a release."""
-    return RaceRow(f"{subject}, relative to release {version}", "{:.2f}".format, (limit, limit))
+def _baseline_row(subject: str, limit: float, *, is_only_for_tls: bool = False) -> RaceRow:
+    """Return a row that divides a measurement by that of the baseline."""
+    limits = (inf if is_only_for_tls else limit, limit)
+    return RaceRow(f"{subject}, relative to release {BASELINE_VERSION}", "{:.2f}".format, limits)
 
 
-# For each release, the rows that divide one measurement by that release's, and the key of that measurement.
-_BASELINE_RATIOS: Final = {
-    BASELINE_VERSION: {f"{key}_x": key for key in ("changed", "killed", "stopped", "cpu", "start_cpu")},
-    DETECTION_BASELINE_VERSION: {
-        "killed_detection_x": "killed",
-        "stopped_detection_x": "stopped",
-        "rss_x": "rss_mib",
-    },
-}
 _LIFECYCLE_ROWS: Final = {
-    "joined": RaceRow("the cluster forms, after all nodes have started"),
+    # In plaintext, a cluster that needs more than one tick has left some join to a later round.
+    "joined": RaceRow("the cluster forms, after all nodes have started", limits=(3, inf)),
     "changed": RaceRow("a change reaches all nodes"),
     "suspected": RaceRow("`kill -9`: suspected by all nodes"),
     "killed": RaceRow("`kill -9`: declared dead by all nodes"),
@@ -91,19 +84,27 @@ _MASS_START_ROWS: Final = {
     "crowd_mistakes": RaceRow("live nodes wrongly declared dead", "{:.0f}".format, (0, 0)),
     "recovered": RaceRow("convergence after 20 s of CPU starvation", limits=(30, 30)),
 }
+# By the key of the measurement. Nothing should get worse, so the margins are only for noise: they are narrow
+# where timers or memory decide, and wide where the scheduling of twenty processes on few cores does.
+_BASELINE_ROWS: Final = {
+    # In plaintext, it takes a fraction of a second, of which a ratio shows only noise.
+    "joined": _baseline_row("time to form the cluster", 1.5, is_only_for_tls=True),
+    "changed": _baseline_row("propagation time", 1.3),
+    "killed": _baseline_row("detection of `kill -9`", 1.1),
+    "stopped": _baseline_row("detection of a frozen process", 1.1),
+    "rss_mib": _baseline_row("idle memory", 1.05),
+    "cpu": _baseline_row("idle CPU", 1.3),
+    "start_cpu": _baseline_row("CPU time to start", 1.3),
+}
 _RATIO_ROWS: Final = {
-    "changed_x": _ratio_row("propagation time", 1),
-    "killed_x": _ratio_row("detection of `kill -9`", 1),
-    "stopped_x": _ratio_row("detection of a frozen process", 1),
-    "killed_detection_x": _ratio_row("detection of `kill -9`", 1.1, DETECTION_BASELINE_VERSION),
-    "stopped_detection_x": _ratio_row("detection of a frozen process", 1.1, DETECTION_BASELINE_VERSION),
-    "rss_x": _ratio_row("idle memory", 1, DETECTION_BASELINE_VERSION),
+    **{f"{key}_x": row for key, row in _BASELINE_ROWS.items()},
     "rss_added": RaceRow("idle memory, in addition to plaintext", "{:.1f} MiB".format, (inf, 3)),
-    "cpu_x": _ratio_row("idle CPU", 1.3),
-    "start_cpu_x": _ratio_row("CPU time to start", 2),
     "crowd_cpu_x": RaceRow("CPU time of the mass start, relative to plaintext", "{:.1f}".format, (inf, 4)),
 }
-_TRIALS_NOTE: Final = "Times are medians, with the slowest trial in parentheses."
+_TRIALS_NOTE: Final = (
+    "Two figures are the median and, in parentheses, the worst of several trials. "
+    "A single figure was measured once."
+)
 
 
 def format_report(results: Sequence[RaceResult], crowd: int) -> str:
@@ -160,7 +161,7 @@ def _format_table(
 
 
 def _compute_ratios(result: RaceResult, results: Sequence[RaceResult]) -> Measurements:
-    """Return a column's ratios of medians: to its baselines, and to the mass start in plaintext.
+    """Return a column's ratios of medians: to its baseline, and to the mass start in plaintext.
 
     For TLS, add the memory that it costs. A figure is missing if the run did not include the other column.
     """
@@ -172,9 +173,8 @@ def _compute_ratios(result: RaceResult, results: Sequence[RaceResult]) -> Measur
 
     ratios: dict[str, list[float]] = {}
     for other in results:
-        for version, baseline in result.system.baselines.items():
-            if (other.system.name, other.size) == (baseline, result.size):
-                ratios |= {name: divide(key, other) for name, key in _BASELINE_RATIOS[version].items()}
+        if (other.system.name, other.size) == (result.system.baseline, result.size):
+            ratios |= {f"{key}_x": divide(key, other) for key in _BASELINE_ROWS}
         if other.system.limit_index == 0 and "crowd_cpu" in other.measurements:
             ratios["crowd_cpu_x"] = divide("crowd_cpu", other)
         if (other.system.limit_index, result.system.limit_index, other.size) == (0, 1, result.size):
@@ -225,4 +225,6 @@ def _format_limits(row: RaceRow) -> str:
     plain, tls = ("" if limit == inf else f"at most {row.formatter(limit)}" for limit in row.limits)
     if plain == tls:
         return plain
+    if not tls:
+        return f"in plaintext {plain}"
     return f"{plain}; with TLS {tls}" if plain else f"with TLS {tls}"

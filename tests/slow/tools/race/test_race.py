@@ -89,7 +89,7 @@ def made_up_results():
     late = {"changed": [], "killed": [3.0, inf, inf], "mistakes": [3]}
     late |= {"crowd_joined": [inf], "crowd_cpu": [12], "crowd_mistakes": [7], "recovered": [inf]}
     return [
-        RaceResult(system("gossipd", 0)._replace(baselines={"0.5.1": "old"}), 20, LIFECYCLE | mass_start),
+        RaceResult(system("gossipd", 0)._replace(baseline="old"), 20, LIFECYCLE | mass_start),
         RaceResult(system("old")._replace(is_published=False), 20, {"cpu": [0.0006]}),
         RaceResult(system("gossipd with a secret", 1), 20, LIFECYCLE),
         RaceResult(system("kinship 0.4.0"), 20, LIFECYCLE | late),
@@ -133,7 +133,8 @@ def test_the_manual_shows_neither_targets_nor_earlier_releases(tmp_path, monkeyp
         "| disk, with all packages | 3.3 MB | 3.3 MB | 3.3 MB |",
         "| live nodes wrongly declared dead | 0 | 0 | 3 |",
         "",
-        "Times are medians, with the slowest trial in parentheses.",
+        "Two figures are the median and, in parentheses, the worst of several trials. "
+        "A single figure was measured once.",
         "",
         "| mass start of 200 nodes | gossipd | kinship 0.4.0 |",
         "| --- | --- | --- |",
@@ -146,15 +147,15 @@ def test_the_manual_shows_neither_targets_nor_earlier_releases(tmp_path, monkeyp
 
 
 def test_ratios_need_the_other_column_in_the_same_run() -> None:
-    ours = system("gossipd with a secret", 1)._replace(baselines={"0.5.1": "old"})
+    ours = system("gossipd with a secret", 1)._replace(baseline="old")
     stuck = RaceResult(ours, 20, {"cpu": [0.003], "killed": [2.0], "crowd_joined": [inf], "crowd_cpu": [500]})
     others = [
         RaceResult(system("old"), 20, {"cpu": [0.002], "killed": [2.5]}),
         RaceResult(system("gossipd", 0), 20, {"crowd_cpu": [100]}),
     ]
     rows = format_report([stuck, *others], 200).split("\n")
-    assert "| idle CPU, relative to release 0.5.1 | 1.50 MISSED | - | at most 1.30 |" in rows
-    assert "| detection of `kill -9`, relative to release 0.5.1 | 0.80 | - | at most 1.00 |" in rows
+    assert "| idle CPU, relative to release 0.11.0 | 1.50 MISSED | - | at most 1.30 |" in rows
+    assert "| detection of `kill -9`, relative to release 0.11.0 | 0.80 | - | at most 1.10 |" in rows
     assert (
         "| CPU time of the mass start, relative to plaintext | 5.0 MISSED | 1.0 | with TLS at most 4.0 |"
         in rows
@@ -170,32 +171,48 @@ def test_the_cpu_time_of_finished_children_counts() -> None:
     assert runner._read_children_cpu_s(os.getpid()) == pytest.approx(expected_s)
 
 
-def test_memory_is_compared_with_0_8_0_and_with_plaintext() -> None:
+def test_memory_is_compared_with_the_baseline_and_with_plaintext() -> None:
     results = [
-        RaceResult(system("gossipd", 0)._replace(baselines={"0.8.0": "old"}), 20, {"rss_mib": [42]}),
+        RaceResult(system("gossipd", 0)._replace(baseline="old"), 20, {"rss_mib": [44]}),
         RaceResult(system("old"), 20, {"rss_mib": [40]}),
-        RaceResult(system("gossipd with a secret", 1), 20, {"rss_mib": [45.5]}),
+        RaceResult(system("gossipd with a secret", 1), 20, {"rss_mib": [47.5]}),
     ]
     rows = format_report(results, 0).split("\n")
-    assert "| idle memory, relative to release 0.8.0 | 1.05 MISSED | - | at most 1.00 |" in rows
+    assert "| idle memory, relative to release 0.11.0 | 1.10 MISSED | - | at most 1.05 |" in rows
     assert "| idle memory, in addition to plaintext | - | 3.5 MiB MISSED | with TLS at most 3.0 MiB |" in rows
 
 
-def test_detection_is_compared_with_0_8_0(monkeypatch, capsys):
+def test_forming_a_cluster_has_a_target_with_and_without_a_secret():
+    results = [
+        RaceResult(system("gossipd", 0)._replace(baseline="old"), 20, {"joined": [0.2, 3.2, 3.4]}),
+        RaceResult(system("old"), 20, {"joined": [0.2]}),
+        RaceResult(system("secured", 1)._replace(baseline="old secured"), 20, {"joined": [7.0, 7.7, 19]}),
+        RaceResult(system("old secured"), 20, {"joined": [2.0, 2.2, 9.0]}),
+    ]
+    report = format_report(results, 0)
+    assert (
+        "| 3.2 s (3.4 s) MISSED | 0.2 s | 7.7 s (19 s) | 2.2 s (9 s) | in plaintext at most 3 s |" in report
+    )
+    assert "relative to release 0.11.0 | 16.00 | 3.50 MISSED | with TLS at most 1.50 |" in report
+
+
+def test_detection_is_compared_with_the_baseline(monkeypatch, capsys):
     def measure(racer, *_):
         assert Path(next(part for part in racer.command(A, B, Path()) if part.endswith(".py"))).is_file()
         return (
             {"killed": [2.0], "stopped": [5.0]}
-            if "0.8.0" in racer.name
+            if "0.11.0" in racer.name
             else {"killed": [2.1], "stopped": [6.0]}
         )
 
     monkeypatch.setattr(runner, "measure_lifecycle", measure)
     assert runner.main(["--only-detection", "--modes", "plaintext"]) == 0
     rows = capsys.readouterr().out.splitlines()
-    assert "|  | gossipd, 20 nodes | gossipd 0.8.0, 20 nodes | target |" in rows
-    assert "| detection of `kill -9`, relative to release 0.8.0 | 1.05 | at most 1.10 |" in rows
-    assert "| detection of a frozen process, relative to release 0.8.0 | 1.20 MISSED | at most 1.10 |" in rows
+    assert "|  | gossipd, 20 nodes | gossipd 0.11.0, 20 nodes | target |" in rows
+    assert "| detection of `kill -9`, relative to release 0.11.0 | 1.05 | at most 1.10 |" in rows
+    assert (
+        "| detection of a frozen process, relative to release 0.11.0 | 1.20 MISSED | at most 1.10 |" in rows
+    )
 
 
 @pytest.mark.parametrize("name", ["gossipd", "Serf"])
@@ -207,7 +224,8 @@ def test_the_lifecycle_is_measured_with_three_real_nodes(monkeypatch: pytest.Mon
     assert racer is not None and racer.name.startswith(name) and racer.disk_bytes > 1_000_000
     lifecycle = measure_lifecycle(racer, 3, changes=1, deaths=1, rest_s=3.0, rng=Random(1))
     times = [time for name in ("joined", "changed", "killed", "stopped") for time in lifecycle[name]]
-    assert len(times) == 4 and min(times) > 0 and max(times) < inf
+    assert len(lifecycle["joined"]) == len(lifecycle["start_cpu"]) == 3
+    assert len(times) == 6 and min(times) > 0 and max(times) < inf
     assert len(lifecycle["suspected"]) == racer.logs_suspicions
     assert lifecycle["suspected"] <= lifecycle["killed"]
     assert min(*lifecycle["rss_mib"], *lifecycle["disk_mb"]) > 1
@@ -320,7 +338,7 @@ def test_writing_the_performance_page_updates_the_readme(tmp_path, monkeypatch):
     results = [
         RaceResult(ours, 20, measurements),
         RaceResult(rival, 20, {"cpu": [0.0005]}),
-        RaceResult(system("gossipd with node certificates"), 20, {"crowd_joined": [300]}),
+        RaceResult(system("gossipd with passes"), 20, {"crowd_joined": [300]}),
         RaceResult(ours, 100, measurements),
     ]
     report, summary = format_manual_tables(results, 0), format_summary(results)
