@@ -179,7 +179,7 @@ class Cluster(Members):
             seeds, or on loopback if there are neither seeds nor a secret. For an interface or a network,
             such as `wg0` or `100.64.0.0/10:5001`, the call waits up to a minute for an address.
         name, state, tags: what the node announces about itself. The state is a digit from 0 to 9.
-        secret: the path of a file with the cluster secret, or with a node certificate (a pass) for this host.
+        secret: the path of a file with the cluster secret, or with a pass for this host.
         settings: other settings by section, as in docs/SETTINGS.md: `{"gossip": {"interval_s": 1.0}}`.
             The arguments above override them.
         join_s: how long to wait for the join. A timeout is not an error: the node keeps trying.

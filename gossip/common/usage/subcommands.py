@@ -122,7 +122,7 @@ _TABLE = (
     Subcommand(
         "pass",
         _DEPLOY,
-        "issue a node certificate for joining without the secret",
+        "issue a pass, with which a node joins without the secret",
         "gossip.ops.deploy.secret_commands:issue_pass",
         Needs.GEVENT,
     ),

@@ -93,7 +93,7 @@ def issue_pass(argv: Sequence[str]) -> int:
     """Run `gossipd pass`: print a node certificate with its key, and return the exit status."""
     parser = CommandLineParser(
         prog="gossipd.py pass",
-        description="Print a pass: a node certificate that lets a node at the given addresses join the "
+        description="Print a pass: a certificate that lets a node at the given addresses join the "
         "cluster, but not admit other nodes. A pass can also bind the node's name and tags.",
         epilog="On that host, use the pass instead of the secret: `--secret web-7.pass`. "
         f"Note that {EARLIER_PASS_NOTE}.",
