@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from gossip.server.log.catalogue import CATALOGUE, EventSpec
@@ -27,6 +28,9 @@ from tools.reference.markdown import (
 )
 
 PAGE_FILE: Final = DOCS_DIR / "EVENTS.md"
+_FIELD_HEADER: Final = ("Field", "Type", "Description")
+_RECURRING_MIN: Final = 8  # a field that so many events describe alike is described once
+_FieldRow = tuple[str, str, str]
 
 _INTRODUCTION: Final = """\
 A node logs one JSON object per line, and one line per event. This page lists every event with its fields.
@@ -38,6 +42,12 @@ These fields come first, in this order; `repeated` comes last. The event's own f
 without a value is left out. Static fields from [`log.fields`](SETTINGS.md#logfields) follow `id`.
 
 {common}
+## Recurring fields
+
+These fields mean the same in many events. An event names those that it has, and describes its other fields in
+a table.
+
+{recurring}
 ## Membership changes
 
 | A member | Event |
@@ -74,23 +84,34 @@ def render_page() -> str:
         (code(name), escape(about), ", ".join(link(code(spec.name), spec.name) for spec in by_module[name]))
         for name, about in MODULE_DOCS.items()
     ]
+    counts = Counter(row for spec in CATALOGUE.values() for row in _list_fields(spec))
+    recurring = sorted(row for row, count in counts.items() if count >= _RECURRING_MIN)
     introduction = _INTRODUCTION.format(
         common="\n".join(render_table(("Field", "Description"), common)),
+        recurring="\n".join(render_table(_FIELD_HEADER, recurring)),
         modules="\n".join(render_table(("Module", "Subject", "Events"), modules)),
     )
     lines = [*render_title("Events"), introduction]
     for name, specs in by_module.items():
         lines += [f"## Module {name}", ""]
         for spec in specs:
-            lines += _render_event(spec)
+            lines += _render_event(spec, recurring)
     return join_page(lines)
 
 
-def _render_event(spec: EventSpec) -> Iterator[str]:
-    """Yield an event's heading, description and table of fields."""
+def _render_event(spec: EventSpec, recurring: Collection[_FieldRow]) -> Iterator[str]:
+    """Yield an event's heading, description and fields. The fields in `recurring` are only named."""
     yield from (f"### {spec.name}", "")
     yield from render_text(f"{inspect.getdoc(spec.event)}\n\n{describe_logging(spec)}")
-    rows = [
+    rows = _list_fields(spec)
+    if names := [row[0] for row in rows if row in recurring]:
+        yield from (f"{link('Recurring fields', 'recurring-fields')}: {', '.join(names)}", "")
+    yield from render_table(_FIELD_HEADER, [row for row in rows if row not in recurring])
+
+
+def _list_fields(spec: EventSpec) -> list[_FieldRow]:
+    """Return the name, type and description of each of an event's own fields, in Markdown."""
+    return [
         (
             code(name),
             describe_type(name, hint) + ("; optional" if is_optional else ""),
@@ -98,4 +119,3 @@ def _render_event(spec: EventSpec) -> Iterator[str]:
         )
         for name, hint, is_optional in fields_of(spec.event)
     ]
-    yield from render_table(("Field", "Type", "Description"), rows)

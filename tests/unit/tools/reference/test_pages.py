@@ -103,7 +103,9 @@ def test_every_check_option_is_listed_with_its_range() -> None:
 def test_every_event_has_its_fields_and_its_whole_description() -> None:
     for name, spec in CATALOGUE.items():
         text = section(events, name)
-        assert row_names(text) == set(spec.event.__struct_encode_fields__)
+        named = re.findall(r"`(\w+)`", "".join(re.findall(r"^\[Recurring fields\].*", text, re.MULTILINE)))
+        assert set(named) <= row_names(section(events, "Recurring fields"))
+        assert sorted([*row_names(text), *named]) == sorted(spec.event.__struct_encode_fields__)
         assert " ".join(words(spec.event.__doc__)) in " ".join(words(text))
 
 
