@@ -7,6 +7,7 @@ only if it leaves nobody, as for `web-1 db-1`.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -28,12 +29,12 @@ from gossip.core.views.models import MemberView
 from gossip.server.commands import as_text
 
 _HEALTH_SYNONYMS: Final = {"unsteady": "flapping"}  # the former word still selects members
-# These are about health even while no member has it: `members web-1 dead` must not list a healthy web-1.
+# These are about health even if they are part of a name: `members web-1 ok` must not list broker-1.
 _HEALTH_WORDS: Final = (
     *("ok", "healthy", "unhealthy", "failing", "starting", "drained", "suspect", "unreachable"),
     *("flapping", "unsteady", "distrusted", "dead", "left", "misbehaving", "banned", "blocked"),
 )
-_HEALTH_PREFIX_MIN: Final = 3
+_NUMBER: Final = re.compile("[0-9]+")
 _NARROWED_NOTE: Final = "roll may select more hosts with these words; check with roll --dry-run"
 
 
@@ -102,19 +103,32 @@ def _may_select_more(selector: Selector) -> bool:
 def _select_alternatives(members: Sequence[MemberView], selector: Selector) -> MemberListing:
     """Apply a selector, in which the words about health count as the values of one more key."""
     selector.require_sound_exclusions(members)
-    unnamed = [word for word in selector.names if not select_named(members, word, allow_parts=True)]
-    health = [word for word in unnamed if _is_health_word(word) or _select_by_health(members, [word])]
+    health = find_conditions(members, selector.names)
     selector = selector._replace(names=tuple(word for word in selector.names if word not in health))
     found = selector.select(members, allow_parts=True)
     if health:
         found = _select_by_health(found, health)
-    idle = selector._replace(names=tuple(word for word in unnamed if word not in health))
-    return MemberListing(found, warning=idle.describe_idle_words(members) if found else "")
+    return MemberListing(
+        found, warning=selector.describe_idle_words(members, allow_parts=True) if found else ""
+    )
 
 
-def _is_health_word(word: str) -> bool:
-    is_prefix = len(word) >= _HEALTH_PREFIX_MIN and any(each.startswith(word) for each in _HEALTH_WORDS)
-    return is_prefix or word in _HEALTH_WORDS
+def find_conditions(hosts: Sequence[MemberView], words: Sequence[str]) -> list[str]:
+    """Return the words that narrow a list by its health column or its text, instead of naming more hosts.
+
+    `members web http` lists the web hosts whose check `http` fails. It must list nobody once they have
+    recovered, so a word that names no host is a condition. The exceptions are a pattern, and a word such
+    as `web-9`, which differs from a host's name or address only in its numbers.
+    """
+
+    def is_condition(word: str) -> bool:
+        if has_wildcard(word) or select_named(hosts, word, allow_parts=word not in _HEALTH_WORDS):
+            return False
+        shape = _NUMBER.sub("0", word)
+        known = (text for host in in_slices(hosts) for text in (host.name, host.address, read_ip(host)))
+        return not any(text and _NUMBER.sub("0", text) == shape for text in known)
+
+    return list(filter(is_condition, words))
 
 
 def _select_by_health(members: Sequence[MemberView], words: Sequence[str]) -> list[MemberView]:

@@ -10,7 +10,7 @@ from typing import Any
 from gossip.common.presentation import member_text
 from gossip.common.presentation.member_text import add_scope
 from gossip.common.presentation.phrases import escape_text
-from gossip.common.usage.selector import compile_pattern, parse_selector, select_named
+from gossip.common.usage.selector import compile_pattern, parse_selector
 from gossip.common.util.slices import in_slices, yield_if_due
 from gossip.common.util.tables import align_columns
 from gossip.common.util.typos import find_filter_typo, find_quote_typo
@@ -28,7 +28,7 @@ from gossip.server.commands.registry import (
     UsageError,
     command,
 )
-from gossip.server.commands.selection import list_members, may_narrow, narrow_members
+from gossip.server.commands.selection import find_conditions, list_members, may_narrow, narrow_members
 from gossip.server.commands.status import format_status, is_ready, status_fields
 from gossip.server.problems.cluster_state import read_alerting_state
 
@@ -243,19 +243,20 @@ def _explain(node: NodeApi, args: list[str], *, records: bool = False, json: boo
 def _history(node: NodeApi, args: list[str], *, all: bool = False, json: bool = False) -> CommandResult:
     """Run `history`: list the last day's membership changes, filtered by member or by text."""
     everyone = [*node.members(), *filter_former_members(node.blacklist())]
-    entries = _filter_history(list(node.history), everyone, [*map(normalize_text, args)])
+    entries, warning = _filter_history(list(node.history), everyone, [*map(normalize_text, args)])
     if json:
         rows = [
             {"address": str(each.member), "name": each.name or None, **explain.history_entry_fields(each)}
             for each in entries
         ]
-        return CommandResult((as_json.encode_line(rows),))
+        return CommandResult((as_json.encode_line(rows),), warning=warning)
     if not entries:
         return CommandResult(("this node has recorded no changes",))
     latest = entries if all else entries[-_HISTORY_LINES:]
     earlier = f"({len(entries) - len(latest)} earlier; --all shows them)"
     return CommandResult(
-        (*([earlier] if len(entries) > len(latest) else []), *explain.format_history(latest, everyone))
+        (*([earlier] if len(entries) > len(latest) else []), *explain.format_history(latest, everyone)),
+        warning=warning,
     )
 
 
@@ -331,10 +332,10 @@ def _blacklist(
 
 def _filter_history(
     entries: list[HistoryEntry], hosts: Sequence[MemberView], words: Sequence[str]
-) -> list[HistoryEntry]:
+) -> tuple[list[HistoryEntry], str]:
     """Return the entries that match every word, as in 0.11.0, or else those about the selected hosts.
 
-    A word that names no host is searched for in the text.
+    A word that names no host is searched for in the text. Also return a warning about words without effect.
     """
     selector = parse_selector(words)
     narrowed = entries if may_narrow(selector, hosts) else []
@@ -342,25 +343,20 @@ def _filter_history(
         named = {view.host_id for view in narrow_members(hosts, word)}
         narrowed = [each for each in narrowed if each.host_id in named or _has_text(each, word)]
     if narrowed or not entries:
-        return narrowed
+        return narrowed, ""
     selector.require_sound_exclusions(hosts)
     known = {view.host_id: view for view in in_slices(hosts)}
     if not selector.tags:  # a retired host is only in the history, which does not have its tags
         for each in entries:
             known.setdefault(each.host_id, MemberView(str(each.member), name=each.name))
     hosts = [*known.values()]
-    unnamed = [word for word in selector.names if not select_named(hosts, word, allow_parts=True)]
-    # `dead` is text even if no host has died, whereas an unknown `db-9` is one more name.
-    texts = [
-        word
-        for word in unnamed
-        if word.replace(" ", "").isalpha() or any(_has_text(each, word) for each in entries)
-    ]
+    texts = find_conditions(hosts, selector.names)
     selector = selector._replace(names=tuple(word for word in selector.names if word not in texts))
     selected = {view.host_id for view in selector.select(hosts, allow_parts=True)}
-    return [
+    found = [
         each for each in entries if each.host_id in selected and all(_has_text(each, text) for text in texts)
     ]
+    return found, selector.describe_idle_words(hosts, allow_parts=True) if found else ""
 
 
 def _has_text(entry: HistoryEntry, text: str) -> bool:

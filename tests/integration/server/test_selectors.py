@@ -39,10 +39,14 @@ def members(words):
     return list_names(build_node(), f"members {words}")
 
 
-def history(words):
+def build_node_with_history():
     node = build_node()
     node.history = [HistoryEntry(0, "joined", host.entry.address, host.name) for host in HOSTS]
-    return list_names(node, f"history {words}")
+    return node
+
+
+def history(words):
+    return list_names(build_node_with_history(), f"history {words}")
 
 
 def watch(words):
@@ -119,6 +123,24 @@ def test_a_word_about_health_is_no_alternative_to_a_name():
     assert list_names(node, "members dead left") == "db-1 web-2"
 
 
+@pytest.mark.parametrize("word", ["http", "port80", "disk-space", "1.4", "v42", "'state 9'"])
+def test_a_condition_that_no_host_meets_selects_nobody(word):
+    assert members(f"web {word}") == members(f"web-1 db-1 {word}") == watch(f"web {word}") == ""
+    assert history(f"web {word}") == history(f"web-1 db-1 {word}") == ""
+
+
+def test_the_name_of_a_check_lists_the_hosts_on_which_it_fails():
+    failing = (FailingCheck("http", 1, "HTTP 503"),)
+    unhealthy = replace(HOSTS[2], usable=False, unhealthy_reason="http fails: HTTP 503", failing=failing)
+    assert list_names(build_node([*HOSTS[:2], unhealthy, HOSTS[3]]), "members web db http") == "web-2"
+
+
+def test_a_word_about_health_is_no_part_of_a_name():
+    node = build_node([HOSTS[0], replace(HOSTS[3], name="broker-1")], [DEAD[1]])
+    assert list_names(node, "members web-1 ok") == ""
+    assert list_names(node, "members web-1 lb-1 ok") == "lb-1"
+
+
 @pytest.mark.parametrize("words", ["role!=db,zone=a", "role!=db,lb", "role!==db", "role!=“db”", "!=", "=db"])
 def test_a_malformed_word_is_refused_instead_of_selecting_everybody(words):
     assert run_command(build_node(), f"members {words}").is_usage_error
@@ -131,12 +153,15 @@ def test_a_malformed_word_is_refused_instead_of_selecting_everybody(words):
         ("role!=bd", "role!=bd excludes no member"),
         ("role=web role=bd", "no member matches role=bd"),
         ("web-1 web-9", "no member matches web-9"),
+        ("web-1 10.0.0.99", "no member matches 10.0.0.99"),
+        ("web-1 cache-*", "no member matches cache-*"),
     ],
 )
 def test_a_word_without_effect_is_reported(words, note, capsys):
     assert run_command(build_node(), f"members {words}").warning == note
     assert run_command(build_node(), f"members {words} --json").warning == note
     assert history(words) == members(words)
+    assert run_command(build_node_with_history(), f"history {words}").warning == note
     if "=" in words:
         assert describe_idle_tags(decode_view({"rows": to_builtins(HOSTS)}), words.split()) == note
     assert roll(words) == members(words)

@@ -238,6 +238,8 @@ def test_a_tag_may_be_named_like_a_property_of_every_object(page: Page) -> None:
 @pytest.mark.parametrize("page", [_EXAMPLE_HOSTS], indirect=True)
 def test_the_filter_selects_as_the_commands_do_and_still_searches_the_text(page: Page) -> None:
     searches = [("WEB zone=B", "web-2"), ("role=w", "web-1 web-2"), ("web dead", ""), ("(*[", "")]
+    searches += [(f"web {word}", "") for word in ("failing", "timeout", "1.9")]
+    searches += [("web-1 web-9", "web-1"), ("web-1 cache-*", "web-1"), ("web-1 ok", "web-1")]
     for words, names in [*SELECTIONS, *searches, ("lb db healthy", "db-1 lb-1")]:
         page.fill("#filter", words)
         assert sorted(page.locator("tbody tr[id] th").all_text_contents()) == names.split(), words
