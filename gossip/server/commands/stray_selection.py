@@ -53,7 +53,7 @@ def _explain_other_host(
         is_leading = is_leading and (is_tag or bool(_find_named(word, hosts)))
         if is_tag or is_leading:
             selection.append(word)
-    tags = parse_selector(word for word in selection if "=" in word)
+    tags = parse_selector(word for word in selection if _looks_like_tag(word, hosts))
     selected = [host for word in selection for host in _find_named(word, hosts)]
     if tags.tags:
         selected += tags.select(hosts)
@@ -81,7 +81,7 @@ def _explain_missing_option(
     tags = [word for word in doubtful if _looks_like_tag(word, hosts)]
     names = []
     if "--tag" not in options and "--to" not in options:  # in `ask ping db-1 --to web-1`, db-1 is text
-        names = [word for word in doubtful if word.strip("*?") and _find_named(word, hosts)]
+        names = [word for word in doubtful if _find_named(word, hosts)]
     if not tags and not names:
         return []
     intended = [word for word in args if word not in (*tags, *names)]
@@ -114,9 +114,13 @@ def _looks_like_tag(word: str, hosts: Sequence[MemberRow]) -> bool:
 
 
 def _find_named(word: str, hosts: Sequence[MemberRow]) -> list[MemberRow]:
-    """Return the hosts that a word such as `web-1:` or `web-1,web-2` names. A number is not a port here."""
-    names = normalize_text(word).removesuffix(":").split(",")
-    return [host for name in names if not name.isdigit() for host in select_named(hosts, name)]
+    """Return the hosts that a word such as `web-1:` or `web-1,web-2` names.
+
+    A number is not a port here, and mere punctuation, such as `***` or `*.*`, is no pattern.
+    """
+    parts = normalize_text(word).removesuffix(":").split(",")
+    names = [part for part in parts if any(map(str.isalnum, part)) and not part.isdigit()]
+    return [host for name in names for host in select_named(hosts, name)]
 
 
 def _join(words: Sequence[str]) -> str:
