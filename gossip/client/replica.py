@@ -73,12 +73,18 @@ class Replica:
         self._rows_since_request = {}
 
     def apply_full_sync(
-        self, rows: Iterable[ControlMessage], unverified: Container[str] = (), allow: Sequence[str] = ()
+        self,
+        rows: Iterable[ControlMessage],
+        unverified: Container[str] | None = (),
+        allow: Sequence[str] = (),
     ) -> None:
         """Replace the members by the node's full list, and emit events for the differences.
 
         Rows received since `begin_full_sync` override the list. A member that is not listed is reported as
         dead, unless it is `unverified` or outside the node's `allow`. A frozen replica discards the list.
+
+        `unverified` is None for a node up to 0.11.0, whose list may lack a live member without saying so.
+        Such a member has left, as in that release, because a false death could start a failover.
         """
         current = {row.address: row for row in map(MemberRow, rows)} | (self._rows_since_request or {})
         self._rows_since_request = None
@@ -88,11 +94,11 @@ class Replica:
         events: list[Event] = []
         current = {address: row for address, row in current.items() if row.status != "unknown"}
         unlisted = [member for address, member in self.snapshot.members.items() if address not in current]
-        self.awaited = {member.address for member in unlisted if member.address in unverified}
+        self.awaited = {member.address for member in unlisted if member.address in (unverified or ())}
         for member in unlisted:
             has_moved = member.address == self.snapshot.own_address
             is_excluded = bool(allow) and not is_in_networks(Address.parse(member.address).host, tuple(allow))
-            if has_moved or is_excluded:
+            if has_moved or is_excluded or unverified is None:
                 changes[member.address] = None
                 events.append(MemberLeft(replace(member, health="left")))
             elif member.address not in self.awaited:

@@ -50,7 +50,7 @@ class SharedOverview:
             if self._latest_build <= begun_before_request:
                 self._builds_begun += 1
                 reasons = self._why_incomplete(), self._why_waiting()  # first, because the build may yield
-                unverified = self._list_unverified() or UNSET
+                unverified = self._list_unverified()
                 allow = self._settings.current.gossip.allow or UNSET
                 message = protocol.OverviewMessage(0, build_overview(self._node), *reasons, unverified, allow)
                 self._tail = protocol.encode_message(message).removeprefix(_HEAD % 0)

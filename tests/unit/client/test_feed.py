@@ -337,6 +337,17 @@ def test_a_forked_program_keeps_its_members_until_the_restarted_node_has_verifie
     assert [*iter(lambda: events.take(0), None)] == [EventsLost(0)]
 
 
+@pytest.mark.parametrize(("explanation", "health"), [({"unverified": []}, "dead"), ({}, "left")])
+def test_an_unlisted_member_is_dead_only_if_the_node_would_report_it_as_unverified(explanation, health):
+    rows = to_builtins(FakeNodeApi().members())
+    feed = Feed("", str(OWN), None)
+    feed.replica.apply_full_sync(rows)
+    feed.subscribe(events := Events())
+    listed = [row for row in rows if row["address"] != str(PEER)]
+    feed._handle_full_sync({"incomplete": None, "waiting": None, "picture": {"rows": listed}} | explanation)
+    assert [event.member.health for event in iter(lambda: events.take(0), None)] == [health]
+
+
 def test_a_request_that_a_stopping_node_left_unanswered_is_repeated(serve: ControlFactory) -> None:
     served = serve()
     with following(served) as feed:

@@ -33,3 +33,8 @@ def test_the_reply_explains_why_a_member_may_have_no_row():
     shared = SharedOverview(FakeNodeApi(), settings, lambda: None, lambda: None, lambda: ["10.0.0.9:5001"])
     reply = json.loads(b"".join(shared.encode_response(1)))
     assert (reply["unverified"], reply["allow"]) == (["10.0.0.9:5001"], ["10.0.0.0/8"])
+
+
+def test_an_empty_list_of_unverified_members_is_sent_too():
+    shared = SharedOverview(FakeNodeApi(), LiveSettings(Settings()), lambda: None, lambda: None, list)
+    assert json.loads(b"".join(shared.encode_response(1)))["unverified"] == []
