@@ -38,6 +38,7 @@ _COLOUR = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[()]\w)")
 _NOISE = re.compile(
     r"\b[Ww]arning(:|\])|^(  |\++ |Traceback \(|--\d|Resolving |Connecting to .*(connected\.|\))$)|--:--:--"
 )
+_PERFORMANCE_DATA = re.compile(r"\| ?('[^']+'|[^\s'=|]+)=[-\d.U][^|;]*;[^|]*$")  # as in `|time=0.2s;5;10`
 
 
 def run_check(
@@ -108,6 +109,10 @@ def _run_exec_check(program: Sequence[str], timeout_s: float) -> str | None:
 
 
 def _failure_line(output: str) -> str:
-    """Return the first line of a program's output that is not noise, or else its first line."""
+    """Return the first line of a program's output that is not noise, or else its first line.
+
+    A Nagios plugin's performance data is omitted, or a shortened reason would keep that instead of the cause.
+    """
     lines = [line for line in re.split(r"[\r\n]+", _COLOUR.sub("", output)) if line.strip()] or [""]
-    return next((line for line in lines if not _NOISE.search(line)), lines[0]).strip()
+    line = next((line for line in lines if not _NOISE.search(line)), lines[0])
+    return _PERFORMANCE_DATA.sub("", line).strip()

@@ -143,6 +143,12 @@ def test_a_service_fails_and_recovers(page: str, tmp_path: Path, monkeypatch: py
     ("program", "why"),
     [
         ("printf '\\033[1;31mCRITICAL\\033[0m: disk full\\r\\nmore\\n'; exit 2", "CRITICAL: disk full"),
+        (
+            "echo 'DISK CRITICAL - /var 3% free| /var=16106B;1331;1497;0;1664'; exit 2",
+            "DISK CRITICAL - /var 3% free",
+        ),
+        ("echo 'HTTP CRITICAL: 503 |time=0.1s;;;0;10 size=312B;;;0;'; exit 2", "HTTP CRITICAL: 503"),
+        ("echo 'level=error | code=500'; exit 2", "level=error | code=500"),
         ("curl -f http://127.0.0.1:{port}/", "curl: (7) Failed to connect to 127.0.0.1 port"),
         ("sh -xc 'ls /no/such'", "ls: cannot access '/no/such': No such file"),
         ("curl -f {page}", "curl: (22) The requested URL returned error: 503"),
