@@ -44,7 +44,7 @@ def closed_error(
 
 
 @contextmanager
-def _explain_reset(sock: Any) -> Iterator[None]:
+def _explain_reset(sock: Any, hint: str = "") -> Iterator[None]:
     """Replace the error of a broken connection by the collector's TLS alert, or else by `closed_error`."""
     try:
         yield
@@ -52,7 +52,7 @@ def _explain_reset(sock: Any) -> Iterator[None]:
         if not isinstance(error, ConnectionError | ssl.SSLEOFError) and error.errno != errno.ENOTCONN:
             raise
         _is_open(sock)
-        raise closed_error(sock) from error
+        raise closed_error(sock, hint=hint) from error
 
 
 def send(sock: Any, data: bytes) -> None:
@@ -84,7 +84,7 @@ def _is_open(sock: Any) -> bool:
 
 def shutdown_and_drain(sock: Any) -> None:
     """Half-close a connection, then read until the peer closes it. Raises OSError, as after a reset."""
-    with _explain_reset(sock):
+    with _explain_reset(sock, "if it always closes with a reset, set confirm=sent"):
         # A session ticket or close_notify must not end a wait. macOS refuses options on a closed connection.
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, _READ_BYTES)
         if isinstance(sock, ssl.SSLSocket):

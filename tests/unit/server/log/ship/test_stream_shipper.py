@@ -246,7 +246,8 @@ def test_a_tls_connection_that_ends_with_a_reset_confirms_nothing(
     log.emit_numbered(3)
     wait_until(lambda: log.reports or view(log).sent, "the outcome")
     assert (view(log).sent, view(log).lag_events) == (0, 3)
-    assert "certificate" in str(log.reports[0][1]["reason"])
+    reason = str(log.reports[0][1]["reason"])
+    assert "certificate" in reason and "confirm=sent" in reason
 
 
 def test_close_notify_confirms_even_if_the_collector_keeps_the_connection(ship, collect, tmp_path):
