@@ -192,6 +192,21 @@ def _load_planned(argv: Sequence[str]) -> tuple[Settings, Sequence[str]]:
     return settings, args.config
 
 
+def _require_security_kept(settings: Settings, files: Sequence[str]) -> None:
+    """Raise ConfigError if the node would be open to all because its package lacks the clone's settings.
+
+    Packages up to 0.11.0 contained them, so an upgrade would otherwise turn a secured node into an open one.
+    """
+    from gossip.common.config.errors import ConfigError
+    from gossip.common.config.lint import find_omitted_security
+
+    if omitted := find_omitted_security(files):
+        from gossip.server.problems.security import is_open_to_all
+
+        if is_open_to_all(settings):
+            raise ConfigError(f"anyone could join this node, because {omitted}")
+
+
 def run_node(args: argparse.Namespace) -> int:
     """Run a node until it stops, or only validate its settings (`--check-config`); return the exit status."""
     with defer_interrupt():
@@ -199,6 +214,7 @@ def run_node(args: argparse.Namespace) -> int:
         from gossip.server.log.catalogue import find_shadowed_fields
 
     settings, source = _load_node_settings(args, may_wait=not args.check_config)
+    _require_security_kept(settings, args.config or ())
     warnings = [
         *args.warnings,
         *find_omitted_edits(args.config or ()),

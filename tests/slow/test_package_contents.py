@@ -146,6 +146,43 @@ def test_an_upgrade_removes_no_file_that_the_settings_need(tmp_path, name, is_re
     assert (tmp_path / path).exists()
 
 
+def test_an_upgrade_keeps_a_directory_that_the_settings_need_and_names_what_it_removes(tmp_path):
+    shipped = "opt/gossipd/lib/gossip/shipped"
+    create(tmp_path / shipped / "hooks.d/10-reload")
+    command = [*GOSSIPD, *install_command(tmp_path)]
+    refused = launch.run([*command, "--set", f"hooks.run=run-parts /{shipped}/hooks.d/"])
+    assert (refused.returncode, "which this upgrade would remove" in refused.stderr) == (1, True)
+    assert f"would remove /{shipped}/hooks.d/10-reload" in launch.run([*command, "--dry-run"]).stdout
+    assert (tmp_path / shipped / "hooks.d/10-reload").exists()
+    assert f"removing /{shipped}/hooks.d/10-reload" in launch.run(command).stdout
+    assert not (tmp_path / shipped / "hooks.d").exists()
+    assert "remov" not in launch.run(command).stdout
+
+
+@pytest.mark.parametrize(
+    ("edit", "is_secured"),
+    [
+        ('tls.secret = "cluster.secret"', True),
+        ('gossip.allow = ["10.0.0.0/8"]', True),
+        ('node.name = "a"', False),
+    ],
+)
+def test_a_node_that_only_the_omitted_edits_secured_does_not_start_open(tmp_path, edit, is_secured):
+    clone = copy_project(tmp_path / "clone")
+    (clone / "config/gossipd.toml").write_text(edit)
+    package = image(image(clone, tmp_path / "first"), tmp_path / "second")
+
+    def check(*options):
+        return launch.run([sys.executable, str(package / "gossipd.py"), "--check-config", *options])
+
+    public = ("--listen", "0.0.0.0:5001", "--set", "node.advertise=192.0.2.7:5001")
+    done = check(*public)
+    assert (done.returncode, "anyone could join" in done.stderr) == (2 * is_secured, is_secured)
+    assert check().returncode == 0, "a trial on loopback"
+    assert check(*public, "--set", "gossip.allow=192.0.2.0/24").returncode == 0
+    assert check(*public, "--config", "/dev/null").returncode == 0
+
+
 def test_install_warns_of_a_debian_package_until_that_is_upgraded(tmp_path):
     package = tmp_path / "usr/lib/gossipd/lib/python3.11/site-packages/gossip"
     command = ["gossipd.py", *install_command(tmp_path), "--dry-run"]

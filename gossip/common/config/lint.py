@@ -13,7 +13,7 @@ from gossip.common.config.loader import SETTINGS, ConfigError, get_setting_value
 from gossip.common.config.shell_operators import find_shell_operator_warning
 from gossip.common.config.sinks import find_misplaced_options
 from gossip.common.util.formatting import abbreviate, format_value
-from gossip.common.util.manifest import omits_edits
+from gossip.common.util.manifest import omits_edits, omits_security
 from gossip.common.util.program import SHIPPED_DIR
 from gossip.common.util.typos import did_you_mean, find_quote_typo, find_tag_typo
 from gossip.core.redaction import redact_to_hosts
@@ -47,14 +47,25 @@ def find_setting_warnings(settings: Settings, *, is_typed: bool = True) -> Itera
 
 
 def find_omitted_edits(paths: Iterable[str]) -> Iterator[str]:
-    """Yield a warning for each of this package's own files in `paths` that was edited before the build."""
-    for path in paths:
-        file = Path(os.path.realpath(path))
-        if file.parent == SHIPPED_DIR and omits_edits(file):
-            yield (
-                f"this package was built from a clone with an edited config/{file.name}, and does not "
-                "contain those settings; copy the edited file to this host, and name it with --config"
-            )
+    """Return a warning for each of this package's own files in `paths` that was edited before the build."""
+    return map(_describe_omitted_edits, filter(omits_edits, _select_shipped(paths)))
+
+
+def find_omitted_security(paths: Iterable[str]) -> str | None:
+    """Return the first warning of `find_omitted_edits` about a file that kept strangers out, if any."""
+    return next(map(_describe_omitted_edits, filter(omits_security, _select_shipped(paths))), None)
+
+
+def _select_shipped(paths: Iterable[str]) -> list[Path]:
+    files = (Path(os.path.realpath(path)) for path in paths)
+    return [file for file in files if file.parent == SHIPPED_DIR]
+
+
+def _describe_omitted_edits(file: Path) -> str:
+    return (
+        f"this package was built from a clone with an edited config/{file.name}, and does not "
+        "contain those settings; copy the edited file to this host, and name it with --config"
+    )
 
 
 def _find_typos(settings: Settings) -> Iterator[str]:

@@ -21,6 +21,10 @@ _ROOT: Final = Path(__file__).resolve().parents[3]
 _ORIGINALS: Final = "gossip/common/config/originals"
 ORIGINALS_DIR: Final = _ROOT / _ORIGINALS
 _INSTALLED_DIRS: Final = {"config": "gossip/shipped", "docs": "gossip/manual"}
+# The kinds of marker files, which tell a package what its settings files lack.
+_EDITED: Final = "edited"
+_SECURED: Final = "secured"
+_RESTRICTING_SETTINGS: Final = (("tls", "secret"), ("tls", "cert"), ("gossip", "allow"))
 
 
 def list_project_files() -> dict[str, Path]:
@@ -32,8 +36,10 @@ def list_project_files() -> dict[str, Path]:
     is_installed = (_ROOT / _INSTALLED_DIRS["config"]).is_dir()
     files = {name: _ROOT / (_installed_name(name) if is_installed else name) for name in names}
     for name in ("gossipd.toml", "production.toml"):
-        if _is_edited(files[f"config/{name}"]) or (_ROOT / _marker_name(name)).exists():
-            files[_marker_name(name)] = ORIGINALS_DIR / "README.txt"
+        for kind, applies in ((_EDITED, _is_edited), (_SECURED, _restricts_members)):
+            marker = _marker_name(name, kind)
+            if applies(files[f"config/{name}"]) or (_ROOT / marker).exists():
+                files[marker] = ORIGINALS_DIR / "README.txt"
         files[f"config/{name}"] = ORIGINALS_DIR / name
     return {name: path for name, path in files.items() if path.is_file()}
 
@@ -57,7 +63,12 @@ def omits_edits(file: Path) -> bool:
 
     It does not once the user has replaced it, as by a mount in a container.
     """
-    return (_ROOT / _marker_name(file.name)).exists() and not _is_edited(file)
+    return (_ROOT / _marker_name(file.name, _EDITED)).exists() and not _is_edited(file)
+
+
+def omits_security(file: Path) -> bool:
+    """Return whether `omits_edits` holds, and the file in the clone had a credential or an allow list."""
+    return omits_edits(file) and (_ROOT / _marker_name(file.name, _SECURED)).exists()
 
 
 def _installed_name(name: str) -> str:
@@ -65,8 +76,18 @@ def _installed_name(name: str) -> str:
     return _INSTALLED_DIRS.get(top, top) + slash + rest
 
 
-def _marker_name(name: str) -> str:
-    return f"{_ORIGINALS}/{name}.edited"
+def _marker_name(name: str, kind: str) -> str:
+    return f"{_ORIGINALS}/{name}.{kind}"
+
+
+def _restricts_members(file: Path) -> bool:
+    """Return whether a settings file was edited, and has a setting that keeps strangers out."""
+    try:
+        settings = tomllib.loads(file.read_text("utf-8-sig"))
+        is_restricted = any(settings.get(section, {}).get(key) for section, key in _RESTRICTING_SETTINGS)
+    except (OSError, ValueError, AttributeError):  # no node could have started with this file
+        return False
+    return is_restricted and _is_edited(file)
 
 
 def _is_edited(file: Path) -> bool:

@@ -21,14 +21,32 @@ OLD_PACKAGE_WARNING: Final = (
 
 
 def require_no_needed_file(settings: Settings, target: InstallTarget, *, gets_new_copy: bool) -> None:
-    """Raise DeployError if a setting names a file, such as a secret, that would go with the old copy."""
+    """Raise DeployError if a setting names a file, such as a secret, that would go with the old copy.
+
+    The same goes for a directory with such a file, as for `run-parts`.
+    """
     remaining = list_installed_files() if gets_new_copy else {}
     for name in re.findall(rf"{COPY_DIR}/(gossip/[\w./-]+)", repr(settings)):
-        if name not in remaining and target.locate(f"{COPY_DIR}/{name}").is_file():
+        if any(file not in remaining for file in _list_copied_files(target, name)):
             raise DeployError(
                 f"the settings name {COPY_DIR}/{name}, which this upgrade would remove; nothing was changed. "
-                f"Copy the file to {CONFIG_DIR}, and change the setting"
+                f"Copy it to {CONFIG_DIR}, and change the setting"
             )
+
+
+def list_added_files(target: InstallTarget) -> list[str]:
+    """Return the files of the target's copy that came from a clone's config/, and that no new copy has."""
+    remaining = list_installed_files()
+    names = _list_copied_files(target, "gossip/shipped")
+    return [f"{COPY_DIR}/{name}" for name in names if name not in remaining]
+
+
+def _list_copied_files(target: InstallTarget, name: str) -> list[str]:
+    """Return the files at or below a path in the target's copy. All paths are relative to that copy."""
+    copy = target.locate(COPY_DIR)
+    paths = [copy / name, *sorted((copy / name).rglob("*"))]
+    files = (path for path in paths if path.is_file() and "__pycache__" not in path.parts)
+    return [str(path.relative_to(copy)) for path in files]
 
 
 def has_old_package(target: InstallTarget) -> bool:

@@ -27,6 +27,8 @@ from gossip.common.util.program import (
     render_systemd_unit,
 )
 from gossip.common.util.terminal import print_lines
+from gossip.core.settings import Settings
+from gossip.core.text import printable
 from gossip.ops.deploy import DeployError, former_copies, layout, systemd_unit
 from gossip.ops.deploy.bootstrap import REPORT_VARIABLE
 from gossip.ops.deploy.install_checks import check_installation
@@ -92,7 +94,7 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     todo = [resource for resource in wanted if not target.is_up_to_date(resource)]
     changed = {*obsolete, *(resource.path for resource in todo)}
     if COPY_DIR in changed:
-        former_copies.require_no_needed_file(settings, target, gets_new_copy=location.is_copy)
+        _review_old_copy(args, settings, target, gets_new_copy=location.is_copy)
     has_systemd = target.is_live_system and systemd_unit.has_systemd()
     target.has_begun = not args.dry_run
     if has_systemd:
@@ -178,6 +180,15 @@ def _remove(paths: Iterable[str], args: argparse.Namespace, target: InstallTarge
         if not args.dry_run:
             target.remove(path)
         _print_line(f"{'would remove' if args.dry_run else 'removed'} {_describe_path(path)}")
+
+
+def _review_old_copy(
+    args: argparse.Namespace, settings: Settings, target: InstallTarget, *, gets_new_copy: bool
+) -> None:
+    """Name the operator's files that go with the old copy. Raise DeployError if the settings need one."""
+    former_copies.require_no_needed_file(settings, target, gets_new_copy=gets_new_copy)
+    for path in former_copies.list_added_files(target):
+        _print_line(f"{'would remove' if args.dry_run else 'removing'} {printable(path)}")
 
 
 def _describe_path(path: str) -> str:
