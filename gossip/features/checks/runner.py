@@ -38,7 +38,9 @@ _COLOUR = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[()]\w)")
 _NOISE = re.compile(
     r"\b[Ww]arning(:|\])|^(  |\++ |Traceback \(|--\d|Resolving |Connecting to .*(connected\.|\))$)|--:--:--"
 )
-_PERFORMANCE_DATA = re.compile(r"\| ?('[^']+'|[^\s'=|]+)=[-\d.U][^|;]*;[^|]*$")  # as in `|time=0.2s;5;10`
+# What a Nagios plugin appends, such as `|time=0.2s;5;10`. A shortened reason keeps its end, so this would
+# displace the cause. Ordinary output, such as `FAIL | rc=2; not mounted`, has a space or a word instead.
+_PERFORMANCE_DATA = re.compile(r"\| ?('[^']+'|[^\s'=|]+)=[-\d.U][^\s|;]*;[-\d.:~@;][^|]*$")
 
 
 def run_check(
@@ -103,16 +105,13 @@ def _run_exec_check(program: Sequence[str], timeout_s: float) -> str | None:
     if monotonic() >= began + timeout_s:  # after a timeout, the output is not the reason
         return problem
     text = output.decode("utf-8", "replace")
-    reason = redact_passwords(_failure_line(text), program) or problem
+    line = redact_passwords(_failure_line(text), program)
+    reason = _PERFORMANCE_DATA.sub("", line).rstrip() or problem
     hint = explain_failure(program, f"{text}\n{problem}", read_sandbox(os.environ))
     return shorten_middle(f"{hint} ({reason})" if hint else reason, MAX_CAUSE_CHARS)
 
 
 def _failure_line(output: str) -> str:
-    """Return the first line of a program's output that is not noise, or else its first line.
-
-    A Nagios plugin's performance data is omitted, or a shortened reason would keep that instead of the cause.
-    """
+    """Return the first line of a program's output that is not noise, or else its first line."""
     lines = [line for line in re.split(r"[\r\n]+", _COLOUR.sub("", output)) if line.strip()] or [""]
-    line = next((line for line in lines if not _NOISE.search(line)), lines[0])
-    return _PERFORMANCE_DATA.sub("", line).strip()
+    return next((line for line in lines if not _NOISE.search(line)), lines[0]).strip()
