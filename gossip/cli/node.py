@@ -203,7 +203,8 @@ def _require_security_kept(settings: Settings, files: Sequence[str]) -> None:
     if omitted := find_omitted_security(files):
         from gossip.server.problems.security import is_open_to_all
 
-        if is_open_to_all(settings):
+        # A node that only prefers TLS was given its credential in another way, and was open before too.
+        if is_open_to_all(settings) and settings.tls.mode != "prefer":
             raise ConfigError(f"anyone could join this node, because {omitted}")
 
 

@@ -181,6 +181,9 @@ def test_a_node_that_only_the_omitted_edits_secured_does_not_start_open(tmp_path
     assert check().returncode == 0, "a trial on loopback"
     assert check(*public, "--set", "gossip.allow=192.0.2.0/24").returncode == 0
     assert check(*public, "--config", "/dev/null").returncode == 0
+    secret = tmp_path / "cluster.secret"
+    secret.write_text(launch.run([*GOSSIPD, "secret"]).stdout)
+    assert check(*public, "--secret", str(secret), "--set", "tls.mode=prefer").returncode == 0
 
 
 def test_install_warns_of_a_debian_package_until_that_is_upgraded(tmp_path):
