@@ -69,9 +69,9 @@ a table.
 {modules}
 ## Repeated events
 
-Repeats are rate-limited so that a recurring fault cannot fill the disk. The node writes the first five
-repeats within ten seconds, and then one summary line with the number of remaining events in `repeated`.
-To count events, add up `repeated`, using 1 for a line without it.
+If an event says what counts as a repeat, it is rate-limited, so that a recurring fault cannot fill the disk.
+The node writes the first five repeats within ten seconds, and then one summary line with the number of
+remaining events in `repeated`. To count events, add up `repeated`, using 1 for a line without it.
 [`log.repeat_window_s`](SETTINGS.md#logrepeat_window_s) and the two settings after it change the limits.
 """
 
@@ -102,7 +102,7 @@ def render_page() -> str:
 def _render_event(spec: EventSpec, recurring: Collection[_FieldRow]) -> Iterator[str]:
     """Yield an event's heading, description and fields. The fields in `recurring` are only named."""
     yield from (f"### {spec.name}", "")
-    yield from render_text(f"{inspect.getdoc(spec.event)}\n\n{describe_logging(spec)}")
+    yield from render_text(f"{inspect.getdoc(spec.event)}\n\n{describe_logging(spec, is_brief=True)}")
     rows = _list_fields(spec)
     if names := [row[0] for row in rows if row in recurring]:
         yield from (f"{link('Recurring fields', 'recurring-fields')}: {', '.join(names)}", "")

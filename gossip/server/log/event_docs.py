@@ -270,11 +270,16 @@ def describe_type(name: str, hint: Any) -> str:
     return f"{_TYPES[hint]}, {unit_of(name)}" if unit_of(name) else _TYPES[hint]
 
 
-def describe_logging(spec: EventSpec) -> str:
-    """Return a sentence with an event's module and level, and the fields that identify its repeats."""
+def describe_logging(spec: EventSpec, *, is_brief: bool = False) -> str:
+    """Return a sentence with an event's module and level, and the fields that identify its repeats.
+
+    If `is_brief`, say nothing about repeats that are never suppressed.
+    """
     level = spec.level + "".join(
         f", or {one} if `{spec.event.lower_by}` is `{why}`" for why, one in spec.event.lower.items()
     )
     same = " and ".join(f"`{name}`" for name in spec.repeats)
+    if is_brief and not same:
+        return f"Module {spec.module}, level {level}."
     repeats = f"events with the same {same} count as repeats" if same else "repeats are never suppressed"
     return f"Module {spec.module}, level {level}; {repeats}."
