@@ -223,9 +223,11 @@ def test_the_lifecycle_is_measured_with_three_real_nodes(monkeypatch: pytest.Mon
     racer = serf_system() if name == "Serf" else gossipd_system()
     assert racer is not None and racer.name.startswith(name) and racer.disk_bytes > 1_000_000
     lifecycle = measure_lifecycle(racer, 3, changes=1, deaths=1, rest_s=3.0, rng=Random(1))
-    times = [time for name in ("joined", "changed", "killed", "stopped") for time in lifecycle[name]]
+    times = [time for name in ("changed", "killed", "stopped") for time in lifecycle[name]]
     assert len(lifecycle["joined"]) == len(lifecycle["start_cpu"]) == 3
-    assert len(times) == 6 and min(times) > 0 and max(times) < inf
+    # Serf's lines are dated when they are read, so its last start and join may have the same time.
+    assert min(lifecycle["joined"]) >= 0 and max(lifecycle["joined"]) < inf
+    assert len(times) == 3 and min(times) > 0 and max(times) < inf
     assert len(lifecycle["suspected"]) == racer.logs_suspicions
     assert lifecycle["suspected"] <= lifecycle["killed"]
     assert min(*lifecycle["rss_mib"], *lifecycle["disk_mb"]) > 1
