@@ -192,7 +192,7 @@ def _load_planned(argv: Sequence[str]) -> tuple[Settings, Sequence[str]]:
     return settings, args.config
 
 
-def _require_security_kept(settings: Settings, files: Sequence[str]) -> None:
+def _refuse_unsecured_start(settings: Settings, files: Sequence[str]) -> None:
     """Raise ConfigError if the node would be open to all because its package lacks the clone's settings.
 
     Packages up to 0.11.0 contained them, so an upgrade would otherwise turn a secured node into an open one.
@@ -215,7 +215,7 @@ def run_node(args: argparse.Namespace) -> int:
         from gossip.server.log.catalogue import find_shadowed_fields
 
     settings, source = _load_node_settings(args, may_wait=not args.check_config)
-    _require_security_kept(settings, args.config or ())
+    _refuse_unsecured_start(settings, args.config or ())
     warnings = [
         *args.warnings,
         *find_omitted_edits(args.config or ()),
