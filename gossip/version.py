@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-__version__ = "0.11.0"  # of 31 December 2026
+__version__ = "0.12.0"  # of 1 January 2027
 
 _PACKAGE: Final = Path(__file__).resolve().parent
 _ROOT: Final = _PACKAGE.parent
