@@ -120,6 +120,13 @@ class Version0110(Released):
     program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
+class Version0120(Released):
+    """A node of version 0.12.0."""
+
+    commit = "65729dd5"
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
+
+
 ALL_RELEASED = (
     Released,
     LaterReleased,
@@ -130,6 +137,7 @@ ALL_RELEASED = (
     Version090,
     Version0100,
     Version0110,
+    Version0120,
 )
 PREVIOUS = ALL_RELEASED[-1]
 # The appendix of PROTOCOL.md has rules for "X and earlier", which any older release exercises too. Only

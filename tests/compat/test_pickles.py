@@ -4,7 +4,7 @@ import pickle
 
 import pytest
 
-from tests.compat.released_version import Version0100, Version0110, Version090, run_there
+from tests.compat.released_version import ALL_RELEASED, Version090, run_there
 
 BUILD = """
 from gossip import FailingCheck, Member, MemberJoined
@@ -28,7 +28,9 @@ print(pickle.dumps(event).hex())
 """
 
 
-@pytest.mark.parametrize("released", [Version090, Version0100, Version0110], ids=lambda kind: kind.commit)
+@pytest.mark.parametrize(
+    "released", ALL_RELEASED[ALL_RELEASED.index(Version090) :], ids=lambda kind: kind.commit
+)
 def test_an_event_about_a_drained_member_is_read_in_both_directions(released):
     built = {}
     exec(BUILD, built)

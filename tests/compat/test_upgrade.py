@@ -23,34 +23,7 @@ from tests.support.processes import ROOT
 
 # By step and reason: the lines that only the release has (-), and those that only today's code has (+).
 # Each must occur, so empty this table when a release is frozen.
-INTENDED = {
-    "start": {
-        "the limit of a file: sink leaves log.file's archives alone": [
-            "+ files: new: lb-1 keeps the events of month-5",
-        ],
-    },
-    "announce": {
-        "the library gives no hints about typing": [
-            "- stderr of the program: tag 'task=/items?page=1&size=50': this is a single tag; "
-            "for two tags, give task='/items?page=1' and size=50 separately",
-        ],
-    },
-    "webhook_outage": {
-        "after a brief 404, the alert arrives without a reload": [
-            "- exit statuses: lb-1 reload: 0",
-            "- shipped events: lb-1 settings_reloaded",
-        ],
-    },
-    "stop_program": {
-        "a program that ends seconds after a stop signal has left": [
-            '- members --json: ["worker", "127.0.0.1:<worker>", "dead", 0, {}]',
-            '+ members --json: ["worker", "127.0.0.1:<worker>", "left", 0, {}]',
-            "- hooks: worker 127.0.0.1   member-failed",
-            "+ hooks: worker 127.0.0.1   member-leave",
-            "- alerts: worker lost",
-        ],
-    },
-}
+INTENDED = {}
 
 
 def rehearse(site):
