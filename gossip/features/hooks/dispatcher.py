@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from hashlib import blake2b
 from typing import Protocol
 
 import gevent
@@ -25,7 +23,7 @@ from gossip.core.wire.address import Address, is_in_networks
 from gossip.features.hooks.invocation import HookEvent
 from gossip.features.hooks.reporter import HookReporter, Report
 from gossip.features.hooks.runner import HookResult, HookRunner, QueuedRun
-from gossip.features.hooks.state import SavedReports
+from gossip.features.hooks.state import SavedReports, index_by_key
 from gossip.features.hooks.write_ahead import WriteAhead
 from gossip.server.log.daemon_events import HookStateDamaged
 from gossip.server.net.queries import QueryError
@@ -230,11 +228,4 @@ def _select_member_hooks(hooks: Mapping[str, Hook]) -> dict[str, Hook]:
 
 
 def _parse_by_key(texts: Iterable[str]) -> dict[str, Hook]:
-    """Parse `hooks.run`. A key is a digest of the hook's text, which may hold a password or occur twice."""
-    hooks = {}
-    seen: Counter[str] = Counter()
-    for text in texts:
-        seen[text] += 1
-        key = blake2b(f"{seen[text]} {text!a}".encode("ascii"), digest_size=4).hexdigest()
-        hooks[key] = parse_hook(text)
-    return hooks
+    return {key: parse_hook(text) for key, text in index_by_key(texts).items()}

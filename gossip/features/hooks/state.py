@@ -1,8 +1,14 @@
-"""What each hook has received about each host. The field names are part of the snapshot's format."""
+"""What each hook has received about each host.
+
+The snapshot's format includes the hooks' keys, the field names of the structs, and the order of the fields of
+the named tuples. tests/compat/test_hook_state.py pins them.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from hashlib import blake2b
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -11,6 +17,21 @@ from msgspec.structs import replace
 from gossip.common.config.hooks import HEALTH_EVENTS
 from gossip.core.views.models import MemberView, classify_health
 from gossip.core.wire.address import Address
+
+
+def index_by_key(texts: Iterable[str]) -> dict[str, str]:
+    """Return the lines of `hooks.run` by the keys under which their state is saved.
+
+    A key is a digest of the line, which may hold a password or occur twice. With another digest, every hook
+    would count as new after an upgrade, and lose its queued runs.
+    """
+    by_key = {}
+    seen: Counter[str] = Counter()
+    for text in texts:
+        seen[text] += 1
+        key = blake2b(f"{seen[text]} {text!a}".encode("ascii"), digest_size=4).hexdigest()
+        by_key[key] = text
+    return by_key
 
 
 class Health(NamedTuple):

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.compat.released_version import PREVIOUS
+from tests.compat.released_version import PREVIOUS, Version0110
 from tests.support.polling import wait_until
 from tests.support.processes import HeadlessNode, Node, free_ports, settings
 
@@ -63,10 +63,11 @@ def test_a_hook_that_ends_its_own_node_is_not_repeated_for_ever(start, spawn, si
     assert list_runs(observer) == []
 
 
-def test_a_return_to_the_last_release_and_another_upgrade_repeat_no_hook(start):
+@pytest.mark.parametrize("released", [Version0110, PREVIOUS], ids=["drops the saved state", "previous"])
+def test_a_return_to_a_release_and_another_upgrade_repeat_no_hook(start, released):
     for kind, command, expected in [
         (Node, "drain", ["member-drained"]),
-        (PREVIOUS, "undrain", ["member-healthy"]),
+        (released, "undrain", ["member-healthy"]),
         (Node, "state", []),
     ]:
         observer = start("member-drained,member-healthy", kind=kind)
