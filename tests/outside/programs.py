@@ -46,8 +46,8 @@ def vendor(program: str) -> str:
 
 
 def conda(package: str, program: str) -> Path:
-    """Return the path of a program of conda-forge."""
-    home = CACHE_DIR / package
+    """Return the path of a program of conda-forge. `package` may name a version, as in `python=3.14`."""
+    home = CACHE_DIR / package.replace("=", "-")
     if not (home / "bin" / program).exists() and shutil.which("micromamba", path=_PATH) is None:
         pytest.skip(f"{program} is missing, and so is micromamba, which would fetch it from conda-forge")
     create = ["micromamba", "create", "-y", "-q", "-p", home, "-c", "conda-forge", package]

@@ -280,7 +280,7 @@ def measure_drains(
 
 
 @pytest.mark.long
-def test_the_time_from_a_drain_to_the_last_request(site: Site) -> None:
+def test_a_drain_ends_the_requests_about_as_soon_as_with_consul(site: Site) -> None:
     backends = [site.start_backend() for _ in range(2)]
     drained = backends[0]
     catalog = site.start_catalog()
@@ -296,3 +296,5 @@ def test_the_time_from_a_drain_to_the_last_request(site: Site) -> None:
     )
     for name, times in {"gossipd": ours, "Consul": theirs}.items():
         print(f"\n{name}: median {statistics.median(times):.3f} s, slowest {max(times):.3f} s")
+    # A drain that waited for a round of gossip, or for Traefik's next poll, would take seconds longer.
+    assert statistics.median(ours) < statistics.median(theirs) + 1

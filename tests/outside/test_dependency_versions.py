@@ -1,7 +1,7 @@
 """Smoke tests of the installed package, with the lowest allowed and the newest version of every dependency.
 
-CI tries the lowest versions with the Python that runs the tests. The other combinations are marked `long`,
-and two of them need `python3.14` on the PATH; conda-forge has it.
+CI's stage `outside` tries the lowest versions with the Python that runs the tests. The other combinations are
+marked `long`. Two of them need `python3.14`, from the PATH or else from conda-forge.
 """
 
 import csv
@@ -18,6 +18,7 @@ from dns import query
 from dns.message import make_query
 from packaging.requirements import Requirement
 
+from tests.outside.programs import conda
 from tests.support.polling import wait_until
 from tests.support.processes import (
     DEADLINE_S,
@@ -80,7 +81,7 @@ def programs(request, tmp_path_factory):
     versions, python_version = request.param
     python = sys.executable if python_version == THIS_PYTHON else shutil.which(f"python{python_version}")
     if python is None:
-        pytest.skip(f"needs python{python_version}")
+        python = conda(f"python={python_version}", "python")
     extras = [name for name in EXTRAS if name != "locust"]
     requirements = [*DEPENDENCIES, *(each for name in extras for each in EXTRAS[name])]
     pins = lowest(requirements, python_version) if versions == "lowest" else []

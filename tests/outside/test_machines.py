@@ -14,7 +14,7 @@ import pytest
 
 from gossip.common.util.manifest import list_installed_files
 from gossip.ops.deploy.layout import MANUAL_INSTALL_GLOBS
-from tests.compat.released_version import Version0110, unpack
+from tests.compat.released_version import PREVIOUS, LaterReleased, Released, Version0110, Version090, unpack
 from tests.outside.programs import debian
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
 from tests.support.deploy.used_clone import TOKEN, copy_project, plant_secrets
@@ -260,18 +260,30 @@ def test_the_manuals_override_allows_dns_on_port_53(machine: ContainerHost, pack
 
 # The released versions. Their sources are in the history, which not every copy has.
 
-FIRST, SECOND, LATEST = "7677a42", "478c47e", "1f04671e"
+HISTORY = os.environ.get("GOSSIPD_HISTORY", ROOT)  # `.ci/run` works in a copy, and names the clone here
+FIRST = Released.commit
+SECOND = LaterReleased.commit
+LATEST = PREVIOUS.commit
+OLD_LAYOUT = Version090.commit  # most of its modules have moved since
+DIGEST_MODULES = "find . -name '*.py' -not -path './manual/*' -not -path './shipped/*' -exec sha256sum {} +"
 
 
 def source_of(commit: str, home: Path) -> Path:
     """Return the files of a version."""
     folder = home / commit
     folder.mkdir()
-    packed = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
+    packed = subprocess.run(["git", "archive", commit], cwd=HISTORY, capture_output=True, check=False)
     if packed.returncode:
         pytest.skip(f"this copy has no history with {commit}")
     subprocess.run(["tar", "-x", "-C", folder], input=packed.stdout, check=True)
     return folder
+
+
+def assert_has_modules(machine: ContainerHost, directory: str, source: Path) -> None:
+    """Assert that a host has exactly the modules of `source`. Two versions may have the same number."""
+    expected = subprocess.check_output(DIGEST_MODULES, shell=True, cwd=source / "gossip", text=True)
+    installed = machine.run(f"cd {directory}/gossip && {DIGEST_MODULES}")
+    assert {*installed.splitlines()} == {*expected.splitlines()}
 
 
 def copy_by_hand(machine: ContainerHost, source: Path) -> None:
@@ -313,30 +325,34 @@ def test_an_upgrade_removes_the_secrets_that_0_11_0_copied(site, machine, packag
 def test_a_release_upgrades_and_rolls_back_with_packages(
     machine: ContainerHost, package: Path, tmp_path: Path, commit: str
 ) -> None:
-    older = machine.upload(built(source_of(commit, tmp_path)), "gossipd_older.deb")
+    released = source_of(commit, tmp_path)
+    older = machine.upload(built(released), "gossipd_older.deb")
     machine.run(f"{INSTALL} {older}; gossipd install --listen {machine.ip}")
     machine.run("gossipd call state 7; gossipd call block 10.9.0.77:5001; systemctl restart gossipd")
     key = machine.run(KEY)
-    for each in (machine.upload(package), older):
+    for each, source in ((machine.upload(package), ROOT), (older, released)):
         machine.run(f"{INSTALL} {each}")
+        assert_has_modules(machine, "/usr/lib/gossipd/lib/*/site-packages", source)
         assert_kept(machine, key)
     machine.run("apt-get purge --yes gossipd")
     assert machine.run(FIND) == "" and is_fully_purged(machine)
 
 
 @pytest.mark.long
-def test_latest_release_upgrades_and_rolls_back_over_ssh(site, machine, tmp_path):
-    older = f"{sys.executable} {source_of(LATEST, tmp_path)}/gossipd.py"
+@pytest.mark.parametrize("commit", [OLD_LAYOUT, LATEST])
+def test_a_release_upgrades_and_rolls_back_over_ssh(site, machine, tmp_path, commit):
+    released = source_of(commit, tmp_path)
+    older = f"{sys.executable} {released}/gossipd.py"
     site.run_as_operator(f"{older} install root@{machine.ip}")
     machine.run("gossipd call state 7; gossipd call block 10.9.0.77:5001; systemctl restart gossipd")
     key = machine.run(KEY)
     read_pid = partial(machine.run, "systemctl show --property MainPID gossipd")
-    for program, obsolete in (("gossipd", "agent"), (older, "server")):
+    for program, source in (("gossipd", ROOT), (older, released)):
         pid = read_pid()
         site.run_as_operator(f"{program} install root@{machine.ip}")
         assert_kept(machine, key)
         assert read_pid() != pid
-        assert obsolete not in machine.run("ls /opt/gossipd/lib/gossip").split()
+        assert_has_modules(machine, "/opt/gossipd/lib", source)
 
 
 @pytest.mark.long
