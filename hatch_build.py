@@ -49,6 +49,8 @@ class FilesHook(BuildHookInterface):
         manifest = run_path(str(Path(self.root, "gossip/common/util/manifest.py")))
         list_files = manifest["list_installed_files" if self.target_name == "wheel" else "list_project_files"]
         files = list_files()
+        for warning in manifest["describe_omitted_modules"]():
+            self.app.display_warning(warning)
         manifest["copy_files"](files, Path(self._staging.name))
         build_data["force_include"].update({str(Path(self._staging.name, name)): name for name in files})
 

@@ -13,6 +13,7 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
+from gossip.common.util.manifest import describe_omitted_modules
 from gossip.common.util.program import ROOT
 from gossip.ops.deploy.layout import PACKAGE_DIR, Resource
 from gossip.ops.deploy.local_install import ProgramLocation
@@ -53,6 +54,8 @@ def main() -> None:
 
 def fill(root: Path) -> None:
     """Make all files that the package puts on a machine."""
+    for warning in describe_omitted_modules():
+        print(warning, file=sys.stderr)
     root.mkdir(0o755)
     InstallTarget(str(root)).apply(Resource("program", str(PACKAGES), program_fingerprint()))
     place = ProgramLocation(HOME / "bin" / "python", PACKAGES, PACKAGES / "gossip" / "manual", is_copy=False)

@@ -359,13 +359,17 @@ def test_a_plain_node_imports_no_disabled_feature() -> None:
 
 # Their output goes through a pipe to another program.
 PRINTS_FOR_PROGRAMS = ("gossip.ops.deploy.bootstrap", "tools.bench", "tools.race.kinship_programs")
+RUNS_WITHOUT_PACKAGE = "gossip.common.util.manifest"
 
 
 def test_all_commands_print_through_one_module() -> None:
     """That module copes with any locale, and with a closed pipe."""
     for path in SOURCES:
         module = module_name(path)
-        if any(is_within(module, each) for each in ("gossip.common.util.terminal", *PRINTS_FOR_PROGRAMS)):
+        if any(
+            is_within(module, each)
+            for each in ("gossip.common.util.terminal", RUNS_WITHOUT_PACKAGE, *PRINTS_FOR_PROGRAMS)
+        ):
             continue
         for node in nodes_of(path):
             called = ast.unparse(node.func) if isinstance(node, ast.Call) else ""

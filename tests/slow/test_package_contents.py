@@ -3,6 +3,7 @@
 tests/outside/ does the same with a real Docker, and for upgrades under systemd.
 """
 
+import re
 import shutil
 import subprocess
 import sys
@@ -90,6 +91,27 @@ def test_a_package_holds_no_secret_and_says_that_it_lacks_the_edits(clone, tmp_p
     assert WARNING in python(package, "gossipd.py", "--check-config")
     assert "hooks/TOKEN" in python(package, "gossipd.py", "files", "production.toml")
     assert {"templates/nginx.j2", "SECURITY.md"} <= {*python(package, "gossipd.py", "files").split()}
+
+
+@pytest.mark.parametrize("way", ["wheel", "sdist", "deb", "image", "install", "ssh"])
+def test_each_way_names_the_modules_that_it_leaves_out(clone, tmp_path, way):
+    arguments = {
+        "wheel": ["-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path],
+        "sdist": ["-m", "hatchling", "build", "-t", "sdist", "-d", tmp_path],
+        "deb": ["-c", FILL_DEB, tmp_path / "root"],
+        "image": ["-I", "gossip/common/util/manifest.py", tmp_path],
+        "install": ["gossipd.py", *install_command(tmp_path), "--dry-run"],
+        "ssh": ["gossipd.py", "install", "root@127.0.0.1"],
+    }[way]
+    without_ssh = environment(clone) | {"PATH": str(tmp_path)}  # the warning precedes any connection
+    done = launch.run([sys.executable, *arguments], cwd=clone, env=without_ssh)
+    assert re.findall(r"(\S+) is left out", done.stdout + done.stderr) == ["gossip/site_settings.py"]
+    assert done.returncode == (way == "ssh"), done.stderr
+
+
+def test_an_installed_package_leaves_out_no_module(clone, tmp_path):
+    command = ["gossipd.py", *install_command(tmp_path / "host"), "--dry-run"]
+    assert "left out" not in python(wheel(clone, tmp_path), *command)
 
 
 def test_an_editable_installation_copies_nothing(clone, tmp_path):

@@ -49,6 +49,17 @@ def list_installed_files() -> dict[str, Path]:
     return {_installed_name(name): path for name, path in list_project_files().items()}
 
 
+def describe_omitted_modules() -> list[str]:
+    """Return a warning for each Python file in gossip/ that a package omits, and so cannot import."""
+    shipped = {*list_project_files().values()}
+    omitted = sorted(path.relative_to(_ROOT) for path in _ROOT.glob("gossip/**/*.py") if path not in shipped)
+    return [
+        f"warning: {name} is left out; if gossipd needs this file, add it to gossip/manifest.txt"
+        for name in omitted
+        if not any(part.startswith(".") for part in name.parts)  # editors and macOS leave hidden copies
+    ]
+
+
 def copy_files(files: Mapping[str, Path], directory: Path) -> None:
     """Copy each file to its relative path under `directory`, readable for all. Raises OSError."""
     for name, source in files.items():
@@ -100,4 +111,6 @@ def _is_edited(file: Path) -> bool:
 
 
 if __name__ == "__main__":
+    for warning in describe_omitted_modules():
+        print(warning, file=sys.stderr)
     copy_files(list_project_files(), Path(sys.argv[1]))

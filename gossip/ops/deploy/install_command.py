@@ -22,6 +22,7 @@ from typing import Final
 from gossip.common.config.loader import ConfigError
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.util.formatting import abbreviate
+from gossip.common.util.manifest import describe_omitted_modules
 from gossip.common.util.paths import expand_path
 from gossip.common.util.terminal import print_error, print_lines, print_note
 from gossip.core.wire.address import DEFAULT_PORT, Address, normalize_ip_port, parse_port, try_parse_address
@@ -196,6 +197,8 @@ def _install_remotely(hosts: Sequence[HostSpec], args: argparse.Namespace, optio
     package = Path(expand_path(args.package)) if args.package else None
     if package is not None and not os.path.isfile(package):
         raise ConfigError(f"{abbreviate(args.package)}: no such file")
+    if package is None:
+        print_lines(describe_omitted_modules())
     secret = read_secret_text(args.secret) or ""
     phase = both
     given = (*args.set, *(arg for host in hosts for arg in host.args))

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from gossip.common.config.lint import find_setting_warnings
-from gossip.common.util.manifest import list_installed_files
+from gossip.common.util.manifest import describe_omitted_modules, list_installed_files
 from gossip.common.util.program import (
     MANUAL_DIR,
     ROOT,
@@ -78,6 +78,8 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     check_installation(plan, credential, args.secret, target)
     settings = plan.settings
     location = choose_location(target)
+    if location.is_copy:
+        print_lines(describe_omitted_modules())
     wanted = layout.base_resources(plan.text, credential)
     obsolete: list[str] = []
     if not (target.is_superuser or target.is_live_system):  # only root can create the user

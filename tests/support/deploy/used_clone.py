@@ -14,6 +14,7 @@ _ADDED = (
         "docs/RUNBOOK.md",
         "docs/examples/site.py",
         "gossip/site_settings.py",
+        "gossip/._version.py",
         "gossip/common/config/site.toml",
     ),
 )
