@@ -9,7 +9,7 @@
 # make test-slow  the other end-to-end tests, released versions, long simulations and the tools
 # make test-quick  the tests of the core, and of each module that differs from main (or from another commit: SINCE=HEAD)
 # make test-portable  rerun some tests without Linux-only features, emulating macOS (tests/support/portable/)
-# make lint   run ruff's checks, and check the formatting
+# make lint   run ruff's checks, and check the formatting and the length of functions
 # make types  run mypy
 # make coverage  the lines and branches that `make test` and `make test-slow` miss (long; ARGS=tests/unit limits it)
 # make sim    simulate 200 random clusters with random faults, liars and settings (a minute; ARGS="--seeds 20")
@@ -26,7 +26,7 @@
 # make scorecard  simulate every attack with several shares of liars; writes the worst results to docs/internals/ATTACKS.md (long; ARGS="--nodes 20")
 # make race   compare gossipd with kinship and Serf: real processes, default settings (45 minutes; ARGS="--nodes 20 --start 0" or "--only-mass-start")
 # make deb    build a Debian package in dist/ for this host's release and architecture; it installs without a package index
-# make outside  test against real systemd, ssh, alert receivers, collectors and web servers (as root; CI runs ARGS="-m 'not long'")
+# make outside  test against real systemd, ssh, alert receivers, collectors and web servers (as root; ARGS="-m 'not long'" omits the slowest)
 # make hosts-install  install a cluster on twelve empty hosts over ssh (as root, some minutes; downloads Debian once)
 # make outages  run each outage twenty times and report the alerts (half an hour; ARGS="--times 3 --only rack")
 # make hosts  inject network faults between hosts with separate networks (70 minutes; ARGS="--hosts 12 --only partition")
@@ -101,6 +101,7 @@ test-portable: $(VENV)/.installed-dev
 lint: $(VENV)/.installed-dev
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+	$(BIN)/python -m tools.function_length gossip gossipd.py tools tests
 
 types: $(VENV)/.installed-dev
 	$(BIN)/mypy gossip gossipd.py tools

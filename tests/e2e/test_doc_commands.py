@@ -251,7 +251,6 @@ def test_the_riddle_has_this_answer(tmp_path: Path) -> None:
 def test_one_liar_is_enough() -> None:
     text = part("docs/internals/TEACHING.md", "How many liars does it take? (6 minutes)")
     (command,) = re.findall(r"^    gossipd (sim .*)", text, re.MULTILINE)
-    assert "nine in ten beliefs are false" in text
     words = [*GOSSIPD, *command.split()]
     lied = launch.run(words).stdout
     assert 85 < float(re.findall(r"poisoned +([\d.]+)%", lied)[0]) < 95

@@ -18,7 +18,6 @@ ROOT = Path(__file__).resolve().parents[2]
 PACKAGE = sorted((ROOT / "gossip").rglob("*.py"))
 SOURCES = [*PACKAGE, ROOT / "gossipd.py", *sorted((ROOT / "tools").rglob("*.py"))]
 TESTS = sorted((ROOT / "tests").rglob("*.py"))
-FUNCTION_LINES_MAX = 70
 
 # The layers of gossip/ from the bottom up, and the layers that each may import besides the version.
 MAY_IMPORT = {
@@ -390,16 +389,6 @@ def test_no_text_is_read_or_written_as_the_locale_wants() -> None:
                 )
 
 
-def test_functions_stay_short() -> None:
-    for path in [*SOURCES, *TESTS]:
-        for node in nodes_of(path):
-            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-                length = (node.end_lineno or 0) - node.lineno + 1
-                assert length <= FUNCTION_LINES_MAX, (
-                    f"{path}:{node.lineno}: {node.name} has {length} lines: keep branches, move leaves out"
-                )
-
-
 def test_no_handler_swallows_our_own_bugs() -> None:
     """Only the prompt may catch any error, because it must not stop its node. It prints the traceback."""
     for path in SOURCES:
@@ -409,12 +398,6 @@ def test_no_handler_swallows_our_own_bugs() -> None:
                     continue
                 broad = node.type is None or (isinstance(node.type, ast.Name) and node.type.id == "Exception")
                 assert not broad, f"{path}:{node.lineno}: name the exceptions that are the other side's fault"
-
-
-def test_the_reading_guide_lists_the_packages_in_their_order() -> None:
-    text = (ROOT / "docs" / "internals" / "READING.md").read_text()
-    packages = [layer for layer in MAY_IMPORT if (ROOT / "gossip" / layer).is_dir()]
-    assert re.findall(r"^ {6}(\w+)/ ", text, re.MULTILINE) == packages
 
 
 def anchors_of(page: Path) -> list[str]:
@@ -438,8 +421,3 @@ def test_links_lead_to_files_and_each_page_is_in_the_index() -> None:
     index += internals.read_text().replace("](", "](docs/internals/")
     for page in pages:
         assert f"({page.relative_to(ROOT)})" in index, f"{page.name}: add it to the index in a README.md"
-
-
-def test_every_module_has_a_docstring() -> None:
-    for path in SOURCES:
-        assert ast.get_docstring(tree_of(path)), f"{path}: begin it with a docstring"

@@ -116,11 +116,7 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     target.has_old_package = former_copies.has_old_package(target)
     if target.has_old_package and REPORT_VARIABLE not in os.environ:  # over ssh, the caller prints it
         _print_line(former_copies.OLD_PACKAGE_WARNING)
-    for warning in find_setting_warnings(settings):
-        _print_line(f"warning: {warning}")
-    if not (args.close or settings.tls.mode == "require" or settings.gossip.allow):
-        option = "--set tls.mode=require" if settings.tls.secret else "--secret"
-        _print_line(f"warning: anyone who can reach this node can join; secure the cluster with {option}")
+    _warn_about_settings(settings, is_being_secured=bool(args.close))
     if not has_systemd:
         return _print_manual_start(location, args) if target.is_live_system else ""
     action = layout.choose_unit_action(changed, _is_unit_running())
@@ -136,6 +132,14 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     if peer_count is None:
         return ""
     return MEMBER if peer_count else ALONE
+
+
+def _warn_about_settings(settings: Settings, *, is_being_secured: bool) -> None:
+    for warning in find_setting_warnings(settings):
+        _print_line(f"warning: {warning}")
+    if not (is_being_secured or settings.tls.mode == "require" or settings.gossip.allow):
+        option = "--set tls.mode=require" if settings.tls.secret else "--secret"
+        _print_line(f"warning: anyone who can reach this node can join; secure the cluster with {option}")
 
 
 def _choose_credential(args: argparse.Namespace, target: InstallTarget) -> str | None:

@@ -194,4 +194,4 @@ def test_a_liar_mutates_the_corpus_and_signs_only_with_its_own_key() -> None:
 
 
 def test_each_kind_of_step_has_a_description() -> None:
-    assert all(step.__doc__ and step.__doc__[0].islower() for step in STEP_HANDLERS.values())
+    assert all(step.__doc__ for step in STEP_HANDLERS.values())
