@@ -1,7 +1,7 @@
 """A pytest plugin that turns an unexpected skip into a failure. `FAIL_ON_SKIP=1` enables it.
 
 `.ci/run` enables it as root, because it has then installed every program that the tests need. A test
-marked `root` may be skipped for any other user, because CI runs it once more as root.
+marked `root` may be skipped for any other user, because `.ci/run full` runs it once more as root.
 """
 
 from __future__ import annotations
