@@ -5,7 +5,7 @@ from collections import Counter
 from random import Random
 
 from tests.compat import selecting
-from tests.compat.released_version import Version0110, run_there
+from tests.compat.released_version import Version0110, Version0120, run_there
 
 _NAMES = ["web-1", "web-10", "web-2", "web", "db-1", "5002", "w*", "role=db", "dead", None]
 _IPS = ["10.0.0.1", "10.0.0.10", "10.0.1.2", "10.0.1.3", "[fd00::1]"]
@@ -52,3 +52,11 @@ def test_released_selections_keep_their_results():
                 assert now == before[command], (command, *case)
                 compared[command] += 1
     assert all(compared[command] > 100 for command in released[0])
+
+
+def test_selections_keep_the_results_of_0_12_0_even_if_empty():
+    rng = Random(2)
+    cases = [draw_case(rng) for _ in range(2000)]
+    released = json.loads(run_there(Version0120.commit, selecting.__file__, text=json.dumps(cases)))
+    for case, before in zip(cases, released, strict=True):
+        assert selecting.select_everywhere(*case) == before, case

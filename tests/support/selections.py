@@ -43,6 +43,22 @@ SELECTIONS = [
     ("5009 web-1", "db-1 web-1"),
     ("web-1 role=db", ""),
 ]
+# The words on which the commands differ, for compatibility, and what each command selects.
+DIFFERENCES = {
+    "web-* *-1": {"members history watch": "web-1", "roll retire web": "db-1 lb-1 web-1 web-2"},
+    "zone=": {"members history roll retire": "lb-1", "watch web": "db-1 web-1 web-2"},
+    "role=w": {"members history roll retire": "", "watch web": "web-1 web-2"},
+    "role=*b role=w*": {"members history watch retire": "web-1 web-2", "roll web": "db-1 lb-1 web-1 web-2"},
+}
+
+
+def list_selections(command):
+    """Return the rows of both tables for one command, or for "web"."""
+    rows = list(SELECTIONS)
+    for words, results in DIFFERENCES.items():
+        (names,) = (names for commands, names in results.items() if command in commands.split())
+        rows.append((words, names))
+    return rows
 
 
 def build_node(members=HOSTS, tombstones=()):

@@ -3,6 +3,9 @@
 `parse_selector` turns the words into a `Selector`, and `Selector.select` applies it to any kind of row. The
 web UI repeats the rules in `selector.js`; both are tested with `tests/support/selections.py`. Service
 discovery has only exact tags, and a rule of its own: see `gossip.core.views.selection`.
+
+Commands that act go through `Selector.prepare_for_acting`, and those that list through `select_for_listing`
+in `gossip.server.commands.narrowing`.
 """
 
 from __future__ import annotations
@@ -96,14 +99,17 @@ class Selector(NamedTuple):
         exclusions = [[term] for term in self.tags if term.is_negated]
         return [*(list(by_value.values()) for by_value in by_key.values()), *exclusions]
 
-    def prefer_literal_tags(self, hosts: Sequence[Host]) -> Selector:
-        """Return a selector that takes a word literally if one of `hosts` has exactly that tag.
+    def prepare_for_acting(self, hosts: Sequence[Host]) -> Selector:
+        """Return the selector that a command which acts on hosts must apply. Raise SelectorError.
 
-        Tags may contain any character. A script that deploys to `domain=*.example.org` since before there
-        were wildcards must not begin to reach `domain=shop.example.org`.
+        A word is literal if one of `hosts` has exactly that tag. A script that deploys to
+        `domain=*.example.org` since before there were wildcards must not begin to reach
+        `domain=shop.example.org`. Pass former members too, or that would happen while its host is down.
         """
         tags = (term.read_literally() if term.is_literal_in(hosts) else term for term in self.tags)
-        return self._replace(tags=tuple(tags))
+        selector = self._replace(tags=tuple(tags))
+        selector.require_sound_exclusions(hosts)
+        return selector
 
     def require_sound_exclusions(self, hosts: Sequence[Host]) -> None:
         """Raise SelectorError for a slip such as `role!=db,zone=a`, which would select every host."""

@@ -160,7 +160,7 @@ def filter_and_sort_rows(overview: NodeOverview, view: WatchState) -> list[Membe
 def _select_rows(rows: Sequence[MemberView], text: str) -> list[MemberView]:
     words = [unquote_word(token.text) for token in scan_tokens(text)]
     try:
-        return list_members(rows, words).members
+        return list_members(rows, words).rows
     except SelectorError:  # the user may still be typing
         return []
 

@@ -98,9 +98,8 @@ def _select_hosts(
 ) -> tuple[list[TemplateMember], list[TemplateMember]]:
     """Return the group in the order to which `--from` refers, and its hosts to update. May exit with 2."""
     known = [member for member in members.values() if member.health != "left"]
-    args.selector = args.selector.prefer_literal_tags([*members.values()])
     try:
-        args.selector.require_sound_exclusions(known)
+        args.selector = args.selector.prepare_for_acting([*members.values()])
     except SelectorError as error:
         parser.error(str(error))
     group = order_by_rack(select_members(known, args.selector))

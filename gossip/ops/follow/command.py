@@ -406,5 +406,5 @@ def _replace_keeping_owner(path: Path, data: bytes) -> None:
 
 def describe_idle_tags(view: ClusterView, tags: Sequence[str]) -> str:
     """Return a note about valid values of `--tag` that had no effect, unless the list is visibly empty."""
-    selector = parse_selector(tags).prefer_literal_tags(view.rows)._replace(names=())
+    selector = parse_selector(tags).prepare_for_acting(view.rows)._replace(names=())
     return selector.describe_idle_words(view.rows) if selector.select(view.rows) else ""

@@ -242,8 +242,7 @@ def _select_by_options(
 ) -> UsableMembers:
     """Apply the values of `--tag`, among which a bare KEY accepts any value. Raises TemplateError."""
     try:
-        selector = parse_selector(tags).prefer_literal_tags(view.rows)
-        selector.require_sound_exclusions(view.rows)
+        selector = parse_selector(tags).prepare_for_acting(view.rows)
     except SelectorError as error:
         raise TemplateError(f"--tag: {error}") from None
     # The query must name each key, or a check that affects only `role=web` would not count for `role=w*`.

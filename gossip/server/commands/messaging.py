@@ -147,10 +147,7 @@ def _ask(
 def _parse_tag_options(node: NodeApi, members: Sequence[MemberView], tag: Sequence[str]) -> Selector:
     if not tag:
         return Selector()
-    # Former members count too, or a literal tag would turn into a pattern while its host is down.
-    selector = parse_selector(tags=tag).prefer_literal_tags([*members, *node.blacklist()])
-    selector.require_sound_exclusions(members)
-    return selector
+    return parse_selector(tags=tag).prepare_for_acting([*members, *node.blacklist()])
 
 
 def _require_exact_tags(node: NodeApi, members: Sequence[MemberView], tag: Sequence[str]) -> dict[str, str]:

@@ -15,6 +15,7 @@ from gossip.server.api import NodeApi, QueryResponse
 from gossip.server.commands import completion
 from gossip.server.commands.arguments import resolve_host
 from gossip.server.commands.as_text import BAD, StyledLine, escape_input, format_unsaved_warning
+from gossip.server.commands.narrowing import Listing, narrow_by_tag, select_for_listing
 from gossip.server.commands.query_text import format_query_failures
 from gossip.server.commands.registry import (
     ANY,
@@ -25,7 +26,6 @@ from gossip.server.commands.registry import (
     UsageError,
     command,
 )
-from gossip.server.commands.selection import may_narrow, narrow_by_tag
 
 _TIMEOUT_S = 5.0
 
@@ -88,11 +88,12 @@ def _select_hosts(known: list[MemberView], selector: Selector, named: set[HostId
     if named or selector.names:
         wanted = named | {view.host_id for name in selector.names for view in select_named(known, name)}
         candidates = [view for view in known if view.host_id in wanted]
-    narrowed = reduce(narrow_by_tag, selector.tags, candidates)
-    if narrowed and may_narrow(selector, known):
-        return narrowed
-    selector.require_sound_exclusions(known)
-    return Selector(tags=selector.tags).select(candidates)
+    return select_for_listing(
+        selector,
+        known,
+        narrow=lambda: Listing(reduce(narrow_by_tag, selector.tags, candidates)),
+        unite=lambda: Listing(Selector(tags=selector.tags).select(candidates)),
+    ).rows
 
 
 def _resolve_departed(node: NodeApi, text: str) -> list[HostId]:

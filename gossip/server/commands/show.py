@@ -7,16 +7,15 @@ from collections.abc import Callable, Iterable, Sequence
 from time import time
 from typing import Any
 
-from gossip.common.presentation import member_text
 from gossip.common.presentation.member_text import add_scope
 from gossip.common.presentation.phrases import escape_text
-from gossip.common.usage.selector import compile_pattern, parse_selector
+from gossip.common.usage.selector import compile_pattern
 from gossip.common.util.slices import in_slices, yield_if_due
 from gossip.common.util.tables import align_columns
 from gossip.common.util.typos import find_filter_typo, find_quote_typo
 from gossip.core.settings import resolve_checks
 from gossip.core.text import escape_invisible, normalize_text, printable
-from gossip.core.views.models import HistoryEntry, MemberView, filter_former_members
+from gossip.core.views.models import MemberView, filter_former_members
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_json, as_text, completion, explain
 from gossip.server.commands.arguments import resolve_host, resolve_node
@@ -28,7 +27,7 @@ from gossip.server.commands.registry import (
     UsageError,
     command,
 )
-from gossip.server.commands.selection import find_conditions, list_members, may_narrow, narrow_members
+from gossip.server.commands.selection import list_history, list_members
 from gossip.server.commands.status import format_status, is_ready, status_fields
 from gossip.server.problems.cluster_state import read_alerting_state
 
@@ -243,7 +242,7 @@ def _explain(node: NodeApi, args: list[str], *, records: bool = False, json: boo
 def _history(node: NodeApi, args: list[str], *, all: bool = False, json: bool = False) -> CommandResult:
     """Run `history`: list the last day's membership changes, filtered by member or by text."""
     everyone = [*node.members(), *filter_former_members(node.blacklist())]
-    entries, warning = _filter_history(list(node.history), everyone, [*map(normalize_text, args)])
+    entries, _, warning = list_history(list(node.history), everyone, args)
     if json:
         rows = [
             {"address": str(each.member), "name": each.name or None, **explain.history_entry_fields(each)}
@@ -328,39 +327,6 @@ def _blacklist(
     if blocked and not rows:
         return CommandResult(("no node is blocked manually",))
     return CommandResult(tuple(as_text.format_blacklist_table(rows)))
-
-
-def _filter_history(
-    entries: list[HistoryEntry], hosts: Sequence[MemberView], words: Sequence[str]
-) -> tuple[list[HistoryEntry], str]:
-    """Return the entries that match every word, as in 0.11.0, or else those about the selected hosts.
-
-    A word that names no host is searched for in the text. Also return a warning about words without effect.
-    """
-    selector = parse_selector(words)
-    narrowed = entries if may_narrow(selector, hosts) else []
-    for word in words:
-        named = {view.host_id for view in narrow_members(hosts, word)}
-        narrowed = [each for each in narrowed if each.host_id in named or _has_text(each, word)]
-    if narrowed or not entries:
-        return narrowed, ""
-    selector.require_sound_exclusions(hosts)
-    known = {view.host_id: view for view in in_slices(hosts)}
-    if not selector.tags:  # a retired host is only in the history, which does not have its tags
-        for each in entries:
-            known.setdefault(each.host_id, MemberView(str(each.member), name=each.name))
-    hosts = [*known.values()]
-    texts = find_conditions(hosts, selector.names)
-    selector = selector._replace(names=tuple(word for word in selector.names if word not in texts))
-    selected = {view.host_id for view in selector.select(hosts, allow_parts=True)}
-    found = [
-        each for each in entries if each.host_id in selected and all(_has_text(each, text) for text in texts)
-    ]
-    return found, selector.describe_idle_words(hosts, allow_parts=True) if found else ""
-
-
-def _has_text(entry: HistoryEntry, text: str) -> bool:
-    return text == entry.kind or text in member_text.format_history_entry(entry)
 
 
 def _filter_by_state(members: Iterable[MemberView], states: Sequence[str]) -> list[MemberView]:

@@ -22,7 +22,7 @@ from gossip.server.commands.overview import build_overview
 from gossip.server.commands.registry import run_command
 from gossip.testing import World
 from tests.support.rows import decode_view
-from tests.support.selections import BY_TAG, HOSTS, SELECTIONS, build_node, join_names
+from tests.support.selections import BY_TAG, HOSTS, build_node, join_names, list_selections
 
 DEAD = [replace(host, status="dead", blacklisted="refused", is_own=False) for host in HOSTS]
 
@@ -90,7 +90,8 @@ def follow(tmp_path):
 
 @pytest.mark.parametrize("command", [members, history, watch, retire, roll])
 def test_a_command_passes_the_table(command):
-    assert [(words, command(words)) for words, _ in SELECTIONS] == SELECTIONS
+    table = list_selections(command.__name__)
+    assert [(words, command(words)) for words, _ in table] == table
 
 
 @pytest.mark.parametrize(("words", "names"), BY_TAG)

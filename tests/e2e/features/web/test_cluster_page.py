@@ -12,7 +12,7 @@ from playwright.sync_api import Browser, Page, Route, expect
 
 from gossip.common.presentation.member_text import LABELS_BY_SEVERITY, choose_mark
 from tests.support.processes import DEADLINE_S, ROOT
-from tests.support.selections import HOSTS, SELECTIONS
+from tests.support.selections import HOSTS, list_selections
 
 STATIC = ROOT / "gossip/features/web" / "static"
 _MEMBERS, _DEAD = 1000, 700
@@ -240,6 +240,6 @@ def test_the_filter_selects_as_the_commands_do_and_still_searches_the_text(page:
     searches = [("WEB zone=B", "web-2"), ("role=w", "web-1 web-2"), ("web dead", ""), ("(*[", "")]
     searches += [(f"web {word}", "") for word in ("failing", "timeout", "1.9")]
     searches += [("web-1 web-9", "web-1"), ("web-1 cache-*", "web-1"), ("web-1 ok", "web-1")]
-    for words, names in [*SELECTIONS, *searches, ("lb db healthy", "db-1 lb-1")]:
+    for words, names in [*list_selections("web"), *searches, ("lb db healthy", "db-1 lb-1")]:
         page.fill("#filter", words)
         assert sorted(page.locator("tbody tr[id] th").all_text_contents()) == names.split(), words
