@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from functools import partial
+from pathlib import Path
 from threading import Event
 from typing import Any, Final
 
@@ -55,6 +56,15 @@ def is_listed_node(view: ClusterView, own_row: MemberRow) -> bool:
     )
 
 
+def read_socket_path(selector: str | None) -> str:
+    """Return a `--socket` value if it is the path of a socket other than the service's, otherwise ""."""
+    path = os.path.expanduser(selector or "")
+    is_path = "/" in path or (os.path.exists(path) and Path(path).is_socket())
+    if not is_path or os.path.realpath(path) == os.path.realpath(SERVICE_SOCKET):
+        return ""
+    return os.path.join(os.curdir, path)  # still a path while a restart removes the socket
+
+
 def connect_local_node(selector: str | None, *, may_change: bool) -> socket.socket | None:
     """Connect to the control socket of a node on this host, or return None if that requires `sudo`.
 
@@ -65,7 +75,8 @@ def connect_local_node(selector: str | None, *, may_change: bool) -> socket.sock
         sock = connect_to_node(selector)
     except SocketError as error:
         needs_sudo = sockets.may_use_service() and not os.access(SERVICE_SOCKET, os.W_OK)
-        if needs_sudo and not isinstance(error, AmbiguousNodeError):
+        # sudo would reach the service, which is not the node at another path.
+        if needs_sudo and not isinstance(error, AmbiguousNodeError) and not read_socket_path(selector):
             return None
         raise
     if may_change and os.geteuid() and not credentials.has_write_access(sock):

@@ -55,11 +55,13 @@ class RollOwner(NamedTuple):
 class NodeConnection:
     """Sends control requests to the node `address`, and reconnects after a restart, reboot or network outage.
 
-    An empty `destination` means this host. Once `lock` has been called, no request is sent without the lock.
-    Thread-safe.
+    An empty `destination` means this host, where the node listens at `socket_path` or a default socket. Once
+    `lock` has been called, no request is sent without the lock. Thread-safe.
     """
 
-    def __init__(self, fleet: Fleet, name: str, address: str, destination: str) -> None:
+    def __init__(
+        self, fleet: Fleet, name: str, address: str, destination: str, socket_path: str = ""
+    ) -> None:
         self.destination = destination
         self.boot_id = ""  # as of the last connection
         self.python = sys.executable  # an interpreter on the host
@@ -67,6 +69,7 @@ class NodeConnection:
         self._fleet = fleet
         self._name = name
         self._address = address
+        self._local_target = socket_path or address
         self._mutex = RLock()
         self._remote: BootstrapSession | None = None
         self._local_lock = RollLock()  # used if the node needs neither ssh nor sudo
@@ -171,8 +174,8 @@ class NodeConnection:
         """Send a request over the control socket if that is accessible, and otherwise through a session."""
         try:
             is_direct = not self.destination and self._remote is None
-            if is_direct and (sock := connect_local_node(self._address, may_change=True)):
-                self._socket = str(resolve_target(self._address))
+            if is_direct and (sock := connect_local_node(self._local_target, may_change=True)):
+                self._socket = str(resolve_target(self._local_target).resolve())  # one lock for all links
                 with closing(ControlClient(sock, REPLY_TIMEOUT_S)) as node, self._fleet.on_abort(node.close):
                     return node.request(**request)
         except (SocketError, OSError) as error:

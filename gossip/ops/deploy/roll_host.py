@@ -28,7 +28,7 @@ from gossip.core.views.check_rules import is_failing
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.fleet import Fleet
 from gossip.ops.deploy.job import Command, Job, JobLostError, JobResult, JobSession, TerminalMode
-from gossip.ops.deploy.member_list import is_listed_node
+from gossip.ops.deploy.member_list import is_listed_node, read_socket_path
 from gossip.ops.deploy.roll_connection import (
     CommandStillRunningError,
     HostDownError,
@@ -75,7 +75,9 @@ class HostUpdate:
 
     def __init__(self, control: RollControl, member: TemplateMember, destination: str) -> None:
         self.member = member
-        self.node = NodeConnection(control.fleet, member.name, member.id, destination)
+        is_own = not destination and member.id == control.view.own.address
+        socket_path = read_socket_path(control.args.socket) if is_own else ""
+        self.node = NodeConnection(control.fleet, member.name, member.id, destination, socket_path)
         self.steps_done: list[str] = []
         self.problem = ""
         self.later_failure = ""  # set by the caller if the host fails after `is_updated`

@@ -17,6 +17,7 @@ import pytest
 from gossip.cli.main import main
 from gossip.common.control.members import TemplateMember
 from gossip.common.usage.selector import parse_selector
+from gossip.ops.deploy import member_list
 from gossip.ops.deploy.roll_options import build_parser, format_command_for, parse_arguments
 from gossip.ops.deploy.roll_plan import (
     find_blocker,
@@ -150,6 +151,27 @@ def ill(node: HeadlessNode, capfd: pytest.CaptureFixture[str]) -> dict[str, str]
     capfd.readouterr()
     assert main(["members", "--json", "--socket", node.address]) == 0
     return {row["name"]: row["ill"] for row in json.loads(capfd.readouterr().out)}
+
+
+def test_roll_finds_its_own_node_at_the_given_path(
+    spawn: Spawn, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = tmp_path_factory.mktemp("s") / "ctl"
+    node = spawn(HeadlessNode, *free_ports(1), "--name", "web-1", "--set", f"control.socket={path}")
+    node.wait_event("control_opened")
+    monkeypatch.chdir(path.parent)
+    for number, target in enumerate([str(path), path.name]):
+        done = path.with_name(f"done-{number}")
+        assert main(["roll", "web-1", "--socket", target, "--settle-s=0", "--", "touch", str(done)]) == 0
+        assert done.exists()
+
+
+def test_a_wrong_path_does_not_lead_to_the_service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(member_list.sockets, "may_use_service", lambda: True)
+    monkeypatch.setattr(member_list, "SERVICE_SOCKET", tmp_path / "service")
+    assert member_list.connect_local_node(str(tmp_path / "service"), may_change=False) is None  # needs sudo
+    with pytest.raises(member_list.SocketError, match="typo"):
+        member_list.connect_local_node(str(tmp_path / "typo"), may_change=False)
 
 
 def test_broken_release_reaches_only_one_host(
