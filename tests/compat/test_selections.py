@@ -1,4 +1,4 @@
-"""A selection that matched somebody in 0.11.0 keeps its result, unless one of its words was dropped."""
+"""Selections keep the results of 0.11.0 and 0.12.0, unless a release dropped one of the words."""
 
 import json
 from collections import Counter
@@ -54,9 +54,20 @@ def test_released_selections_keep_their_results():
     assert all(compared[command] > 100 for command in released[0])
 
 
+def has_unknown_name_beside_state(hosts, words):
+    """0.12.0 dropped such a name, unless it differed from a known one only in its numbers."""
+    states = {"ok", "healthy", "suspect", "dead"}
+    known = " ".join(host["name"] or "" for host in hosts)
+    names = [word for word in words if word not in states and not {*word} & {*"=*?.:"}]
+    return not states.isdisjoint(words) and any(name not in known for name in names)
+
+
 def test_selections_keep_the_results_of_0_12_0_even_if_empty():
     rng = Random(2)
     cases = [draw_case(rng) for _ in range(2000)]
     released = json.loads(run_there(Version0120.commit, selecting.__file__, text=json.dumps(cases)))
     for case, before in zip(cases, released, strict=True):
-        assert selecting.select_everywhere(*case) == before, case
+        for command, now in selecting.select_everywhere(*case).items():
+            if command in ("members", "watch") and not now and has_unknown_name_beside_state(*case):
+                continue
+            assert now == before[command], (command, *case)

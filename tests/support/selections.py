@@ -1,6 +1,7 @@
 """One table of selections, which every command and the web UI's filter must pass."""
 
 from gossip.core.views.models import MemberView
+from gossip.core.wire.health_tags import FailingCheck
 from tests.support.fake_node import FakeNodeApi
 
 HOSTS = [
@@ -50,6 +51,66 @@ DIFFERENCES = {
     "role=w": {"members history roll retire": "", "watch web": "web-1 web-2"},
     "role=*b role=w*": {"members history watch retire": "web-1 web-2", "roll web": "db-1 lb-1 web-1 web-2"},
 }
+
+_HTTP = FailingCheck("http", 1, "not ok: backend dead")
+_FAILS = {"unhealthy_reason": "http fails", "failing": (_HTTP,)}
+_DEAD = {"status": "dead", "blacklisted": "refused"}
+_FIELDS = {
+    "self": {"is_own": True},
+    "plain": {"tags": {"queue": "dead", "was": "unhealthy"}},
+    "advised": {"failing": (FailingCheck("deadlock", 1, "", ()),)},
+    "broker": _FAILS | {"failing": (_HTTP, FailingCheck("quota", 1, ""))},
+    "slow": _FAILS | {"failures": 1, "status": "suspect"},
+    "new": _FAILS | {"starting": (_HTTP,), "excused": ("http",)},
+    "idle": _FAILS | {"drained": "left for repair"},
+    "far": {"unreachable_s": 1.0, "flapping_s": 1.0},
+    "liar": {"strikes": 1},
+    "off": _DEAD | {"drained": ""},
+    "lost": _DEAD | {"unconfirmed": True},
+    "late": {"status": "left", "blacklisted": "left", "absent": True, "tombstone_age_s": 99.0},
+    "evil": {"status": "misbehaving", "blacklisted": "lied"},
+    "shut": {"status": "blocked", "blacklisted": "manual"},
+}
+HOSTS_IN_STATES = [
+    MemberView(f"10.0.0.{number}:5001", 0, name=name, **fields)
+    for number, (name, fields) in enumerate(_FIELDS.items(), 1)
+]
+BY_STATE = {
+    "healthy": "advised plain self",
+    "ok": "advised plain self",
+    "unhealthy": "broker slow",
+    "failing": "advised broker idle slow",
+    "starting": "new",
+    "drained": "idle off",
+    "suspect": "slow",
+    "unreachable": "far",
+    "flapping": "far",
+    "unsteady": "far",
+    "distrusted": "liar",
+    "dead": "lost off",
+    "missing": "lost",
+    "left": "late",
+    "absent": "late",
+    "banned": "evil",
+    "misbehaving": "evil",
+    "blocked": "shut",
+    "dead drained": "idle lost off",
+    "suspect unhealthy": "broker slow",
+    "start block": "new shut",
+    "broker plain unhealthy": "broker",
+    "broker healthy": "",
+    "broker ok": "",
+    "quota": "broker",
+    "http quota": "broker",
+    "db-1 healthy": "",
+    "db-1 http": "",
+    "db-1 cache dead left": "",
+}
+
+
+def build_node_with_states():
+    members = [host for host in HOSTS_IN_STATES if host.tombstone_status is None]
+    return build_node(members, HOSTS_IN_STATES[len(members) :])
 
 
 def list_selections(command):

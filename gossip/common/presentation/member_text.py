@@ -179,6 +179,11 @@ def format_failure_cause(reason: str) -> str:
     return _CAUSES.get(reason) or printable(reason, _REASON_MAX)
 
 
+def is_unhealthy(view: MemberView) -> bool:
+    """Return whether a live member that is not drained counts as unhealthy."""
+    return is_failing(view) or (view.unhealthy_reason is not None and not view.starting)
+
+
 def describe_condition(view: MemberView) -> Condition:
     """Return a member's most significant condition; the constant `HEALTHY` if nothing is wrong."""
     why = _format_member_failures(view)
@@ -194,7 +199,7 @@ def describe_condition(view: MemberView) -> Condition:
         return Condition(Label.MISSING, "known only from this node's snapshot", _MISSING)
     if view.tombstone_status is not None:
         return describe_tombstone(view.tombstone_status, view.blacklisted or "")
-    if is_failing(view) or (view.unhealthy_reason is not None and not view.starting):
+    if is_unhealthy(view):
         return Condition(Label.UNHEALTHY, why, _describe_failing_host(view))
     if view.flapping_s is not None:
         return Condition(Label.FLAPPING, "keeps dying or pausing", _FLAPPING)

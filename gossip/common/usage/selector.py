@@ -108,18 +108,25 @@ class Selector(NamedTuple):
         """
         tags = (term.read_literally() if term.is_literal_in(hosts) else term for term in self.tags)
         selector = self._replace(tags=tuple(tags))
-        selector.require_sound_exclusions(hosts)
+        selector.require_sound_exclusions(hosts, will_act=True)
         return selector
 
-    def require_sound_exclusions(self, hosts: Sequence[Host]) -> None:
-        """Raise SelectorError for a slip such as `role!=db,zone=a`, which would select every host."""
+    def require_sound_exclusions(self, hosts: Sequence[Host], *, will_act: bool = False) -> None:
+        """Raise SelectorError for a slip such as `role!=db,zone=a`, which would select every host.
+
+        Serf's `role!=db|lb` is refused only if the command `will_act`. A list is printed, with a warning.
+        """
         for term in self.tags:
             if not term.is_negated or len(term.select(hosts)) < len(hosts):
                 continue
-            if "," in term.value or find_tag_typo(f"{term.key}={term.value}"):
+            if (
+                "," in term.value
+                or (will_act and "|" in term.value)
+                or find_tag_typo(f"{term.key}={term.value}")
+            ):
                 raise SelectorError(
                     f"{printable(term.word, 160)} excludes no member; write each condition as a word of its "
-                    "own, without commas or inner quotes, as in role!=db role!=lb zone=a"
+                    "own, without commas, | or inner quotes, as in role!=db role!=lb zone=a"
                 )
 
     def describe_idle_words(self, hosts: Sequence[Host], *, allow_parts: bool = False) -> str:

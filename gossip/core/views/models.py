@@ -80,6 +80,7 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     successor: str | UnsetType = UNSET  # the address at which a former member returned, or was replaced
     # Only for a member that left: what each check that it was failing then affects.
     failed_scopes: tuple[tuple[str, ...] | None, ...] | UnsetType = UNSET
+    absent: bool | UnsetType = UNSET  # true if it left, and has not returned within `notify.left_after_s`
 
     @cached_property
     def entry(self) -> Entry:

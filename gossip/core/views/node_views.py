@@ -264,6 +264,9 @@ class NodeViews:
         if tombstone.entry is None:
             return MemberView(str(address), **fields)
         health = tombstone.record.actual_health if tombstone.record else None
+        deadline_s = self._settings.current.notify.left_after_s
+        if 0 < deadline_s <= fields["tombstone_age_s"] and _is_expected_back(tombstone):
+            fields["absent"] = True
         # A banned member may never have had a valid record.
         named = tombstone.record or tombstone.certification.binding
         return _build_view(
@@ -294,10 +297,8 @@ class NodeViews:
         A member is not expected if it was drained, its leave was final, or it has a successor.
         """
         for tombstone in list(self._membership.hosts.iter_latest_tombstones()):
-            if tombstone.state is MemberState.LEFT and tombstone.is_vacant and not tombstone.is_final:
-                view = self._build_tombstone_view(tombstone, now)
-                if view.drained is None:
-                    yield view
+            if _is_expected_back(tombstone):
+                yield self._build_tombstone_view(tombstone, now)
 
     def out_of_service(self, now: Instant) -> OutOfService:
         """Count the unhealthy, starting and drained members, and list a bounded number of them.
@@ -349,6 +350,13 @@ def _build_view(entry: Entry, now: Instant, since: float, **fields: Any) -> Memb
     view = MemberView(str(address), state, timestamp, age_s, **fields)
     view.__dict__["entry"] = entry  # prime the cache, to save parsing the address again
     return view
+
+
+def _is_expected_back(tombstone: Tombstone) -> bool:
+    if tombstone.state is not MemberState.LEFT or not tombstone.is_vacant or tombstone.is_final:
+        return False
+    health = tombstone.record.actual_health if tombstone.record else None
+    return health is None or health.drained is None
 
 
 def _list_failed_scopes(health: HealthFailure | None) -> tuple[tuple[str, ...] | None, ...]:

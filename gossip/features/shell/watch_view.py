@@ -13,6 +13,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from gossip.common.presentation.health_words import STATE_WORDS, find_health_words, is_short_for_name
 from gossip.common.presentation.phrases import format_duration, format_tombstone_counts
 from gossip.common.usage.selector import SelectorError
 from gossip.core.text import escape_invisible, format_count, isolate_rtl, printable
@@ -134,20 +135,26 @@ def _format_key(row: MemberView) -> str:
 def filter_and_sort_rows(overview: NodeOverview, view: WatchState) -> list[MemberView]:
     """Return the rows that match the view's filter, in its sort order, with unknown values last.
 
-    The filter `=7` selects a state. Any other matches part of the address, name or tags, or the start of the
-    health column. If that finds nothing, the filter is a selection, as in `members`.
+    The filter `=7` selects a state digit, and a word such as `dead` selects by health. Any other matches part
+    of the address, name or tags, a failing check, or the start of the health column. If that finds nothing,
+    the filter is a selection, as in `members`.
     """
     everyone = *overview.rows, *overview.displaced
     rows = [row for row in everyone if row.blacklisted is not None or not view.only_blacklisted]
     wanted = view.filter.strip()
     if wanted.startswith("="):
         rows = [row for row in rows if str(row.state) == wanted[1:] or wanted == "="]
+    elif wanted in STATE_WORDS:
+        rows = [
+            row for row in rows if wanted in find_health_words(row) or is_short_for_name(wanted, row.name)
+        ]
     elif wanted:
         rows = [
             row
             for row in rows
             if wanted in f"{row.address} {as_text.format_name_and_tags(row.name or '', row.tags)}"
             or _health_text(row, is_long=False).startswith(wanted)
+            or (row.failing and wanted in find_health_words(row))
         ] or _select_rows(rows, wanted)
     if view.sort in ("health", "address"):
         rows.sort(key=SORTS[view.sort])

@@ -17,6 +17,7 @@ from gevent.lock import Semaphore
 from msgspec.structs import replace
 
 from gossip.common.presentation import member_text, outage, outage_text
+from gossip.common.presentation.health_words import find_health_words
 from gossip.common.presentation.member_text import Label
 from gossip.common.presentation.outage import OutageKind
 from gossip.common.presentation.timeline import TimelineLine, build_timeline
@@ -51,6 +52,7 @@ class HostRow(msgspec.Struct, frozen=True):
         is_in_service: The host is among the first choice of service discovery, for a query without filters.
         since: When `health` last changed, in Unix seconds by this node's clock.
         certified: What its certificate binds, as in `MemberView.certified_fields`.
+        health_words: Its states and failing checks, for the filter.
     """
 
     address: str
@@ -66,6 +68,7 @@ class HostRow(msgspec.Struct, frozen=True):
     since: int | None = None
     note: str = ""
     certified: Sequence[str] = ()
+    health_words: Sequence[str] = ()
 
 
 class ServiceRow(msgspec.Struct, frozen=True):
@@ -201,6 +204,7 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
             since=None if since is None else round(since),
             note=condition.note,
             certified=view.certified_fields,
+            health_words=sorted(find_health_words(view)),
         )
     return hosts
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from msgspec import Struct
 
 from gossip.common.config.loader import find_setting_type, list_settings
+from gossip.common.presentation.health_words import STATES
 from gossip.common.presentation.phrases import escape_text, format_duration
 from gossip.common.util.slices import in_slices
 from gossip.core.host import HostId
@@ -196,6 +197,12 @@ def complete_member_name(node: NodeApi, before: Sequence[str]) -> list[Suggestio
 def complete_selection(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
     """Suggest the members' tags, then the names of current and former members."""
     return [*complete_member_tag(node, before), *complete_member_name(node, before)]
+
+
+def complete_selection_or_state(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest tags and names, then the words for states."""
+    states = [Suggestion(word, meaning) for word, meaning in STATES.items()]
+    return [*complete_selection(node, before), *states]
 
 
 def complete_strategy(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:

@@ -42,7 +42,7 @@ def select_for_listing(
     narrow: Callable[[], Listing[_Row]],
     unite: Callable[[], Listing[_Row]],
 ) -> Listing[_Row]:
-    """Return 0.11.0's result, from `narrow`, unless it is empty; then that of `unite`. Raise SelectorError."""
+    """Return 0.11.0's result, from `narrow`, or else the result of `unite`. Raise SelectorError."""
     # In 0.11.0, `KEY!=` held for every host, which is no result to keep.
     if all(term.is_literal_in(hosts) for term in selector.tags if term.is_negated and not term.value):
         narrowed = narrow()

@@ -88,11 +88,17 @@ def _select_hosts(known: list[MemberView], selector: Selector, named: set[HostId
     if named or selector.names:
         wanted = named | {view.host_id for name in selector.names for view in select_named(known, name)}
         candidates = [view for view in known if view.host_id in wanted]
+
+    def unite() -> Listing[MemberView]:
+        selector.require_sound_exclusions(known, will_act=True)
+        return Listing(Selector(tags=selector.tags).select(candidates))
+
+    # Unlike other commands that act, `retire` already had patterns in 0.11.0, and read tags as `members` did.
     return select_for_listing(
         selector,
         known,
         narrow=lambda: Listing(reduce(narrow_by_tag, selector.tags, candidates)),
-        unite=lambda: Listing(Selector(tags=selector.tags).select(candidates)),
+        unite=unite,
     ).rows
 
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from gossip.common.presentation.health_words import STATE_WORDS, find_health_words, is_short_for_name
 from gossip.common.presentation.member_text import format_history_entry
 from gossip.common.usage.selector import (
     Selector,
@@ -15,17 +16,12 @@ from gossip.common.usage.selector import (
     select_named,
 )
 from gossip.common.util.slices import in_slices
-from gossip.core.text import normalize_text
+from gossip.core.text import format_count, normalize_text, printable
 from gossip.core.views.models import HistoryEntry, MemberView
 from gossip.server.commands import as_text
 from gossip.server.commands.narrowing import Listing, may_select_more, narrow_members, select_for_listing
 
-_HEALTH_SYNONYMS: Final = {"unsteady": "flapping"}  # the former word still selects members
-# These are about health even if they are part of a name: `members web-1 ok` must not list broker-1.
-_HEALTH_WORDS: Final = (
-    *("ok", "healthy", "unhealthy", "failing", "starting", "drained", "suspect", "unreachable"),
-    *("flapping", "unsteady", "distrusted", "dead", "left", "misbehaving", "banned", "blocked"),
-)
+_ABBREVIATION_MIN: Final = 3
 _NUMBER: Final = re.compile("[0-9]+")
 _NARROWED_NOTE: Final = "roll may select more hosts with these words; check with roll --dry-run"
 
@@ -41,6 +37,17 @@ def list_members(
         narrow=lambda: _narrow_members(members, selector, [*tags, *words]),
         unite=lambda: _unite_members(members, selector),
     )
+
+
+def describe_empty_list(searched: int, words: Sequence[str]) -> str:
+    """Say what a selection without result has covered, for a user who has guessed a word such as `failed`."""
+    note = f"searched {format_count(searched, 'host', 'hosts')} that this node knows"
+    if any("|" in word for word in words):
+        return f"{note}; write alternatives as separate words, as in role=web role=db"
+    others = [word for word in words if word.isalpha() and word not in STATE_WORDS]
+    if others:
+        return f"{note}, taking {printable(' and '.join(others), 160)} for a name or check, not for a state"
+    return note
 
 
 def list_history(
@@ -64,15 +71,31 @@ def list_history(
 def _narrow_members(
     members: Sequence[MemberView], selector: Selector, words: Sequence[str]
 ) -> Listing[MemberView]:
+    states = _find_states(members, selector.names) if selector.names[1:] else []
+    # Several states are alternatives. A single one narrows like any word, without a search of all names.
+    alternatives = [word for word in states if states[1:] and not _narrow_by_name(members, word)]
     narrowed = list(members)
     names = []  # without the words about health
+    warning = ""
     for word in map(normalize_text, words):
-        found = narrow_members(narrowed, word)
+        if word in alternatives:
+            narrowed = _select_by_health(narrowed, alternatives)
+            continue
+        found = _narrow_by_name(narrowed, word)
         if found and word in selector.names:
             names.append(word)
+        if found and word in STATE_WORDS and found != _select_by_health(narrowed, [word]):
+            warning = f"{word} matches a host's name, so it does not select by health"
         narrowed = found or _select_by_health(narrowed, [word])
     is_ambiguous = len(narrowed) < len(members) and may_select_more(Selector(tuple(names), selector.tags))
-    return Listing(narrowed, hint=_NARROWED_NOTE if is_ambiguous else "")
+    return Listing(narrowed, hint=_NARROWED_NOTE if is_ambiguous else "", warning=warning)
+
+
+def _narrow_by_name(members: Sequence[MemberView], word: str) -> list[MemberView]:
+    """Apply `narrow_members`, but do not find the word for a state in the middle of another word."""
+    if word in STATE_WORDS:
+        members = [view for view in in_slices(members) if is_short_for_name(word, view.name)]
+    return narrow_members(members, word)
 
 
 def _unite_members(members: Sequence[MemberView], selector: Selector) -> Listing[MemberView]:
@@ -80,8 +103,8 @@ def _unite_members(members: Sequence[MemberView], selector: Selector) -> Listing
         return Listing([])
     selector, conditions = _split_conditions(members, selector)
     found = selector.select(members, allow_parts=True)
-    if conditions:
-        found = _select_by_health(found, conditions)
+    for alternatives in _group_conditions(conditions, _find_states(members, conditions)):
+        found = _select_by_health(found, alternatives)
     return Listing(found, warning=selector.describe_idle_words(members, allow_parts=True) if found else "")
 
 
@@ -105,12 +128,14 @@ def _unite_history(
     selector, texts = _split_conditions(hosts, selector)
     selected = {view.host_id for view in selector.select(hosts, allow_parts=True)}
     found = [each for each in entries if each.host_id in selected]
-    for text in texts:
-        found = [each for each in found if _has_text(each, text)]
+    for alternatives in _group_conditions(texts, [text for text in texts if text in STATE_WORDS]):
+        found = [each for each in found if any(_has_text(each, text) for text in alternatives)]
     return Listing(found, warning=selector.describe_idle_words(hosts, allow_parts=True) if found else "")
 
 
 def _has_text(entry: HistoryEntry, text: str) -> bool:
+    if text == "unhealthy" and entry.kind == "ill" and (entry.failing or entry.more_failing):
+        return True  # the entry reads "is failing health check"
     return text == entry.kind or text in format_history_entry(entry)
 
 
@@ -123,8 +148,10 @@ def _split_conditions(hosts: Sequence[MemberView], selector: Selector) -> tuple[
     """
 
     def is_condition(word: str) -> bool:
-        if has_wildcard(word) or select_named(hosts, word, allow_parts=word not in _HEALTH_WORDS):
+        if has_wildcard(word) or select_named(hosts, word, allow_parts=word not in STATE_WORDS):
             return False
+        if not _NUMBER.search(word):
+            return True
         shape = _NUMBER.sub("0", word)
         known = (text for host in in_slices(hosts) for text in (host.name, host.address, read_ip(host)))
         return not any(text and _NUMBER.sub("0", text) == shape for text in known)
@@ -134,18 +161,42 @@ def _split_conditions(hosts: Sequence[MemberView], selector: Selector) -> tuple[
     return selector._replace(names=names), conditions
 
 
+def _group_conditions(conditions: Sequence[str], states: Sequence[str]) -> list[Sequence[str]]:
+    """Return groups of alternatives: one with the `states`, and one for each other condition.
+
+    Any other word may be a host that has not joined yet. As an alternative, it would have no effect, and a
+    script that waits with `members db-1 healthy` would get all healthy hosts.
+    """
+    others: list[Sequence[str]] = [[word] for word in conditions if word not in states]
+    return [*others, states] if states else others
+
+
+def _find_states(members: Sequence[MemberView], words: Sequence[str]) -> list[str]:
+    """Return the words for states and their abbreviations. `b` is one only while it selects somebody."""
+
+    def is_abbreviation(word: str) -> bool:
+        if not any(state.startswith(word) for state in STATE_WORDS):
+            return False
+        return len(word) >= _ABBREVIATION_MIN or any(_has_health(view, word) for view in in_slices(members))
+
+    return [word for word in words if word in STATE_WORDS or is_abbreviation(word)]
+
+
 def _select_by_health(members: Sequence[MemberView], words: Sequence[str]) -> list[MemberView]:
-    found = [view for word in words for view in in_slices(members) if _has_health(view, word)]
-    wanted = {*map(id, found)}
-    return [view for view in members if id(view) in wanted] if found else []
+    if len(words) == 1:
+        return [view for view in in_slices(members) if _has_health(view, words[0])]
+    wanted = {id(view) for word in words for view in in_slices(members) if _has_health(view, word)}
+    return [view for view in members if id(view) in wanted] if wanted else []
 
 
-def _has_health(view: MemberView, text: str) -> bool:
-    """Return whether `text` is a member's tombstone status, or the start of its health column.
+def _has_health(view: MemberView, word: str) -> bool:
+    """Return whether `word` is a member's state or failing check, or abbreviates its health column.
 
     A healthy member needs the whole word, or `ok`, because `members health` looks for a failing check.
     """
-    health = as_text.format_health(view)
-    if health == as_text.HEALTHY:
-        return text == health or "ok".startswith(text)
-    return health.startswith(_HEALTH_SYNONYMS.get(text, text)) or text == view.tombstone_status
+    if word in STATE_WORDS:
+        return word in find_health_words(view)
+    column = as_text.format_health(view)
+    if column == as_text.HEALTHY:
+        return "ok".startswith(word)
+    return column.startswith(word) or (bool(view.failing) and word in find_health_words(view))

@@ -27,7 +27,7 @@ from gossip.server.commands.registry import (
     UsageError,
     command,
 )
-from gossip.server.commands.selection import list_history, list_members
+from gossip.server.commands.selection import describe_empty_list, list_history, list_members
 from gossip.server.commands.status import format_status, is_ready, status_fields
 from gossip.server.problems.cluster_state import read_alerting_state
 
@@ -83,7 +83,7 @@ def _table(node: NodeApi, args: list[str], *, state: Sequence[str] = (), json: b
     "members [NAME|KEY=VALUE ...]",
     "list members, including those that died or left",
     arity=ANY,
-    completer=completion.complete_selection,
+    completer=completion.complete_selection_or_state,
     options=(
         _STATE,
         CommandOption(
@@ -125,14 +125,15 @@ def _members(
 ) -> CommandResult:
     """Run `members`: list the current and former members that the arguments and options select.
 
-    An argument selects by tag, name or address or, if that matches nothing, by the start of the health
-    column. Text output is sorted by urgency unless `sort` is given. Without any filter, the rows of
+    An argument selects by tag, name or address or, if that matches nothing, by health.
+    Text output is sorted by urgency unless `sort` is given. Without any filter, the rows of
     long-departed members are marked, so that a terminal can fold them.
     """
     if alive and gone:
         raise UsageError("--alive and --gone can't be combined")
     members = [] if gone else list(node.members())
     members += [] if alive else filter_former_members(node.blacklist())
+    searched = len(members)
     name_conflicts = as_text.format_name_conflicts(members)
     members = [view for view in _filter_by_state(members, state) if view.failures or not suspect]
     if name:
@@ -154,7 +155,8 @@ def _members(
     if json:
         return CommandResult((as_json.encode_members(members),), warning=warning)
     if not members:
-        return CommandResult(("no member matches",))
+        # Only a terminal gets the hint, so `members db | grep db` cannot find the word in it.
+        return CommandResult(("no member matches",), hint=describe_empty_list(searched, [*args, *tag]))
     is_filtered = bool(args or state or name or tag or suspect or gone)
     has_times = times or sort in _TIME_COLUMNS
     table = as_text.format_member_table(members, has_times=has_times, may_fold=not is_filtered)
@@ -249,8 +251,10 @@ def _history(node: NodeApi, args: list[str], *, all: bool = False, json: bool = 
             for each in entries
         ]
         return CommandResult((as_json.encode_line(rows),), warning=warning)
+    if not entries and args:
+        return CommandResult(("this node has recorded no changes that match in the last 24 hours",))
     if not entries:
-        return CommandResult(("this node has recorded no changes",))
+        return CommandResult(("this node has recorded no changes in the last 24 hours",))
     latest = entries if all else entries[-_HISTORY_LINES:]
     earlier = f"({len(entries) - len(latest)} earlier; --all shows them)"
     return CommandResult(
@@ -280,7 +284,7 @@ def _trace(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResu
     "watch [NAME|KEY=VALUE ...]",
     "show a live, full-screen view of the cluster",
     arity=ANY,
-    completer=completion.complete_selection,
+    completer=completion.complete_selection_or_state,
     example="watch role=web",
 )
 def _watch(node: NodeApi, args: list[str]) -> CommandResult:

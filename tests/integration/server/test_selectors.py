@@ -4,10 +4,14 @@ import json
 import re
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from msgspec import to_builtins
 from msgspec.structs import replace
 
 from gossip import Refused
+from gossip.common.presentation.health_words import STATE_WORDS, STATES
+from gossip.common.presentation.member_text import Label, format_label
 from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.record import matches_tags
@@ -16,13 +20,23 @@ from gossip.ops.deploy.roll import _select_hosts
 from gossip.ops.deploy.roll_options import build_parser, parse_arguments
 from gossip.ops.deploy.roll_plan import read_members
 from gossip.ops.follow.command import describe_idle_tags
-from gossip.ops.follow.templates import Template
+from gossip.ops.follow.templates import Template, TemplateError
 from gossip.server.commands.line_completion import complete_line
 from gossip.server.commands.overview import build_overview
 from gossip.server.commands.registry import run_command
 from gossip.testing import World
+from tests.support.processes import ROOT
 from tests.support.rows import decode_view
-from tests.support.selections import BY_TAG, HOSTS, build_node, join_names, list_selections
+from tests.support.selections import (
+    BY_STATE,
+    BY_TAG,
+    HOSTS,
+    HOSTS_IN_STATES,
+    build_node,
+    build_node_with_states,
+    join_names,
+    list_selections,
+)
 
 DEAD = [replace(host, status="dead", blacklisted="refused", is_own=False) for host in HOSTS]
 
@@ -49,8 +63,8 @@ def history(words):
     return list_names(build_node_with_history(), f"history {words}")
 
 
-def watch(words):
-    node = build_node()
+def watch(words, node=None):
+    node = node or build_node()
     wanted = run_command(node, f"watch {words}").opens.partition(" ")[2]
     return join_names(filter_and_sort_rows(build_overview(node), WatchState(filter=wanted)))
 
@@ -213,3 +227,90 @@ def test_a_literal_tag_stays_literal_while_its_host_is_down():
     node = build_node(HOSTS[:3], [replace(DEAD[3], tags={"role": "w*"})])
     run_command(node, "ask uptime --tag role=w*")
     assert node.sent[0][2].select(HOSTS) == []
+
+
+@pytest.mark.parametrize(("words", "names"), BY_STATE.items())
+def test_a_state_selects_exactly_its_hosts(words, names):
+    node = build_node_with_states()
+    assert list_names(node, f"members {words}") == watch(words, node) == names
+
+
+def test_every_printed_state_is_tested_completed_and_documented():
+    assert {*map(format_label, Label)} <= STATES.keys() <= STATE_WORDS <= BY_STATE.keys()
+    script = (ROOT / "gossip/features/web/static/selector.js").read_text()
+    assert {*re.search('STATE_WORDS = "(.*?)"', script)[1].split()} == STATE_WORDS
+    manual = (ROOT / "docs/SHELL.md").read_text()
+    for word in STATES:
+        assert f"`{word}`" in manual
+        for start in ("members", "watch web"):
+            assert word in [each.text for each in complete_line(build_node(), f"{start} {word[:3]}")]
+
+
+@pytest.mark.parametrize("name", ["dead", "deadline-1", "mq-dead"])
+def test_a_name_that_looks_like_a_state_still_selects_its_host(name):
+    node = build_node([HOSTS[0], replace(HOSTS[1], name=name)], [DEAD[2]])
+    assert list_names(node, "members dead") == name
+    assert "does not select by health" in run_command(node, "members dead").warning
+    assert watch("dead", node) == f"{name} web-2"
+
+
+@given(
+    known=st.sampled_from([host.name for host in HOSTS_IN_STATES]),
+    unknown=st.sampled_from(["db-1", "cache", "db.example.org", "db-*", "10.9.9.9", "fd00::9", "6001"]),
+    conditions=st.lists(
+        st.sampled_from([*sorted(STATE_WORDS), "http", "dra", "zone!=a", "queue=dead", "mq-2"]), max_size=3
+    ),
+    position=st.integers(0, 3),
+)
+def test_an_unknown_name_never_selects_more_than_a_known_one(known, unknown, conditions, position):
+    node = build_node_with_states()
+    node.history = [HistoryEntry(0, "dead", host.entry.address, host.name) for host in HOSTS_IN_STATES]
+
+    def select(name):
+        words = " ".join([*conditions[:position], name, *conditions[position:]])
+        return list_names(node, f"members {words}"), list_names(node, f"history {words}"), watch(words, node)
+
+    for few, many in zip(select(unknown), select(known), strict=True):
+        assert {*few.split()} <= {*many.split()}
+
+
+def test_an_unknown_name_may_be_the_first_letter_of_a_state():
+    assert members("a healthy") == members("s healthy") == ""
+
+
+def test_history_takes_states_as_alternatives():
+    node = build_node()
+    node.history = [
+        HistoryEntry(0, kind, host.entry.address, host.name, failing={"http": ""} if kind == "ill" else {})
+        for kind, host in zip(["joined", "dead", "left", "ill"], HOSTS, strict=True)
+    ]
+    assert list_names(node, "history dead left") == "web-1 web-2"
+    assert list_names(node, "history unhealthy") == "db-1"
+    assert "no changes that match" in run_command(node, "history cache dead").lines[0]
+
+
+def test_an_empty_list_says_what_it_covered_only_at_a_terminal():
+    result = run_command(build_node(), "members failed")
+    assert (result.lines, result.warning) == (("no member matches",), "")
+    assert result.hint.startswith("searched 4 hosts that this node knows, taking failed for a name or check")
+    assert "separate words" in run_command(build_node(), ["members", "role=web|db"]).hint
+
+
+@pytest.mark.parametrize("value", ["db|lb", "(db|lb)", "^(db|lb)$", "d.*|l.*"])
+def test_commands_that_act_refuse_alternatives_as_serf_writes_them(value, follow):
+    word = f"role!={value}"
+    node = build_node(HOSTS[:2], DEAD[2:])
+    for line in (["retire"], ["ask", "load", "--tag"], ["event", "deploy", "--tag"]):
+        assert "as in role!=db role!=lb" in run_command(node, [*line, word]).lines[0]
+    assert not node.sent and roll(word) == ""
+    with pytest.raises(TemplateError, match="excludes no member"):
+        follow(word)
+    assert run_command(node, ["members", word]).warning == f"{word} excludes no member"
+
+
+def test_a_value_with_a_bar_can_be_excluded_even_while_its_host_is_down(follow):
+    tags = {"role": "db|lb"}
+    assert follow("role!=db|lb", [HOSTS[0], replace(HOSTS[1], tags=tags)]) == "lb-1"
+    node = build_node(HOSTS[:1], [replace(DEAD[1], tags=tags)])
+    run_command(node, ["ask", "load", "--tag", "role!=db|lb"])
+    assert node.sent

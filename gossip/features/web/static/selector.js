@@ -1,10 +1,17 @@
 // Which hosts the filter selects. The rules are those of gossip/common/usage/selector.py, but ignore case.
 
-// These are about health even if they are part of a name: `web-1 ok` must not list broker-1.
-const HEALTH_WORDS = "ok healthy unhealthy failing unsteady misbehaving starting drained suspect unreachable flapping distrusted dead left absent missing banned blocked".split(" ");
+// As in gossip/common/presentation/health_words.py, which decides each host's `health_words`.
+const STATE_WORDS = "ok healthy unhealthy failing unsteady misbehaving starting drained suspect unreachable flapping distrusted dead left absent missing banned blocked".split(" ");
+const ABBREVIATION_MIN = 3;
 
-const searchText = ({ name, address, health_text: health, note, tags }) =>
-  [name, address, health, note, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
+const searchText = ({ name, address, note, tags }) => [name, address, note, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
+
+/** Return whether a state's word begins a word of the host's name: `left` for db-left, not `ok` for broker-1. */
+const isShortForName = (state, { name }) => name.toLowerCase().split(/[^a-z]/).some((part) => part.startsWith(state));
+const hasHealth = (host, word) => host.health_words.includes(word) || host.health_text.startsWith(word);
+
+/** Return whether a row contains `word`. The word for a state is not searched for in notes and tags. */
+const contains = (host, word) => hasHealth(host, word) || (STATE_WORDS.includes(word) ? isShortForName(word, host) : searchText(host).includes(word));
 
 /** Return a test for a glob with `*` and `?`. The lookaheads prevent backtracking, which could freeze the page. */
 function compilePattern(pattern) {
@@ -33,7 +40,7 @@ function selectNamed(hosts, word) {
     const [name, address, ip, port] = identify(host);
     return [name, address, ip].some(matches) || port === word;
   });
-  if (exact.length || HEALTH_WORDS.includes(word)) return exact;
+  if (exact.length || STATE_WORDS.includes(word)) return exact;
   return hosts.filter(({ name, address }) => name.toLowerCase().includes(word) || (/[.:]/.test(word) && address.includes(word)));
 }
 
@@ -50,14 +57,18 @@ function applyWord(hosts, word) {
   if (operator) return [`${key}=`, selectTagged(hosts, key, value, false)];
   const named = selectNamed(hosts, word);
   if (named.length || resemblesHost(hosts, word)) return ["name", named];
-  const health = word === "ok" ? "healthy" : word;
-  if (HEALTH_WORDS.some((each) => each.startsWith(health))) return ["health", hosts.filter((host) => host.health_text.startsWith(health))];
-  return [`text ${word}`, hosts.filter((host) => searchText(host).includes(word))];
+  // Only states are alternatives. Any other word may be a host that has not joined yet, and must select nobody.
+  const inState = hosts.filter((host) => hasHealth(host, word));
+  const isAbbreviation = STATE_WORDS.some((each) => each.startsWith(word)) && (word.length >= ABBREVIATION_MIN || inState.length > 0);
+  if (STATE_WORDS.includes(word) || isAbbreviation) return ["health", inState];
+  return [`text ${word}`, hosts.filter((host) => contains(host, word))];
 }
 
-/** Return the hosts whose rows contain all the lower-case `words` or, if there are none, those that the words select. */
+/** Return the hosts whose rows contain all the lower-case `words` (of states, any one) or, if there are none, those that the words select. */
 export function selectHosts(hosts, words) {
-  const containing = hosts.filter((host) => words.every((word) => searchText(host).includes(word)));
+  const states = words.filter((word) => STATE_WORDS.includes(word) && !hosts.some((host) => isShortForName(word, host)));
+  const matches = (host, word) => (states.includes(word) ? states.some((state) => hasHealth(host, state)) : contains(host, word));
+  const containing = hosts.filter((host) => words.every((word) => matches(host, word)));
   if (containing.length) return containing;
   const groups = new Map();
   for (const word of words) {

@@ -131,6 +131,7 @@ export function renderRows(hosts, row, renderDetails) {
     if (columns[index] === view.sort) head.setAttribute("aria-sort", view.isReversed ? "descending" : "ascending");
     else head.removeAttribute("aria-sort");
   });
-  setText(byId("shown"), view.terms.length ? `${formatNumber(chosen.length)} of ${formatNumber(hosts.length)}` : "");
+  const scope = view.terms.includes("left") ? "; hosts that left are listed only when overdue" : "";
+  setText(byId("shown"), view.terms.length ? `${formatNumber(chosen.length)} of ${formatNumber(hosts.length)}${scope}` : "");
   setText(byId("all"), document.body.classList.contains("all") ? "Show fewer" : `Show all ${count(hosts.length, "host")}`);
 }

@@ -8,15 +8,19 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
+from msgspec import to_builtins
 from playwright.sync_api import Browser, Page, Route, expect
 
 from gossip.common.presentation.member_text import LABELS_BY_SEVERITY, choose_mark
+from gossip.features.web.cluster_feed import build_host_rows
+from gossip.server.problems.cluster_state import read_alerting_state
 from tests.support.processes import DEADLINE_S, ROOT
-from tests.support.selections import HOSTS, list_selections
+from tests.support.selections import BY_STATE, HOSTS, build_node_with_states, list_selections
 
 STATIC = ROOT / "gossip/features/web" / "static"
 _MEMBERS, _DEAD = 1000, 700
 _EXAMPLE_HOSTS = range(len(HOSTS))
+_ALL_STATES = range(1)
 _KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 _OVER = "() => document.documentElement.scrollWidth - document.documentElement.clientWidth"
 
@@ -73,6 +77,7 @@ def _host_row(number: int) -> dict[str, Any]:
         "state": number % 10,
         "health": health,
         "health_text": "dead" if number == _DEAD else "healthy",
+        "health_words": ["dead"] if number == _DEAD else ["healthy", "ok"],
         "mark": choose_mark(health),
         "rank": LABELS_BY_SEVERITY.index(health),
         "is_ill": number == _DEAD,
@@ -97,6 +102,10 @@ def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
         for row, host in zip(machines, HOSTS, strict=True):
             row.update(name=host.name, address=host.address, tags=host.tags)
         news["own"] = HOSTS[0].address
+    elif getattr(request, "param", None) is _ALL_STATES:
+        node = build_node_with_states()
+        node.config.change("notify.left_after_s=60")
+        machines = to_builtins([*build_host_rows(node, read_alerting_state(node, 1000), 1000).values()])
     elif len(machines) == 2:
         machines[-1]["tags"] = {"role": "db"}
     elif len(machines) == 4:
@@ -243,3 +252,12 @@ def test_the_filter_selects_as_the_commands_do_and_still_searches_the_text(page:
     for words, names in [*list_selections("web"), *searches, ("lb db healthy", "db-1 lb-1")]:
         page.fill("#filter", words)
         assert sorted(page.locator("tbody tr[id] th").all_text_contents()) == names.split(), words
+
+
+@pytest.mark.parametrize("page", [_ALL_STATES], indirect=True)
+def test_a_state_selects_exactly_its_hosts(page: Page) -> None:
+    for words, names in BY_STATE.items():
+        page.fill("#filter", words)
+        assert sorted(page.locator("tbody tr[id] th").all_text_contents()) == names.split(), words
+    page.fill("#filter", "left")
+    expect(page.locator("#shown")).to_contain_text("hosts that left are listed only when overdue")

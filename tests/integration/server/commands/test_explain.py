@@ -263,7 +263,9 @@ def test_report_states_the_members_condition(more: dict[str, Any], said: str) ->
 
 def test_history_of_all_members() -> None:
     fake_node = FakeNodeApi()
-    assert run_command(fake_node, "history").lines == ("this node has recorded no changes",)
+    assert run_command(fake_node, "history").lines == (
+        "this node has recorded no changes in the last 24 hours",
+    )
     for number in range(24):
         fake_node.history.append("event", PEER, time.time(), f"deploy {number}")
     fake_node.history.append("dead", BAD, time.time(), "refused")
