@@ -220,7 +220,7 @@ def run_node(args: argparse.Namespace) -> int:
         *args.warnings,
         *find_omitted_edits(args.config or ()),
         *source.loaded.warnings,
-        *find_setting_warnings(settings, is_typed=args.from_python is None),
+        *find_setting_warnings(settings, is_typed=source.is_typed),
         *find_shadowed_fields(settings.log.fields),
     ]
     if args.check_config:

@@ -9,8 +9,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, MutableMapping
-from contextlib import contextmanager
+from collections.abc import MutableMapping
 from time import CLOCK_MONOTONIC, clock_gettime_ns
 
 import gevent
@@ -26,6 +25,7 @@ from gossip.server.log.daemon_events import ServiceManagerUnreachable
 from gossip.server.log.logger import NodeLog
 from gossip.server.problems.own_problems import describe_unreachable_manager
 from gossip.server.problems.readiness import TICK_S, Readiness
+from gossip.server.reload_steps import Participant
 
 _SEND_TIMEOUT_S = 1.0
 _VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
@@ -93,18 +93,18 @@ class SystemdNotifier:
             [describe_unreachable_manager(self._manager.path, self._send_error)] if self._send_error else []
         )
 
-    @contextmanager
-    def reloading(self) -> Iterator[None]:
-        """Report RELOADING=1 on entering the `with` block and READY=1 on leaving it, unless the node is
-        stopping.
-        """
+    @property
+    def reload_steps(self) -> Participant:
+        """Report RELOADING=1 before a reload and READY=1 after it, unless the node is stopping."""
+        return Participant(on_request=self._report_reloading, settle=self._report_reloaded)
+
+    def _report_reloading(self) -> None:
         if not self._node.stopping.is_set():
             self._send("RELOADING=1", f"MONOTONIC_USEC={clock_gettime_ns(CLOCK_MONOTONIC) // 1000}")
-        try:
-            yield
-        finally:
-            if not self._node.stopping.is_set():
-                self._send("READY=1")
+
+    def _report_reloaded(self) -> None:
+        if not self._node.stopping.is_set():
+            self._send("READY=1")
 
     def _run(self) -> None:
         """Tick the node's health and send keep-alives and status changes, forever. Repeats READY=1 until

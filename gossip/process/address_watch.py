@@ -82,7 +82,7 @@ class AddressWatch:
     def _stop_to_move(self, daemon: Daemon, rule: ListenRule, address: Address, *, is_retry: bool) -> None:
         """Stop the node, unless its settings or its certificate would keep it from starting again."""
         try:
-            settings = self._source()
+            settings = self._source.read().settings
             advertised = Address.parse(rule.advertise) if rule.advertise else address
             load_tls(settings.tls, advertised, lambda _: None, allow_invalid_dates=True)
         except ConfigError as error:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 
+from gossip.common.config.errors import ConfigError
 from gossip.core.settings import Settings
 from gossip.server.log.logger import EventLog
 from gossip.server.log.router import LogRouter
 from gossip.server.log.writer import LogOpenError
 from gossip.server.reload import ConfigReloader
+from gossip.server.reload_steps import Participant, SettingsUpdate
 from gossip.server.requirements import create_own_directories
 
 
@@ -18,30 +20,25 @@ def follow_settings(
 ) -> None:
     """Apply each change of the settings to the log. `on_closed` gets the name of a sink that was closed."""
 
-    def prepare(wanted: Settings) -> str | None:
+    def prepare(wanted: Settings) -> None:
         if wanted.log.sinks == config.current.log.sinks:
-            return None
+            return
         with suppress(OSError):  # whatever needs the directory reports that
             create_own_directories(wanted)
         try:
             router.prepare(wanted)
         except LogOpenError as error:
-            return str(error)
-        return None
+            raise ConfigError(str(error)) from None
 
-    def switch(changed: Settings) -> None:
-        router.switch()
-        log.apply_settings(changed.log, has_destination=router.has_destination)
+    def switch(update: SettingsUpdate) -> None:
+        if update.changes:
+            router.switch()
+            log.apply_settings(update.settings.log, has_destination=router.has_destination)
 
-    @contextmanager
-    def reloading() -> Iterator[None]:
-        router.reopen()  # logrotate may have moved the files, even if the reload is refused
-        try:
-            yield
-        finally:
-            for name in router.settle():
-                on_closed(name)
+    def settle() -> None:
+        for name in router.settle():
+            on_closed(name)
 
-    config.add_reload_context(reloading)
-    config.add_reload_hook(prepare)
-    config.subscribe(switch)
+    # logrotate may have moved the files, so they are reopened even if the reload is refused.
+    config.join_reload(Participant(on_request=router.reopen, prepare=prepare, switch=switch, settle=settle))
+    config.join_set(Participant(switch=switch))  # `set` cannot change the sinks

@@ -45,6 +45,7 @@ from gossip.server.log.router import CLOSE_S, CONFIRM_LAST_S, LogRouter, find_te
 from gossip.server.log.writer import LogOpenError
 from gossip.server.problems.own_problems import describe_exposed_key, describe_open_node
 from gossip.server.problems.security import find_exposed_keys, find_security_problems, is_open_to_all
+from gossip.server.reload_steps import Participant, SettingsUpdate
 from gossip.server.restore import claim_data_directory
 from gossip.server.snapshot_store import SnapshotStoreError
 from gossip.server.start_error import StartError, listen_error
@@ -274,13 +275,16 @@ def _warn_about_security(first: Daemon, settings: Settings, log: EventLog, file:
         warnings[problem] = None  # the TLS policy has already logged it
     _warn(log, settings, warnings)
 
-    def check_keys(changed: Settings) -> None:
-        exposed[:] = find_exposed_keys(changed, file)
+    def check_keys(update: SettingsUpdate) -> None:
+        exposed[:] = find_exposed_keys(update.settings, file)
         for key in exposed:
             log.bind(str(first.address)).emit(key)
 
     first.register(
-        Feature(on_reload=check_keys, problems=lambda: find_security_problems(first.config.current, exposed))
+        Feature(
+            on_reload=Participant(switch=check_keys),
+            problems=lambda: find_security_problems(first.config.current, exposed),
+        )
     )
 
 

@@ -33,6 +33,7 @@ from gossip.server.net.queries import QueryError
 from gossip.server.problems.cluster_state import report_services
 from gossip.server.problems.listing import read_problems
 from gossip.server.problems.own_problems import describe_missing_control_socket
+from gossip.server.reload_steps import Participant
 from gossip.server.start_error import StartError, listen_error
 
 if TYPE_CHECKING:
@@ -311,7 +312,7 @@ def _open_notifier(daemon: Daemon) -> Callable[[Settings], None]:
         Feature(
             on_event=notifier.handle_event,
             follows_hosts=True,
-            on_reload=lambda _: notifier.clear_failures(),
+            on_reload=Participant(switch=lambda _: notifier.clear_failures()),
             close=notifier.close,
         )
     )
@@ -323,8 +324,9 @@ def open_systemd_notifier(daemon: Daemon, log: NodeLog) -> None:
     if manager := pop_service_manager(os.environ, os.getpid()):
         systemd = SystemdNotifier(daemon, daemon.readiness, manager, log)
         systemd.start()
-        daemon.config.add_reload_context(systemd.reloading)
-        daemon.register(Feature(problems=systemd.list_problems, close=systemd.close))
+        daemon.register(
+            Feature(on_reload=systemd.reload_steps, problems=systemd.list_problems, close=systemd.close)
+        )
 
 
 def forward_query_to_programs(

@@ -38,6 +38,10 @@ class ConfigApi(Protocol):
         """The settings in effect."""
 
     @property
+    def is_typed(self) -> bool:
+        """Whether a person wrote the settings. Those of a Python program get no hints about typos."""
+
+    @property
     def reload_error(self) -> str:
         """Why the latest reload was refused, or ""."""
 

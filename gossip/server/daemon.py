@@ -56,10 +56,17 @@ from gossip.server.net.source_ip import choose_source_ip
 from gossip.server.problems.readiness import Readiness
 from gossip.server.problems.tracker import ProblemTracker
 from gossip.server.reload import ConfigReloader
+from gossip.server.reload_steps import Participant
 from gossip.server.restore import Claim, claim_data_directory, read_origin
 from gossip.server.retire_query import handle_retire
 from gossip.server.snapshot_store import SAVE_WAIT_S, SnapshotStore, SnapshotWriter
-from gossip.server.tls_setup import find_binding_conflict, load_tls, reload_tls, watch_expiry
+from gossip.server.tls_setup import (
+    build_tls_reload,
+    find_binding_conflict,
+    load_tls,
+    require_binding,
+    watch_expiry,
+)
 
 if TYPE_CHECKING:
     from gossip.server.directory import Directory
@@ -92,9 +99,7 @@ class Daemon:
         self.supervisor = Supervisor(log, self._log_fault)
         self.report_exhaustion = self.supervisor.report_exhaustion
         self.stopping = self.supervisor.stopping
-        self.config = ConfigReloader(
-            settings, reread, lambda changed: self.driver.apply_settings(changed), self.status, log
-        )
+        self.config = ConfigReloader(settings, reread, self.status, log)
         self._settings = self.config.live
         address = advertised_address(settings)
         listen_host, _ = split_host_port(settings.node.listen)
@@ -116,11 +121,13 @@ class Daemon:
             check_binding=lambda binding: find_binding_conflict(self._settings.current, binding),
         )
         if self.tls is not None:
-            self.config.add_reload_hook(partial(reload_tls, self.tls))
-            self.config.check_change = lambda wanted: find_binding_conflict(wanted, self._binding)
+            # TLS switches before the core, because new tags may be valid only with the new certificate.
+            self.config.join_reload(build_tls_reload(self.tls))
+            self.config.join_set(Participant(prepare=partial(require_binding, self.tls)))
             self.tls.on_binding_change = self._apply_binding
             self.tls.on_trust_loss = lambda trusted: self._node.review_bindings(trusted, now())
-        self.config.add_reload_hook(lambda _: self._problems.clear_hook_failures())
+        self.config.join_reload(Participant(switch=lambda _: self._problems.clear_hook_failures()))
+        self.config.subscribe(lambda changed: self.driver.apply_settings(changed))
         snapshot, claim_events = claim or claim_data_directory(settings, lambda: self.tls)
         for event in claim_events:
             log.emit(event)
@@ -157,7 +164,7 @@ class Daemon:
         if feature.on_settings is not None:
             self.config.subscribe(feature.on_settings)
         if feature.on_reload is not None:
-            self.config.add_reload_hook(feature.on_reload)
+            self.config.join_reload(feature.on_reload)
 
     def _create_driver(self, address: Address, snapshot: Snapshot | None) -> Driver:
         """Create the protocol core, from a snapshot or with no prior state, and return its driver."""

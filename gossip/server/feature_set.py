@@ -22,7 +22,8 @@ from gossip.core.events import Event
 from gossip.core.wire.address import Address
 from gossip.server.api import Problem
 from gossip.server.net.queries import QueryError
-from gossip.server.reload import ReloadHook, SettingsListener
+from gossip.server.reload import SettingsListener
+from gossip.server.reload_steps import Participant
 
 
 class Feature(Struct, frozen=True, kw_only=True):
@@ -31,7 +32,7 @@ class Feature(Struct, frozen=True, kw_only=True):
     on_event: receives every event that the node publishes, in order of registration. Must not block.
     follows_hosts: whether `on_event` also receives the feed of host changes, in order with the events.
     on_settings: receives the new settings after each change. Must not raise.
-    on_reload: reads the feature's own files during a reload; see `ConfigReloader.add_reload_hook`.
+    on_reload: the feature's steps in each reload, even one that changes no setting.
     answer_query: maps a query's sender, name and text to the answer. May block, and raises QueryError to
         refuse. Returning None passes the query to the feature that was registered before this one.
     problems: returns the feature's current problems. Called every round, and must not block.
@@ -41,7 +42,7 @@ class Feature(Struct, frozen=True, kw_only=True):
     on_event: Callable[[Event], None] | None = None
     follows_hosts: bool = False
     on_settings: SettingsListener | None = None
-    on_reload: ReloadHook | None = None
+    on_reload: Participant | None = None
     answer_query: Callable[[Address, str, str], bytes | None] | None = None
     problems: Callable[[], Iterable[Problem]] | None = None
     close: Callable[[], object] | None = None

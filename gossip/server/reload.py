@@ -1,13 +1,12 @@
 """Change a running node's settings, one at a time (`set`) or by reading the configuration again (`reload`).
 
-A change is validated first and then applied as a whole. Settings that need a restart keep their values and
-are reported as pending.
+A change is validated first and then applied as a whole, in the steps of `reload_steps.py`. Settings that need
+a restart keep their values and are reported as pending.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, ExitStack
 
 from gevent.lock import BoundedSemaphore
 from msgspec.structs import replace
@@ -17,6 +16,7 @@ from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.loader import (
     ConfigError,
     ConfigSource,
+    LoadedConfig,
     SettingsLoader,
     find_setting_type,
     get_setting_value,
@@ -31,26 +31,24 @@ from gossip.server.api import ConfigChange
 from gossip.server.log.catalogue import check_event_names, find_shadowed_fields
 from gossip.server.log.daemon_events import ConfigWarning, ReloadRefused, SettingsReloaded
 from gossip.server.log.logger import NodeLog
+from gossip.server.reload_steps import Participant, SettingsUpdate, run_steps
 from gossip.server.requirements import find_runtime_faults
 from gossip.server.restart_rules import find_applicable, is_applied_by_command
 
 SettingsListener = Callable[[Settings], object]
-ReloadHook = Callable[[Settings], str | SettingDifference | None]
-ReloadContext = Callable[[], AbstractContextManager[None]]
 
 
 class ConfigReloader:
     """The settings of one running node. A change applies completely or not at all.
 
-    After a change, `on_change` and all subscribers receive the new settings; none of them may raise. `reread`
-    loads the settings from their original sources. Without it, a reload restores the initial settings.
+    `reread` loads the settings from their original sources. Without it, a reload restores the initial
+    settings.
     """
 
     def __init__(
         self,
         settings: Settings,
         reread: SettingsLoader | None,
-        on_change: SettingsListener,
         status: Callable[[], NodeStatus],
         log: NodeLog,
     ) -> None:
@@ -59,13 +57,13 @@ class ConfigReloader:
         self._waiting: Sequence[SettingDifference] = ()
         self._warnings: tuple[str, ...] | None = None  # None until they are asked for after a change
         self._reread = reread or (lambda: settings)
-        self._subscribers = [on_change]
+        self._source = reread if isinstance(reread, ConfigSource) else None
+        self.is_typed = self._source is None or self._source.is_typed
         self._status = status
         self._log = log
         self._lock = BoundedSemaphore()  # a reload can block, so changes could otherwise interleave
-        self._reload_hooks: list[ReloadHook] = []
-        self._reload_contexts: list[ReloadContext] = []
-        self.check_change: Callable[[Settings], str | None] = lambda _: None  # returns why `change` must fail
+        self._reload_participants = [Participant(switch=self._switch)]
+        self._set_participants = [Participant(switch=self._switch)]
 
     @property
     def current(self) -> Settings:
@@ -77,32 +75,38 @@ class ConfigReloader:
         """The likely mistakes in the settings in effect and in their files."""
         if self._warnings is None:
             self._warnings = (
-                *(self._reread.loaded.warnings if isinstance(self._reread, ConfigSource) else ()),
-                *find_setting_warnings(self.current),
+                *self._source_warnings,
+                *find_setting_warnings(self.current, is_typed=self.is_typed),
                 *find_shadowed_fields(self.current.log.fields),
             )
         return self._warnings
+
+    @property
+    def _source_warnings(self) -> Sequence[str]:
+        return () if self._source is None else self._source.loaded.warnings
 
     def list_waiting(self) -> Sequence[SettingDifference]:
         """Return the changes of the latest successful reload that still need a restart."""
         self._waiting = [each for each in self._waiting if not is_applied_by_command(each, self._status())]
         return self._waiting
 
+    def join_reload(self, participant: Participant) -> None:
+        """Let `participant` take part in each `reload`, after those that have joined before."""
+        self._reload_participants.append(participant)
+
+    def join_set(self, participant: Participant) -> None:
+        """Let `participant` take part in each `change`, after those that have joined before."""
+        self._set_participants.append(participant)
+
     def subscribe(self, listener: SettingsListener) -> None:
-        """Call `listener` with the new settings after each change. It must not raise."""
-        self._subscribers.append(listener)
+        """Join both with a switch that calls `listener` if anything has changed. It must not raise."""
 
-    def add_reload_hook(self, hook: ReloadHook) -> None:
-        """Call `hook` with the new settings during each reload, before they apply, to read further files.
+        def switch(update: SettingsUpdate) -> None:
+            if update.changes:
+                listener(update.settings)
 
-        The hook returns None, a change that it found in its files, or an error message that cancels the
-        reload. Hooks run newest first, until one returns something other than None.
-        """
-        self._reload_hooks.append(hook)
-
-    def add_reload_context(self, context: ReloadContext) -> None:
-        """Hold the context manager that `context` returns for the duration of each reload."""
-        self._reload_contexts.append(context)
+        self.join_reload(Participant(switch=switch))
+        self.join_set(Participant(switch=switch))
 
     def change(self, text: str) -> ConfigChange:
         """Apply one `section.key=value`, validated like the file. Errors are returned in the result, not
@@ -122,10 +126,8 @@ class ConfigReloader:
                 loader.check_relations(wanted, {key: f"set {key}={format_setting(value)}"})
             except ConfigError as error:
                 return ConfigChange(problem=str(error))
-            if problem := self.check_change(wanted):
-                return ConfigChange(problem=problem)
             known = {*_list_warnings(self.current)}
-            result = self._apply(wanted)
+            result = _apply(self._set_participants, lambda: self._plan(wanted))
         return self._warn(result, [each for each in _list_warnings(wanted) if each not in known])
 
     def _explain_refusal(self, key: str) -> str:
@@ -140,14 +142,21 @@ class ConfigReloader:
 
     def reload(self) -> ConfigChange:
         """Read and apply the configuration again, undoing every `change`. Log and return the outcome."""
-        with self._lock, ExitStack() as contexts:
-            for context in self._reload_contexts:
-                contexts.enter_context(context())
-            try:
-                wanted = self._reread()
-                result = self._apply(wanted, is_reload=True)
-            except ConfigError as error:
-                result = ConfigChange(problem=str(error))
+        wanted = self.current
+        loaded: LoadedConfig | None = None
+
+        def plan() -> SettingsUpdate:
+            nonlocal wanted, loaded
+            loaded = None if self._source is None else self._source.read()
+            wanted = self._reread() if loaded is None else loaded.settings
+            return self._plan(wanted)
+
+        def keep_loaded(_: SettingsUpdate) -> None:
+            if self._source is not None and loaded is not None:
+                self._source.loaded = loaded
+
+        with self._lock:
+            result = _apply([Participant(switch=keep_loaded), *self._reload_participants], plan)
         self.reload_error = result.problem
         if result.problem:
             self._log.emit(ReloadRefused(result.problem))
@@ -156,8 +165,7 @@ class ConfigReloader:
         changed = tuple(each.setting for each in result.changed)
         needs_restart = tuple(each.setting for each in result.needs_restart)
         self._log.emit(SettingsReloaded(changed, needs_restart))
-        about_files = self._reread.loaded.warnings if isinstance(self._reread, ConfigSource) else ()
-        return self._warn(result, [*about_files, *_list_warnings(wanted)])
+        return self._warn(result, [*self._source_warnings, *_list_warnings(wanted, is_typed=self.is_typed)])
 
     def _warn(self, result: ConfigChange, warnings: Sequence[str]) -> ConfigChange:
         """Log `warnings` and add them to `result`, unless the change was refused."""
@@ -168,35 +176,24 @@ class ConfigReloader:
             self._log.emit(ConfigWarning(warning))
         return replace(result, warnings=tuple(warnings))
 
-    def _apply(self, wanted: Settings, *, is_reload: bool = False) -> ConfigChange:
-        """Switch to the `wanted` settings, except for those that need a restart, and notify subscribers."""
+    def _plan(self, wanted: Settings) -> SettingsUpdate:
+        """Return the update to the `wanted` settings, less those that need a restart. Raises ConfigError."""
         settings = find_applicable(self.current, wanted)
-        needs_restart = tuple(diff_settings(settings, wanted))
         try:
             check_event_names(settings.log.leave_out)
         except ValueError as error:
-            return ConfigChange(problem=str(error))
+            raise ConfigError(str(error)) from None
         if conflict := self._adversary_conflict(settings):
-            return ConfigChange(problem=conflict)
-        file_change = self._run_reload_hooks(settings) if is_reload else None
-        if isinstance(file_change, str):
-            return ConfigChange(problem=file_change)
-        changed = tuple(diff_settings(self.current, settings))
-        if file_change is not None:
-            changed += (file_change,)
-        self.live.current = settings
-        self._warnings = None
-        if changed:
-            for listener in self._subscribers:
-                listener(settings)
-        return ConfigChange(changed, needs_restart)
+            raise ConfigError(conflict)
+        return SettingsUpdate(
+            settings,
+            changes=[*diff_settings(self.current, settings)],
+            needs_restart=tuple(diff_settings(settings, wanted)),
+        )
 
-    def _run_reload_hooks(self, settings: Settings) -> str | SettingDifference | None:
-        """Run the reload hooks, newest first, and return the first result other than None."""
-        for hook in reversed(self._reload_hooks):
-            if (result := hook(settings)) is not None:
-                return result
-        return None
+    def _switch(self, update: SettingsUpdate) -> None:
+        self.live.current = update.settings
+        self._warnings = None
 
     def _adversary_conflict(self, settings: Settings) -> str | None:
         """Return why `settings` do not permit the running or configured adversarial strategy, or None."""
@@ -207,10 +204,19 @@ class ConfigReloader:
         return None
 
 
-def _list_warnings(settings: Settings) -> list[str]:
+def _apply(participants: Sequence[Participant], plan: Callable[[], SettingsUpdate]) -> ConfigChange:
+    """Call `run_steps`, and return what has changed or why nothing has."""
+    try:
+        update = run_steps(participants, plan)
+    except ConfigError as error:
+        return ConfigChange(problem=str(error))
+    return ConfigChange(tuple(update.changes), update.needs_restart)
+
+
+def _list_warnings(settings: Settings, *, is_typed: bool = True) -> list[str]:
     """Return the warnings that a start with these settings would give about them."""
     return [
-        *find_setting_warnings(settings),
+        *find_setting_warnings(settings, is_typed=is_typed),
         *find_shadowed_fields(settings.log.fields),
         *find_runtime_faults(settings),
     ]

@@ -14,9 +14,10 @@ from gossip.core.events import Event
 from gossip.core.settings import SettingDifference, Settings, TlsSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
+from gossip.server.reload_steps import Participant, SettingsUpdate
 
 if TYPE_CHECKING:
-    from gossip.server.net.tls.policy import BindingCheck, TlsPolicy
+    from gossip.server.net.tls.policy import BindingCheck, PreparedTls, TlsPolicy
 
 _EXPIRY_CHECK_INTERVAL_S = 0.5  # some certificates last less than a minute
 
@@ -76,13 +77,30 @@ def watch_expiry(tls: TlsPolicy, stopping: Flag) -> None:
         tls.check_expiry()
 
 
-def reload_tls(tls: TlsPolicy, settings: Settings) -> str | SettingDifference | None:
-    """Read the TLS files again. Return an error message, the first change in their contents, or None."""
-    before = tls.file_summaries
-    problem = tls.reload(settings.tls, partial(find_binding_conflict, settings))
-    changes = (
-        SettingDifference(key, before[key], after)
-        for key, after in tls.file_summaries.items()
-        if after != before[key]
-    )
-    return problem or next(changes, None)
+def build_tls_reload(tls: TlsPolicy) -> Participant:
+    """Return the steps that read the TLS files again, and report the first change in their contents."""
+    from gossip.server.net.tls.files import TlsFileError
+
+    prepared: list[PreparedTls] = []
+
+    def prepare(settings: Settings) -> None:
+        try:
+            prepared.append(tls.prepare(settings.tls, partial(find_binding_conflict, settings)))
+        except TlsFileError as error:
+            raise ConfigError(str(error)) from None
+
+    def switch(update: SettingsUpdate) -> None:
+        before = tls.file_summaries
+        tls.switch(prepared.pop())
+        for key, after in tls.file_summaries.items():
+            if after != before[key]:
+                update.changes.append(SettingDifference(key, before[key], after))
+                break
+
+    return Participant(prepare=prepare, switch=switch, settle=prepared.clear)
+
+
+def require_binding(tls: TlsPolicy, settings: Settings) -> None:
+    """Raise ConfigError if `settings` contradict the name or tags that the certificate in use binds."""
+    if conflict := find_binding_conflict(settings, tls.binding):
+        raise ConfigError(conflict)

@@ -103,7 +103,8 @@ class FakeNodeApi:
         self.is_stopped = False
         self.applied_settings: list[Settings] = []
         log = EventLog(None, "info").bind(str(OWN))
-        self.config = ConfigReloader(Settings(), None, self.applied_settings.append, self.status, log)
+        self.config = ConfigReloader(Settings(), None, self.status, log)
+        self.config.subscribe(self.applied_settings.append)
         self.on_join: Callable[[Address], None] = lambda address: None
         self.sent: list[tuple[Any, ...]] = []  # user events and queries
         self.answers: list[QueryResponse] = []

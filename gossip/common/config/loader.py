@@ -310,6 +310,8 @@ class _MergedValues:
         """Add a value from the command line, where variables are not expanded. Raises ConfigError."""
         self.add(given)
         key = given.setting.key
+        if given.origin == FROM_PYTHON_OPTION and key.startswith(TAGS_PREFIX):
+            return  # a program's tag is data, such as /items?$TOP=5
         for warning in find_unexpanded_in_option(key, given.value):
             self.warnings.append(f"{given.origin}: {abbreviate(key)}: {warning}")
 
@@ -384,16 +386,25 @@ class ConfigSource:
             rule: Addresses(get_setting_value(settings, key), settings.node.advertise)
             for key, rule in self.loaded.listen_rules.items()
         }
-        self._paths = [_absolute_path(path) for path in as_path_list(paths)]
+        self.paths = [_absolute_path(path) for path in as_path_list(paths)]
         self._sets = sets
         self._options = options
         self._chooser = None if choose_addresses is None and not self.listen_rule else self._keep_addresses
 
+    @property
+    def is_typed(self) -> bool:
+        """Whether a person wrote the settings, as opposed to a Python program that passed them."""
+        return all(origin != FROM_PYTHON_OPTION for origin, _ in self._options.values())
+
     def __call__(self) -> Settings:
-        self.loaded = load_config(
-            self._paths, self._sets, self._options, earlier=self.loaded, choose_addresses=self._chooser
-        )
+        self.loaded = self.read()
         return self.loaded.settings
+
+    def read(self) -> LoadedConfig:
+        """Load the files and arguments again, but leave `loaded` as it is."""
+        return load_config(
+            self.paths, self._sets, self._options, earlier=self.loaded, choose_addresses=self._chooser
+        )
 
     def _keep_addresses(self, rule: ListenRule, seeds: Sequence[str], warn: Warn) -> Addresses | None:
         return self._addresses.get(rule) or rule.find_addresses(seeds, warn)

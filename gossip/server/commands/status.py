@@ -106,7 +106,7 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
         "tls_mode": settings.tls.mode,
         "health": None if state is None else _count_by_health([*state.members, *state.tombstones]),
         "problems": msgspec.to_builtins(problems),
-        "setting_warnings": [*find_setting_warnings(settings)],
+        "setting_warnings": [*find_setting_warnings(settings, is_typed=node.config.is_typed)],
         "is_called": status.is_reachable,
         "is_cut_off": status.is_partitioned,
         "clock_ahead_s": round_seconds(status.clock_ahead_s),

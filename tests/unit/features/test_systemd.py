@@ -10,17 +10,20 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import gevent
 import pytest
 from gevent import socket
 
+from gossip.common.config.errors import ConfigError
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
 from gossip.core.wire.address import Address
 from gossip.features.systemd import ServiceManager, SystemdNotifier, pop_service_manager
 from gossip.server.feature_set import Feature
 from gossip.server.log.daemon_events import ServiceManagerUnreachable
 from gossip.server.problems.readiness import Readiness
+from gossip.server.reload_steps import Participant
 from tests.support.daemons import StartDaemon
 from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, HOST, HeadlessNode, free_ports, settings, starting
@@ -173,7 +176,7 @@ def test_reload_start_and_end_are_reported_whatever_the_result(start: StartDaemo
     with listening(path) as notifications, informing(one, ServiceManager(path)) as service:
         notifications.wait_for("READY", "1")
         notifications.messages.clear()
-        one.daemon.config.add_reload_context(service.reloading)
+        one.daemon.config.join_reload(service.reload_steps)
         before = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
         assert one.daemon.config.reload().problem == ""
         notifications.wait_for("READY", "1")
@@ -182,7 +185,9 @@ def test_reload_start_and_end_are_reported_whatever_the_result(start: StartDaemo
         assert before <= int(begun["MONOTONIC_USEC"]) <= time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
         assert ended == {"READY": "1"}
         notifications.messages.clear()
-        one.daemon.register(Feature(on_reload=lambda _: "the file is wrong"))
+        one.daemon.register(
+            Feature(on_reload=Participant(prepare=Mock(side_effect=ConfigError("the file is wrong"))))
+        )
         assert one.daemon.config.reload().problem == "the file is wrong"
         notifications.wait_for("READY", "1")
         assert [sorted(message) for message in notifications.messages] == [
@@ -235,7 +240,7 @@ def test_concurrent_messages_wait_for_a_full_queue(start: StartDaemon, tmp_path:
             for _ in range(10_000):
                 filler.sendto(b"x", manager.path)
         with informing(one, ServiceManager(manager.path, 0.02)) as service:
-            one.daemon.config.add_reload_context(service.reloading)
+            one.daemon.config.join_reload(service.reload_steps)
             reload = gevent.spawn(one.daemon.config.reload)
             gevent.sleep(0)  # yield, so that the reload and the first READY=1 both wait
             wait_until(lambda: manager.has("WATCHDOG=1") and reload.ready())
@@ -247,8 +252,9 @@ def test_the_end_of_a_reload_is_repeated_until_delivered(start: StartDaemon, tmp
     one, path = start(at(free_ports(1)[0])), tmp_path / "n"
     with listening(str(path)) as before, informing(one, ServiceManager(str(path), 0.02)) as service:
         before.wait_for("READY", "1")
-        with service.reloading():
-            path.unlink()
+        service.reload_steps.on_request()
+        path.unlink()
+        service.reload_steps.settle()
         with listening(str(path)) as after:
             assert after.wait_for("READY", "1")
 

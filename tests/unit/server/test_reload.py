@@ -13,6 +13,7 @@ from gossip.common.config.loader import SETTINGS, with_values
 from gossip.core.redaction import format_setting
 from gossip.core.settings import SettingDifference, Settings
 from gossip.server.reload import ConfigReloader
+from gossip.server.reload_steps import Participant
 from tests.support.config_helpers import KEYS
 from tests.support.fake_node import FakeNodeApi
 from tests.support.live_settings import LIVE, NEEDS_RELOAD, NEEDS_RESTART, with_other_value
@@ -28,9 +29,9 @@ def test_every_setting_either_changes_at_once_or_needs_a_restart() -> None:
 
 
 def reloader_for(console: FakeNodeApi, settings: Settings, reread: Any = None) -> ConfigReloader:
-    return ConfigReloader(
-        settings, reread, console.applied_settings.append, console.status, console.config._log
-    )
+    reloader = ConfigReloader(settings, reread, console.status, console.config._log)
+    reloader.subscribe(console.applied_settings.append)
+    return reloader
 
 
 def set_strategy(strategy: str | None) -> FakeNodeApi:
@@ -158,7 +159,7 @@ def test_what_changes_while_a_reload_waits_comes_after_it() -> None:
     reloader = reloader_for(
         console, Settings(), lambda: with_values(Settings(), [("streams.dialled", next(dialled))])
     )
-    reloader.add_reload_hook(lambda _: None if answered.wait() else "never")
+    reloader.join_reload(Participant(prepare=lambda _: answered.wait()))
     waiting = [gevent.spawn(reloader.reload), gevent.spawn(reloader.reload)]
     waiting.append(gevent.spawn(reloader.change, "streams.dialled=5"))
     gevent.sleep(0)

@@ -20,6 +20,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from math import inf
 from time import monotonic
+from typing import NamedTuple
 from weakref import WeakSet
 
 from gevent import socket
@@ -75,6 +76,14 @@ Transport = Callable[[socket.socket, Address, float], TlsConnection]
 BindingCheck = Callable[[Binding], str | None]
 
 
+class PreparedTls(NamedTuple):
+    """TLS files that have been read and verified, but are not in use yet."""
+
+    settings: TlsSettings
+    files: FileWatch
+    identity: TlsIdentity
+
+
 class TlsPolicy:
     """The TLS state of one node. The constructor raises TlsFileError if a file cannot be used.
 
@@ -114,23 +123,24 @@ class TlsPolicy:
         self._identity = self._load(settings, check_binding, allow_invalid_dates=allow_invalid_dates)
         self._activate(self._identity)
 
-    def reload(self, settings: TlsSettings, check_binding: BindingCheck | None = None) -> str | None:
-        """Read the files again, and abort connections that are no longer trusted. Return None on success.
+    def prepare(self, settings: TlsSettings, check_binding: BindingCheck) -> PreparedTls:
+        """Read the files again, for `switch`. If a file cannot be used, log and raise TlsFileError.
 
-        If a file cannot be used, keep the current identity, log the error and return its message.
         `check_binding` replaces the constructor's for this call.
         """
         files = FileWatch(settings)
         try:
-            identity = self._load(settings, check_binding or self._check_binding)
+            return PreparedTls(settings, files, self._load(settings, check_binding))
         except TlsFileError as error:
             self._report_load_error(str(error))
-            return str(error)
-        self.settings = settings
-        self._files = files
+            raise
+
+    def switch(self, prepared: PreparedTls) -> None:
+        """Use the prepared files, and abort the connections that are no longer trusted."""
+        self.settings = prepared.settings
+        self._files = prepared.files
         self._renewal_failed_at = None
-        self._activate(identity)
-        return None
+        self._activate(prepared.identity)
 
     @property
     def binding(self) -> Binding:

@@ -34,9 +34,8 @@ def stub_reloads(fake_node: FakeNodeApi, *found: Settings | str) -> FakeNodeApi:
             raise ConfigError(each)
         return each
 
-    fake_node.config = ConfigReloader(
-        Settings(), reread, fake_node.applied_settings.append, fake_node.status, fake_node.config._log
-    )
+    fake_node.config = ConfigReloader(Settings(), reread, fake_node.status, fake_node.config._log)
+    fake_node.config.subscribe(fake_node.applied_settings.append)
     return fake_node
 
 

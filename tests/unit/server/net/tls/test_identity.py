@@ -25,7 +25,6 @@ from gossip.server.net.tls.events import (
     TlsReloadFailed,
 )
 from gossip.server.net.tls.files import TlsFileError
-from gossip.server.tls_setup import reload_tls
 from tests.support.peers import ON_LOOPBACK
 from tests.support.tls import (
     FUTURE,
@@ -41,6 +40,7 @@ from tests.support.tls import (
     write_leaf,
     write_tls_files,
 )
+from tests.support.tls_reload import reload_tls, try_reload
 
 pytestmark = ON_LOOPBACK
 
@@ -170,7 +170,7 @@ def test_node_with_an_out_of_date_certificate_starts_and_reports_it(
     party = TlsParty(settings, allow_invalid_dates=True)
     assert isinstance(party.events[0], TlsCertificateOutOfDate) and logged in party.events[0].reason
     assert logged in (party.tls.certificate_problem() or "")
-    assert logged in (party.tls.reload(settings) or "")  # a running node prefers its old files
+    assert logged in (try_reload(party.tls, settings) or "")  # a running node prefers its old files
 
 
 def test_name_that_resolves_to_loopback_locally_is_left_for_peers_to_verify(
@@ -194,11 +194,11 @@ def test_a_reload_takes_new_files_for_new_connections(ours: TlsSettings) -> None
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         assert isinstance(calling.pull(address), RawReply)
         write_tls_files(directory, issuer="Theirs", trusts="Theirs")
-        assert listening.tls.reload(listening.tls.settings) is None
+        assert try_reload(listening.tls, listening.tls.settings) is None
         result = calling.pull(address)
         assert isinstance(result, RequestFailure)
         assert result.reason == "tls_wrong_ca"
-        assert calling.tls.reload(calling.tls.settings) is None
+        assert try_reload(calling.tls, calling.tls.settings) is None
         assert isinstance(calling.pull(address), RawReply)
     until = datetime.fromtimestamp(calling.tls.certificate_expiry(), UTC)
     assert f"{until:%FT%TZ}" == calling.events[1].not_after
@@ -224,7 +224,7 @@ def test_a_reload_is_all_or_nothing(ours: TlsSettings, name: str) -> None:
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         write_tls_files(Path(ours.cert).parent, issuer="Theirs", trusts="Theirs")
         Path(getattr(ours, name)).write_text("half")
-        assert listening.tls.reload(listening.tls.settings) is not None
+        assert try_reload(listening.tls, listening.tls.settings) is not None
         assert isinstance(calling.pull(address), RawReply)
     failed = listening.events[-1]
     assert isinstance(failed, TlsReloadFailed)
@@ -315,6 +315,6 @@ def test_a_certificate_for_a_day_is_renewed_without_a_reload_and_without_a_warni
 
 def test_a_certificate_that_expires_soon_is_warned_of_at_the_start_and_at_a_reload(tmp_path: Path) -> None:
     party = TlsParty(write_tls_files(tmp_path / "n1", not_before=PAST, not_after=NOW + timedelta(days=2)))
-    assert party.tls.reload(party.tls.settings) is None
+    assert try_reload(party.tls, party.tls.settings) is None
     kinds = [TlsCertificate, TlsCertificateExpiring]
     assert [type(event) for event in party.events] == kinds + kinds

@@ -20,6 +20,7 @@ from gossip.server.net.tls.secret import issue_pass
 from gossip.server.tls_setup import load_tls
 from tests.support.processes import GOSSIPD, free_ports
 from tests.support.tls import HOST, TlsParty
+from tests.support.tls_reload import try_reload
 
 
 @pytest.fixture
@@ -76,9 +77,9 @@ def test_a_reload_keeps_the_credentials_if_the_child_fails(settings, install, tm
     tls = TlsParty(settings).tls
     before = tls.secrets
     install(script)
-    assert tls.reload(settings) is None  # an unchanged file needs no child
+    assert try_reload(tls, settings) is None  # an unchanged file needs no child
     (tmp_path / "secret").write_text(format_secrets([generate_secret(2)]))
-    message = tls.reload(settings)
+    message = try_reload(tls, settings)
     assert message.startswith("tls.secret = ") and problem in message and "restart the node" in message
     assert tls.secrets == before
 

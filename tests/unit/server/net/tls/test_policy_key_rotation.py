@@ -20,6 +20,7 @@ from gossip.server.net.tls.secret import derive_ca, issue_certificate
 from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S
 from tests.support.polling import wait_until
 from tests.support.tls import FUTURE, HOST, PAST, TlsParty, running_tls_listener
+from tests.support.tls_reload import try_reload
 
 pytestmark = ON_LOOPBACK
 
@@ -84,7 +85,7 @@ def test_a_stream_of_the_old_secret_ends_with_the_rotation(tmp_path, spelling, d
 
     def reload(*secrets):
         file.write_text(format_secrets(secrets))
-        assert node.tls.reload(node.tls.settings) is None
+        assert try_reload(node.tls, node.tls.settings) is None
 
     with running_tls_listener(server, lambda *_: None, on_stream=keep_open) as address:
         keep_open(connect(address, b"#stream", monotonic() + 60, None, client.tls))

@@ -13,6 +13,7 @@ from gossip.server.net.tls import identity, policy
 from gossip.server.net.tls.events import TlsCertificate, TlsReloadFailed
 from gossip.server.net.tls.renewal import retry_delay_s
 from tests.support.tls import FUTURE, NOW, TlsParty, write_tls_files
+from tests.support.tls_reload import try_reload
 
 START = NOW.replace(microsecond=0)
 RENEWED_UNTIL = FUTURE.replace(microsecond=0) + timedelta(days=3650)
@@ -81,7 +82,7 @@ def test_files_are_not_read_while_they_are_being_written(node, tmp_path):
 def test_a_renewal_by_redirecting_a_link_is_found(node, tmp_path):
     link = tmp_path / "current"
     link.symlink_to(node.directory)
-    assert node.tls.reload(replace(node.files, cert=f"{link}/cert.pem", key=f"{link}/key.pem")) is None
+    assert try_reload(node.tls, replace(node.files, cert=f"{link}/cert.pem", key=f"{link}/key.pem")) is None
     write_tls_files(tmp_path / "new", not_after=RENEWED_UNTIL)
     link.unlink()
     link.symlink_to(tmp_path / "new")
@@ -131,7 +132,7 @@ def test_a_slow_renewal_does_not_undo_a_reload(node, tmp_path, monkeypatch):
 
     def load_during_a_reload(*args):
         monkeypatch.undo()
-        assert node.tls.reload(other) is None
+        assert try_reload(node.tls, other) is None
         return identity.load_identity(*args)
 
     node.renew()

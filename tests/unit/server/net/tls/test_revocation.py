@@ -27,7 +27,6 @@ from gossip.server.net.stream import PeerStream
 from gossip.server.net.tls.connection import TlsConnection
 from gossip.server.net.tls.events import TlsCrlExpired, TlsCrlLoaded
 from gossip.server.net.tls.files import TlsFileError
-from gossip.server.tls_setup import reload_tls
 from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S
 from tests.support.polling import wait_until
 from tests.support.processes import free_ports
@@ -47,6 +46,7 @@ from tests.support.tls import (
     write_leaf,
     write_tls_files,
 )
+from tests.support.tls_reload import reload_tls, try_reload
 
 pytestmark = ON_LOOPBACK
 
@@ -124,7 +124,7 @@ def test_a_peer_whose_ca_a_reload_drops_during_the_handshake_is_refused(
     def handshake_and_reload(connection):
         handshake(connection)
         if pending:  # both sides have begun with the old files
-            assert node.tls.reload(pending.pop()) is None
+            assert try_reload(node.tls, pending.pop()) is None
 
     monkeypatch.setattr(TlsConnection, "handshake", handshake_and_reload)
     peer = TlsParty(stolen)
@@ -235,7 +235,7 @@ def test_unusable_crl_prevents_a_start_and_leaves_the_old_one_in_force(
     settings = with_crl(ours, content())
     with pytest.raises(TlsFileError, match=f'^tls.crl = ".*": .*{expected}'):
         TlsParty(settings)
-    assert expected in (node.tls.reload(settings) or "")
+    assert expected in (try_reload(node.tls, settings) or "")
     assert isinstance(pull(node, TlsParty(stolen)), RequestFailure)
 
 
@@ -295,12 +295,12 @@ def test_only_the_binding_of_an_untrusted_certificate_is_lost(tmp_path, ours, ca
     client.tls.on_trust_loss = lambda trusted: reports.append([binding.tags for _, binding in trusted])
     for settings in (lost, kept):
         assert pull(client, TlsParty(settings)).binding
-    assert client.tls.reload(ours) is None and not reports
+    assert try_reload(client.tls, ours) is None and not reports
     if cause == "revoked":
-        client.tls.reload(with_crl(ours, crl_of(serial_of(lost), ca=named_ca("Other"))))
+        try_reload(client.tls, with_crl(ours, crl_of(serial_of(lost), ca=named_ca("Other"))))
     elif cause == "CA removed":
         Path(ours.ca).write_bytes(named_ca("Ours").cert_pem.bytes())
-        client.tls.reload(ours)
+        try_reload(client.tls, ours)
     else:
         now = tomorrow
         client.check_expiry()
@@ -313,7 +313,7 @@ def test_a_reply_does_not_count_if_its_certificate_is_revoked_meanwhile(tmp_path
     feed = ReplyReader.feed
 
     def revoke_and_feed(reader, chunk):
-        client.tls.reload(with_crl(ours, crl_of(serial_of(theirs))))
+        try_reload(client.tls, with_crl(ours, crl_of(serial_of(theirs))))
         return feed(reader, chunk)
 
     monkeypatch.setattr(ReplyReader, "feed", revoke_and_feed)

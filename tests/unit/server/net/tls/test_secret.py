@@ -36,6 +36,7 @@ from gossip.server.problems.security import find_exposed_keys
 from tests.support.peers import ON_LOOPBACK
 from tests.support.polling import wait_until
 from tests.support.tls import HOST, TlsParty, running_tls_listener, write_tls_files
+from tests.support.tls_reload import try_reload
 
 pytestmark = ON_LOOPBACK
 
@@ -149,7 +150,7 @@ def test_removing_an_old_secret_ends_only_the_streams_that_use_it(tmp_path: Path
             keep(connect(address, b"#stream", monotonic() + 60, None, caller.tls))
             wait_until(lambda: len(runners[-1]) == 2, "the stream")
     Path(changing.tls.settings.secret[0]).write_text(format_secrets([NEW]))
-    assert changing.tls.reload(changing.tls.settings) is None
+    assert try_reload(changing.tls, changing.tls.settings) is None
     by_old, by_new = runners
     assert len(gevent.joinall(by_old, 60)) == 2
     assert all(by_new)  # they run
