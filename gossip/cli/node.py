@@ -28,6 +28,7 @@ from gossip.version import full_version
 if TYPE_CHECKING:
     from gossip.common.config.loader import ConfigSource
     from gossip.core.settings import Settings
+    from gossip.ops.settings_sources import SettingsSources
 
 # Subcommands with which other programs start a node.
 _START_SYNONYMS = ("start", "run", "serve", "server", "up", "agent", "node", "daemon")
@@ -162,6 +163,7 @@ def parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
         _reject_unknown_command(parser, argv)
     args = parser.parse_args(argv)
     args.warnings = warnings
+    args.reads_default_file = not args.config and args.from_python is None
     first = args.seed[0] if args.seed else ""
     if first.isalpha() and (first in SUBCOMMANDS or is_shell_command(first)):
         parser.error(f"{first} is a command, so it must come before any option")
@@ -182,14 +184,20 @@ def parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
     return args
 
 
-def _load_planned(argv: Sequence[str]) -> tuple[Settings, Sequence[str]]:
+def _load_planned(argv: Sequence[str]) -> tuple[Settings, SettingsSources]:
     """Return the settings and settings files of a node with these arguments. Raises ConfigError."""
     from gossip.common.config.lint import find_omitted_edits
 
     args = parse_node_arguments(argv)
     settings, source = _load_node_settings(args, may_wait=False)
     print_warnings([*args.warnings, *find_omitted_edits(args.config or ()), *source.loaded.warnings])
-    return settings, args.config
+    return settings, _find_sources(args, source)
+
+
+def _find_sources(args: argparse.Namespace, source: ConfigSource) -> SettingsSources:
+    from gossip.ops.settings_sources import SettingsSources
+
+    return SettingsSources(source.loaded.files, is_default=args.reads_default_file)
 
 
 def _refuse_unsecured_start(settings: Settings, files: Sequence[str]) -> None:
@@ -226,7 +234,8 @@ def run_node(args: argparse.Namespace) -> int:
     if args.check_config:
         from gossip.server.check_config import check_settings
 
-        report = check_settings(settings, args.config, source.loaded)
+        headline, *details = check_settings(settings, args.config, source.loaded)
+        report = [headline, *_find_sources(args, source).format_lines("--check-config"), *details]
         print_lines(map(printable, [*report, *(f"warning: {each}" for each in warnings)]))
         return 0
     with defer_interrupt():
@@ -308,7 +317,7 @@ def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Se
     options: dict[str, tuple[str, object]] = {}
     if args.from_python is not None:
         options |= flatten_tables(json.loads(args.from_python), program.FROM_PYTHON_OPTION)
-    elif not args.config:
+    elif args.reads_default_file:
         args.config = [default_file_path()]
     if args.seed:
         host, port, state = args.seed
@@ -361,4 +370,4 @@ def run_notify(argv: Sequence[str]) -> int:
     with defer_interrupt():
         from gossip.ops import notify
 
-    return notify.main(argv, lambda options: _load_planned(options)[0])
+    return notify.main(argv, _load_planned)

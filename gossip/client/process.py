@@ -22,7 +22,7 @@ import threading
 import time
 from contextlib import closing, suppress
 from time import monotonic
-from typing import IO
+from typing import IO, Any
 
 from gossip.client.addresses import bind_candidates, can_bind, expand_port_range
 from gossip.client.arguments import SettingsBySection
@@ -35,6 +35,7 @@ from gossip.common.control.client import ControlClient
 from gossip.common.util.lifeline import EMBEDDED_OPTION, PROGRAM_FAILED, PROGRAM_FINISHED
 from gossip.common.util.python_settings import format_settings_option
 from gossip.core.bounded_dict import put_bounded
+from gossip.core.text import format_count, printable
 
 _START_TIMEOUT_S = 60.0  # starting a program on a busy host can take this long
 _POLL_S = 0.005
@@ -274,12 +275,39 @@ def _forward_log(sock: socket.socket) -> None:
             except (ValueError, LookupError, TypeError):  # not an event, so probably output of Python itself
                 LOG.error("%s", line.decode("utf-8", "replace").rstrip())
                 continue
-            details = ", ".join(f"{key} {value}" for key, value in event.items() if key not in _COMMON_FIELDS)
-            message = f"{node}: {name.replace('_', ' ')}{details and ': '}{details}"
+            message = f"{node}: {_describe_event(event)}"
             now = monotonic()
             if message not in logged_at or now - logged_at[message] >= _DEDUPLICATE_S:
                 put_bounded(logged_at, message, now, _REMEMBERED_MAX)
                 LOG.log(logging.INFO if name in _INFO_EVENTS else getattr(logging, level), "%s", message)
+
+
+def _describe_event(event: dict[str, Any]) -> str:
+    """Return a sentence for a warning about a member's condition, or else the event's name and fields."""
+    member = event.get("member")
+    if name := event.get("name"):
+        member = f"{name} ({member})"
+    match event:
+        case {"event": "member_ill"}:
+            return printable(f"{member} {_describe_health(event)}")
+        case {"event": "member_unsteady", "changes": changes}:
+            return printable(f"{member} is flapping: its status changed {changes} times in 5 minutes")
+    details = ", ".join(f"{key} {value}" for key, value in event.items() if key not in _COMMON_FIELDS)
+    return f"{event['event'].replace('_', ' ')}{details and ': '}{details}"
+
+
+def _describe_health(event: dict[str, Any]) -> str:
+    """Return the predicate for a `member_ill` event. The shell's wording would load msgspec and the core."""
+    parts = []
+    if (drained := event.get("drained")) is not None:
+        parts.append(f"is drained: {drained}" if drained else "is drained")
+    for field, verb in (("failing", "is failing"), ("starting", "is starting, and has not passed")):
+        for name, why in event.get(field, {}).items():
+            check = f"health check {name}" if name else "its health checks"
+            parts.append(f"{verb} {check} ({why})" if why else f"{verb} {check}")
+    if more := event.get("more_failing"):
+        parts.append(f"is failing {format_count(more, 'more health check', 'more health checks')}")
+    return "; ".join(parts) or f"is unhealthy: {event.get('why')}"
 
 
 os.register_at_fork(after_in_child=release_inherited_nodes)

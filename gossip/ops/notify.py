@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import shlex
 import socket
-from collections.abc import Callable, Sequence
+import sys
+from collections.abc import Sequence
 from contextlib import suppress
 
 import gevent
@@ -12,19 +13,19 @@ import gevent
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.receivers import parse_receiver
 from gossip.common.usage.arguments import CommandLineParser, print_warnings
-from gossip.common.util.terminal import print_lines
+from gossip.common.util.terminal import print_lines, print_lines_to
 from gossip.core.redaction import redact_to_hosts
-from gossip.core.settings import Settings
 from gossip.features.alerts.delivery import NotDelivered, send_alert
 from gossip.features.alerts.formatting import AlertMessage, escape_for_chat
+from gossip.ops.settings_sources import PlannedLoader
 
 _EXAMPLE = "--set notify.urls=https://ntfy.sh/TOPIC, or add it to the settings file and give --config FILE"
 
 
-def main(argv: Sequence[str], planned: Callable[[Sequence[str]], Settings]) -> int:
+def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
     """Send a test alert to all of `notify.urls`, print each outcome, and return 1 if any delivery failed.
 
-    `planned` turns a node's command-line options into its settings. Exits on a usage error.
+    The output ends with the settings files that were read. Exits on a usage error.
     """
     parser = CommandLineParser(
         prog="gossipd.py notify",
@@ -38,8 +39,10 @@ def main(argv: Sequence[str], planned: Callable[[Sequence[str]], Settings]) -> i
         with suppress(ValueError):
             parse_receiver(argument)
             parser.error(f"use --set {shlex.quote(f'notify.urls={redact_to_hosts(argument)}')}")
-    settings = planned(options)
+    settings, sources = load_planned(options)
+    about_files = sources.format_lines("notify --test")
     if not settings.notify.urls:
+        print_lines_to(sys.stderr, about_files)
         parser.error(f"notify.urls is empty: use {_EXAMPLE}")
     print_warnings(find_setting_warnings(settings))
     name = escape_for_chat(settings.node.name or socket.gethostname())
@@ -49,7 +52,7 @@ def main(argv: Sequence[str], planned: Callable[[Sequence[str]], Settings]) -> i
         for url in settings.notify.urls
     ]
     lines, delivered = zip(*(request.get() for request in requests), strict=True)
-    print_lines(lines)
+    print_lines([*lines, *about_files])
     return 0 if all(delivered) else 1
 
 

@@ -58,6 +58,9 @@ class ConfigApi(Protocol):
     def reload(self) -> ConfigChange:
         """Read the configuration again from its original sources, undoing every `change`."""
 
+    def check_files(self) -> FilesVerdict:
+        """Judge the settings files as they are now, without applying or logging anything. May block."""
+
 
 class NodeApi(Protocol):
     """What commands can read from a running node and do with it."""
@@ -296,6 +299,15 @@ class ConfigChange(Struct, frozen=True):
     problem: str = ""  # if set, nothing was changed
     is_misuse: bool = False  # the request is malformed, and would fail on any node
     warnings: tuple[str, ...] = ()  # about the new settings, such as an unset variable
+
+
+class FilesVerdict(Struct, frozen=True):
+    """Whether a node's settings files would still load. The field names are part of the control API."""
+
+    paths: tuple[str, ...] = ()  # empty if nothing was checked
+    errors: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()  # only those that the settings in effect do not have
+    is_edited: bool = False  # they give other settings than when the node last loaded them
 
 
 class TableReadResult(Struct, frozen=True):

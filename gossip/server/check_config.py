@@ -12,7 +12,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from gossip.common.config.files import ConfigPaths
+from gossip.common.config.files import ConfigPaths, is_special_file
 from gossip.common.config.loader import (
     ConfigError,
     LoadedConfig,
@@ -71,6 +71,17 @@ def prepare_start(settings: Settings) -> list[str]:
     with suppress(OSError):  # whatever needs the directory reports that
         create_own_directories(settings)
     return [*find_runtime_faults(settings)]
+
+
+def list_restart_faults(loaded: LoadedConfig) -> list[str]:
+    """Return the faults that would keep this running node from starting with `loaded`. Writes nothing."""
+    settings = loaded.settings
+    faults = [*find_contradictions(settings, loaded.awaited_keys), *find_start_faults(settings)]
+    tls = settings.tls
+    # A pipe, as in `--secret <(...)`, is empty by now, but the next start gets a new one.
+    if not any(map(is_special_file, (*tls.secret, tls.cert, tls.key, tls.ca, tls.crl))):
+        faults += find_tls_faults(settings, loaded.awaited_keys)
+    return faults
 
 
 class StartFaultsError(ConfigError):

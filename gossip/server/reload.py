@@ -12,6 +12,7 @@ from gevent.lock import BoundedSemaphore
 from msgspec.structs import replace
 
 from gossip.common.config import loader
+from gossip.common.config.files import is_special_file
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.loader import (
     ConfigError,
@@ -27,7 +28,8 @@ from gossip.core.redaction import format_setting
 from gossip.core.settings import LiveSettings, SettingDifference, Settings, diff_settings
 from gossip.core.text import printable
 from gossip.core.views.models import NodeStatus
-from gossip.server.api import ConfigChange
+from gossip.server.api import ConfigChange, FilesVerdict
+from gossip.server.check_config import list_restart_faults
 from gossip.server.log.catalogue import check_event_names, find_shadowed_fields
 from gossip.server.log.daemon_events import ConfigWarning, ReloadRefused, SettingsReloaded
 from gossip.server.log.logger import NodeLog
@@ -166,6 +168,29 @@ class ConfigReloader:
         needs_restart = tuple(each.setting for each in result.needs_restart)
         self._log.emit(SettingsReloaded(changed, needs_restart))
         return self._warn(result, [*self._source_warnings, *_list_warnings(wanted, is_typed=self.is_typed)])
+
+    def check_files(self) -> FilesVerdict:
+        """Judge the settings files as they are now, without applying or logging anything. May block.
+
+        This uses the checks of a start, not the participants' `prepare`. That step would create log files,
+        and it never sees the settings that wait for a restart.
+        """
+        source = self._source
+        if source is None or not source.paths or any(map(is_special_file, source.paths)):
+            return FilesVerdict()
+        paths = tuple(map(printable, source.paths))
+        with self._lock:  # one at a time, because reading a changed secret starts a process
+            try:
+                loaded = source.read()
+            except ConfigError as error:
+                return FilesVerdict(paths, errors=tuple(error.problems))
+            errors = list_restart_faults(loaded)
+        known = {*_list_warnings(self.current)}
+        warnings = [each for each in _list_warnings(loaded.settings) if each not in known]
+        is_edited = loaded.settings != source.loaded.settings
+        if is_edited:  # or else a warning may differ only in that its file now has an absolute path
+            warnings += [each for each in loaded.warnings if each not in source.loaded.warnings]
+        return FilesVerdict(paths, tuple(map(printable, errors)), tuple(map(printable, warnings)), is_edited)
 
     def _warn(self, result: ConfigChange, warnings: Sequence[str]) -> ConfigChange:
         """Log `warnings` and add them to `result`, unless the change was refused."""

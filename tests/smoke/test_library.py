@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import json
 import math
 import socket
 import subprocess
@@ -169,6 +170,27 @@ def test_repeated_warnings_are_logged_once(caplog: pytest.LogCaptureFixture) -> 
     start_log_forwarding(ours)
     wait_until(lambda: "Killed" in caplog.messages, "the last line")
     assert caplog.messages == ["n: join failed: name a", "n: join failed: name b", "Killed"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "predicate"),
+    [
+        ({"failing": {"web": "HTTP 503"}}, "is failing health check web (HTTP 503)"),
+        ({"drained": "new\ndisk"}, "is drained: new\\ndisk"),
+        ({"drained": "", "failing": {"web": ""}}, "is drained; is failing health check web"),
+        ({"starting": {"web": ""}}, "is starting, and has not passed health check web"),
+        ({"why": "disk full"}, "is unhealthy: disk full"),
+        ({"event": "member_unsteady", "changes": 3}, "is flapping: its status changed 3 times in 5 minutes"),
+    ],
+)
+def test_a_warning_about_a_member_is_a_sentence(fields, predicate, caplog: pytest.LogCaptureFixture) -> None:
+    event = {"level": "warning", "event": "member_ill", "node": "n", "member": "10.0.0.5:1", "name": "web-1"}
+    ours, theirs = socket.socketpair()
+    with theirs:
+        theirs.sendall(json.dumps(event | fields).encode() + b"\nKilled\n")
+    start_log_forwarding(ours)
+    wait_until(lambda: "Killed" in caplog.messages, "the last line")
+    assert f"n: web-1 (10.0.0.5:1) {predicate}" in caplog.messages
 
 
 def test_a_flood_of_different_warnings_is_not_all_remembered(caplog: pytest.LogCaptureFixture) -> None:

@@ -140,6 +140,7 @@ class LoadedConfig(NamedTuple):
     origins: by key, for each setting that was given or derived; for a table, by `key.name`.
     listen_rules: by key, how the IP was chosen for each listen address that does not give one.
     awaited_keys: the keys whose rule matches no IP yet; their value is loopback, as a placeholder.
+    files: the files that were read, in order, with each directory replaced by its files.
     blank_files: the absolute paths of the files that set nothing.
     """
 
@@ -148,6 +149,7 @@ class LoadedConfig(NamedTuple):
     warnings: Sequence[str]
     listen_rules: Mapping[str, ListenRule]
     awaited_keys: Collection[str]
+    files: Sequence[str]
     blank_files: frozenset[str]
 
     @property
@@ -245,7 +247,9 @@ def load_config(
     if errors := [*merged.errors, *_describe_conflicts(settings, merged.where, merged.invalid_keys)]:
         raise PartialConfigError(errors, settings, {*merged.invalid_keys, *awaited_keys})
     warnings = [*dict.fromkeys(merged.warnings)]
-    return LoadedConfig(settings, merged.origins, warnings, rules, awaited_keys, frozenset(blank_files))
+    return LoadedConfig(
+        settings, merged.origins, warnings, rules, awaited_keys, merged.files, frozenset(blank_files)
+    )
 
 
 def _parse_listen_rules(values: Mapping[str, str]) -> dict[str, ListenRule]:
@@ -293,6 +297,7 @@ class _MergedValues:
         self.warnings: list[str] = []
         self.errors: list[str] = []
         self.invalid_keys: set[str] = set()
+        self.files: list[str] = []
         self.has_unread_file = False
 
     @contextmanager
@@ -604,6 +609,7 @@ def _add_files(merged: _MergedValues, paths: Sequence[str], earlier: LoadedConfi
     if earlier is not None and paths and not files:  # the defaults would replace every setting
         directories = " or ".join(map(printable, paths))
         raise ConfigError(f"found no *.toml file in {directories}; to use only the defaults, add a file")
+    merged.files += files
     blank_files = set()
     for file in files:
         origin = printable(file) or '""'

@@ -28,7 +28,7 @@ _CHUNK_BYTES = 65_536
 _MESSAGE_MAX_BYTES = 64 * 1024 * 1024  # enough for over 100,000 members
 ControlMessage = dict[str, Any]
 _PLAIN_WORD = re.compile(r"[\w.:/+,=@%-]+", re.ASCII)  # a word that needs no quoting
-_FINAL_RESPONSES = ("outcome", "offers", "picture", "problem")  # message types that end a request
+_FINAL_RESPONSES = ("outcome", "offers", "files", "picture", "problem")  # message types that end a request
 LIVE_STATUSES = ("ok", "suspect")  # values of a row's `status` that mean a current member
 
 

@@ -50,6 +50,11 @@ TLS_MODE_BY_PHASE: Final = {"both": "prefer", "tls": "require"}
 _INITIAL_FILE: Final = ORIGINALS_DIR / "gossipd.toml"  # users edit config/gossipd.toml
 # These go only into a new settings file.
 _INITIAL_SETTINGS: Final = ("http.listen=:5101", "log.leave_out=pull_finished", "notify.left_after_s=600")
+# Only a comment: with the value, a node that root starts by hand with this file would use the service's data.
+_DATA_DIR_COMMENT: Final = (
+    f'# data_dir = "{layout.DATA_DIR}"  # set by the systemd unit, which overrides this file.\n'
+    "# Enable that line if log.sinks names a collector: `install` and `--check-config` do not read the unit."
+)
 _PREFER: Final = re.compile(r"""^[^#\n]*\bmode["']?\s*=\s*(["'])prefer\1.*""", re.MULTILINE)
 
 
@@ -83,6 +88,7 @@ def prepare_settings(
         text = read_text(_INITIAL_FILE if is_new else path, SETTINGS_MAX)
         if is_new:
             text = text.replace("`gossipd.py ", "`gossipd ")
+            text = re.sub(r"(?m)^data_dir = .*", _DATA_DIR_COMMENT, text)
         before = _parse_flat(text)
         initial = _initial_values(args, target, has_name=bool(binding.name)) if is_new else {}
         text = set_toml_values(text, {**initial, **_values_from_args(args, before)})

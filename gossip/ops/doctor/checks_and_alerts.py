@@ -54,7 +54,7 @@ def check_receivers(urls: Sequence[str], failing: Mapping[str, str]) -> Iterator
 
     Connects to each receiver, but sends no request.
     """
-    test = adapt_references("`gossipd.py notify --test`")
+    test = adapt_references("`gossipd.py notify --test --config FILE`")
     for receiver, error in _find_unreachable([*map(parse_receiver, urls)]):
         if receiver.name not in failing:
             # The service may have a proxy or CAs that this shell lacks. Both matter only for HTTPS.

@@ -11,7 +11,7 @@ import json
 import os
 import resource
 import shutil
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from itertools import starmap
 from math import inf
@@ -53,8 +53,10 @@ from gossip.ops.doctor.checks_and_alerts import (
 )
 from gossip.ops.doctor.findings import Finding, report_problem
 from gossip.ops.doctor.neighbour_table import check_neighbour_tables
+from gossip.ops.doctor.settings_files import describe_checked_files, report_files, request_files_verdict
 from gossip.ops.doctor.stopped import StoppedNode, find_stopped_nodes, find_stopped_unit
-from gossip.server.api import Problem
+from gossip.ops.settings_sources import PlannedLoader, SettingsSources
+from gossip.server.api import FilesVerdict, Problem
 from gossip.server.check_config import check_settings
 from gossip.server.log.router import spool_directory
 from gossip.server.net.client import send_request
@@ -98,6 +100,7 @@ _RETESTED_KINDS = {
     ("allow", "note"): "open_to_all",
     ("seeds", "fail"): "no_peers",
 }
+_NO_SOURCES = SettingsSources()
 _DESCRIPTORS_MIN = 1024
 _DESCRIPTORS_RESERVED = 128
 
@@ -125,6 +128,7 @@ class RunningNodeStatus(NamedTuple):
     problems: Sequence[Problem] | None = None  # None for older versions, which have no such list
     setting_warnings: Sequence[str] = ()  # as `--check-config` prints them; empty for older versions
     refused_by: Mapping[str, str] = {}  # the reason of each peer that has refused its stream
+    files: FilesVerdict = FilesVerdict()  # empty for older versions
 
 
 class PeerReport(NamedTuple):
@@ -141,11 +145,8 @@ class PeerReport(NamedTuple):
     address: str = ""  # of a peer that replied
 
 
-def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], tuple[Settings, ConfigPaths]]) -> int:
-    """Run `doctor`; return 1 if a finding needs fixing, otherwise 0.
-
-    `load_planned` turns a node's command-line options into its settings and their files.
-    """
+def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
+    """Run `doctor`; return 1 if a finding needs fixing, otherwise 0."""
     parser = CommandLineParser(
         prog="gossipd.py doctor",
         usage="gossipd.py doctor [NODE | node options] [--json]",
@@ -163,14 +164,14 @@ def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], tuple[Sett
         args.socket = options[0]
         options = []
     with progress_note(lambda: "contacting members and the seeds in node.join"):
-        planned, files = (Settings(), None) if args.socket else load_planned(options)
+        planned, sources = (Settings(), _NO_SOURCES) if args.socket else load_planned(options)
         settings, running, stopped = _find_node(parser, args.socket, planned, options)
         findings = [each.finding for each in stopped]
         if stopped and running is None and not options:  # the default settings say nothing about that node
             own = stopped[0].name
         else:
             own = str(advertised_address(settings))
-            findings += examine(settings, running, files if running is None else None)
+            findings += examine(settings, running, sources if running is None else _NO_SOURCES)
     if args.json:
         listed = [finding.to_json() for finding in findings]
         print_lines([json.dumps({"node": own, "runs": running is not None, "findings": listed})])
@@ -247,6 +248,7 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         dead={Address.parse(row.address): row.blacklisted or "" for row in rows if row.status == "dead"},
         problems=msgspec.convert(status.get("problems"), list[Problem] | None),
         refused_by=status.get("refused_by", {}),
+        files=request_files_verdict(node),
     )
     # The environment of this process may name a secret, and that of the node another one, or none.
     tls = [("tls.secret", tuple(values.get("tls.secret", ()))), ("tls.mode", values.get("tls.mode", "off"))]
@@ -263,16 +265,16 @@ def _belongs_to_other_user(pid: int) -> bool:
 
 
 def examine(
-    settings: Settings, running: RunningNodeStatus | None, files: ConfigPaths = None
+    settings: Settings, running: RunningNodeStatus | None, sources: SettingsSources = _NO_SOURCES
 ) -> Iterator[Finding]:
     """Yield a running node's problems, then the findings of all tests. `running` is None for a planned node.
 
     If a planned node's settings are invalid, that is the only finding. A test that passes is not reported if
-    the node has a problem of the same topic that needs fixing. `files` hold a planned node's settings; a
+    the node has a problem of the same topic that needs fixing. `sources` hold a planned node's settings; a
     running node checks its own.
     """
     problems = [] if running is None else _list_problems(advertised_address(settings), running)
-    tested = [*_run_tests(settings, running, problems, files)]
+    tested = [*_run_tests(settings, running, problems, sources)]
     retested = {_RETESTED_KINDS.get((each.topic, each.severity)) for each in tested}
     known = [report_problem(each) for each in problems if each.kind not in retested]
     yield from known
@@ -296,7 +298,10 @@ def _list_problems(own: Address, running: RunningNodeStatus) -> Sequence[Problem
 
 
 def _run_tests(
-    settings: Settings, running: RunningNodeStatus | None, problems: Sequence[Problem], files: ConfigPaths
+    settings: Settings,
+    running: RunningNodeStatus | None,
+    problems: Sequence[Problem],
+    sources: SettingsSources,
 ) -> Iterator[Finding]:
     """Run the doctor's own tests, except for those that would only repeat one of the node's `problems`."""
     own = advertised_address(settings)
@@ -312,10 +317,9 @@ def _run_tests(
         if running is None:
             return
     else:
-        changed = sum(1 for _ in diff_settings(Settings(), settings))
-        yield Finding(
-            "ok", "settings", f"valid; {format_count(changed, 'differs', 'differ')} from the defaults"
-        )
+        yield from _confirm_settings(settings, running, sources)
+    if running is not None:
+        yield from report_files(running.files, problems)
     reports = list[PeerReport]()
     could_contact = False
     with suppress(ConfigError):  # already reported above
@@ -334,7 +338,7 @@ def _run_tests(
         yield from _check_clock(reports)
     yield from _check_secrets(certificates, running)
     yield from _check_security(settings, own, certificates, running)
-    predicted = _predict_problems(settings, files, certificates, running)
+    predicted = _predict_problems(settings, sources.files, certificates, running)
     # `_check_security` covers open_to_all.
     yield from (report_problem(each) for each in predicted if each.kind not in {*kinds, "open_to_all"})
     if running is not None:
@@ -352,8 +356,20 @@ def _run_tests(
         yield from check_neighbour_tables([*running.members, *running.dead])
     else:
         yield from check_receivers(settings.notify.urls, {})
-    yield from _check_disk(settings)
+    yield from _check_disk(settings, is_service=layout.SETTINGS_FILE in sources.files)
     yield from _check_descriptor_limit(settings, running)
+
+
+def _confirm_settings(
+    settings: Settings, running: RunningNodeStatus | None, sources: SettingsSources
+) -> Iterator[Finding]:
+    """Report valid settings, and which files that covers. Yield nothing if the files would not load."""
+    changed = sum(1 for _ in diff_settings(Settings(), settings))
+    valid = f"valid; {format_count(changed, 'differs', 'differ')} from the defaults"
+    if running is None:
+        yield Finding("ok", "settings", f"{valid}; {sources.describe()}")
+    elif not running.files.errors:
+        yield Finding("ok", "settings", f"{valid}; {describe_checked_files(running.files)}")
 
 
 def _predict_problems(
@@ -648,12 +664,12 @@ def _check_security(
         yield Finding("note", "tls", found)
 
 
-def _check_disk(settings: Settings) -> Iterator[Finding]:
+def _check_disk(settings: Settings, *, is_service: bool = False) -> Iterator[Finding]:
     """Check the data directory and the spool for free space and quarantined files."""
     needed = {}
     if settings.node.data_dir:
         needed["node.data_dir"] = Path(settings.node.data_dir), _DATA_BYTES
-    else:
+    elif not is_service:  # whose unit sets the directory
         found = "without node.data_dir, members, blocked nodes and this node's key are lost on restart"
         yield Finding("note", "disk", found)
     if needs_spool(settings.log.sinks):
@@ -704,6 +720,8 @@ def _format_report(own: str, running: RunningNodeStatus | None, findings: Sequen
     listed = 0 if running is None else running.lost if running.problems is None else len(running.problems)
     if bad:
         yield f"{format_count(bad, 'problem', 'problems')} to fix"
+    elif running is not None and running.files.errors:
+        yield f"the node runs, but a restart may fail; see the notes on {', '.join(notes)}"
     elif listed:
         see = f"; see the notes on {', '.join(notes)}" if notes else ""
         count = format_count(listed, "problem", "problems")

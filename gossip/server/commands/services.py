@@ -31,7 +31,7 @@ def show_services(node: NodeApi, names: Sequence[str], *, json: bool) -> Command
     if json:
         return CommandResult((as_json.encode_line(msgspec.to_builtins(reports)),))
     if not reports:
-        return CommandResult(("this node defines no services; define them under [services]",))
+        return CommandResult(("this node defines no services; define them under [services], then reload",))
     waiting = [each.message for each in node.own_problems() if each.kind == "discovery_waiting"]
     lines: list[str] = [StyledLine(each, as_text.SUSPECT) for each in waiting]
     live = [view for view in node.directory.list_hosts(ALL_HOSTS) if view.tombstone_status is None]

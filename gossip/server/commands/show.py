@@ -210,7 +210,8 @@ def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandRes
             verdict = "ok"
         rows.append((escape_text(name), printable(escape_invisible(verdict))))
     return CommandResult(
-        tuple(align_columns(rows)) or ("this host has no health checks; define them under [checks]",)
+        tuple(align_columns(rows))
+        or ("this host has no health checks; define them under [checks], then reload",)
     )
 
 

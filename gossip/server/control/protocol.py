@@ -10,6 +10,7 @@ import msgspec
 
 from gossip.core.text import replace_surrogates
 from gossip.core.views.models import MemberView
+from gossip.server.api import FilesVerdict
 from gossip.server.commands.overview import NodeOverview
 
 
@@ -49,6 +50,10 @@ class FollowRequest(_Request, frozen=True, tag="follow"):
 
 class OverviewRequest(_Request, frozen=True, tag="look"):
     """Ask for the node's current `NodeOverview`."""
+
+
+class CheckFilesRequest(_Request, frozen=True, tag="check_files"):
+    """Ask whether the node's settings files would still load."""
 
 
 class TraceRequest(_Request, frozen=True, tag="trace"):
@@ -136,6 +141,13 @@ class CompletionsMessage(_ServerMessage, frozen=True, tag="offers"):
     offers: tuple[CompletionItem, ...]
 
 
+class FilesMessage(_ServerMessage, frozen=True, tag="files"):
+    """The response to a `CheckFilesRequest`."""
+
+    id: int
+    verdict: FilesVerdict
+
+
 class OverviewMessage(_ServerMessage, frozen=True, tag="picture"):
     """The response to an `OverviewRequest`. The two reasons are those of `Readiness`."""
 
@@ -192,6 +204,7 @@ ClientMessage = (
     | CompleteRequest
     | FollowRequest
     | OverviewRequest
+    | CheckFilesRequest
     | TraceRequest
     | UntraceRequest
     | RegisterQueryRequest
@@ -203,6 +216,7 @@ ServerMessage = (
     | PartialOutput
     | CompletionsMessage
     | OverviewMessage
+    | FilesMessage
     | NoticeMessage
     | TraceMessage
     | EventMessage

@@ -67,5 +67,5 @@ def read_only_node(node: NodeApi) -> NodeApi:
             raise CommandError(f"{address} is not a member; {read_only_message()}")
         return node.read_table(address)
 
-    config = _AllowlistProxy(node.config, ("current", "is_typed"))
+    config = _AllowlistProxy(node.config, ("check_files", "current", "is_typed"))
     return cast(NodeApi, _AllowlistProxy(node, _READABLE, config=config, read_table=read_table))

@@ -275,6 +275,8 @@ class ControlServer:
                 )
             case protocol.OverviewRequest(request_id):
                 return self._overview.encode_response(request_id)
+            case protocol.CheckFilesRequest(request_id):
+                return protocol.FilesMessage(request_id, client.node.config.check_files())
             case QueryReply():
                 client.accept_query_reply(request)
                 return None

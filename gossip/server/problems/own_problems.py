@@ -323,7 +323,7 @@ def describe_faults(
             remedy = "free disk space or log elsewhere; until then events are lost"
         yield Problem("log_sink", "error", sink, f"{sink} is not accepting events", why, remedy)
     for name, why in failing_receivers.items():
-        test = quote_command("notify --test")
+        test = quote_command("notify --test --config FILE")
         reload = quote_command("reload")
         remedy = f"fix the receiver or notify.urls, confirm with {test}, then run {reload} to clear this"
         summary = f"The latest alert to {name} was not delivered"

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from gossip.cli.main import main
-from gossip.common.config.loader import ConfigError, load_settings
+from gossip.common.config.loader import ConfigError, default_file_path, load_settings
 from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.common.util.child_process import run_program
+from gossip.ops.deploy import layout
 from gossip.server.check_config import check_settings, prepare_start
 from tests.support import launch
 from tests.support.polling import wait_until
@@ -19,6 +20,14 @@ from tests.support.processes import GOSSIPD, HOST, HeadlessNode, Process, free_p
 from tests.support.tls import NOW, write_tls_files
 
 Capture = pytest.CaptureFixture[str]
+
+
+@pytest.fixture(autouse=True)
+def service_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Where the installed service's file would be, whether or not this host has one."""
+    file = tmp_path / "service.toml"
+    monkeypatch.setattr(layout, "SETTINGS_FILE", str(file))
+    return file
 
 
 def checked(*sets: str) -> list[str]:
@@ -47,6 +56,7 @@ def test_prints_ok_and_the_non_default_settings(capsys: Capture, tmp_path: Path)
     assert run(args, capsys) == (
         0,
         "OK: a node known as 127.0.0.7:5001\n"
+        f"no settings file was read, except the defaults in {default_file_path()}\n"
         "node.listen = 127.0.0.7:5001  # IP PORT\n"
         "node.state = 7  # STATE\n"
         "node.join = 10.0.0.8:5001  # --join\n"
@@ -280,3 +290,29 @@ def test_a_start_and_the_check_list_the_same_errors(first: str, status: int, tmp
 def test_the_report_escapes_names(capsys: Capture) -> None:
     _, out, _ = run(["--tag", "a\x1b[2J\nOK=$B", "--set", "checks.b\x07=exec:true ; x"], capsys)
     assert all(map(str.isprintable, out.splitlines())) and "tags.a\\x1b[2J\\nOK = $B" in out
+
+
+@pytest.mark.parametrize("command", ["--check-config", "notify --test"])
+def test_an_ok_names_its_files_and_points_to_the_service(command, service_file, tmp_path, capsys) -> None:
+    def output(*args: str) -> str:
+        assert main([*command.split(), "--set", "notify.urls=exec:true", *args]) == 0
+        return capsys.readouterr().out
+
+    assert "no settings file was read" in output() and "installed service" not in output()
+    service_file.write_text("[helth]")
+    directory = tmp_path / "conf.d"
+    directory.mkdir()
+    for text in (output(), output("-c", str(directory))):
+        assert "no settings file was read" in text and f" {command} --config {service_file}\n" in text
+    (directory / "a.toml").touch()
+    (directory / "b.toml").touch()
+    text = output("-c", str(directory))
+    assert f"settings from {directory}/a.toml, {directory}/b.toml\n" in text
+    assert "installed service" not in text
+
+
+def test_a_lack_of_receivers_points_to_the_service(service_file: Path, capsys: Capture) -> None:
+    service_file.write_text('notify.urls = ["exec:true"]')
+    with pytest.raises(SystemExit, match="2"):
+        main(["notify", "--test"])
+    assert f"notify --test --config {service_file}\n" in capsys.readouterr().err

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from gossip.common.config.secret_file import format_secrets, generate_secret
 from tests.support.log.failing_collector import FailingCollector, running_collector
 from tests.support.polling import wait_until
 from tests.support.processes import Node, free_ports
@@ -68,3 +69,19 @@ def test_a_setting_that_needs_a_restart_is_listed_until_it_is_taken_back(node):
     assert "listener.backlog needs a restart" in " ".join(node.ask("status"))
     node.edit()
     assert list_problems(node) == []
+
+
+def test_only_an_accepted_reload_clears_a_failing_hook(spawn, tmp_path):
+    secret = tmp_path / "secret"
+    secret.touch(0o600)
+    text = format_secrets([generate_secret()])
+    secret.write_text(text)
+    node = spawn(Node, free_ports(1)[0], "--secret", str(secret), "--set", "hooks.run=user=false")
+    node.ask("event deploy")
+    node.wait_event("hook_failed")
+    secret.write_text("damaged")
+    assert "not reloaded" in node.ask("reload")[0]
+    assert "hook" in list_problems(node)
+    secret.write_text(text)
+    assert node.ask("reload") == ["nothing has changed"]
+    assert "hook" not in list_problems(node)

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import os
 from operator import attrgetter
 from typing import Any
+from unittest.mock import Mock
 
 import gevent
 import pytest
 from gevent.event import Event
 
-from gossip.common.config.loader import SETTINGS, with_values
+from gossip.common.config.loader import SETTINGS, ConfigError, ConfigSource, with_values
+from gossip.common.util.program import FROM_PYTHON_OPTION
 from gossip.core.redaction import format_setting
 from gossip.core.settings import SettingDifference, Settings
+from gossip.server.api import FilesVerdict
+from gossip.server.commands.status import status_fields
 from gossip.server.reload import ConfigReloader
 from gossip.server.reload_steps import Participant
 from tests.support.config_helpers import KEYS
@@ -214,3 +219,42 @@ def test_a_change_waits_until_it_is_in_effect_or_taken_back():
     edit = {}
     reloader.reload()
     assert waiting() == set()
+
+
+def node_with(source: ConfigSource) -> FakeNodeApi:
+    node = FakeNodeApi()
+    node.config = reloader_for(node, source.loaded.settings, source)
+    return node
+
+
+@pytest.mark.parametrize("refuser", range(3))
+def test_a_refusal_in_any_position_switches_nobody_and_settles_all(refuser: int, tmp_path) -> None:
+    file = tmp_path / "a.toml"
+    file.touch()
+    config = node_with(ConfigSource(file, [], {})).config
+    parts = [Mock() for _ in range(3)]
+    parts[refuser].prepare.side_effect = ConfigError("refused")
+    for part in parts:
+        config.join_reload(part)
+    file.write_text('tags.role = "${NOT_SET_ANYWHERE}"')
+    assert config.reload().problem == "refused"
+    assert [(part.switch.call_count, part.settle.call_count) for part in parts] == [(0, 1)] * 3
+    assert config.current == Settings() and not config.warnings
+
+
+@pytest.mark.parametrize("origin", ["--tag", FROM_PYTHON_OPTION])
+def test_only_typed_tags_get_hints(origin: str) -> None:
+    tags = {"tags.path": (origin, "/items?page=1&size=50"), "tags.bin": (origin, "$PATH")}
+    node = node_with(ConfigSource(None, [], tags))
+    in_status = status_fields(node, None)["setting_warnings"]
+    for hints in (node.config.warnings, in_status, node.config.reload().warnings):
+        assert bool(hints) == (origin == "--tag")
+    assert len(node.config.change("tags.role=web,zone=a").warnings) == 1
+
+
+def test_settings_from_a_pipe_get_no_verdict() -> None:
+    read_end, write_end = os.pipe()
+    os.write(write_end, b"node.state = 1")
+    os.close(write_end)
+    with open(read_end):
+        assert node_with(ConfigSource(f"/dev/fd/{read_end}", [], {})).config.check_files() == FilesVerdict()

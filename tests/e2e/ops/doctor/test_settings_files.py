@@ -10,7 +10,7 @@ import pytest
 
 from tests.support import launch
 from tests.support.polling import wait_until
-from tests.support.processes import HOST, copy_program, free_ports
+from tests.support.processes import GOSSIPD, HOST, Node, copy_program, free_ports
 
 PROGRAM = (sys.executable, "gossipd.py")
 WITH_CREDENTIAL = 'notify.urls = ["http://127.0.0.1:9/services/B0123KEY4567"]'
@@ -57,3 +57,31 @@ def test_the_default_file_does_not_matter_to_another_running_node(clone, default
             node.terminate()
     assert " is running" in report
     assert "fix:" not in report
+
+
+def test_the_running_node_judges_its_edited_file_and_applies_nothing(spawn, tmp_path, monkeypatch):
+    file = tmp_path / "node.toml"
+    control = tmp_path / "s"
+    good = f'control.socket = "{control}"\ntags.role = "${{ONLY_FOR_NODE:?}}"\n'
+    file.write_text(good)
+    with monkeypatch.context() as patch:
+        patch.setenv("ONLY_FOR_NODE", "web")
+        node = spawn(Node, free_ports(1)[0], "--config", str(file))
+    node.wait_event("control_opened")
+
+    def examine(edit):
+        file.write_text(good + edit)
+        done = launch.run([*GOSSIPD, "doctor", str(control)])
+        assert done.returncode == 0, done
+        return done.stdout
+
+    assert f"{file} would still load\n" in examine("")
+    assert "edits that await a reload" in examine(f'log.sinks = ["file:{tmp_path}/new.log"]')
+    assert 'found no program "/missing"' in examine('checks.web = "exec:/missing"')
+    for edit in ("[missing]", 'log.file = "/missing/log"', 'tls.secret = "/missing"'):
+        report = examine(edit)
+        assert "missing" in report and "would still load" not in report
+        assert "a restart may fail" in report.splitlines()[-1]
+    assert not (tmp_path / "new.log").exists()
+    assert "missing" not in node.ask("status --json")[0]
+    assert not any(map(node.events, ("setting_changed", "reload_refused", "config_warning")))

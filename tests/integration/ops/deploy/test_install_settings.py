@@ -43,6 +43,13 @@ def test_only_a_new_installation_alerts_about_hosts_that_do_not_return(tmp_path)
     assert install(tmp_path).notify.left_after_s == 0
 
 
+def test_a_new_file_names_the_data_directory_of_the_unit(tmp_path):
+    install(tmp_path)
+    text = (tmp_path / layout.SETTINGS_FILE[1:]).read_text()
+    assert f'# data_dir = "{layout.DATA_DIR}"' in text and 'data_dir = ""' not in text
+    assert install(tmp_path, f"node.data_dir={layout.DATA_DIR}").node.data_dir == layout.DATA_DIR
+
+
 def test_a_check_can_become_a_table(tmp_path):
     install(tmp_path, "checks.a=exec:a", "checks.b=exec:b")
     install(tmp_path, "checks.a.affects=redis", "checks.c.run=exec:c")

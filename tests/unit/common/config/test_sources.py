@@ -62,6 +62,7 @@ def test_check_config_names_each_origin(capsys: Capture) -> None:
     write("b.toml", 'node = {name = "${ZONE}", state = 0}\nlog.fields.env = "prod"')
     assert main(["--check-config", "-c", "a.toml", "-c", "b.toml", "--tag", "role=db"]) == 0
     assert set(capsys.readouterr().out.splitlines()[1:]) == {
+        "settings from a.toml, b.toml",
         "tags.role = db  # --tag",
         "node.name = b  # b.toml with $ZONE, overrides a.toml",
         "node.cluster = shop  # a.toml",
