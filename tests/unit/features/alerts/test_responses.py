@@ -15,12 +15,17 @@ from gossip.features.alerts.delivery import NotDelivered, send_alert
 from gossip.features.alerts.formatting import AlertMessage
 from gossip.features.alerts.responses import describe_response, reports_error
 from gossip.ops import notify as notify_command
+from gossip.ops.settings_sources import SettingsSources
 from gossip.server.net.outbound import dial
 from gossip.server.net.outbound.http_messages import Response
 from tests.support.alerts.scripted_http import scripted_servers
 from tests.support.processes import free_ports
 
 KEY = "abcdEFGHijklMNOPqrstUVWX"
+
+
+def send_test_alert(sets: list[str]) -> int:
+    return notify_command.main(["--test"], lambda _: (load_settings(sets=sets), SettingsSources(["a.toml"])))
 
 
 def response(body: str, status: int = 200) -> Response:
@@ -122,16 +127,18 @@ def test_a_test_alert_shows_a_response_that_is_unlike_a_webhooks(
 ) -> None:
     with scripted_servers() as start:
         url = start(f"HTTP/1.1 200 OK\nContent-Length: {len(body)}\n\n{body}")
-        assert notify_command.main(["--test"], lambda _: load_settings(sets=[f"notify.urls={url}"])) == 0
-    assert capsys.readouterr().out.endswith(f": {outcome}\n")
+        assert send_test_alert([f"notify.urls={url}"]) == 0
+    assert capsys.readouterr().out.endswith(f": {outcome}\nsettings from a.toml\n")
 
 
 @pytest.mark.parametrize("scheme", ["", "ntfy+"])
 def test_a_queued_test_alert_is_only_accepted(scheme: str, capsys: pytest.CaptureFixture[str]) -> None:
     with scripted_servers() as start:
         url = scheme + start("HTTP/1.1 202 Accepted\nContent-Length: 0\n\n")
-        assert notify_command.main(["--test"], lambda _: load_settings(sets=[f"notify.urls={url}/x"])) == 0
-    assert capsys.readouterr().out.endswith(": accepted (HTTP 202); check that the alert arrives\n")
+        assert send_test_alert([f"notify.urls={url}/x"]) == 0
+    assert capsys.readouterr().out.endswith(
+        ": accepted (HTTP 202); check that the alert arrives\nsettings from a.toml\n"
+    )
 
 
 def test_the_explanation_for_the_first_format_is_kept() -> None:
