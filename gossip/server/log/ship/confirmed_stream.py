@@ -142,8 +142,9 @@ class ConfirmedStream:
         """Wait until the collector has read everything and closed; return how long that took."""
         began = monotonic()
         with delivery_deadline(timeout_s, _NEVER_CLOSES_HINT):
-            shutdown_and_drain(self._sock)
-        if self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) or unacknowledged_bytes(self._sock):
+            # A collector that refuses the certificate fails step 1 or 3, unless `confirm_s` is 0.
+            shutdown_and_drain(self._sock, trust_close_notify=self._confirm_s > 0)
+        if unacknowledged_bytes(self._sock):
             raise closed_error(self._sock, "the collector closed the connection before it had everything")
         return monotonic() - began
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from time import monotonic
@@ -23,6 +24,7 @@ from gossip.server.net.outbound.https import start_tls
 
 _READ_BYTES: Final = 65_536
 _TCP_CLOSE_S: Final = 0.2  # twice this still counts as a prompt close
+_RESET_HINT: Final = "if it always closes with a reset, set confirm=sent, or in Fluentd linger_timeout 1"
 
 
 def connect(sink: Sink) -> Any:
@@ -82,19 +84,49 @@ def _is_open(sock: Any) -> bool:
         return False
 
 
-def shutdown_and_drain(sock: Any) -> None:
-    """Half-close a connection, then read until the peer closes it. Raises OSError, as after a reset."""
-    with _explain_reset(sock, "if it always closes with a reset, set confirm=sent"):
+def shutdown_and_drain(sock: Any, *, trust_close_notify: bool = False) -> None:
+    """Half-close a connection, then read until the peer closes it. Raises OSError, as after a reset.
+
+    With `trust_close_notify`, a close_notify that answers ours is a clean close, even if a reset follows.
+    Fluentd ends every connection so. But so may a collector that refuses a certificate, which the caller must
+    have ruled out.
+    """
+    with _explain_reset(sock, _RESET_HINT):
         # A session ticket or close_notify must not end a wait. macOS refuses options on a closed connection.
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, _READ_BYTES)
-        if isinstance(sock, ssl.SSLSocket):
-            _send_close_notify(sock)
+        is_answer_due = isinstance(sock, ssl.SSLSocket) and _send_close_notify(sock)
         # Through the base class, because an SSLSocket would stop decrypting, and so miss an alert.
         socket.socket.shutdown(sock, socket.SHUT_WR)
+        if trust_close_notify and is_answer_due and _drain_to_close_notify(sock):
+            return
         _wait_for_tcp_close(sock)
         while not _is_at_end(sock):
             _wait_for_tcp_close(sock)
         _wait_for_tcp_close(sock)  # a reset may follow close_notify, but a collector need not close at all
+
+
+def _drain_to_close_notify(sock: Any) -> bool:
+    """Read until close_notify, or return False if TCP ends cleanly without one. Raises OSError after a reset.
+
+    TLS reads only while bytes are waiting, because it cannot tell how TCP has ended: Python 3.11.2 takes a
+    clean end for close_notify, and 3.11.7 reports a clean end and a reset alike.
+    """
+    sock.suppress_ragged_eofs = False
+    sock.settimeout(0.0)
+    try:
+        while True:
+            with suppress(TimeoutError):
+                wait_read(sock.fileno(), _TCP_CLOSE_S)
+            with suppress(BlockingIOError, ssl.SSLWantReadError):
+                if not socket.socket.recv(sock, 1, socket.MSG_PEEK):
+                    return False
+                if not sock.recv(_READ_BYTES):
+                    return True
+    except ssl.SSLZeroReturnError:
+        return True
+    finally:
+        sock.suppress_ragged_eofs = True
+        sock.settimeout(None)
 
 
 def _wait_for_tcp_close(sock: Any) -> None:
@@ -121,18 +153,25 @@ def _is_at_end(sock: Any) -> bool:
         sock.settimeout(None)
 
 
-def _send_close_notify(sock: Any) -> None:
-    """End TLS in this direction only.
+def _send_close_notify(sock: Any) -> bool:
+    """End TLS in this direction only, and return whether the peer has yet to end its own.
 
-    If `unwrap` waits for the peer's close_notify, some Pythons (3.11.2) send a second one, which resets the
-    connection.
+    The caller must half-close next. If `unwrap` waits for the peer's close_notify, some Pythons (3.11.2) send
+    a second one, which resets the connection.
     """
+    if sys.platform == "linux":
+        # Send close_notify together with the half-close. Otherwise a quick collector answers and resets
+        # between the two, which looks as if it had closed first, and the events are sent again.
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
     sock.settimeout(0.0)
-    with suppress(ssl.SSLWantReadError):
+    try:
         while True:
             try:
                 sock.unwrap()
-                break
+                return False
+            except ssl.SSLWantReadError:
+                return True
             except ssl.SSLWantWriteError:  # the collector is slow to read
                 wait_write(sock.fileno())
-    sock.settimeout(None)
+    finally:
+        sock.settimeout(None)

@@ -215,8 +215,9 @@ def test_events_wait_while_the_collector_refuses_the_certificate(
     assert re.search("certificate required.*cert=FILE", str(log.reports[0][1]["reason"]))
 
 
-@pytest.mark.parametrize("confirm_s", [0, CONFIRM_S])
-@pytest.mark.parametrize("before_reset", ["data", "close_notify"])
+@pytest.mark.parametrize(
+    ("before_reset", "confirm_s"), [("data", 0), ("data", CONFIRM_S), ("close_notify", 0)]
+)
 def test_a_tls_connection_that_ends_with_a_reset_confirms_nothing(
     before_reset: str,
     confirm_s: float,
@@ -248,6 +249,46 @@ def test_a_tls_connection_that_ends_with_a_reset_confirms_nothing(
     assert (view(log).sent, view(log).lag_events) == (0, 3)
     reason = str(log.reports[0][1]["reason"])
     assert "certificate" in reason and "confirm=sent" in reason
+
+
+@pytest.mark.parametrize("reset_after_s", [0, 0.03])
+def test_a_collector_that_answers_close_notify_and_resets_gets_each_event_once(
+    reset_after_s: float, ship: ShippingLogFactory, collect: Callable[..., Collector], tmp_path: Path
+) -> None:
+    collector = collect()
+    context = server_context(tmp_path)
+
+    def close_like_fluentd(sock: Any) -> None:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        with context.wrap_socket(sock, server_side=True) as tls:
+            collector.store(tls)
+            tls.unwrap()
+            gevent.sleep(reset_after_s)
+
+    collector.handle = close_like_fluentd
+    log = ship(tmp_path / "spool", collector.url("syslog+tls") + f"&ca={tmp_path}/ca.pem")
+    for _ in range(2):
+        log.emit_numbered(3)
+        wait_until(lambda: log.reports or view(log).sent == log.emitted, "the outcome")
+    assert (collector.numbers(), log.reports) == ([*range(6)], [])
+
+
+def test_a_close_notify_that_precedes_ours_confirms_nothing(
+    ship: ShippingLogFactory, collect: Callable[..., Collector], tmp_path: Path
+) -> None:
+    collector = collect()
+    context = server_context(tmp_path)
+
+    def refuse(sock: Any) -> None:
+        with context.wrap_socket(sock, server_side=True) as tls:
+            tls.recv(1)
+            tls.unwrap()
+
+    collector.handle = refuse
+    log = ship(tmp_path / "spool", collector.url("syslog+tls", confirm_s=1) + f"&ca={tmp_path}/ca.pem")
+    log.emit_numbered(3)
+    wait_until(lambda: log.reports or view(log).sent, "the outcome")
+    assert (view(log).sent, view(log).lag_events) == (0, 3)
 
 
 def test_close_notify_confirms_even_if_the_collector_keeps_the_connection(ship, collect, tmp_path):
