@@ -70,12 +70,12 @@ _TOKEN = re.compile(r"""[^\s"'=:@/?&,;]{4,}""")
 _READ_CHARS = 1000
 
 
-def redact_passwords(printed: str, program: Sequence[str]) -> str:
-    """Return the first 1,000 characters of `printed`, with each recognised secret replaced by `…`.
+def redact_passwords(printed: str, program: Sequence[str], *, chars_max: int = _READ_CHARS) -> str:
+    """Return the first `chars_max` characters of `printed`, with each recognised secret replaced by `…`.
 
     `program` is the command line that produced the output. Secrets in unknown formats are not removed.
     """
-    printed = printed[:_READ_CHARS]
+    printed = printed[:chars_max]
     environment = "\n".join(f"{name}={value}" for name, value in os.environ.items())
     command = "\n".join(program)
     secret_in_variables, plain_in_variables = _classify_environment(environment)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Callable, Sequence
 from time import monotonic
 from urllib.parse import urlsplit
@@ -13,9 +12,9 @@ from gevent import Timeout
 from gossip.common.config.checks import CheckSpec
 from gossip.common.util.child_process import SpawnResourceError, run_program
 from gossip.common.util.exhaustion import exhausted_resource
-from gossip.common.util.password_redaction import redact_passwords
 from gossip.core.redaction import redact_secrets
 from gossip.core.text import MAX_CAUSE_CHARS, printable, shorten_middle
+from gossip.features.checks.output import OUTPUT_BYTES, decode_output, find_reason
 from gossip.features.checks.sandbox import explain_failure, read_sandbox
 from gossip.server.net.outbound.dial import open_socket
 from gossip.server.net.outbound.http_client import HttpClient
@@ -23,7 +22,6 @@ from gossip.server.net.outbound.http_messages import Content, Response, describe
 from gossip.server.net.outbound.https import TlsOptions
 
 _LOCATION_CHARS_MAX = 60
-_OUTPUT_BYTES = 4096
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _BODY_BYTES = 256 * 1024  # closing with unread data resets the connection, which servers log as an error
 _BODY_TIME_SHARE = 0.9  # of the timeout: the status decides, so a slow body must not fail the check
@@ -32,15 +30,6 @@ _CERTIFICATE_HINTS = {
     **dict.fromkeys((62, 64), "certificate: issued for another name; set #name=HOST in the URL"),
     **dict.fromkeys((18, 19, 20, 21), "certificate: unknown issuer; set #ca=FILE in the URL"),
 }
-_COLOUR = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[()]\w)")
-# Output that does not explain a failure: warnings (but "WARNING" is the verdict of many check plugins), lines
-# that Python, curl and `sh -x` indent or mark, and wget's progress.
-_NOISE = re.compile(
-    r"\b[Ww]arning(:|\])|^(  |\++ |Traceback \(|--\d|Resolving |Connecting to .*(connected\.|\))$)|--:--:--"
-)
-# What a Nagios plugin appends, such as `|time=0.2s;5;10`. A shortened reason keeps its end, so this would
-# displace the cause. Ordinary output, such as `FAIL | rc=2; not mounted`, has a space or a word instead.
-_PERFORMANCE_DATA = re.compile(r"\| ?('[^']+'|[^\s'=|]+)=[-\d.U][^\s|;]*;[-\d.:~@;][^|]*$")
 
 
 def run_check(
@@ -99,19 +88,12 @@ def _send_request(check: CheckSpec, body_deadline: float) -> Response:
 def _run_exec_check(program: Sequence[str], timeout_s: float) -> str | None:
     """Run a program, and return why it failed, or None. A hint about the sandbox precedes the reason."""
     began = monotonic()
-    problem, output = run_program(program, os.environ, b"", timeout_s, _OUTPUT_BYTES)
+    problem, output = run_program(program, os.environ, b"", timeout_s, OUTPUT_BYTES + 1)
     if not problem:
         return None
     if monotonic() >= began + timeout_s:  # after a timeout, the output is not the reason
         return problem
-    text = output.decode("utf-8", "replace")
-    line = redact_passwords(_failure_line(text), program)
-    reason = _PERFORMANCE_DATA.sub("", line).rstrip() or problem
+    text = decode_output(output)
+    reason = find_reason(text, program) or problem
     hint = explain_failure(program, f"{text}\n{problem}", read_sandbox(os.environ))
     return shorten_middle(f"{hint} ({reason})" if hint else reason, MAX_CAUSE_CHARS)
-
-
-def _failure_line(output: str) -> str:
-    """Return the first line of a program's output that is not noise, or else its first line."""
-    lines = [line for line in re.split(r"[\r\n]+", _COLOUR.sub("", output)) if line.strip()] or [""]
-    return next((line for line in lines if not _NOISE.search(line)), lines[0]).strip()

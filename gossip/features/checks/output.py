@@ -1,0 +1,60 @@
+"""Find the reason for a failure in the output of an `exec:` health check."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from gossip.common.util.password_redaction import redact_passwords
+from gossip.core.wire.health_tags import MAX_REASON_CHARS
+
+OUTPUT_BYTES = 8192
+_LAST_WORD = re.compile(r"\S{1,200}+\Z")
+_COLOUR = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[()]\w)")
+# Output that does not explain a failure: warnings (but "WARNING" is the verdict of many check plugins), lines
+# that Python, curl and `sh -x` indent or mark, and wget's progress.
+_NOISE = re.compile(
+    r"\b[Ww]arning(:|\])|^(  |\++ |Traceback \(|--\d|Resolving |Connecting to .*(connected\.|\))$)|--:--:--"
+)
+# Performance data, as in the Nagios plugin guidelines: `| 'label'=value[unit];[warn];[crit];[min];[max] ...`,
+# where trailing semicolons are optional. Ordinary output, such as `FAIL | rc=2; not mounted`, has other words
+# too. A value is `…` if its label looks like a secret's.
+_MEASUREMENT = r"(?:'(?:[^']|'')++'|[^\s'=|]++)=(?:[U…]|[-+]?[\d.,]++(?:[eE][-+]?\d+)?[^\s\d|;=]*+)"
+_WITHOUT_THRESHOLDS = rf"{_MEASUREMENT};?(?:\s++|$)"
+# Thresholds are unmistakable, so the data after the first may be malformed, as that of many plugins is.
+_DATA_WITH_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})*+{_MEASUREMENT};[-\d.:~@;][^|]*+$")
+# The limit on output may cut a quoted label.
+_DATA_WITHOUT_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})++(?:'[^']*+)?$")
+_PLUGIN_STATUS = re.compile(r"\b(?:WARNING|CRITICAL|UNKNOWN)\b")
+
+
+def decode_output(output: bytes) -> str:
+    """Return the text of the first `OUTPUT_BYTES`.
+
+    A word that the limit cuts is dropped, because redaction would not recognise half of a password.
+    """
+    text = output[:OUTPUT_BYTES].decode("utf-8", "replace")
+    is_word_cut = output[OUTPUT_BYTES : OUTPUT_BYTES + 1].strip()
+    return _LAST_WORD.sub("", text) if is_word_cut else text
+
+
+def find_reason(output: str, program: Sequence[str]) -> str:
+    """Return the whole line that explains why `program` failed, without passwords. It may be empty."""
+    line = redact_passwords(_failure_line(output), program, chars_max=OUTPUT_BYTES)
+    return _remove_performance_data(line).rstrip()
+
+
+def _failure_line(output: str) -> str:
+    """Return the first line of a program's output that is not noise, or else its first line."""
+    lines = [line for line in re.split(r"[\r\n]+", _COLOUR.sub("", output)) if line.strip()] or [""]
+    return next((line for line in lines if not _NOISE.search(line)), lines[0]).strip()
+
+
+def _remove_performance_data(line: str) -> str:
+    """Remove a plugin's data, which would displace the cause: a shortened reason keeps its end."""
+    if data := _DATA_WITH_THRESHOLDS.search(line):
+        return line[: data.start()]
+    # `level=error | code=500` fits the grammar too, but is no plugin's, and is too short to lose anything.
+    if len(line) <= MAX_REASON_CHARS and not _PLUGIN_STATUS.search(line):
+        return line
+    return _DATA_WITHOUT_THRESHOLDS.sub("", line)

@@ -1,0 +1,57 @@
+"""The reason of an `exec:` check keeps the cause, and omits performance data and passwords."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from gossip.common.config.checks import parse_check
+from gossip.features.checks.output import OUTPUT_BYTES
+from gossip.features.checks.runner import run_check
+from tests.support.processes import DEADLINE_S
+
+ReasonOf = Callable[[str], str]
+
+
+@pytest.fixture
+def reason_of(tmp_path: Path) -> ReasonOf:
+    def run(output: str) -> str:
+        (tmp_path / "output").write_text(f"{output}\n", "utf-8")
+        return run_check(parse_check(f"exec:sh -c 'cat {tmp_path}/output; exit 2'"), DEADLINE_S) or ""
+
+    return run
+
+
+@pytest.mark.parametrize("cause", ["DB CRITICAL: 98 of 100 used", "the pool is full, " * 4 + "98 of 100"])
+@pytest.mark.parametrize(
+    "data",
+    [
+        "time=0.02s",
+        "users=98",
+        "time=0.02s postgres=1;90;95;0;100",
+        " time=0,02s;  size=3KB;",
+        "'C: used'=97% 'Bob''s'=U rate=-1.5e-3B/s",
+        "time=1s lag=5;@10:20;~:30",
+        "api_token=5 used=3",
+        "used=3;4;5 state=broken",
+        pytest.param("'a b c d e f g h'=1s " * 500, id="beyond the limit"),
+    ],
+)
+def test_performance_data_is_omitted(cause: str, data: str, reason_of: ReasonOf) -> None:
+    assert reason_of(f"{cause} | {data}") == cause
+
+
+@pytest.mark.parametrize("rest", ["rc=2; not mounted", "lag=93s exceeds 30s", "db=UP", "peer=10.0.0.1:80"])
+def test_other_text_after_a_bar_stays(rest: str, reason_of: ReasonOf) -> None:
+    assert reason_of(f"CRITICAL | {rest}") == f"CRITICAL | {rest}"
+
+
+@pytest.mark.parametrize("length", [1010, 5000, OUTPUT_BYTES])
+def test_the_cause_at_the_end_of_a_long_line_survives(length: int, reason_of: ReasonOf) -> None:
+    assert reason_of(" password=hunter2 was refused".rjust(length, "x")).endswith(" password=… was refused")
+
+
+def test_a_password_that_the_limit_cuts_stays_hidden(reason_of: ReasonOf) -> None:
+    assert reason_of(" at postgres://me:hunter".rjust(OUTPUT_BYTES, "x") + "2@db/shop").endswith("x at")
