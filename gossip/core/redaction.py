@@ -21,6 +21,8 @@ _PATH = re.compile(
     r"""([\w+]{1,20}://)(?:[^\s/?#"]*@)?([^\s/?#"',]*)[/?#](?:[^\s",]|,(?![\w+]+://))*(?<!')"""
 )
 _BARE = re.compile(r"""(?<![\w/.:@-])((?:[\w-]+\.)+[a-zA-Z]+)/[^\s",]+(?<!')""")  # a URL without a scheme
+# A header's value may contain spaces and quotes, at which `_PATH` would take the URL to end.
+_FROM_HEADER_ON = re.compile(r"(?<=[#&])header=.*")
 _QUERY_VALUE = re.compile(r"(?<==)[^&]+|(?<![^&])[^=&]+(?![^&])")
 _HEADER = re.compile(r"""(?i)((?<![\w.-])[\w-]{0,40}(?:authorization|cookie|key|token):\s*)[^\s"'][^"']*""")
 _SINK_HEADER = re.compile(r"""(?i)(?<=[?#&])(header=[\w-]+(?::|%3a)) *+(?:[a-z]++ ++)?[^&\s"']+""")
@@ -80,6 +82,7 @@ def redact_to_hosts_for_fingerprint(text: str) -> str:
 
 
 def _cut_paths(text: str) -> str:
+    text = _FROM_HEADER_ON.sub("header=…", text)
     return _BARE.sub(r"\1/…", _PATH.sub(r"\1\2/…", text))
 
 

@@ -1,12 +1,18 @@
-"""Parse the alert receivers in `notify.urls`: webhooks, ntfy topics and programs."""
+"""Parse the alert receivers in `notify.urls`: webhooks, ntfy topics and programs.
+
+A URL takes the option `#header=NAME:VALUE`, as an HTTP sink does. Unlike with a sink, anything else after the
+`#` is ignored rather than refused, because such URLs are valid in released versions.
+"""
 
 from __future__ import annotations
 
 import re
 from typing import Final, Literal
+from urllib.parse import SplitResult
 
 from msgspec import Struct
 
+from gossip.common.config.sinks import parse_header_option
 from gossip.common.config.urls import parse_command_line, parse_url
 from gossip.core.redaction import redact_to_hosts
 
@@ -15,23 +21,30 @@ from gossip.core.redaction import redact_to_hosts
 ALERT_TEXT_MAX_BYTES: Final = 2000
 _RECEIVER_EXPECTED: Final = "expected the URL of a webhook, ntfy+https://HOST/TOPIC or exec:PROGRAM"
 _SCHEMES: Final = ("http", "https", "ntfy+http", "ntfy+https")
+_HEADER_OPTION: Final = re.compile(r"[#&]header=[^&]*")  # the only part of a URL that may contain spaces
+_LIKE_OPTION: Final = re.compile(r"[=:]")  # unlike a note such as `#ops-channel`
 _DISCORD: Final = re.compile(r"(?:(?:canary|ptb)\.)?discord(?:app)?\.com\.?")
 _TEAMS: Final = re.compile(r"(?:.+\.)?(?:logic\.azure|api\.powerplatform|api\.powerautomate)\.com\.?")
 # Government and Chinese tenants of Teams have other domains, but the same path.
 _TEAMS_PATH: Final = re.compile(r"/workflows/.+/triggers/[^/]+/paths/invoke\b", re.IGNORECASE)
+
+_Kind = Literal["json", "teams", "ntfy", "exec"]
 
 
 class ReceiverSpec(Struct, frozen=True):
     """A parsed alert receiver.
 
     `kind` selects the delivery: JSON, a Teams card or plain text (ntfy) posted to `url`, or running
-    `program`. `name` is for display and contains no credentials.
+    `program`. `name` is for display and contains no credentials. Nor do `warnings`, which explain each
+    option that is ignored.
     """
 
-    kind: Literal["json", "teams", "ntfy", "exec"]
+    kind: _Kind
     name: str
     url: str = ""
     program: tuple[str, ...] = ()
+    headers: tuple[tuple[str, str], ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 def parse_receiver(text: str) -> ReceiverSpec:
@@ -42,18 +55,44 @@ def parse_receiver(text: str) -> ReceiverSpec:
         return ReceiverSpec("exec", f"exec:{program[0]}", "", program)
     if "…" in text:
         raise ValueError("expected the whole URL: … marks a redacted key")
-    url = parse_url(text, _SCHEMES, _RECEIVER_EXPECTED)._replace(fragment="")
+    base, mark, options = text.partition("#")
+    encoded = _HEADER_OPTION.sub(lambda option: option[0].replace(" ", "%20"), mark + options)
+    url = parse_url(base + encoded, _SCHEMES, _RECEIVER_EXPECTED)
+    kind, endpoint = _find_endpoint(url._replace(fragment=""))
+    headers = []
+    warnings = []
+    for number, item in enumerate(url.fragment.split("&"), 1):
+        try:
+            headers.append(_parse_header(item, url))
+        except ValueError as error:
+            if _LIKE_OPTION.search(item):
+                warnings.append(f"option {number} after the # is ignored: {error}")
+    return ReceiverSpec(
+        kind, redact_to_hosts(text), endpoint, headers=tuple(headers), warnings=tuple(warnings)
+    )
+
+
+def _parse_header(item: str, url: SplitResult) -> tuple[str, str]:
+    """Return the header in one option of `url`. Raises ValueError if there is none that can be sent."""
+    name, value = parse_header_option(item)
+    if name.lower() == "authorization" and url.username is not None:
+        raise ValueError("expected either a user and password or an Authorization header, not both")
+    return name, value
+
+
+def _find_endpoint(url: SplitResult) -> tuple[_Kind, str]:
+    """Return the kind of receiver at `url`, and the URL to post to. Raises ValueError."""
     kind, _, scheme = url.scheme.rpartition("+")
     url, host = url._replace(scheme=scheme), str(url.hostname)
     if kind or host.startswith("ntfy."):
         if not url.path.strip("/"):
             raise ValueError("expected a topic at the end, as in https://ntfy.sh/TOPIC")
-        return ReceiverSpec("ntfy", redact_to_hosts(text), url.geturl())
+        return "ntfy", url.geturl()
     path = url.path.rstrip("/")
     if _DISCORD.fullmatch(host) and not path.endswith(("/slack", "/github")):
         url = url._replace(path=f"{path}/slack")  # this endpoint accepts Slack's format
     is_teams = _TEAMS.fullmatch(host) or _TEAMS_PATH.search(path)
-    return ReceiverSpec("teams" if is_teams else "json", redact_to_hosts(text), url.geturl())
+    return "teams" if is_teams else "json", url.geturl()
 
 
 def redact_receiver(text: str) -> str:

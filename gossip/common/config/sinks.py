@@ -218,6 +218,18 @@ def _parse_options(kind: str, text: str) -> tuple[tuple[str, str], ...]:
     return options
 
 
+def parse_header_option(item: str) -> tuple[str, str]:
+    """Return the name and value in `header=NAME:VALUE`. Raises a ValueError that does not quote `item`."""
+    option, _, header = map(unquote, item.partition("="))
+    pattern, _ = _OPTION_PATTERNS["header"]
+    if option != "header" or not pattern.fullmatch(header):
+        raise ValueError(
+            "expected header=NAME:VALUE in ASCII, and not Host, Connection, Content-* or Transfer-Encoding"
+        )
+    name, _, value = header.partition(":")
+    return name, value.strip()
+
+
 def _check_option(kind: str, name: str, value: str) -> None:
     """Raise ValueError unless sinks with the scheme `kind` accept this option with this value."""
     known = SCHEMES[kind].options

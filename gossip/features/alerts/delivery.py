@@ -43,6 +43,7 @@ _REASON_CHARS_MAX = 200  # of a program's last line of output
 _NTFY_PRIORITIES = {"lost": "urgent", "again": "high"}
 _NTFY_PRIORITY_PARAMETERS = frozenset(("x-priority", "priority", "prio", "p"))
 _ACCEPTED = 202
+_UNAUTHORIZED = (401, 403)
 _NOT_FOUND = (404, 410)
 _BAD_REQUEST = (400, 413, 422)
 _REDIRECTS = (301, 307, 308)  # 302 and 303 usually lead to a page for humans
@@ -98,7 +99,7 @@ def send_alert(recipient: ReceiverSpec, compose: Callable[[], AlertMessage]) -> 
         return Receipt()
     deadline = time.monotonic() + DELIVERY_TIMEOUT_S
     rejections = []
-    formats = [partial(_encode_ntfy, recipient.url)] if recipient.kind == "ntfy" else _FORMATS[recipient.kind]
+    formats = [partial(_encode_ntfy, recipient)] if recipient.kind == "ntfy" else _FORMATS[recipient.kind]
     for encode in formats:
         try:
             return _post(recipient, lambda encode=encode: encode(compose()), deadline)  # type: ignore[misc]
@@ -126,10 +127,11 @@ def _run_receiver_program(program: Sequence[str], message: AlertMessage) -> None
         raise NotDelivered(": ".join(filter(None, (problem, _last_line(output, program)))))
 
 
-def _encode_ntfy(url: str, message: AlertMessage) -> Content:
+def _encode_ntfy(recipient: ReceiverSpec, message: AlertMessage) -> Content:
     """Return the body and headers for ntfy, which displays the body verbatim."""
     headers = {"Content-Type": "text/plain; charset=utf-8"}
-    if _NTFY_PRIORITY_PARAMETERS.isdisjoint(parse_qs(urlsplit(url).query)):  # ntfy would prefer the header
+    given = [*parse_qs(urlsplit(recipient.url).query), *(name.lower() for name, _ in recipient.headers)]
+    if _NTFY_PRIORITY_PARAMETERS.isdisjoint(given):  # this header would override the user's priority
         headers["Priority"] = _NTFY_PRIORITIES.get(str(message.fields.get("event")), "default")
     return Content(message.text.encode(), headers)
 
@@ -168,11 +170,10 @@ def _last_line(output: bytes, program: Sequence[str]) -> str:
     if len(output) == _OUTPUT_BYTES:  # a truncated URL may hold a secret that redaction would miss
         output = re.sub(rb"^\S*", b"", output)
     lines = output.decode("utf-8", "replace").strip().splitlines()
-    return (
-        shorten_middle(redact_to_hosts(redact_passwords(lines[-1], program)), _REASON_CHARS_MAX)
-        if lines
-        else ""
-    )
+    if not lines:
+        return ""
+    line = redact_passwords(lines[-1], program, chars_max=_OUTPUT_BYTES)
+    return shorten_middle(redact_to_hosts(line), _REASON_CHARS_MAX)
 
 
 class _FormatRejected(NotDelivered):
@@ -185,16 +186,19 @@ def _post(recipient: ReceiverSpec, encode: Callable[[], Content], deadline: floa
     `deadline` is a monotonic time. Raises _FormatRejected for a bad request, and else NotDelivered.
     """
     url = _pin_discord_version(recipient.url)
+    headers = dict(recipient.headers)
     wait_left_s = _RETRY_BUDGET_S
     for _ in range(_ATTEMPTS_MAX):
-        response = _post_once(url, encode, max(1, round(deadline - time.monotonic())))
+        response = _post_once(url, headers, encode, max(1, round(deadline - time.monotonic())))
         after_s = _rate_limit_s(response)
         if response.status != _TOO_MANY_REQUESTS or after_s > wait_left_s:
             break
         wait_left_s -= after_s
         gevent.sleep(after_s)
     is_success = 200 <= response.status < 300
-    answer = describe_response(response, recipient.url)
+    answer = describe_response(response, recipient.url, headers.values())
+    if headers and response.redirected_to and response.status in _UNAUTHORIZED:
+        answer += f"; headers are not redirected to {response.redirected_to}: put that host in notify.urls"
     if is_success and not reports_error(response):
         return Receipt(
             is_queued=response.status == _ACCEPTED, odd_response=answer if is_doubtful(response) else ""
@@ -218,14 +222,18 @@ def _pin_discord_version(url: str) -> str:
     return _OLD_DISCORD_API.sub(r"\1/v10", url)
 
 
-def _post_once(url: str, encode: Callable[[], Content], timeout_s: float) -> Response:
+def _post_once(
+    url: str, headers: Mapping[str, str], encode: Callable[[], Content], timeout_s: float
+) -> Response:
     """Make one POST, following redirects, and return the response.
 
     Raises NotDelivered if connecting fails, and MaybeDelivered if the exchange fails after that.
     """
     try:
         client = HttpClient(use_proxy=True)
-        response = client.request("POST", url, encode, timeout_s=timeout_s, follow=_REDIRECTS)
+        response = client.request(
+            "POST", url, encode, timeout_s=timeout_s, credentials=headers, follow=_REDIRECTS
+        )
     except RequestError as error:
         reason = f"{_STAGE_FAILURES[error.stage]}: {error.reason.removeprefix(f'{error.stage}: ')}"
         if error.stage is Stage.RECEIVER and not isinstance(error, RedirectError):

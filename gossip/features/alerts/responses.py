@@ -5,14 +5,14 @@ for an error makes every node repeat the alert, so only explicit errors count. A
 any other response that does not look like a webhook's.
 
 Servers often echo the request's URL or the key that they reject. Any part of a webhook's URL after the host
-may be its key, so those parts are removed from the quotation, however the server has encoded them.
+may be its key, and so may a header. These are removed from the quotation, however they are encoded.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from html import unescape
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -105,8 +105,8 @@ def is_doubtful(response: Response) -> bool:
     return bool(body) and _parse_json(response) is None and not _SUCCESS_MESSAGE.search(body)
 
 
-def describe_response(response: Response, url: str) -> str:
-    """Return "HTTP 400: " and the start of the body, as one printable line without the secrets of `url`."""
+def describe_response(response: Response, url: str, header_values: Iterable[str] = ()) -> str:
+    """Return "HTTP 400: " and the start of the body, as one printable line without the request's keys."""
     if isinstance(fields := _parse_json(response), dict):
         text = json.dumps(fields, ensure_ascii=False)
         if len(text) > _QUOTED_CHARS_MAX:  # keep the explanation in the part that is quoted
@@ -115,7 +115,7 @@ def describe_response(response: Response, url: str) -> str:
     else:
         text = _read_body(response)
         text = _describe_page(text) or (response.text if text.startswith("<") else text)
-    text = _remove_keys(redact_to_hosts(text[:_READ_CHARS_MAX]), url)
+    text = _remove_keys(redact_to_hosts(text[:_READ_CHARS_MAX]), url, header_values)
     return f"HTTP {response.status}: {printable(text, _QUOTED_CHARS_MAX)}".removesuffix(": ")
 
 
@@ -143,12 +143,12 @@ def _is_error_code(code: object) -> bool:
     return re.fullmatch(r"(?!0+$|2\d\d$)-?\d+", str(code)) is not None
 
 
-def _remove_keys(text: str, url: str) -> str:
-    """Replace each word of `text` that reveals part of the path, query values or user info of `url`."""
+def _remove_keys(text: str, url: str, header_values: Iterable[str]) -> str:
+    """Replace each word of `text` that reveals part of a header, or of the path, query or user of `url`."""
     parts = urlsplit(url)
     values = [value or name for name, value in parse_qsl(parts.query, keep_blank_values=True)]
     basic = [header.partition(" ")[2] for header in url_authorization(parts).values()]
-    private = " ".join([parts.path, *values, parts.username or "", *basic])
+    private = " ".join([parts.path, *values, parts.username or "", *basic, *header_values])
     keys = {word for word in _WORD.findall(unquote(private).lower()) if len(word) >= _KEY_CHARS_MIN}
     keys = (keys - _PUBLIC_WORDS) | {*_WORD.findall(unquote(parts.password or "").lower())}
     fragments = {

@@ -334,3 +334,8 @@ def test_a_fingerprint_does_not_depend_on_registered_secrets(monkeypatch: pytest
     expected = fingerprint_receivers(("https://chat.example.org/literal",))
     monkeypatch.setattr("gossip.core.redaction._registered_secrets", ["chat.example.org"])  # ${WEBHOOK_HOST}
     assert fingerprint_receivers(("https://chat.example.org/expanded",)) == expected
+
+
+def test_the_cause_at_the_end_of_a_programs_long_line_survives() -> None:
+    with pytest.raises(NotDelivered, match=r"0: no credit$"):
+        send_alert(parse_receiver("exec:sh -c 'printf \"%03000d: no credit\" 0; exit 1'"), lambda: TEXT)
