@@ -7,6 +7,12 @@ global:
 rule_files:
   - gossipd.rules.yml
 
+# The alerts reach nobody until you name an Alertmanager; see "Alertmanager and PagerDuty" in docs/METRICS.md.
+# alerting:
+#   alertmanagers:
+#     - static_configs:
+#         - targets: ["HOST:9093"]
+
 scrape_configs:
   - job_name: gossipd
     static_configs:

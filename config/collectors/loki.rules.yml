@@ -1,5 +1,6 @@
 # Event-based alert rules for Loki's ruler. See gossipd.rules.yml for the metric-based Prometheus rules.
 #   install:  put it into RULES_DIRECTORY/TENANT/; without tenants, TENANT is `fake`
+#   alerts:   go to the Alertmanager in ruler.alertmanager_url; see loki.yaml
 #   check:    logcli fmt < EXPRESSION
 # Every node logs its own observations, so an alert's value is the number of nodes that agree. Requires node.name.
 

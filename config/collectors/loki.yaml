@@ -11,6 +11,8 @@ auth_enabled: false
 server:
   http_listen_address: 127.0.0.1
   http_listen_port: 3100
+  # gRPC has no authentication either, and listens on all addresses by default. Keep instance_addr the same.
+  grpc_listen_address: 127.0.0.1
 
 common:
   instance_addr: 127.0.0.1
@@ -23,6 +25,16 @@ common:
     filesystem:
       chunks_directory: /var/lib/loki/chunks
       rules_directory: /var/lib/loki/rules
+
+ingester:
+  wal:
+    # Otherwise a second restart soon after the first discards events that Loki has acknowledged.
+    flush_on_shutdown: true
+
+ruler:
+  # Without an Alertmanager at this address, the alerts of loki.rules.yml reach nobody.
+  alertmanager_url: http://127.0.0.1:9093
+  enable_alertmanager_v2: true # Alertmanager 0.27 and later lack the older API
 
 schema_config:
   configs:

@@ -6,7 +6,7 @@
 #
 # Replace 127.0.0.1:5101, twice, with one node's http.listen address. That node lists the others, each at the port in
 # its `metrics` tag. It is also a static target, so that GossipdDown fires if it stops. The rules and the dashboard
-# expect the job name gossipd.
+# expect the job name gossipd. To keep the metrics across a reboot, choose a storage path outside /tmp.
 
 global:
   scrape_interval: 15s
@@ -14,6 +14,12 @@ global:
 
 rule_files:
   - gossipd.rules.yml
+
+# The alerts reach nobody until you name an Alertmanager; see "Alertmanager and PagerDuty" in docs/METRICS.md.
+# alerting:
+#   alertmanagers:
+#     - static_configs:
+#         - targets: ["127.0.0.1:9093"]
 
 scrape_configs:
   - job_name: gossipd
