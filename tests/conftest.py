@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import pytest
 from gevent import get_hub
 
+from gossip.common.util import terminal
 from tests.support import crashes, isolation, strict_skips
 from tests.support.control_socket import ControlFactory, control_sockets
 from tests.support.daemons import StartDaemon, running_daemons
@@ -158,3 +159,9 @@ def disk(tmp_path: Path) -> Iterator[Path]:
         pytest.skip("this user can't mount a disk")
     yield directory
     subprocess.run(["umount", "--lazy", directory], check=True)
+
+
+@pytest.fixture(autouse=True)
+def _forget_interrupts() -> None:
+    """Keep a signal in one test from diverting the output of later tests."""
+    terminal._is_interrupted = False

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from gossip.common.usage.arguments import CommandLineParser, bounded_int
 from gossip.common.util.progress import ProgressLine
-from gossip.common.util.terminal import print_lines, print_note
+from gossip.common.util.terminal import keep_output_after_interrupt, print_lines, print_note
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.settings import Settings
 from gossip.lab.sim import workers
@@ -191,7 +191,7 @@ def main(argv: Sequence[str]) -> int:
                 for problem in problems:
                     print_note(problem)
     except KeyboardInterrupt:
-        pass
+        keep_output_after_interrupt()
     line.draw("")
     print_lines([f"{runs:,} runs: {broke} broke a promise"])
     return 1 if broke else 0

@@ -6,6 +6,7 @@ stream's encoding lacks are replaced by ASCII look-alikes or JSON escapes, so a 
 
 from __future__ import annotations
 
+import atexit
 import codecs
 import os
 import sys
@@ -30,6 +31,7 @@ _ASCII_SUBSTITUTES: Final = {
 _to_utf16: Final = codecs.getencoder("utf-16-be")  # load the codec now; it may be needed much later
 _SUBSTITUTE = "gossipd.substitute"
 _ESCAPE = "gossipd.escape"
+_is_interrupted = False
 
 
 def _substitute(error: UnicodeError) -> tuple[str, int]:
@@ -63,11 +65,29 @@ def print_lines(lines: Iterable[str]) -> None:
 
 
 def print_lines_to(stream: TextIO | None, lines: Iterable[str]) -> None:
-    """Like `write_lines`, but after a broken pipe, silently discard this and all later output."""
+    """Like `write_lines`, but after a broken pipe, silently discard this and all later output.
+
+    For the exception, see `keep_output_after_interrupt`.
+    """
+    lines = list(lines)
     try:
         write_lines(stream, lines)
     except BrokenPipeError:
-        redirect_to_null(stream)
+        if _is_interrupted and stream is sys.stdout:
+            print_lines_to(sys.stderr, lines)
+        else:
+            redirect_to_null(stream)
+
+
+def keep_output_after_interrupt() -> None:
+    """From now on, print on standard error what standard output has no reader for. Safe in a signal handler.
+
+    Ctrl-C reaches every program of a pipeline. In `load | tee FILE`, tee exits at once, and the report that
+    `load` then prints would be lost. Unlike with `| head`, the user has not asked for that.
+    """
+    global _is_interrupted
+    _is_interrupted = True
+    atexit.register(flush_output)  # the lines also remain in the buffer of standard output
 
 
 def print_error(text: object, level: str = "error") -> None:

@@ -18,7 +18,7 @@ from gevent.event import Event
 
 from gossip.common.util.progress import make_progress_callback
 from gossip.common.util.system import raise_open_files_limit
-from gossip.common.util.terminal import print_error, print_lines
+from gossip.common.util.terminal import keep_output_after_interrupt, print_error, print_lines
 from gossip.lab.load import compare, ramp, report
 from gossip.lab.load.measure import run_load
 from gossip.lab.load.options import parse_options
@@ -57,10 +57,15 @@ def main(argv: Sequence[str]) -> int:
 
 def catch_stop_signals(interrupted: Event) -> list[gevent.signal_handler]:
     """Set `interrupted` on SIGINT, SIGTERM and, except under `nohup`, SIGHUP. Return the handlers."""
+
+    def interrupt() -> None:
+        keep_output_after_interrupt()
+        interrupted.set()
+
     numbers = [signal.SIGINT, signal.SIGTERM]
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
         numbers.append(signal.SIGHUP)
-    return [gevent.signal_handler(number, interrupted.set) for number in numbers]
+    return [gevent.signal_handler(number, interrupt) for number in numbers]
 
 
 _CommandResult = tuple[int, Mapping[str, object], Sequence[str]]  # exit status, JSON report, text report

@@ -25,7 +25,7 @@ from queue import Empty, Queue
 from threading import BoundedSemaphore, Event, Lock, current_thread, main_thread
 from typing import Final, TypeVar
 
-from gossip.common.util.terminal import print_lines, print_note
+from gossip.common.util.terminal import keep_output_after_interrupt, print_lines, print_note
 from gossip.core.text import printable
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.ssh import (
@@ -318,11 +318,16 @@ class Fleet:
 @contextmanager
 def _record_signals(numbers: Sequence[int], received: deque[int]) -> Iterator[None]:
     """Append the given signals to `received` during the `with` block. Ignored ones, as by nohup, stay so."""
+
+    def record(number: int, _frame: object) -> None:
+        keep_output_after_interrupt()
+        received.append(number)
+
     with ExitStack() as restore:
         if current_thread() is main_thread():
             for number in numbers:
                 if signal.getsignal(number) is not signal.SIG_IGN:
-                    before = signal.signal(number, lambda number, _: received.append(number))
+                    before = signal.signal(number, record)
                     restore.callback(signal.signal, number, before)
             mask = signal.pthread_sigmask(signal.SIG_UNBLOCK, numbers)  # `gossipd.py` blocks SIGHUP
             restore.callback(signal.pthread_sigmask, signal.SIG_SETMASK, mask)

@@ -38,7 +38,7 @@ from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.util.formatting import abbreviate
 from gossip.common.util.paths import expand_path
-from gossip.common.util.terminal import print_lines
+from gossip.common.util.terminal import keep_output_after_interrupt, print_lines
 from gossip.common.util.text_file import SECRET_MAX, UnreadableError, read_text
 from gossip.core.text import format_count
 from gossip.ops.deploy import DeployError
@@ -251,6 +251,7 @@ class SecretRotation:
             blocker = self._advance(without)
         except (KeyboardInterrupt, ConfigError):
             if self._is_in_progress:
+                keep_output_after_interrupt()
                 print_lines([f"{_HALF_DONE}. Run the same command to resume."])
             raise
         finally:

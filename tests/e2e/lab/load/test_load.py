@@ -394,6 +394,22 @@ def test_an_interrupt_prints_the_partial_summary() -> None:
     assert report["pulls"] >= 90
 
 
+@pytest.mark.parametrize("is_interrupted", [True, False], ids=["Ctrl-C and tee", "head"])
+def test_a_report_without_a_reader_goes_to_stderr_only_after_an_interrupt(is_interrupted: bool) -> None:
+    length = ("--duration-s", "600") if is_interrupted else ("--pulls", "5")
+    with closing(TableServer(lambda nth: TABLE)) as node:
+        load = start_load(node.address, "--clients", "1", "--timeout-s", "600", *length)
+        try:
+            load.stdout.close()
+            if is_interrupted:
+                wait_until(lambda: node.callers > 100 or load.poll() is not None, "callers")
+                load.send_signal(signal.SIGINT)
+        finally:
+            status, _, err = end_load(load)
+    assert (status, err.count("pulls answered"), bool(err)) == (0, is_interrupted, is_interrupted)
+    assert "BrokenPipe" not in err
+
+
 def test_hanging_pulls_count_as_errors_after_an_interrupt() -> None:
     hanging: list[socket.socket] = []
 
