@@ -140,7 +140,9 @@ def test_tags_with_dots_need_the_type_that_logging_md_names(search: Search) -> N
     assert "app" in search.refused(list(EVENTS.values()))[0]
     search.install(**TAGGED)
     assert search.refused(list(EVENTS.values())) == []
-    assert search.found(**{"tags.app.kubernetes.io/name": "web-1"}) == 2
+    tag = "app.kubernetes.io/name"
+    tagged = [event for event in EVENTS.values() if (event.get("tags") or {}).get(tag) == "web-1"]
+    assert search.found(**{f"tags.{tag}": "web-1"}) == len(tagged) >= 2
 
 
 @pytest.mark.long
