@@ -33,7 +33,7 @@ STATES: Final = {
     "blocked": "blocked by an operator",
 }
 STATE_WORDS: Final = frozenset({*STATES, "ok", "unsteady"})  # with the former words for two states
-_HEALTHY_WORDS: Final = frozenset({"healthy", "ok"})
+HEALTHY_WORDS: Final = frozenset({"healthy", "ok"})
 
 
 def find_health_words(view: MemberView) -> Set[str]:
@@ -49,12 +49,12 @@ def find_health_words(view: MemberView) -> Set[str]:
         return {word for word in applies if applies[word]}
     states = _find_problems(view)
     if not states and not view.failing:
-        return _HEALTHY_WORDS
-    states = states or {*_HEALTHY_WORDS}
+        return HEALTHY_WORDS
+    states = states or {*HEALTHY_WORDS}
     checks = {check.name for check in list_unexcused_checks(view)}
     if checks or view.more_failing or "unhealthy" in states:
         states.add("failing")
-    return states | (checks - _HEALTHY_WORDS)  # a failing check that is named `ok` is no sign of health
+    return states | (checks - HEALTHY_WORDS)  # a failing check that is named `ok` is no sign of health
 
 
 def _find_problems(view: MemberView) -> set[str]:

@@ -4,9 +4,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from functools import reduce
 from typing import Final
 
-from gossip.common.presentation.health_words import STATE_WORDS, find_health_words, is_short_for_name
+from gossip.common.presentation.health_words import (
+    HEALTHY_WORDS,
+    STATE_WORDS,
+    find_health_words,
+    is_short_for_name,
+)
 from gossip.common.presentation.member_text import format_history_entry
 from gossip.common.usage.selector import (
     Selector,
@@ -24,6 +30,7 @@ from gossip.server.commands.narrowing import Listing, may_select_more, narrow_me
 _ABBREVIATION_MIN: Final = 3
 _NUMBER: Final = re.compile("[0-9]+")
 _NARROWED_NOTE: Final = "roll may select more hosts with these words; check with roll --dry-run"
+_PARTIAL_MATCH_WARNING: Final = "some hosts match one of these words, but only states are alternatives"
 
 
 def list_members(
@@ -86,7 +93,9 @@ def _narrow_members(
             names.append(word)
         if found and word in STATE_WORDS and found != _select_by_health(narrowed, [word]):
             warning = f"{word} matches a host's name, so it does not select by health"
-        narrowed = found or _select_by_health(narrowed, [word])
+        if not found and word not in states and _asks_for_healthy(selector):
+            return Listing([])
+        narrowed = found or _narrow_by_health(narrowed, word, members)
     is_ambiguous = len(narrowed) < len(members) and may_select_more(Selector(tuple(names), selector.tags))
     return Listing(narrowed, hint=_NARROWED_NOTE if is_ambiguous else "", warning=warning)
 
@@ -98,13 +107,45 @@ def _narrow_by_name(members: Sequence[MemberView], word: str) -> list[MemberView
     return narrow_members(members, word)
 
 
+def _narrow_by_health(
+    narrowed: Sequence[MemberView], word: str, everyone: Sequence[MemberView]
+) -> list[MemberView]:
+    """Apply a word that names none of the `narrowed` hosts.
+
+    `members web db` means two groups of hosts, also while a web host fails a check named db. As in 0.11.0,
+    such a word narrows only if it begins the health column.
+    """
+    found = _select_by_health(narrowed, [word])
+    if word in STATE_WORDS or len(narrowed) == len(everyone):
+        return found
+    by_column = [view for view in in_slices(found) if _begins_health_column(view, word)]
+    if len(by_column) < len(found) and narrow_members(everyone, word):
+        return by_column
+    return found
+
+
+def _asks_for_healthy(selector: Selector) -> bool:
+    """Return whether `healthy` stands beside other words, which then do not mean failing checks.
+
+    Until a redis host has joined, an advisory check named redis fails on hosts that count as healthy. A
+    script that waits with `members redis healthy` must not get those.
+    """
+    return len(selector.names) > 1 and not HEALTHY_WORDS.isdisjoint(selector.names)
+
+
 def _unite_members(members: Sequence[MemberView], selector: Selector) -> Listing[MemberView]:
     if not may_select_more(selector):
         return Listing([])
+    asks_for_healthy = _asks_for_healthy(selector)
     selector, conditions = _split_conditions(members, selector)
-    found = selector.select(members, allow_parts=True)
-    for alternatives in _group_conditions(conditions, _find_states(members, conditions)):
-        found = _select_by_health(found, alternatives)
+    states = _find_states(members, conditions)
+    if asks_for_healthy and states != conditions:
+        return Listing([])
+    groups = _group_conditions(conditions, states)
+    candidates = selector.select(members, allow_parts=True)
+    found = reduce(_select_by_health, groups, candidates)
+    if not found and len(groups) > 1 and _select_by_health(candidates, conditions):
+        return Listing([], warning=_PARTIAL_MATCH_WARNING)
     return Listing(found, warning=selector.describe_idle_words(members, allow_parts=True) if found else "")
 
 
@@ -190,13 +231,17 @@ def _select_by_health(members: Sequence[MemberView], words: Sequence[str]) -> li
 
 
 def _has_health(view: MemberView, word: str) -> bool:
-    """Return whether `word` is a member's state or failing check, or abbreviates its health column.
-
-    A healthy member needs the whole word, or `ok`, because `members health` looks for a failing check.
-    """
+    """Return whether `word` is a member's state or failing check, or abbreviates its health column."""
     if word in STATE_WORDS:
         return word in find_health_words(view)
+    if view.failing and word in find_health_words(view):
+        return True
+    return _begins_health_column(view, word)
+
+
+def _begins_health_column(view: MemberView, word: str) -> bool:
+    """A healthy member matches only the start of `ok`, because `members health` looks for a failing check."""
     column = as_text.format_health(view)
     if column == as_text.HEALTHY:
         return "ok".startswith(word)
-    return column.startswith(word) or (bool(view.failing) and word in find_health_words(view))
+    return column.startswith(word)

@@ -156,7 +156,8 @@ def _members(
         return CommandResult((as_json.encode_members(members),), warning=warning)
     if not members:
         # Only a terminal gets the hint, so `members db | grep db` cannot find the word in it.
-        return CommandResult(("no member matches",), hint=describe_empty_list(searched, [*args, *tag]))
+        hint = describe_empty_list(searched, [*args, *tag])
+        return CommandResult(("no member matches",), hint=hint, warning=warning)
     is_filtered = bool(args or state or name or tag or suspect or gone)
     has_times = times or sort in _TIME_COLUMNS
     table = as_text.format_member_table(members, has_times=has_times, may_fold=not is_filtered)

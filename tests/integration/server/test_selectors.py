@@ -278,6 +278,37 @@ def test_an_unknown_name_may_be_the_first_letter_of_a_state():
     assert members("a healthy") == members("s healthy") == ""
 
 
+def test_two_groups_stay_whole_while_a_check_with_the_name_of_one_fails():
+    failing = (FailingCheck("app", 1, ""), FailingCheck("db", 1, ""))
+    node = build_node(
+        [HOSTS[0], replace(HOSTS[1], unhealthy_reason="app fails", failing=failing), *HOSTS[2:]]
+    )
+    assert list_names(node, "members web db") == watch("web db", node) == "db-1 web-1 web-2"
+
+
+@pytest.mark.parametrize("words", ["redis healthy", "ok redis"])
+def test_an_advisory_check_does_not_stand_in_for_the_host_that_it_awaits(words):
+    waiting = replace(HOSTS[0], failing=(FailingCheck("redis", 1, "", ()),))
+    assert list_names(build_node([waiting]), f"members {words}") == ""
+    joined = replace(HOSTS[1], name="redis-1")
+    assert list_names(build_node([waiting, joined]), f"members {words}") == "redis-1"
+
+
+@pytest.mark.parametrize("options", ["", "--json"])
+def test_an_empty_list_warns_if_one_of_several_problems_exists(options):
+    node = build_node_with_states()
+    for words in ("http disk", "dead quota"):
+        assert "only states are alternatives" in run_command(node, f"members {words} {options}").warning
+    for words in ("db-1 healthy", "disk cert", "plain http"):
+        assert run_command(node, f"members {words} {options}").warning == ""
+
+
+def test_the_name_option_waits_for_exactly_one_host():
+    node = build_node([replace(HOSTS[0], name="db-10")])
+    assert list_names(node, "members --name db-1 healthy") == ""
+    assert list_names(node, "members --name db-10 healthy") == "db-10"
+
+
 def test_history_takes_states_as_alternatives():
     node = build_node()
     node.history = [

@@ -68,7 +68,9 @@ function applyWord(hosts, word) {
 export function selectHosts(hosts, words) {
   const states = words.filter((word) => STATE_WORDS.includes(word) && !hosts.some((host) => isShortForName(word, host)));
   const matches = (host, word) => (states.includes(word) ? states.some((state) => hasHealth(host, state)) : contains(host, word));
-  const containing = hosts.filter((host) => words.every((word) => matches(host, word)));
+  // A phrase from a note may include a state's word, as in `no space left`.
+  const hasPhrase = (host) => words.length > states.length && host.note.toLowerCase().includes(words.join(" "));
+  const containing = hosts.filter((host) => hasPhrase(host) || words.every((word) => matches(host, word)));
   if (containing.length) return containing;
   const groups = new Map();
   for (const word of words) {

@@ -256,7 +256,7 @@ def test_the_filter_selects_as_the_commands_do_and_still_searches_the_text(page:
 
 @pytest.mark.parametrize("page", [_ALL_STATES], indirect=True)
 def test_a_state_selects_exactly_its_hosts(page: Page) -> None:
-    for words, names in BY_STATE.items():
+    for words, names in [*BY_STATE.items(), ("left for repair", "idle")]:
         page.fill("#filter", words)
         assert sorted(page.locator("tbody tr[id] th").all_text_contents()) == names.split(), words
     page.fill("#filter", "left")
