@@ -19,10 +19,11 @@ _NOISE = re.compile(
 # Performance data, as in the Nagios plugin guidelines: `| 'label'=value[unit];[warn];[crit];[min];[max] ...`,
 # where trailing semicolons are optional. Ordinary output, such as `FAIL | rc=2; not mounted`, has other words
 # too. A value is `…` if its label looks like a secret's.
-_MEASUREMENT = r"(?:'(?:[^']|'')++'|[^\s'=|]++)=(?:[U…]|[-+]?[\d.,]++(?:[eE][-+]?\d+)?[^\s\d|;=]*+)"
-_WITHOUT_THRESHOLDS = rf"{_MEASUREMENT};?(?:\s++|$)"
-# Thresholds are unmistakable, so the data after the first may be malformed, as that of many plugins is.
-_DATA_WITH_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})*+{_MEASUREMENT};[-\d.:~@;][^|]*+$")
+_LABEL = r"(?:'(?:[^']|'')++'|[^\s'=|]++)"
+_WITHOUT_THRESHOLDS = rf"{_LABEL}=(?:[U…]|[-+]?[\d.,]++(?:[eE][-+]?\d+)?[^\s\d|;=]*+);?(?:\s++|$)"
+# Thresholds are unmistakable, so their value and the data after them may be malformed, as with many plugins.
+_WITH_THRESHOLDS = rf"{_LABEL}=[-+\d.U…][^\s|;]*+;[-\d.:~@;]"
+_DATA_WITH_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})*+{_WITH_THRESHOLDS}[^|]*+$")
 # The limit on output may cut a quoted label.
 _DATA_WITHOUT_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})++(?:'[^']*+)?$")
 _PLUGIN_STATUS = re.compile(r"\b(?:WARNING|CRITICAL|UNKNOWN)\b")
@@ -54,6 +55,11 @@ def _remove_performance_data(line: str) -> str:
     """Remove a plugin's data, which would displace the cause: a shortened reason keeps its end."""
     if data := _DATA_WITH_THRESHOLDS.search(line):
         return line[: data.start()]
+    # A plugin's text has no bar of its own, unlike `12:00 | ERROR | request failed | status=503`. And in
+    # `CRITICAL | lag=512s`, the data is the only cause.
+    text = line.rpartition("|")[0]
+    if "|" in text or _PLUGIN_STATUS.fullmatch(text.strip(" :-")):
+        return line
     # `level=error | code=500` fits the grammar too, but is no plugin's, and is too short to lose anything.
     if len(line) <= MAX_REASON_CHARS and not _PLUGIN_STATUS.search(line):
         return line

@@ -30,6 +30,7 @@ def reason_of(tmp_path: Path) -> ReasonOf:
     [
         "time=0.02s",
         "users=98",
+        "time=1m30s;5;10",
         "time=0.02s postgres=1;90;95;0;100",
         " time=0,02s;  size=3KB;",
         "'C: used'=97% 'Bob''s'=U rate=-1.5e-3B/s",
@@ -45,7 +46,18 @@ def test_performance_data_is_omitted(cause: str, data: str, reason_of: ReasonOf)
 
 @pytest.mark.parametrize("rest", ["rc=2; not mounted", "lag=93s exceeds 30s", "db=UP", "peer=10.0.0.1:80"])
 def test_other_text_after_a_bar_stays(rest: str, reason_of: ReasonOf) -> None:
-    assert reason_of(f"CRITICAL | {rest}") == f"CRITICAL | {rest}"
+    assert reason_of(f"DB CRITICAL: down | {rest}") == f"DB CRITICAL: down | {rest}"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "2027-01-01 12:00:00,123 | ERROR | app.health | upstream billing request failed | status=503",
+        "CRITICAL | replication_lag=512s",
+    ],
+)
+def test_a_value_that_is_the_cause_stays(line: str, reason_of: ReasonOf) -> None:
+    assert reason_of(line) == line
 
 
 @pytest.mark.parametrize("length", [1010, 5000, OUTPUT_BYTES])
