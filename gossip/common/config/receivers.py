@@ -23,6 +23,7 @@ _RECEIVER_EXPECTED: Final = "expected the URL of a webhook, ntfy+https://HOST/TO
 _SCHEMES: Final = ("http", "https", "ntfy+http", "ntfy+https")
 _HEADER_OPTION: Final = re.compile(r"[#&]header=[^&]*")  # the only part of a URL that may contain spaces
 _LIKE_OPTION: Final = re.compile(r"[=:]")  # unlike a note such as `#ops-channel`
+_UNEXPANDED: Final = re.compile(r"\$\{\w+\}")
 _DISCORD: Final = re.compile(r"(?:(?:canary|ptb)\.)?discord(?:app)?\.com\.?")
 _TEAMS: Final = re.compile(r"(?:.+\.)?(?:logic\.azure|api\.powerplatform|api\.powerautomate)\.com\.?")
 # Government and Chinese tenants of Teams have other domains, but the same path.
@@ -77,6 +78,8 @@ def _parse_header(item: str, url: SplitResult) -> tuple[str, str]:
     name, value = parse_header_option(item)
     if name.lower() == "authorization" and url.username is not None:
         raise ValueError("expected either a user and password or an Authorization header, not both")
+    if _UNEXPANDED.search(value):  # a receiver that needs no token may still reject a wrong one
+        raise ValueError("expected a value, but its variable was not expanded")
     return name, value
 
 

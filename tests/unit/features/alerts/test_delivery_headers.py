@@ -69,6 +69,11 @@ def test_an_unusable_option_is_ignored_with_a_warning(option: str, hook: Webhook
     assert hook.request["HTTP_TEAM"] == "ops" and "s3cr" not in printed
 
 
+def test_a_header_with_an_unset_variable_is_not_sent(hook: Webhook) -> None:
+    printed = hook.notify(hook.url + "#header=Authorization:Bearer%20${NOT_SET_ANYWHERE}")
+    assert "HTTP_AUTHORIZATION" not in hook.request and "is ignored" in printed
+
+
 def test_a_plain_fragment_causes_no_warning(hook: Webhook) -> None:
     printed = hook.notify(f"{hook.url}#ops-channel")
     assert "/…: delivered" in printed and "ignored" not in printed
