@@ -29,6 +29,7 @@ from gossip.server.problems.security import find_exposed_keys, find_security_pro
 from gossip.server.requirements import (
     create_own_directories,
     find_contradictions,
+    find_listen_faults,
     find_runtime_faults,
     find_start_faults,
 )
@@ -73,10 +74,11 @@ def prepare_start(settings: Settings) -> list[str]:
     return [*find_runtime_faults(settings)]
 
 
-def list_restart_faults(loaded: LoadedConfig) -> list[str]:
+def list_restart_faults(loaded: LoadedConfig, running: Settings) -> list[str]:
     """Return the faults that would keep this running node from starting with `loaded`. Writes nothing."""
     settings = loaded.settings
     faults = [*find_contradictions(settings, loaded.awaited_keys), *find_start_faults(settings)]
+    faults += find_listen_faults(settings, running, loaded.awaited_keys)
     tls = settings.tls
     # A pipe, as in `--secret <(...)`, is empty by now, but the next start gets a new one.
     if not any(map(is_special_file, (*tls.secret, tls.cert, tls.key, tls.ca, tls.crl))):

@@ -184,7 +184,7 @@ class ConfigReloader:
                 loaded = source.read()
             except ConfigError as error:
                 return FilesVerdict(paths, errors=tuple(error.problems))
-            errors = list_restart_faults(loaded)
+            errors = list_restart_faults(loaded, self.current)
         known = {*_list_warnings(self.current)}
         warnings = [each for each in _list_warnings(loaded.settings) if each not in known]
         is_edited = loaded.settings != source.loaded.settings

@@ -29,7 +29,8 @@ from gossip.core.redaction import format_setting
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import describe_error, printable
 from gossip.server.log.catalogue import check_event_names
-from gossip.server.net.server import parse_listen_address
+from gossip.server.net.server import parse_listen_address, try_binding
+from gossip.server.start_error import listen_error
 
 _SERVERS = ("node.listen", "http.listen", "dns.listen")  # all of them listen on TCP
 _SHEBANG_MAX_BYTES = 256
@@ -61,6 +62,21 @@ def find_start_faults(settings: Settings, provided: Sequence[Path] = ()) -> Iter
         yield from _check(key, directory, _directory_problem)
     if (socket := settings.control.socket) not in ("", "auto"):  # the node can run without the default one
         yield from _check("control.socket", socket, partial(_socket_problem, created=created))
+
+
+def find_listen_faults(wanted: Settings, running: Settings, unknown_keys: Collection[str]) -> Iterator[str]:
+    """Yield why this process could not listen at each address that `wanted` changes."""
+    in_use = [str(get_setting_value(running, key)) for key in _SERVERS]
+    own_ports = {parse_listen_address(each)[1] for each in in_use if each}
+    for key in _SERVERS:
+        listen = str(get_setting_value(wanted, key))
+        if not listen or listen in in_use or key in unknown_keys:
+            continue
+        host, port = parse_listen_address(listen)
+        try:
+            try_binding(host, 0 if port in own_ports else port)  # a restart frees the node's own ports
+        except OSError as error:
+            yield listen_error(key, listen, error).problem
 
 
 def find_runtime_faults(settings: Settings) -> Iterator[str]:

@@ -53,7 +53,12 @@ from gossip.ops.doctor.checks_and_alerts import (
 )
 from gossip.ops.doctor.findings import Finding, report_problem
 from gossip.ops.doctor.neighbour_table import check_neighbour_tables
-from gossip.ops.doctor.settings_files import describe_checked_files, report_files, request_files_verdict
+from gossip.ops.doctor.settings_files import (
+    describe_checked_files,
+    report_files,
+    report_unchecked_files,
+    request_files_verdict,
+)
 from gossip.ops.doctor.stopped import StoppedNode, find_stopped_nodes, find_stopped_unit
 from gossip.ops.settings_sources import PlannedLoader, SettingsSources
 from gossip.server.api import FilesVerdict, Problem
@@ -165,6 +170,7 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
         options = []
     with progress_note(lambda: "contacting members and the seeds in node.join"):
         planned, sources = (Settings(), _NO_SOURCES) if args.socket else load_planned(options)
+        named_files = [] if sources.is_default else [Path(file).absolute() for file in sources.files]
         settings, running, stopped = _find_node(parser, args.socket, planned, options)
         findings = [each.finding for each in stopped]
         if stopped and running is None and not options:  # the default settings say nothing about that node
@@ -172,6 +178,8 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
         else:
             own = str(advertised_address(settings))
             findings += examine(settings, running, sources if running is None else _NO_SOURCES)
+        if running is not None:
+            findings += report_unchecked_files(named_files, running.files)
     if args.json:
         listed = [finding.to_json() for finding in findings]
         print_lines([json.dumps({"node": own, "runs": running is not None, "findings": listed})])
@@ -722,6 +730,8 @@ def _format_report(own: str, running: RunningNodeStatus | None, findings: Sequen
         yield f"{format_count(bad, 'problem', 'problems')} to fix"
     elif running is not None and running.files.errors:
         yield f"the node runs, but a restart may fail; see the notes on {', '.join(notes)}"
+    elif running is not None and running.files.warnings:
+        yield f"the node runs, but an edit looks wrong; see the notes on {', '.join(notes)}"
     elif listed:
         see = f"; see the notes on {', '.join(notes)}" if notes else ""
         count = format_count(listed, "problem", "problems")

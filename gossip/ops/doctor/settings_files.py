@@ -6,10 +6,12 @@ The node judges, because the doctor may lack its options, its environment variab
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 
 import msgspec
 
 from gossip.common.control.client import ControlClient, InvalidRequestError
+from gossip.core.text import printable
 from gossip.ops.doctor.findings import Finding
 from gossip.server.api import FilesVerdict, Problem
 from gossip.server.problems.remedies import quote_command
@@ -28,7 +30,18 @@ def describe_checked_files(verdict: FilesVerdict) -> str:
     if not verdict.paths:
         return "no file was checked"
     loads = f"{', '.join(verdict.paths)} would still load"
-    return f"{loads}, with edits that await a reload" if verdict.is_edited else loads
+    return f"{loads}, with edits that await a reload or restart" if verdict.is_edited else loads
+
+
+def report_unchecked_files(named: Sequence[Path], verdict: FilesVerdict) -> Iterator[Finding]:
+    """Yield a note for each of the absolute paths in `named` that the running node does not read."""
+    if not verdict.paths:  # `describe_checked_files` says that no file was checked
+        return
+    checked = {Path(path).resolve() for path in verdict.paths}
+    for file in named:
+        if checked.isdisjoint([file.resolve(), file.parent.resolve()]):
+            found = f"the running node does not read {printable(str(file))}, so that file was not checked"
+            yield Finding("note", "settings", found, f"run {quote_command('--check-config --config FILE')}")
 
 
 def report_files(verdict: FilesVerdict, problems: Sequence[Problem]) -> Iterator[Finding]:

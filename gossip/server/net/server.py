@@ -21,6 +21,12 @@ def open_listening_socket(host: str, port: int, backlog: int) -> socket.socket:
     return sock
 
 
+def try_binding(host: str, port: int) -> None:
+    """Raise OSError if a TCP server could not start at this address. No client can connect meanwhile."""
+    with _bound_socket(host, port, socket.SOCK_STREAM) as sock:
+        sock.close()
+
+
 def open_datagram_socket(host: str, port: int) -> socket.socket:
     """Return a bound, non-blocking UDP socket, or raise OSError. The wildcard `::` also receives IPv4."""
     with _bound_socket(host, port, socket.SOCK_DGRAM) as sock:

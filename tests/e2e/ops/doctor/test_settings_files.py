@@ -85,3 +85,26 @@ def test_the_running_node_judges_its_edited_file_and_applies_nothing(spawn, tmp_
     assert not (tmp_path / "new.log").exists()
     assert "missing" not in node.ask("status --json")[0]
     assert not any(map(node.events, ("setting_changed", "reload_refused", "config_warning")))
+
+
+def test_doctor_tries_edited_listen_addresses_and_names_a_file_that_it_skips(spawn, tmp_path, silent):
+    port, http, free = free_ports(3)
+    file, other = tmp_path / "node.toml", tmp_path / "other.toml"
+    file.write_text(f'http.listen = ":{http}"')
+    other.touch()
+    node = spawn(Node, port, "--config", str(file))
+    node.wait_event("control_opened")
+
+    def examine(text, named=file):
+        file.write_text(text)
+        done = launch.run([*GOSSIPD, "doctor", "--listen", node.address, "--config", str(named)])
+        assert done.returncode == 0, done
+        return done.stdout
+
+    assert "this host has no such address" in examine(f'http.listen = "192.0.2.77:{http}"')
+    assert "the port is in use" in examine(f'http.listen = "{silent.address}"')
+    for listen in (f"0.0.0.0:{http}", f":{free}"):
+        report = examine(f'http.listen = "{listen}"')
+        assert "would still load" in report and "not checked" not in report
+    report = examine('checks.web = "exec:/missing"', named=other)
+    assert f"does not read {other}" in report and "an edit looks wrong" in report.splitlines()[-1]
