@@ -19,13 +19,14 @@ _NOISE = re.compile(
 # Performance data, as in the Nagios plugin guidelines: `| 'label'=value[unit];[warn];[crit];[min];[max] ...`,
 # where trailing semicolons are optional. Ordinary output, such as `FAIL | rc=2; not mounted`, has other words
 # too. A value is `…` if its label looks like a secret's.
-_LABEL = r"(?:'(?:[^']|'')++'|[^\s'=|]++)"
+# No group is possessive, because Python 3.11.2 matches such groups wrongly.
+_LABEL = r"(?:'(?:[^']|'')+'|[^\s'=|]++)"
 _WITHOUT_THRESHOLDS = rf"{_LABEL}=(?:[U…]|[-+]?[\d.,]++(?:[eE][-+]?\d+)?[^\s\d|;=]*+);?(?:\s++|$)"
 # Thresholds are unmistakable, so their value and the data after them may be malformed, as with many plugins.
 _WITH_THRESHOLDS = rf"{_LABEL}=[-+\d.U…][^\s|;]*+;[-\d.:~@;]"
-_DATA_WITH_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})*+{_WITH_THRESHOLDS}[^|]*+$")
+_DATA_WITH_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})*{_WITH_THRESHOLDS}[^|]*+$")
 # The limit on output may cut a quoted label.
-_DATA_WITHOUT_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})++(?:'[^']*+)?$")
+_DATA_WITHOUT_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})+(?:'[^']*+)?$")
 _PLUGIN_STATUS = re.compile(r"\b(?:WARNING|CRITICAL|UNKNOWN)\b")
 
 
