@@ -117,7 +117,7 @@ def search() -> Iterator[Search]:
             return False
 
         try:
-            wait_until(is_ready, lambda: Path(folder, "out").read_text()[-3000:], 180)
+            wait_until(is_ready, lambda: Path(folder, "out").read_text()[-3000:], 400)  # on a busy host
             yield one
         finally:
             running.terminate()
