@@ -28,6 +28,7 @@ _DATA_WITH_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})*{_WITH_THR
 # The limit on output may cut a quoted label.
 _DATA_WITHOUT_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})+(?:'[^']*+)?$")
 _PLUGIN_STATUS = re.compile(r"\b(?:WARNING|CRITICAL|UNKNOWN)\b")
+_ONLY_STATUS = re.compile(rf"(?:\S+ )?{_PLUGIN_STATUS.pattern}[ :-]*")  # the service's name may precede it
 
 
 def decode_output(output: bytes) -> str:
@@ -59,7 +60,7 @@ def _remove_performance_data(line: str) -> str:
     # A plugin's text has no bar of its own, unlike `12:00 | ERROR | request failed | status=503`. And in
     # `CRITICAL | lag=512s`, the data is the only cause.
     text = line.rpartition("|")[0]
-    if "|" in text or _PLUGIN_STATUS.fullmatch(text.strip(" :-")):
+    if "|" in text or _ONLY_STATUS.fullmatch(text):
         return line
     # `level=error | code=500` fits the grammar too, but is no plugin's, and is too short to lose anything.
     if len(line) <= MAX_REASON_CHARS and not _PLUGIN_STATUS.search(line):
