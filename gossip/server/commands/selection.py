@@ -91,7 +91,7 @@ def _narrow_members(
         found = _narrow_by_name(narrowed, word)
         if found and word in selector.names:
             names.append(word)
-        if found and word in STATE_WORDS and found != _select_by_health(narrowed, [word]):
+        if found and word in STATE_WORDS and found != _select_by_word(narrowed, word):
             warning = f"{word} matches a host's name, so it does not select by health"
         if not found and word not in states and _asks_for_healthy(selector):
             return Listing([])
@@ -115,7 +115,7 @@ def _narrow_by_health(
     `members web db` means two groups of hosts, also while a web host fails a check named db. As in 0.11.0,
     such a word narrows only if it begins the health column.
     """
-    found = _select_by_health(narrowed, [word])
+    found = _select_by_word(narrowed, word)
     if word in STATE_WORDS or len(narrowed) == len(everyone):
         return found
     by_column = [view for view in in_slices(found) if _begins_health_column(view, word)]
@@ -139,10 +139,10 @@ def _unite_members(members: Sequence[MemberView], selector: Selector) -> Listing
     asks_for_healthy = _asks_for_healthy(selector)
     selector, conditions = _split_conditions(members, selector)
     states = _find_states(members, conditions)
-    if asks_for_healthy and states != conditions:
-        return Listing([])
-    groups = _group_conditions(conditions, states)
     candidates = selector.select(members, allow_parts=True)
+    if asks_for_healthy and states != conditions:
+        return Listing([], warning=_PARTIAL_MATCH_WARNING if selector.names and candidates else "")
+    groups = _group_conditions(conditions, states)
     found = reduce(_select_by_health, groups, candidates)
     if not found and len(groups) > 1 and _select_by_health(candidates, conditions):
         return Listing([], warning=_PARTIAL_MATCH_WARNING)
@@ -218,25 +218,27 @@ def _find_states(members: Sequence[MemberView], words: Sequence[str]) -> list[st
     def is_abbreviation(word: str) -> bool:
         if not any(state.startswith(word) for state in STATE_WORDS):
             return False
-        return len(word) >= _ABBREVIATION_MIN or any(_has_health(view, word) for view in in_slices(members))
+        return len(word) >= _ABBREVIATION_MIN or bool(_select_by_word(members, word))
 
     return [word for word in words if word in STATE_WORDS or is_abbreviation(word)]
 
 
 def _select_by_health(members: Sequence[MemberView], words: Sequence[str]) -> list[MemberView]:
     if len(words) == 1:
-        return [view for view in in_slices(members) if _has_health(view, words[0])]
-    wanted = {id(view) for word in words for view in in_slices(members) if _has_health(view, word)}
+        return _select_by_word(members, words[0])
+    wanted = {id(view) for word in words for view in _select_by_word(members, word)}
     return [view for view in members if id(view) in wanted] if wanted else []
 
 
-def _has_health(view: MemberView, word: str) -> bool:
-    """Return whether `word` is a member's state or failing check, or abbreviates its health column."""
+def _select_by_word(members: Sequence[MemberView], word: str) -> list[MemberView]:
+    """Return the members for which `word` is a state or a failing check, or abbreviates the health column."""
     if word in STATE_WORDS:
-        return word in find_health_words(view)
-    if view.failing and word in find_health_words(view):
-        return True
-    return _begins_health_column(view, word)
+        return [view for view in in_slices(members) if word in find_health_words(view)]
+    return [
+        view
+        for view in in_slices(members)
+        if _begins_health_column(view, word) or (view.failing and word in find_health_words(view))
+    ]
 
 
 def _begins_health_column(view: MemberView, word: str) -> bool:

@@ -297,7 +297,7 @@ def test_an_advisory_check_does_not_stand_in_for_the_host_that_it_awaits(words):
 @pytest.mark.parametrize("options", ["", "--json"])
 def test_an_empty_list_warns_if_one_of_several_problems_exists(options):
     node = build_node_with_states()
-    for words in ("http disk", "dead quota"):
+    for words in ("http disk", "dead quota", "plain queue healthy"):
         assert "only states are alternatives" in run_command(node, f"members {words} {options}").warning
     for words in ("db-1 healthy", "disk cert", "plain http"):
         assert run_command(node, f"members {words} {options}").warning == ""
