@@ -6,6 +6,7 @@ a restart keep their values and are reported as pending.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
 
 from gevent.lock import BoundedSemaphore
@@ -176,21 +177,23 @@ class ConfigReloader:
         and it never sees the settings that wait for a restart.
         """
         source = self._source
-        if source is None or not source.paths or any(map(is_special_file, source.paths)):
+        if source is None or not source.paths:
             return FilesVerdict()
-        paths = tuple(map(printable, source.paths))
+        if any(is_special_file(path) and not os.path.isdir(path) for path in source.paths):
+            return FilesVerdict()  # a pipe cannot be read again
         with self._lock:  # one at a time, because reading a changed secret starts a process
             try:
                 loaded = source.read()
             except ConfigError as error:
-                return FilesVerdict(paths, errors=tuple(error.problems))
+                return FilesVerdict(tuple(map(printable, source.paths)), errors=tuple(error.problems))
             errors = list_restart_faults(loaded, self.current)
         known = {*_list_warnings(self.current)}
         warnings = [each for each in _list_warnings(loaded.settings) if each not in known]
         is_edited = loaded.settings != source.loaded.settings
         if is_edited:  # or else a warning may differ only in that its file now has an absolute path
             warnings += [each for each in loaded.warnings if each not in source.loaded.warnings]
-        return FilesVerdict(paths, tuple(map(printable, errors)), tuple(map(printable, warnings)), is_edited)
+        files = tuple(map(printable, loaded.files))
+        return FilesVerdict(files, tuple(map(printable, errors)), tuple(map(printable, warnings)), is_edited)
 
     def _warn(self, result: ConfigChange, warnings: Sequence[str]) -> ConfigChange:
         """Log `warnings` and add them to `result`, unless the change was refused."""

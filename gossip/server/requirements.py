@@ -29,7 +29,7 @@ from gossip.core.redaction import format_setting
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import describe_error, printable
 from gossip.server.log.catalogue import check_event_names
-from gossip.server.net.server import parse_listen_address, try_binding
+from gossip.server.net.server import open_datagram_socket, parse_listen_address, try_binding
 from gossip.server.start_error import listen_error
 
 _SERVERS = ("node.listen", "http.listen", "dns.listen")  # all of them listen on TCP
@@ -73,8 +73,12 @@ def find_listen_faults(wanted: Settings, running: Settings, unknown_keys: Collec
         if not listen or listen in in_use or key in unknown_keys:
             continue
         host, port = parse_listen_address(listen)
+        if port in own_ports:  # a restart frees it, so try only the IP
+            port = 0
         try:
-            try_binding(host, 0 if port in own_ports else port)  # a restart frees the node's own ports
+            try_binding(host, port)
+            if key == "dns.listen":
+                open_datagram_socket(host, port).close()
         except OSError as error:
             yield listen_error(key, listen, error).problem
 

@@ -32,6 +32,7 @@ from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
 from gossip.common.presentation.phrases import format_duration
 from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.util.paths import expand_path
 from gossip.common.util.program import adapt_references
 from gossip.common.util.terminal import print_lines
 from gossip.core.events import Event
@@ -170,7 +171,9 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
         options = []
     with progress_note(lambda: "contacting members and the seeds in node.join"):
         planned, sources = (Settings(), _NO_SOURCES) if args.socket else load_planned(options)
-        named_files = [] if sources.is_default else [Path(file).absolute() for file in sources.files]
+        named_files = (
+            [] if sources.is_default else [Path(expand_path(file)).absolute() for file in sources.files]
+        )
         settings, running, stopped = _find_node(parser, args.socket, planned, options)
         findings = [each.finding for each in stopped]
         if stopped and running is None and not options:  # the default settings say nothing about that node

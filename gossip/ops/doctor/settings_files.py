@@ -35,11 +35,11 @@ def describe_checked_files(verdict: FilesVerdict) -> str:
 
 def report_unchecked_files(named: Sequence[Path], verdict: FilesVerdict) -> Iterator[Finding]:
     """Yield a note for each of the absolute paths in `named` that the running node does not read."""
-    if not verdict.paths:  # `describe_checked_files` says that no file was checked
+    if verdict.errors or not verdict.paths:  # then no finding says that any file would load
         return
     checked = {Path(path).resolve() for path in verdict.paths}
     for file in named:
-        if checked.isdisjoint([file.resolve(), file.parent.resolve()]):
+        if file.resolve() not in checked:
             found = f"the running node does not read {printable(str(file))}, so that file was not checked"
             yield Finding("note", "settings", found, f"run {quote_command('--check-config --config FILE')}")
 

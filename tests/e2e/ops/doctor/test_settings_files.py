@@ -8,6 +8,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from gossip.server.net.server import open_datagram_socket
 from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD, HOST, Node, copy_program, free_ports
@@ -103,8 +104,29 @@ def test_doctor_tries_edited_listen_addresses_and_names_a_file_that_it_skips(spa
 
     assert "this host has no such address" in examine(f'http.listen = "192.0.2.77:{http}"')
     assert "the port is in use" in examine(f'http.listen = "{silent.address}"')
+    with open_datagram_socket(HOST, free):
+        assert "the port is in use" in examine(f'dns.listen = ":{free}"')
     for listen in (f"0.0.0.0:{http}", f":{free}"):
         report = examine(f'http.listen = "{listen}"')
         assert "would still load" in report and "not checked" not in report
     report = examine('checks.web = "exec:/missing"', named=other)
     assert f"does not read {other}" in report and "an edit looks wrong" in report.splitlines()[-1]
+
+
+def test_doctor_checks_the_files_of_a_directory(spawn, tmp_path, monkeypatch):
+    directory = tmp_path / "conf.d"
+    directory.mkdir()
+    (directory / "a.toml").write_text('tags.role = "web"')
+    (directory / "a.toml.new").touch()
+    node = spawn(Node, free_ports(1)[0], "--config", str(directory))
+    node.wait_event("control_opened")
+    monkeypatch.setenv("HOME", str(tmp_path))
+
+    def examine(*options):
+        return launch.run([*GOSSIPD, "doctor", "--listen", node.address, *options]).stdout
+
+    report = examine("--config=~/conf.d")
+    assert f"{directory}/a.toml would still load" in report and "not checked" not in report
+    assert "a.toml.new, so that file was not checked" in examine("--config=~/conf.d/a.toml.new")
+    (directory / "b.toml").write_text("[helth]")
+    assert "a restart may fail" in examine()
