@@ -177,7 +177,7 @@ class ConfigReloader:
         and it never sees the settings that wait for a restart.
         """
         source = self._source
-        if source is None or not source.paths:
+        if source is None or not source.loaded.files:
             return FilesVerdict()
         if any(is_special_file(path) and not os.path.isdir(path) for path in source.paths):
             return FilesVerdict()  # a pipe cannot be read again
@@ -190,7 +190,8 @@ class ConfigReloader:
         known = {*_list_warnings(self.current)}
         warnings = [each for each in _list_warnings(loaded.settings) if each not in known]
         is_edited = loaded.settings != source.loaded.settings
-        if is_edited:  # or else a warning may differ only in that its file now has an absolute path
+        # An old warning reads differently if its file had a relative path at the start, so count them first.
+        if len(loaded.warnings) > len(source.loaded.warnings):
             warnings += [each for each in loaded.warnings if each not in source.loaded.warnings]
         files = tuple(map(printable, loaded.files))
         return FilesVerdict(files, tuple(map(printable, errors)), tuple(map(printable, warnings)), is_edited)

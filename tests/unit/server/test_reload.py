@@ -252,6 +252,22 @@ def test_only_typed_tags_get_hints(origin: str) -> None:
     assert len(node.config.change("tags.role=web,zone=a").warnings) == 1
 
 
+def test_a_directory_that_was_empty_from_the_start_is_no_fault(tmp_path) -> None:
+    assert node_with(ConfigSource(tmp_path, [], {})).config.check_files() == FilesVerdict()
+
+
+def test_an_edit_is_not_blamed_for_an_old_warning(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "old.conf").write_text('tags.role = "db"')
+    file = tmp_path / "a.toml"
+    file.write_text('tags.role = "web"')
+    config = node_with(ConfigSource(".", [], {})).config
+    file.write_text('tags.role = "api"')
+    assert config.warnings and not config.check_files().warnings
+    file.write_text('tags.role = "${NOT_SET_ANYWHERE}"')
+    assert "NOT_SET_ANYWHERE" in "".join(config.check_files().warnings)
+
+
 def test_settings_from_a_pipe_get_no_verdict() -> None:
     read_end, write_end = os.pipe()
     os.write(write_end, b"node.state = 1")
