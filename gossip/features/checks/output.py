@@ -27,8 +27,7 @@ _WITH_THRESHOLDS = rf"{_LABEL}=[-+\d.U…][^\s|;]*+;[-\d.:~@;]"
 _DATA_WITH_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})*{_WITH_THRESHOLDS}[^|]*+$")
 # The limit on output may cut a quoted label.
 _DATA_WITHOUT_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})+(?:'[^']*+)?$")
-_PLUGIN_STATUS = re.compile(r"\b(?:WARNING|CRITICAL|UNKNOWN)\b")
-_ONLY_STATUS = re.compile(rf"(?:\S+ )?{_PLUGIN_STATUS.pattern}[ :-]*")  # the service's name may precede it
+_STATUS_BEFORE_CAUSE = re.compile(r"\b(?:WARNING|CRITICAL|UNKNOWN)\W+\w")
 
 
 def decode_output(output: bytes) -> str:
@@ -57,12 +56,10 @@ def _remove_performance_data(line: str) -> str:
     """Remove a plugin's data, which would displace the cause: a shortened reason keeps its end."""
     if data := _DATA_WITH_THRESHOLDS.search(line):
         return line[: data.start()]
-    # A plugin's text has no bar of its own, unlike `12:00 | ERROR | request failed | status=503`. And in
-    # `CRITICAL | lag=512s`, the data is the only cause.
     text = line.rpartition("|")[0]
-    if "|" in text or _ONLY_STATUS.fullmatch(text):
+    if "|" in text:  # a plugin's text has no bar, unlike `12:00 | ERROR | request failed | status=503`
         return line
-    # `level=error | code=500` fits the grammar too, but is no plugin's, and is too short to lose anything.
-    if len(line) <= MAX_REASON_CHARS and not _PLUGIN_STATUS.search(line):
+    # In `level=error | code=500` and `DB CRITICAL | lag=512s`, the data is the cause, and displaces nothing.
+    if len(line) <= MAX_REASON_CHARS and not _STATUS_BEFORE_CAUSE.search(text):
         return line
     return _DATA_WITHOUT_THRESHOLDS.sub("", line)

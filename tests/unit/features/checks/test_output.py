@@ -54,6 +54,7 @@ def test_other_text_after_a_bar_stays(rest: str, reason_of: ReasonOf) -> None:
     [
         "2027-01-01 12:00:00,123 | ERROR | app.health | upstream billing request failed | status=503",
         "REPLICATION CRITICAL | lag=512s",
+        "MySQL replication - [CRITICAL] | lag=512s",
         "CRITICAL | replication_lag=512s",
     ],
 )
