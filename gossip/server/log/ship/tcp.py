@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import errno
 import os
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from time import monotonic
@@ -159,7 +158,7 @@ def _send_close_notify(sock: Any) -> bool:
     The caller must half-close next. If `unwrap` waits for the peer's close_notify, some Pythons (3.11.2) send
     a second one, which resets the connection.
     """
-    if sys.platform == "linux":
+    if hasattr(socket, "TCP_CORK"):
         # Send close_notify together with the half-close. Otherwise a quick collector answers and resets
         # between the two, which looks as if it had closed first, and the events are sent again.
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
