@@ -17,6 +17,7 @@ from gevent import socket, ssl
 from gevent.socket import wait_read, wait_write
 
 from gossip.common.config.sinks import Sink
+from gossip.common.util.system import try_setsockopt
 from gossip.server.log.ship.delivery import DeliveryError, DeliveryTimeoutError, tls_options
 from gossip.server.net.outbound import dial
 from gossip.server.net.outbound.https import start_tls
@@ -161,7 +162,7 @@ def _send_close_notify(sock: Any) -> bool:
     if hasattr(socket, "TCP_CORK"):
         # Send close_notify together with the half-close. Otherwise a quick collector answers and resets
         # between the two, which looks as if it had closed first, and the events are sent again.
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+        try_setsockopt(sock, socket.IPPROTO_TCP, socket.TCP_CORK, 1)
     sock.settimeout(0.0)
     try:
         while True:
