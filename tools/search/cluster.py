@@ -2,8 +2,8 @@
 
 Honest nodes stop, restart and change, while malicious members and outsiders send lines derived from a corpus
 of all traffic so far: replayed, truncated, spliced or signed again. So the fuzzer can find attacks that
-nobody thought of. Only the steps about refutations and bindings are scripted, because random lines rarely
-provoke those.
+nobody thought of. Only the steps about refutations, bindings and lag are scripted, because random lines
+rarely provoke those.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from gossip.core.effects import OpenStream, Output, SendLines
+from gossip.core.effects import CloseStream, OpenStream, Output, ReplyStep, SendLines
 from gossip.core.settings import GossipSettings, Settings
 from gossip.core.user_messages import INTERNAL_NAME_PREFIX, QUERY_PREFIX
 from gossip.core.wire.address import Address
@@ -160,6 +160,7 @@ _CHECK_EVERY_S = 1.0
 _NODES_MAX = 14
 _MIN_HONEST = 3  # at least this many honest nodes stay up
 _LEAVING_S = 1.0
+_DISTRACTION_S = 90.0  # from before a death until after DETECTION_DEADLINE_S
 _WITHHELD = 40  # refutations; released one by one, they outlast DETECTION_DEADLINE_S
 
 
@@ -203,6 +204,7 @@ class SearchCluster:
         roster.liars = set(roster.addresses[: rng.randint(1, 2)])
         self._invariants = SearchInvariants(world, roster.liars)
         self._lies_until: dict[Address, float] = {}  # until when each liar corrupts its replies
+        self._mute_until = 0.0  # until when the liars accept requests without answering
         self._reply_rng = Random(f"{seed} answers")
         self._last_affected = roster.addresses[-1]  # liars prefer this node as their subject
         world.on_send.append(self._corpus.add)
@@ -240,8 +242,10 @@ class SearchCluster:
         """Add a node's replies to the corpus, and corrupt them while that node is lying."""
         is_liar = sim_node.address in self._roster.liars
 
-        def filter_reply(reply: bytes) -> bytes:
+        def filter_reply(reply: bytes) -> bytes | Iterator[ReplyStep]:
             self._corpus.add(reply)
+            if is_liar and self.world.now < self._mute_until:
+                return iter([_DISTRACTION_S])
             if not is_liar or self._lies_until.get(sim_node.address, 0.0) < self.world.now:
                 return reply
             liar = next(each for other, each in self._liars if other is sim_node)
@@ -384,15 +388,38 @@ class SearchCluster:
         every_s = rng.choice([0.3, 1.1])
         for_s = rng.choice([5.0, 60.0])
         victims = rng.choice([honest, [self._last_affected]])  # few pairs of nodes lack a stream
+        self._repeat(partial(self._send_accusations, victims, rng), every_s, for_s)
 
-        def send_accusations() -> None:
-            for sim_node, _ in self._liars:
-                nonce = b"%d" % rng.getrandbits(60)
-                self._send_on_streams(
-                    sim_node, _join_lines([encode_suspect(each, [nonce]) for each in victims])
-                )
+    def _send_accusations(self, victims: Sequence[Address], rng: Random) -> None:
+        for sim_node, _ in self._liars:
+            nonce = b"%d" % rng.getrandbits(60)
+            self._send_on_streams(sim_node, _join_lines([encode_suspect(each, [nonce]) for each in victims]))
 
-        self._repeat(send_accusations, every_s, for_s)
+    def distract_lagging_node(self, rng: Random) -> None:
+        """a node lags from now on; members accuse, close streams and stall; a host fails and another joins"""
+        world = self.world
+        observer = rng.choice(self._invariants.honest)
+        world.lag_s[observer.address] = rng.choice([0.1, 0.2, 0.5])
+        self._mute_until = world.now + _DISTRACTION_S
+        self._repeat(partial(self._send_accusations, self._roster.addresses, rng), 1.1, _DISTRACTION_S)
+        self._repeat(partial(self._close_liars_streams, observer), rng.choice([1.5, 6.0]), _DISTRACTION_S)
+
+        def replace_host() -> None:
+            others = [each for each in self._invariants.honest if each is not observer]
+            if len(others) >= _MIN_HONEST:
+                self._kill(rng.choice(others), silent=rng.random() < 0.5)
+            self._invariants.expect_admission(observer, self._roster.add_newcomer())
+
+        world.call_at(world.now + rng.uniform(10, 25), replace_host)
+
+    def _close_liars_streams(self, observer: SimNode) -> None:
+        """Let the malicious members close their streams with `observer`, without `#end`."""
+        world = self.world
+        for end in world.streams.list_far_ends(observer):
+            if end.owner.address in self._roster.liars:
+                out = end.owner.node.handle_stream_end(end.stream_id, world.read_clock(end.owner))
+                out.effects.append(CloseStream(end.stream_id))
+                world.apply_output(end.owner, out)
 
     def withhold_refutations(self, rng: Random) -> None:
         """a member withholds a node's refutations, and releases them one by one after its host has failed"""
@@ -494,4 +521,5 @@ STEP_HANDLERS: dict[str, Callable[[SearchCluster, Random], None]] = {
     "refute": SearchCluster.flood_refutations,
     "pass": SearchCluster.change_pass,
     "claim": SearchCluster.claim_role,
+    "lag": SearchCluster.distract_lagging_node,
 }

@@ -38,6 +38,7 @@ from tools.search.rounds import draw_interval_s
 from tools.search.shrink import remove_steps
 
 _STEPS = 60
+_LAG_STEP = 20  # in every second seed
 _PAUSES_S = (0.02, 0.3, 1.0, 3.0, 20.0)
 _BATCH = 64
 _MAX_SHRINK_RUNS = 60
@@ -69,11 +70,13 @@ def generate_steps(seed: int) -> tuple[SearchStep, ...]:
     at = 5.0
     steps = list[SearchStep]()
     # A claim gets its liar banned, which blunts its other attacks. So most seeds have none.
-    omitted = (*ATTACK_STEPS, *(() if seed % 3 == 0 else BINDING_STEPS))
+    omitted = (*ATTACK_STEPS, "lag", *(() if seed % 3 == 0 else BINDING_STEPS))
     others = [kind for kind in STEP_HANDLERS if kind not in omitted]
     for number in range(1, _STEPS + 1):
         is_after_event = bool(steps) and steps[-1].kind not in ATTACK_STEPS
         kind = rng.choice(ATTACK_STEPS if is_after_event or rng.random() < 0.5 else others)
+        if number == _LAG_STEP and seed % 2 == 0:
+            kind = "lag"
         at += rng.choice(_PAUSES_S) * rng.uniform(0.5, 1.5)
         steps.append(SearchStep(number, round(at, 2), kind, rng.getrandbits(32)))
     return tuple(steps)

@@ -1,6 +1,7 @@
 """The invariants that the attack search checks, in addition to those of `gossip/lab/sim/invariants.py`:
 
 - Every death is detected in time, and no live member is declared dead.
+- A node that lags still admits a newcomer in time.
 - No honest node is penalised for what a liar did.
 - No event or query is delivered unless its sender sent it, and none is delivered twice.
 - Each node's requests, refutations, log volume and memory stay bounded.
@@ -10,6 +11,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from typing import Any
 
 from gossip.core import events as ev
@@ -35,11 +37,24 @@ MessageReceived = ev.UserEventReceived | ev.AlertNoticeReceived | ev.QueryReceiv
 
 
 class ObservedWorld(SimulatedWorld):
-    """A world that also passes each handler's output to the `on_output` listeners."""
+    """A world that also passes each handler's output to the `on_output` listeners.
+
+    A node in `lag_s` handles each timer and each input that much later, as on an overloaded host.
+    """
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
         self.on_output: list[Callable[[SimNode, Output], None]] = []
+        self.lag_s: dict[Address, float] = {}
+
+    def when_awake(
+        self, sim_node: SimNode, generation: int, callback: Callable[[], None], lines: int = 0
+    ) -> None:
+        run = partial(super().when_awake, sim_node, generation, callback, lines)
+        if sim_node.address in self.lag_s:
+            self.call_at(self.now + self.lag_s[sim_node.address], run)
+        else:
+            run()
 
     def apply_output(self, sim_node: SimNode, out: Output) -> None:
         for listener in self.on_output:
@@ -105,6 +120,18 @@ class SearchInvariants:
             self._requests_by_link.clear()
             self._refutations.clear()
 
+    def expect_admission(self, observer: SimNode, newcomer: SimNode) -> None:
+        """Require `observer` to list a new node in time, if both keep running and others list it."""
+        generations = (observer.generation, newcomer.generation)
+
+        def check() -> None:
+            is_running = observer.alive and generations == (observer.generation, newcomer.generation)
+            missing_at = [each for each in self.honest if newcomer.address not in each.node.table]
+            if is_running and {*missing_at} == {observer, newcomer} and not self._world.network.filters:
+                raise InvariantViolation(f"only {observer.address} does not list {newcomer.address}")
+
+        self._world.call_at(self._world.now + DETECTION_DEADLINE_S, check)
+
     def check_final_state(self) -> None:
         """Check that all honest tables are genuine, and that memory use is bounded."""
         liars = {str(liar).encode("ascii") for liar in self._liars}
@@ -144,7 +171,8 @@ class SearchInvariants:
     def _count_refutation(self, sender: Address, effect: SendLines) -> None:
         subject = Address.parse(effect.data.split(b" ")[1].decode("ascii"))
         self._refutations[sender, effect.stream_id, subject] += 1
-        most = LIAR_REFUTATIONS_MAX if subject in self._liars else REFUTATIONS_MAX
+        is_slow = subject in self._world.lag_s  # it refutes every accusation
+        most = LIAR_REFUTATIONS_MAX if subject in self._liars or is_slow else REFUTATIONS_MAX
         if self._refutations[sender, effect.stream_id, subject] > most:
             raise InvariantViolation(f"{sender} floods a stream with refutations of {subject}")
 

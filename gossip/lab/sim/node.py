@@ -51,7 +51,8 @@ class SimNode(Endpoint):
     frozen_for_s: float = 0.0  # the length of the last freeze
     deferred: list[Callable[[], None]] = field(default_factory=list)  # callbacks waiting for a thaw
     last_record: Record | None = None  # the last record reported to `SimulatedWorld.on_announce`
-    reply_filter: Callable[[bytes], bytes] | None = None  # can inspect or alter outgoing replies
+    # Can inspect, alter or delay outgoing replies.
+    reply_filter: Callable[[bytes], bytes | Iterator[ReplyStep]] | None = None
 
     def build_reply(self, client_ip: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep] | None:
         """Return the core's reply, passed through `reply_filter` if it comes in one piece."""

@@ -15,6 +15,7 @@ from typing import get_args
 from msgspec.structs import replace
 
 from tools.search.honest.plan import (
+    SHORT_OUTAGE_S,
     START_S,
     CpuQuota,
     CpuShortage,
@@ -50,7 +51,8 @@ _RELAYING_S = 60.0
 _TAILS_S = (30.0, 30.0, 120.0)  # the longest lets the cluster become idle
 _SHORTAGE_EVERY = 20  # seeds
 _SHORTAGE_SIZES = range(30, 46)
-_NODES_PER_CORE = 25  # the limit under Sizing in docs/DEPLOYMENT.md
+_NODES_PER_CORE = (25, 50, 100, 100)  # up to the limit under Sizing in docs/DEPLOYMENT.md
+_FAILOVER_EVERY = 10  # seeds
 _MAX_GROUP_LINKS = 1600  # each link that a fault breaks costs CPU time for as long as the fault lasts
 
 
@@ -293,6 +295,15 @@ class _Draw:
         share = self._rng.choice((0.02, 0.05, 0.1, 0.2))
         yield PacketLoss((self._node(),), at_s, self._duration_s(), share=share)
 
+    def failover(self, at_s: float) -> Iterator[Fault]:
+        """Cut off a node, a site or all nodes for a few seconds, as a switch does when it fails over."""
+        rng = self._rng
+        for_s = rng.choice((SHORT_OUTAGE_S, self._between(2, SHORT_OUTAGE_S)))
+        how: LinkFailure = rng.choice(("timeout", "timeout", "unreachable"))
+        site = self._group()
+        outages = [Outage(nodes, at_s, for_s, how=how) for nodes in ((self._node(),), site, self._all)]
+        yield rng.choice((*outages, Cut(site, at_s, for_s, others=self._others(site), how=how)))
+
 
 INCIDENTS: dict[str, Callable[[_Draw, float], Iterator[Fault]]] = {
     incident.__name__: incident
@@ -314,6 +325,7 @@ INCIDENTS: dict[str, Callable[[_Draw, float], Iterator[Fault]]] = {
         _Draw.health,
         _Draw.relayed,
         _Draw.loss,
+        _Draw.failover,
     )
 }
 
@@ -323,20 +335,44 @@ INCIDENT_NAMES = (*INCIDENTS, _SHORTAGE)
 
 
 def _generate_shortage(seed: int, sizes: Sequence[int]) -> Plan:
-    """Return a plan in which nodes share a core, and lose most of it while they form a cluster or later."""
+    """Return a plan in which nodes share a core, and lose most of it while they form a cluster or later.
+
+    Meanwhile a node may crash, a host may be lost, or the network may fail briefly.
+    """
     rng = Random(f"{seed} shortage")
     nodes = rng.choice(sizes or _SHORTAGE_SIZES)
-    forming_s = nodes * _NODES_PER_CORE / 50  # with time to spare: two handshakes per pair, at both ends
+    nodes_per_core = rng.choice(_NODES_PER_CORE)
+    forming_s = nodes * nodes_per_core / 50  # with time to spare: two handshakes per pair, at both ends
     at_s = round(START_S + forming_s * rng.uniform(0.2, 1.5), 1)
     everyone = tuple(range(1, nodes + 1))
     shortage = CpuShortage(everyone, at_s, rng.choice((20.0, 60.0, 60.0)), share=rng.choice((0.3, 0.5)))
+    during_s = round(rng.uniform(at_s, shortage.until_s), 1)
+    victims = (rng.choice(everyone[1:]),)  # not the seed, which some nodes may still need
+    accidents: list[list[Fault]] = [
+        [],
+        [Restart(victims, during_s, how="crash")],
+        [Restart(victims, during_s, how="power")],
+        [Outage(everyone, during_s, SHORT_OUTAGE_S)],
+    ]
     return Plan(
         nodes=nodes,
-        faults=(shortage,),
-        nodes_per_core=_NODES_PER_CORE,
+        faults=(shortage, *rng.choice(accidents)),
+        nodes_per_core=nodes_per_core,
         tail_s=120.0 + forming_s,
         random_seed=seed,
     )
+
+
+def _list_allowed(seed: int, incidents: Collection[str]) -> list[str]:
+    """Return the kinds of incident to draw from.
+
+    By default, failovers have seeds of their own, because most other incidents would excuse a death.
+    """
+    if incidents:
+        return [name for name in INCIDENTS if name in incidents]
+    if (seed + 3) % _FAILOVER_EVERY == 0:
+        return ["failover"]
+    return [name for name in INCIDENTS if name != "failover"]
 
 
 def generate_plan(seed: int, sizes: Sequence[int] = (), incidents: Collection[str] = ()) -> Plan:
@@ -350,7 +386,7 @@ def generate_plan(seed: int, sizes: Sequence[int] = (), incidents: Collection[st
     draw = _Draw(rng, nodes)
     seeds, commands = draw.draw_seeds()
     faults = [*draw.draw_distances(), *commands]
-    allowed = [name for name in INCIDENTS if name in incidents or not incidents]
+    allowed = _list_allowed(seed, incidents)
     kinds = rng.sample(allowed, min(len(allowed), rng.randint(1, 4)))
     if nodes >= _LARGE_NODES:  # such a cluster is expensive to form, so try what only its size can show
         kinds = [*dict.fromkeys([*kinds, *(name for name in ("cpu", "links") if name in allowed)])]

@@ -8,6 +8,7 @@ from typing import Literal, TypeVar
 
 from msgspec import Struct
 
+from gossip.core.settings import Settings
 from tools.search.rounds import USUAL_INTERVAL_S
 
 Nodes = tuple[int, ...]
@@ -147,3 +148,4 @@ class Plan(Struct, frozen=True, kw_only=True):
 
 
 START_S = 5.0
+SHORT_OUTAGE_S = Settings().suspicion.silent_s - 0.5  # the longest outage that must cause no death

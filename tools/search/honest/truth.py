@@ -6,6 +6,7 @@ from collections import Counter
 
 from gossip.core.settings import Settings
 from tools.search.honest.plan import (
+    SHORT_OUTAGE_S,
     CpuQuota,
     Cut,
     Distance,
@@ -51,6 +52,7 @@ class Period:
         self.faulty = self.absent | self.wrong_clocks | self.throttled | self.lossy
         self.has_distance = any(each.round_trip_s > _NEAR_S for each in plan.find(Distance, since, until))
         self._nodes = plan.nodes
+        self._outages = [*plan.find(Outage, since, until)]
         self._cuts = [({*cut.nodes}, {*cut.others}, cut) for cut in plan.find(Cut, since, until)]
 
     def list_cuts(self, one: int, other: int) -> list[Cut]:
@@ -74,3 +76,14 @@ class Period:
     def is_linked(self, one: int, other: int) -> bool:
         """Return whether the network between two nodes always worked both ways, if with some loss."""
         return one not in self.offline and other not in self.offline and not self.list_cuts(one, other)
+
+    def had_only_short_outage(self, one: int, other: int) -> bool:
+        """Return whether the network between two nodes failed once, for at most `SHORT_OUTAGE_S`.
+
+        Resets do not count, because they look like a stopped process. Nor does a lossy link.
+        """
+        failures: list[Cut | Outage] = [*self.list_cuts(one, other)]
+        failures += [each for each in self._outages if one in each.nodes or other in each.nodes]
+        if len(failures) != 1 or self.lossy & {one, other}:
+            return False
+        return failures[0].for_s <= SHORT_OUTAGE_S and failures[0].how != "refused"

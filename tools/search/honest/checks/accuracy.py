@@ -24,7 +24,7 @@ class Accuracy(Check):
         Its pauses in that period must add up to less than `suspicion.silent_s`. If a firewall answered the
         observer with resets, the limit is `suspicion.refused_s`, because resets look like a stopped process.
         Distance, packet loss, CPU quotas, wrong clocks, commands and the observer's own pauses excuse
-        nothing. No honest node may ever be found misbehaving.
+        nothing, and neither does a short outage by itself. No honest node may ever be found misbehaving.
         """
         assert isinstance(event, ev.MemberBlacklisted)
         observer = self.cluster.numbers[sim_node.address]
@@ -48,5 +48,7 @@ class Accuracy(Check):
             return  # the verdict is about its previous process
         if period.is_linked(observer, member):
             self.report(observer, member, f"{text}, although the link between them works")
+        elif period.had_only_short_outage(observer, member) and not period.paused_s[member]:
+            self.report(observer, member, f"{text} after a short outage")
         elif self.is_reached_by_neighbours(sim_node, member, period):
             self.report(observer, member, f"{text}, although most of its neighbours reach it")

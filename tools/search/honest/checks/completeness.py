@@ -26,6 +26,8 @@ _THROTTLED_OBSERVER_S = 25.0
 _GRACE_S_PER_NODE = 5.0 / 20  # for a frozen process, whose kernel still accepts connections
 _MIN_GRACE_S = 5.0
 _MAX_GRACE_S = 25.0  # also if the observer is throttled
+# If all nodes share a core, none of the above applies.
+_OVERLOADED_CLUSTER_S = 150.0
 
 _BROKEN_LINK_MEMORY_S = 100.0
 _STREAM_TIMEOUT_S = Settings().streams.silent_s
@@ -97,6 +99,8 @@ class Completeness(Check):
 
     def _find_bound_s(self, observer: int, silence: _Silence) -> float:
         """Return how long `observer` may list a silent member, given the faults around the silence."""
+        if self.plan.nodes_per_core:
+            return _OVERLOADED_CLUSTER_S
         member = silence.member
         recent = Period(self.plan, silence.since - RECOVERY_S, self.world.now)
         is_throttled = observer in recent.throttled

@@ -29,7 +29,8 @@ class Overload(Check):
         self.world.call_at(self._ended_at + self.plan.tail_s, self._check_members)
 
     def _count_request(self, _: SimNode, event: ev.Event, now: float) -> None:
-        if now >= self._ended_at + _SETTLING_S:
+        assert isinstance(event, ev.PullFinished | ev.PullFailed)
+        if now >= self._ended_at + _SETTLING_S and self.world.nodes[event.peer].alive:
             self._outcomes[type(event)] += 1
 
     def _check_failures(self) -> None:
@@ -40,10 +41,11 @@ class Overload(Check):
             self.report(1, 1, f"{failed} of {requests} requests fail in the second minute after the shortage")
 
     def _check_members(self) -> None:
-        """Report each node that does not list all others."""
+        """Report each node that does not list all other running nodes."""
+        running = {self.cluster.numbers[each.address] for each in self.world.live_nodes()}
         for sim_node in self.world.live_nodes():
             node = self.cluster.numbers[sim_node.address]
-            missing = sorted({*self.cluster.addresses} - self.list_members(sim_node) - {node})
+            missing = sorted(running - self.list_members(sim_node) - {node})
             if missing:
                 text = f"node {node} does not list node {missing[0]} after {self.plan.tail_s:g} quiet seconds"
                 self.report(node, missing[0], text)
