@@ -109,7 +109,14 @@ class LivenessExchange:
         """Probe native members for their clocks, except those that are busy or suspected."""
         for peer in members:
             if peer not in self._detector and self._requests.may_ask(peer):
-                out.effects.append(self._requests.ask(peer, now))
+                self._ask(peer, out, now)
+
+    def _ask(self, member: Address, out: Output, now: Instant) -> None:
+        """Probe a member for its ack or its clock. If the window is full, queue that like an accusation."""
+        if self._requests.is_held_back(now.mono):
+            self._detector.suspect_for_peer(self._table.members[member], now.mono)
+        else:
+            out.effects.append(self._requests.ask(member, now))
 
     def send_due_probes(self, out: Output, now: Instant) -> None:
         """Relay the indirect probes of peers that are due, and then send this node's own.
@@ -121,7 +128,7 @@ class LivenessExchange:
         """
         for target in self._indirect_probes.take_due_targets(now):
             if self._indirect_probes.relay_deferred(target, out, now, self._requests.may_ask):
-                out.effects.append(self._requests.ask(target, now))
+                self._ask(target, out, now)
             may_adopt = target in self._requests and target not in self._detector
             if may_adopt and self._indirect_probes.is_relaying_for_member(target):
                 self._membership.schedule_probe(target, now)

@@ -59,6 +59,7 @@ from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.merge import Merged, RecordMerger
+from gossip.core.peers import ProbePriority
 from gossip.core.redaction import redact_setting
 from gossip.core.replies import ReplyHandler
 from gossip.core.settings import LiveSettings, Settings, diff_settings
@@ -436,7 +437,7 @@ class Node:
         """Suspect the peer of a stream on which nothing, not even a heartbeat, has arrived for a while."""
         stream = self._streams.get(stream_id)
         if stream is not None:
-            self._suspect(stream.peer, now)
+            self.membership.schedule_probe(stream.peer, now)
         return self._finish(Output(), now)
 
     def handle_stream_end(self, stream_id: int, now: Instant) -> Output:
@@ -445,18 +446,14 @@ class Node:
         if stream is None:
             return Output()
         if not stream.is_replaced:
-            self._suspect(stream.peer, now)
+            self.membership.schedule_probe(stream.peer, now, ProbePriority.CLOSED_STREAM)
         return self._finish(Output(events=[ev.StreamEnded(stream.peer, stream.is_outbound)]), now)
 
     def handle_dial_failure(self, peer: Address, now: Instant) -> Output:
         """Handle an `OpenStream` that failed or was refused, and suspect the peer."""
         self._streams.handle_dial_failure(peer, now.mono, self._lag.allowance_s)
-        self._suspect(peer, now)
+        self.membership.schedule_probe(peer, now)
         return self._finish(Output(), now)
-
-    def _suspect(self, peer: Address, now: Instant) -> None:
-        """Schedule a probe of `peer`, if it is a member: at once, unless this host is overloaded."""
-        self.membership.schedule_probe(peer, now, within_s=self._lag.allowance_s / 2)
 
     def handle_request_failure(self, peer: Address, failure: RequestFailure, now: Instant) -> Output:
         """Handle a `SendRequest` that failed before a whole line was read."""
@@ -832,8 +829,8 @@ class Node:
         """Dial the members that the overlay chose. A suspect, or a member from the snapshot, is probed first.
 
         Their addresses may have been reused. A hello makes the listener admit this node, so dialling a
-        stranger would merge two clusters. A suspect gets no extra probe, because the failure detector spreads
-        its probes out under load.
+        stranger would merge two clusters. A suspect gets no extra probe, because under load its probes
+        must wait for the congestion window.
         """
         detector = self.membership.detector
         for peer in peers:

@@ -6,7 +6,7 @@ another of the three groups, the object is replaced, and its facts go with it. T
 
 from __future__ import annotations
 
-from enum import Enum, auto
+from enum import Enum, IntEnum, auto
 from math import inf
 
 from msgspec import Struct, field
@@ -39,17 +39,28 @@ class Recheck(Struct):
     is_link_broken: bool = False  # the last failed probe before a proof did not even connect
 
 
+class ProbePriority(IntEnum):
+    """Why a member is probed. An overloaded node sends the due probes in this order."""
+
+    CLOSED_STREAM = auto()  # the first sign of a killed process, and seldom caused by load
+    OWN_EVIDENCE = auto()  # such as a missed heartbeat or a failed dial
+    ACCUSATION = auto()
+    REPEAT = auto()  # a probe has failed, so the relays are already asked
+    RECHECK = auto()
+
+
 class Suspicion(Struct):
     """The probing of a member that may be dead. The member stays ALIVE until the first probe has failed."""
 
     next_probe_at: float  # infinity while a probe is in flight
     since: float  # when the suspicion arose
+    cause: ProbePriority = ProbePriority.OWN_EVIDENCE  # the most urgent one so far
     is_settled: bool = False  # a proof of life has arrived, and only the recheck remains
     relays_asked_at: float = inf  # when the first indirect probe was sent
     next_indirect_probe_at: float = inf
     failed_probes: int = 0  # since the last reply or proof of life
     has_connected: bool = True  # the member's host accepted the connection of the last failed probe
-    connected_since: float = inf  # when a failed probe first showed that the host accepts connections
+    reconnected_at: float = -inf  # when a failed probe first showed that the host accepts connections again
     closed_since: float = inf  # since when every probe has been refused, or closed unanswered
     has_new_process: bool = False  # a record of a later process has arrived meanwhile
     recheck: Recheck | None = None
@@ -57,6 +68,15 @@ class Suspicion(Struct):
     @property
     def has_asked_relays(self) -> bool:
         return self.relays_asked_at < inf
+
+    @property
+    def priority(self) -> ProbePriority:
+        """The priority of the next probe."""
+        if self.is_settled:
+            return ProbePriority.RECHECK
+        if self.failed_probes and self.cause is not ProbePriority.CLOSED_STREAM:
+            return ProbePriority.REPEAT
+        return self.cause
 
 
 NO_SUSPICION = Suspicion(next_probe_at=inf, since=-inf, is_settled=True)  # shared, so never change it

@@ -212,10 +212,13 @@ class ReplyHandler:
         took_s = now.mono - request.began
         self._requests.observe_failure(peer, failure, now)
         novelty = self._failures.classify(peer, request.purpose, failure.reason)
-        # A failure long after the timeout means that this process stalled. Even a refusal is then outdated.
+        # A failure long after the timeout means that this process stalled. Even a refusal is then outdated,
+        # unless such stalls are usual here: a starved node would otherwise never drop a lost host.
         late_s = took_s - request.timeout_s
         has_expired = late_s > 0 or (failure.reason == "timeout" and not failure.is_shed)
-        is_local = failure.is_local or (has_expired and detector.observe_timer_lag(late_s, now.mono))
+        survives_stall = not failure.has_connected and detector.lag.is_usual(late_s)
+        has_stalled = has_expired and not failure.is_local and detector.observe_timer_lag(late_s, now.mono)
+        is_local = failure.is_local or (has_stalled and not survives_stall)
         counts = not is_local and request.repeat_at is None and not self._is_obsolete(peer, request)
         out = Output(events=self._count_failure(peer, request, failure, now) if counts else [])
         finished = ev.PullFailed(

@@ -212,8 +212,9 @@ class VerdictTerms(NamedTuple):
     term           default              reason
     -------------  -------------------  ----------------------------------------------------------------------
     silent_since                        The first probe may have failed on a broken link, so silence counts
-                                        from when the relays were asked. With a grace period, it counts from
-                                        the first probe that connected: the member may have been restarting.
+                                        from when the relays were asked. If the host accepts connections
+                                        again, it counts from then, once: after an outage or a restart, all
+                                        nodes probe the member at the same moment.
     silent_s       5 s                  A process may pause.
     local_lag_s    0, or up to 25 s     This node's own host is overloaded, so every reply is read late.
     grace_s        0, or 5 to 25 s      The member seems busy, and may have to answer every node. It applies

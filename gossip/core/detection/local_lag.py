@@ -13,7 +13,8 @@ _SAMPLES = 6
 _WAITS_PER_REQUEST = 4  # how often a request with a handshake waits for a CPU
 _SLOW_S, _STALL_S = 0.25, 1.0
 _HARMLESS_DELAY_S = 0.1
-_MAX_ALLOWANCE_S = 25.0
+MAX_ALLOWANCE_S = 25.0
+_MAX_PROBE_WAIT_S = 60.0  # with much less, the overdue probes alone keep a crowded host overloaded
 _MAX_NODES_PER_HOST = 200
 # An overload lasts longer in a large cluster, and a mostly idle node sees it only in some of its timers.
 _MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S, _MAX_HALF_LIFE_S = 5.0, 0.2, 20.0
@@ -44,6 +45,10 @@ class LocalLag:
             self.stalled_at = now
         return late_s >= _STALL_S
 
+    def is_usual(self, late_s: float) -> bool:
+        """Return whether the allowance already covers a timer's lateness. Call this before `observe`."""
+        return late_s <= self.allowance_s
+
     @property
     def delay_s(self) -> float:
         """The delay that waiting for a CPU adds to a request. A single late timer does not count."""
@@ -51,11 +56,21 @@ class LocalLag:
 
     @property
     def allowance_s(self) -> float:
-        """How much longer than usual a live member may take to reply: 0 unless this host is overloaded.
+        """How much longer than usual a live member may take to reply: 0 unless this host is overloaded."""
+        return min(MAX_ALLOWANCE_S, self._backlog_s)
 
-        A suspect is probed by the whole cluster, which may share this host, so the allowance grows with the
+    @property
+    def probe_wait_s(self) -> float:
+        """How long the probe of a suspect may wait for the congestion window: 0 without an overload."""
+        return min(_MAX_PROBE_WAIT_S, self._backlog_s / 2)
+
+    @property
+    def _backlog_s(self) -> float:
+        """An estimate of the time that this host needs for the probes of one suspect.
+
+        A suspect is probed by the whole cluster, which may share this host, so the time grows with the
         cluster's size. But only so many nodes fit on a host. Without that limit, the slight lag from joining
         1,000 members would delay this node's verdicts by the full 25 s.
         """
         excess_s = max(0.0, self.peak_delay_s - _HARMLESS_DELAY_S)
-        return min(_MAX_ALLOWANCE_S, excess_s * min(self.cluster_size, _MAX_NODES_PER_HOST) / 2)
+        return excess_s * min(self.cluster_size, _MAX_NODES_PER_HOST) / 2

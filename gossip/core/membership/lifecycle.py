@@ -30,7 +30,7 @@ from gossip.core.membership.peer_selection import PeerSelector
 from gossip.core.membership.probe_queue import PendingProbe, ProbeQueue, ProbeReason
 from gossip.core.membership.table import MemberTable
 from gossip.core.membership.tombstones import STATUS_BY_STATE, Tombstones
-from gossip.core.peers import Candidate, Details, Member, Peer, Tombstone
+from gossip.core.peers import Candidate, Details, Member, Peer, ProbePriority, Tombstone
 from gossip.core.settings import LiveSettings
 from gossip.core.states import (
     CANDIDATES,
@@ -231,11 +231,13 @@ class Membership:
 
     # Evidence from probes and acks.
 
-    def schedule_probe(self, address: Address, now: Instant, within_s: float = 0.0) -> None:
-        """If the address is a member, schedule a probe within `within_s` seconds. No state changes yet."""
+    def schedule_probe(
+        self, address: Address, now: Instant, cause: ProbePriority = ProbePriority.OWN_EVIDENCE
+    ) -> None:
+        """If the address is a member, schedule a probe of it. No state changes yet."""
         member = self.table.get(address)
         if member is not None:
-            self.detector.suspect(member, now.mono, within_s)
+            self.detector.suspect(member, now.mono, cause=cause)
 
     def handle_peer_suspicion(self, address: Address, source: Address, now: Instant) -> list[ev.Event]:
         """Schedule a probe of a member that `source` suspects, subject to the detector's limits."""
@@ -273,6 +275,7 @@ class Membership:
         match self.lookup(address):
             case Member() as member:
                 self.table.set_protocol(member, legacy.protocol_after_failure(member.protocol, reason))
+                self.detector.lacks_relays = not any(self._neighbours()) or self._is_isolated()
                 evidence = self.detector.handle_probe_failure(
                     member, reason, began, now.mono, has_connected=has_connected
                 )

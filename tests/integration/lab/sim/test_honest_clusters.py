@@ -165,6 +165,12 @@ PLANS = {
     "a check fails on a host whose clock is an hour fast": Plan(
         nodes=6, faults=(WrongClock((4,), 10, offset_s=3600), FailingCheck((4,), 20))
     ),
+    "the network fails for 4.5 s, five times": Plan(
+        nodes=8,
+        faults=tuple(Outage(tuple(range(1, 9)), 20 + 20.3 * n, 4.5) for n in range(5)),
+        has_secret=False,
+        tail_s=10,
+    ),
     "a member restarts gracefully behind a broken link": Plan(
         nodes=6, faults=(Cut((3,), 10, others=(4,)), Restart((4,), 30, 40, how="leave", keeps_data=True))
     ),

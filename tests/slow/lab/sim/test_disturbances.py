@@ -25,7 +25,6 @@ PLANS = {
 }
 
 
-@pytest.mark.xfail(reason="short outages cause deaths, and an overload feeds itself")
 @pytest.mark.parametrize("situation", PLANS)
 def test_no_property_is_violated(situation):
     assert [violation.text for violation in check_plan(PLANS[situation])] == []

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from math import inf
 from random import Random
 
 import pytest
@@ -11,6 +12,7 @@ from gossip.core import merge, snapshot
 from gossip.core.detection import indirect_probe, refutation
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.detection.refutation import Refutations
+from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.effects import Output
 from gossip.core.events import MemberBlacklisted, QueryReceived, UserEventReceived
 from gossip.core.membership.lifecycle import Membership
@@ -33,7 +35,7 @@ CLUSTER_SEED = 6  # two liars, and nodes that share no stream
 STEP_SEEDS = {"withhold": 1, "accuse": 1, "refute": 0}  # the longest attacks
 
 
-@pytest.mark.parametrize("seed", [1, 3])  # without and with bindings; `make search` tries more seeds
+@pytest.mark.parametrize("seed", [1, 2, 3])  # 2 has lag and 3 has bindings; `make search` tries more seeds
 def test_the_search_finds_no_violation(seed: int) -> None:
     found = search.find_violation(seed, search.generate_steps(seed))
     assert found is None, found.text
@@ -72,6 +74,15 @@ def test_floods_and_withheld_refutations_are_caught(monkeypatch, kind, flaw, vio
     steps = [SearchStep(1, 10.0, kind, STEP_SEEDS[kind]), SearchStep(2, 45.0, "change", 1)]
     monkeypatch.setattr(*flaw)
     assert re.search(violation, search.find_violation(CLUSTER_SEED, steps).violation)
+
+
+def test_a_lagging_node_whose_probes_starve_is_caught(monkeypatch):
+    steps = [SearchStep(1, 10.0, "lag", 1), SearchStep(2, 40.0, "change", 1)]
+    assert search.find_violation(CLUSTER_SEED, steps) is None
+    monkeypatch.setattr(
+        RequestScheduler, "_window_opens_at", property(lambda own: inf if own._is_overloaded else 0)
+    )
+    assert "does not list" in search.find_violation(CLUSTER_SEED, steps).violation
 
 
 def revive_without_binding(membership, record, *args, revive=Membership.revive):

@@ -227,25 +227,6 @@ def test_a_member_that_sheds_does_not_delay_the_death_of_another() -> None:
     assert world.blacklisted() == {B: "timeout"}
 
 
-def test_an_overloaded_node_spreads_its_first_probes_and_finds_all_deaths_within_one_allowance():
-    world = NodeHarness(tls=TLS, streams={"dialled": 0})
-    world.admit(*PEERS)
-    world.tick()
-    world.reply_to_all()
-    lag = world.node.membership.detector.lag
-    for _ in range(6):
-        world.mono += 0.1
-        lag.observe(0.5, world.mono)
-    began, allowance_s = world.mono, lag.allowance_s
-    world.failing = dict.fromkeys(PEERS, TIMED_OUT)
-    for peer in PEERS:
-        world.apply_output(world.node.handle_dial_failure(peer, world.now))
-    world.run(allowance_s / 10)
-    assert len(world.requests) < len(PEERS) / 2
-    world.run(began + 5 + 2 * allowance_s - world.mono)
-    assert set(world.blacklisted()) == set(PEERS)
-
-
 def world_with_candidates(candidates: list[Address], failure: RequestFailure, seed: int = 1) -> NodeHarness:
     """Return a node to which the member A has just reported candidates, whose probes fail."""
     world = NodeHarness(seed, tls=TLS)

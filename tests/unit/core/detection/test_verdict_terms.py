@@ -9,7 +9,7 @@ from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.settings import LiveSettings, Settings
 from gossip.core.states import Evidence, PeerProtocol
 from gossip.core.wire.reply import RequestFailure
-from tests.support.core.harness import A, B, native_member
+from tests.support.core.harness import A, native_member
 
 FROZEN = ("timeout", True)
 LOST = ("timeout", False)
@@ -164,46 +164,62 @@ def test_the_probe_after_a_shed_one_is_long_and_leaves_a_settled_suspicion_settl
     assert (detector.probe_timeout_s(A, 0.25), detector.has_open_suspicion(A)) == (5.0, False)
 
 
-def time_next_step(detector, step):
-    """Return when the detector schedules a step that follows something at the time 0."""
-    detector.clear_suspicion(detector.member)
-    detector.member.proved_at = -inf
-    if step == "probe after an accusation":
-        detector.expire(inf)  # or the repeat would be ignored
-        assert detector.handle_accusation(detector.member, B, 0.0)
-        return detector.next_due()
+@pytest.mark.parametrize("peak_delay_s", [0.0, 10.1])
+def test_local_lag_postpones_the_next_indirect_probe_the_recheck_and_new_accusations(peak_delay_s):
+    detector = Detector()
+    detector.lag.peak_delay_s, detector.lag.cluster_size = peak_delay_s, 4
+    allowance_s = 20 if peak_delay_s else 0
     detector.fail(LOST, -1.0, 0.0)
-    if step == "indirect probe":
-        return detector.member.suspicion.next_indirect_probe_at
-    if step == "probe after a stall":
-        detector.observe_timer_lag(1.0, 0.0)
-    elif step in ("recheck", "accusation after a proof"):
-        detector.handle_proof_of_life(detector.member, Evidence.ACK, 0.0)
-    return detector.proof_spread_at(detector.member) if step.startswith("accusation") else detector.next_due()
+    assert detector.member.suspicion.next_indirect_probe_at == 2.5 + allowance_s
+    detector.handle_proof_of_life(detector.member, Evidence.ACK, 0.0)
+    assert detector.next_due() == pytest.approx(2 + allowance_s, abs=0.4)
+    assert detector.proof_spread_at(detector.member) == 1.25 + allowance_s / 2
+
+
+def test_a_lost_host_gets_a_last_try_that_does_not_delay_the_verdict():
+    detector = Detector()
+    detector.fail(LOST, -0.5, 0.0)
+    last_try_at = detector.probe_timeout_s(A, 0.0)
+    assert 4.5 <= last_try_at < 4.52
+    detector.fail(LOST, 0.0, last_try_at)
+    assert (detector.next_due() <= last_try_at, detector.probe_timeout_s(A, last_try_at)) == (True, 0.5)
+    assert detector.fail(LOST, last_try_at, last_try_at + 0.5) is Evidence.SUSPICION_TIMEOUT
+
+
+def test_an_old_attempt_to_connect_decides_nothing():
+    """The outage began during the first probe, so the second one was as long as for a frozen process."""
+    detector = Detector()
+    detector.fail(FROZEN, -0.5, 0.0)
+    assert detector.fail(LOST, 0.0, 5.0) is Evidence.PROBE_FAILURE
+    assert detector.fail(LOST, 5.0, 5.5) is Evidence.SUSPICION_TIMEOUT
+
+
+@pytest.mark.parametrize("first", [LOST, FROZEN])
+def test_silence_counts_from_when_the_host_accepts_connections_again_but_only_once(first):
+    detector = Detector()
+    for at, failure in enumerate((first, LOST, FROZEN, LOST)):
+        detector.fail(failure, at, at)
+    assert detector.find_verdict(FROZEN, 4.0) == 7.0
 
 
 @pytest.mark.parametrize(
-    "step",
+    ("failure", "lacks_relays", "peak_delay_s", "window", "dead_at"),
     [
-        "probe after an accusation",
-        "probe after a failure",
-        "probe after a stall",
-        "indirect probe",
-        "recheck",
-        "accusation after a proof",
+        (FROZEN, True, 1.1, 1, 55.0),
+        (LOST, True, 1.1, 1, 6.0),
+        (FROZEN, False, 1.1, 1, 6.0),
+        (FROZEN, True, 0.0, 1, 5.0),
+        (FROZEN, True, 1.1, 12, 6.0),
     ],
 )
-def test_an_overloaded_node_spreads_out_or_postpones_each(step):
-    latest = []
-    for peak_delay_s in (0.0, 10.1):
-        times = []
-        detector = Detector()
-        for _ in range(20):
-            detector.lag.peak_delay_s, detector.lag.cluster_size = peak_delay_s, 4
-            detector.lag.observe = lambda *_: True
-            times.append(time_next_step(detector, step))
-        latest.append(max(times))
-    assert latest[0] <= 2.5 and 8 < latest[1] <= 22.5
+def test_an_overloaded_node_without_relays_assumes_the_longest_delays(
+    failure, lacks_relays, peak_delay_s, window, dead_at
+):
+    detector = Detector()
+    detector.lacks_relays = lacks_relays
+    detector.congestion.window = window
+    detector.lag.peak_delay_s, detector.lag.cluster_size = peak_delay_s, 2
+    assert detector.find_verdict(failure, 0.0) == dead_at
 
 
 def test_a_member_that_an_ack_has_revived_is_not_taken_for_reachable():

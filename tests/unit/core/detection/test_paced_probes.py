@@ -1,0 +1,126 @@
+"""An overloaded node's probes of suspects wait for the congestion window, but not for long."""
+
+import pytest
+
+from gossip.core.detection.local_lag import LocalLag
+from gossip.core.effects import Timer
+from gossip.core.wire.messages import encode_suspect
+from tests.support.core.harness import (
+    NO_CONNECTION,
+    REFUSED,
+    TIMED_OUT,
+    A,
+    B,
+    C,
+    D,
+    NodeHarness,
+    nth_address,
+)
+
+PEERS = [nth_address(number) for number in range(20)]
+ALLOWANCE_S = 20.0
+
+
+@pytest.fixture
+def world(monkeypatch):
+    """A node that lags steadily, and whose window admits one probe at a time."""
+    world = NodeHarness(tls={"mode": "require"}, streams={"dialled": 0})
+    world.admit(A, B, C, D, *PEERS)
+    world.tick()
+    world.reply_to_all()
+    monkeypatch.setattr(LocalLag, "_backlog_s", ALLOWANCE_S)
+    monkeypatch.setattr(LocalLag, "delay_s", 0.2)  # the target, at which the window stays as it is
+    world.node.membership.detector.congestion.window = 1.0
+    return world
+
+
+def suspect(world, *peers, failure=None):
+    for peer in peers:
+        if failure is not None:
+            world.failing[peer] = failure
+        world.apply_output(world.node.handle_dial_failure(peer, world.now))
+
+
+def list_probed(world):
+    return [request.peer for _, request in world.requests]
+
+
+def test_probes_wait_for_the_window_but_at_most_half_the_allowance(world):
+    suspect(world, *PEERS, failure=TIMED_OUT)
+    world.run(ALLOWANCE_S / 2 - 0.1)
+    assert 5 <= len(world.requests) <= 10
+    assert world.wakes < 30
+    world.run(0.2)
+    assert {*list_probed(world)} == {*PEERS}
+    world.run(3 + 55 + ALLOWANCE_S / 2 + 5)  # two probes, the longest silence, and one more wait
+    assert {*world.blacklisted()} == {*PEERS}
+
+
+def test_a_node_that_does_not_lag_ignores_the_window(world, monkeypatch):
+    monkeypatch.setattr(LocalLag, "_backlog_s", 0.0)
+    suspect(world, *PEERS, failure=TIMED_OUT)
+    assert list_probed(world) == PEERS
+
+
+def test_a_closed_stream_goes_first_then_other_evidence_and_then_an_accusation(world):
+    streams = {peer: world.open_outbound(peer) for peer in (A, B)}
+    suspect(world, D, failure=TIMED_OUT)
+    world.apply_output(world.receive(streams[A], encode_suspect(C, [b"1"])))
+    world.run(0.2)
+    world.apply_output(world.node.handle_missed_heartbeat(streams[B], world.now))
+    world.run(0.2)
+    world.apply_output(world.node.handle_stream_end(streams[A], world.now))
+    world.run(2)
+    assert list_probed(world) == [D, A, B, C]
+
+
+def test_a_recheck_waits_at_most_four_times_as_long(world):
+    stream = world.open_outbound(B)
+    suspect(world, A, failure=TIMED_OUT)
+    world.run(3.1)
+    world.apply_output(world.receive(stream, world.ack(A)))
+    due_at = world.node.table.get(A).suspicion.recheck.due_at
+    world.node.membership.detector.congestion._paused_until = due_at + 1000
+    world.requests.clear()
+    world.run(10 * ALLOWANCE_S)
+    assert world.requests[0][0] == pytest.approx(due_at + 2 * ALLOWANCE_S)
+
+
+def test_suspects_and_candidates_take_turns(world):
+    candidates = [nth_address(number) for number in range(100, 110)]
+    world.failing = dict.fromkeys(candidates, TIMED_OUT)
+    stream = world.open_outbound(A)
+    suspect(world, *PEERS, failure=TIMED_OUT)
+    world.apply_output(world.receive(stream, *map(world.record, candidates)))
+    world.run(8)
+    assert [peer in PEERS for peer in list_probed(world)[:6]] == [True, False] * 3
+
+
+def test_probes_that_do_not_connect_cause_no_pause(world):
+    world.node.membership.detector.congestion.window = 0.02
+    suspect(world, *PEERS, failure=REFUSED)
+    world.run(2.5)
+    assert {*world.blacklisted()} == {*PEERS}
+
+
+def test_a_fast_reply_shortens_the_pause(world):
+    world.node.membership.detector.congestion.window = 0.02
+    suspect(world, A, B)
+    world.run(0.1)
+    assert list_probed(world) == [A, B]
+
+
+@pytest.mark.parametrize(
+    ("failure", "stall_s", "is_dead"),
+    [(REFUSED, 1.5, True), (NO_CONNECTION, 1.5, True), (TIMED_OUT, 1.5, False), (NO_CONNECTION, 30, False)],
+)
+def test_usual_stalls_do_not_save_a_host_that_accepts_no_connection(world, failure, stall_s, is_dead):
+    suspect(world, A)
+    for _ in range(12):
+        if world.open_requests:
+            world.mono += world.open_requests.pop()[2].timeout_s + stall_s
+            world.apply_output(world.fail(A, failure))
+        else:
+            world.mono = max(world.mono, world.timers[Timer.WAKE] + stall_s)
+            world.apply_output(world.node.handle_timer(Timer.WAKE, world.now))
+    assert (A in world.blacklisted()) is is_dead
