@@ -289,12 +289,22 @@ class Node:
         self._merger.refutations.begin_round(now.mono)
         self.table.legacy.rotate()
         out.events += self._self_check.begin_round(has_inbound_streams=self._streams.has_inbound)
-        if self._self_check.needs_inbound_probe and len(self._streams) > 0:
-            # A peer probes this node if their stream closes without `#end`.
-            self._broadcaster.close_stream(self._rng.choice(list(self._streams)), out, now)
+        if self._self_check.needs_inbound_probe:
+            self._provoke_probe(out, now)
         self._tick(out, now)
         self._requests.begin_round()
         self.anti_entropy.begin_round(out, now)
+
+    def _provoke_probe(self, out: Output, now: Instant) -> None:
+        """Close a random stream without `#end`, so that its peer probes this node.
+
+        A member that has just refused a request is not among `native_peers`, and keeps its stream. It may be
+        stopping: then it would send no probe, and its leave record would be lost with the stream.
+        """
+        peers = zip(self._streams, self._streams.peers(), strict=True)
+        stream_ids = [stream_id for stream_id, peer in peers if peer in self.table.native_peers]
+        if stream_ids:
+            self._broadcaster.close_stream(self._rng.choice(stream_ids), out, now)
 
     def _tick(self, out: Output, now: Instant) -> None:
         """Do the upkeep that must not wait for a long round: expire old state, and repeat what has failed."""

@@ -48,3 +48,15 @@ def test_only_the_first_request_of_an_unknown_client_delays_a_stop(world):
         world.node.reply_to(C.host, b"", world.now)
         assert stop(world) == (expected, [])
         world.mono += 0.11
+
+
+def test_a_new_node_keeps_the_stream_on_which_its_only_peer_is_about_to_leave():
+    """A stopping node closes its listener first, so a round can begin between a refusal and the leave."""
+    world = NodeHarness()
+    world.admit(A)
+    stream = world.open_outbound(A)
+    world.node.connect(A, world.now)
+    world.fail(A)
+    world.tick(0.01)
+    world.receive(stream, world.record(A, age_s=0, leaving=True))
+    assert world.blacklisted() == {A: "left"}
