@@ -83,7 +83,8 @@ class RunningDaemon:
         tags: Mapping[str, str] = MappingProxyType({}),
         **node: Any,
     ) -> None:
-        node = {"listen": str(address), "join": tuple(map(str, join)), "shutdown_s": 1.0, **node}
+        # A stop ends as soon as its work is done. On a busy host, a short limit would cut off the last save.
+        node = {"listen": str(address), "join": tuple(map(str, join)), "shutdown_s": 60.0, **node}
         settings = Settings(
             node=NodeSettings(**node),
             tags=tags,

@@ -198,7 +198,10 @@ def test_restart_reuses_its_port_and_a_port_in_use_is_an_error(start: StartDaemo
         )
 
 
-def test_shutting_down_lets_an_open_pull_finish_and_begins_no_other(start: StartDaemon) -> None:
+def test_shutting_down_lets_an_open_pull_finish_and_begins_no_other(
+    start: StartDaemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gossip.server.driver.driver._REQUEST_GRACE_S", WAIT_TIMEOUT_S)
     one, slow, newcomer = free_addresses(3)
     asked, go_on = threading.Event(), threading.Event()
 

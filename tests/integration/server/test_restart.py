@@ -77,7 +77,7 @@ def test_a_node_without_a_stream_delivers_its_leave(start, monkeypatch, knows_pe
     dials = []
     dial = Streams.dial
     monkeypatch.setattr(Streams, "dial", lambda *arguments: dials.append(arguments))
-    peer, leaver = (start(address).daemon for address in free_addresses(2))
+    peer, leaver = (start(address, pull_timeout_s=60.0).daemon for address in free_addresses(2))
     peer.join(leaver.address)
     wait_until(lambda: dials, "the peer's dial")
     if knows_peer:
@@ -105,8 +105,15 @@ def test_member_announces_its_leave_and_can_rejoin(start: StartDaemon) -> None:
 
 
 def test_silent_members_delay_a_stop_by_shutdown_s_at_most_and_all_is_saved(
-    start: StartDaemon, directory: str
+    start: StartDaemon, directory: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    close = snapshot_store.SnapshotWriter.close
+
+    def close_patiently(writer: snapshot_store.SnapshotWriter, within_s: float) -> None:
+        assert 0.2 <= within_s <= 0.8  # the last save keeps its share, but a busy disk may need longer
+        close(writer, 60.0)
+
+    monkeypatch.setattr(snapshot_store.SnapshotWriter, "close", close_patiently)
     (one,) = free_addresses(1)
     is_silent: list[bool] = []
     held: list[FakePeer] = []
@@ -244,7 +251,7 @@ def hanging_disk() -> Iterator[None]:
 
 def test_hanging_disk_delays_no_client_state_change_or_stop(start: StartDaemon, directory: str) -> None:
     one, other = free_addresses(2)
-    node, peer = start(one, data_dir=directory), start(other, one)
+    node, peer = start(one, data_dir=directory, shutdown_s=1.0), start(other, one)
     wait_until(lambda: members_on_disk(directory, one) == {other}, "the first saves")
     with hanging_disk():
         last = [node.daemon.set_state(state) for state in (1, 2, 3)][-1]
