@@ -44,6 +44,8 @@ def test_printable_keeps_what_is_and_escapes_the_rest() -> None:
             "http://h/loki/api/v1/push http://h/gossipd-events-prod/_bulk",
             "http://h/loki/api/v1/push http://h/gossipd-events-prod/_bulk",
         ),
+        ("http://h/#header=SECRET&method=HEAD", "http://h/#header=…&method=HEAD"),
+        ("http://h/#header=X:…", "http://h/#header=X:…"),
         ("ftp://h/?key=SECRET", "ftp://h/?key=…"),
         ("tls.key=/etc/gossipd/node.key", "tls.key=/etc/gossipd/node.key"),
         ("http://h/@me http://h?a=", "http://h/@me http://h?a="),
