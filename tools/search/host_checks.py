@@ -117,6 +117,10 @@ class Process(Run):
         record = self.node.membership.last_record_of(host)
         return None if record is None else self._by_key[record.key]
 
+    def knows(self, other: Process) -> bool:
+        """Return whether this node has the other's address, as a member or a tombstone."""
+        return self.node.membership.lookup(other.address) is not None
+
     # What the node has seen.
 
     def handle_event(self, event: ev.Event) -> None:

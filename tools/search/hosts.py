@@ -35,7 +35,7 @@ from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.world import SimulatedWorld
 from tools.search.host_checks import Disk, Host, Process
 from tools.search.host_hooks import RUN_TAG
-from tools.search.host_sequences import list_neighbours, require
+from tools.search.host_sequences import IN_FLIGHT_S, list_neighbours, require
 from tools.search.shrink import remove_steps
 
 _SHARED_NAME = "ubuntu"
@@ -99,6 +99,7 @@ class _Fleet:
         self._by_key: dict[bytes, Host] = {}
         self._processes: list[Process] = []
         self._running: dict[Address, Process] = {}
+        self._first_contacts: dict[Process, Process] = {}  # the seed of each process that has just started
         self._has_broken_link = False  # or one that the nodes may not have tried since its repair
         for address in self._pool[:size]:
             self._start(self._add_host(rng, rng.choice((_SHARED_NAME, "", ""))), address, None)
@@ -255,6 +256,7 @@ class _Fleet:
         running = self._running.values()
         for elapsed_s in range(1, seconds + 1):
             self._world.run_until(self._world.now + 1)
+            self._join_stranded()
             settled = [each for each in running if each.sim_node.up_since <= self._world.now - self.quiet_s]
             for process in running:
                 process.observe(running, probe_s=10 if self._has_broken_link else 1)
@@ -306,6 +308,8 @@ class _Fleet:
         settings = Settings(node=node, gossip=self._gossip, tags={RUN_TAG: str(len(self._processes))})
         sim_node = self._world.add_node(settings, address, None if disk is None else disk.snapshot)
         host.process = Process(self._world, sim_node, host, disk, self._by_key, self._processes)
+        if seeds:
+            self._first_contacts[host.process] = next(iter(self._running.values()))
         self._running[address] = host.process
         if host.startup_s:
             self._set_starting_checks(host.process, {"web": ""})
@@ -314,6 +318,24 @@ class _Fleet:
         owner = self._by_key.setdefault(sim_node.node.local_record.key, host)
         require(owner is host, f"{host} has the key of another host")
         require(host.was_drained or not host.process.is_drained, f"{host} has inherited a drain")
+
+    def _join_stranded(self) -> None:
+        """Run `join` on each node whose only seed stopped before it could answer, as an operator must.
+
+        If the node knows no running peer, and no running peer knows it, nothing else can unite them. After
+        30 s the node would answer alone (HEALTH-RULES.md, "Time limits"), but the checks assume one cluster.
+        """
+        for process, seed in [*self._first_contacts.items()]:
+            if self._world.now < process.sim_node.up_since + IN_FLIGHT_S:
+                continue
+            del self._first_contacts[process]
+            has_lost_seed = seed.stopped_at < process.sim_node.up_since + IN_FLIGHT_S
+            if not process.is_running or not has_lost_seed or seed.address in self._running:
+                continue
+            others = [each for each in self._running.values() if each is not process]
+            if others and not any(process.knows(each) or each.knows(process) for each in others):
+                out = process.node.connect(others[0].address, process.now)
+                self._world.apply_output(process.sim_node, out)
 
     def _set_starting_checks(self, process: Process, starting: dict[str, str]) -> None:
         if process.is_running:

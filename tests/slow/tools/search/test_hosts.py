@@ -47,6 +47,10 @@ def test_the_search_finds_no_violation(seed):
     assert search_hosts.search_hosts(seed) == []
 
 
+def test_a_seed_that_crashes_before_its_first_answer_is_no_violation():
+    assert search_hosts.play_steps(436265840, (25, 27)) is None
+
+
 @pytest.mark.parametrize(
     ("flaw", "violation", "first_seed"),  # earlier seeds would only take time
     [
