@@ -111,7 +111,7 @@ class SnapshotRecovered(Event, name="snapshot_recovered", module="store", repeat
 
 
 class HookStateDamaged(Event, name="hook_state_damaged", module="hooks", level="warning"):
-    """The snapshot's record of what hooks have received is unreadable. They count as up to date."""
+    """The saved state of the hooks is unreadable, so they do not run for changes from before this start."""
 
     reason: str
 
