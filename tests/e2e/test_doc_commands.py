@@ -206,6 +206,25 @@ def test_service_discovery(tmp_path: Path) -> None:
     follow_in(tmp_path, [step for step in typed_steps(text) if "/etc/" not in step.commands])
 
 
+def test_the_translated_consul_service_follows_its_check(tmp_path: Path) -> None:
+    text = part("docs/MIGRATING.md", "Translating a service definition")
+    settings = "".join(re.findall(r"^```toml\n(.*?)^```$", text, re.MULTILINE | re.DOTALL))
+    node, shop = free_ports(2)
+    (tmp_path / "shop.toml").write_text(settings.replace("8080", str(shop)))
+    (tmp_path / "node.toml").touch()
+    (tmp_path / "health").touch()
+    steps = [
+        Step(f"python -m http.server -b {HOST} {shop} &>/dev/null &", []),
+        Step(f"gossipd --listen {HOST}:{node} --name web-1 --config node.toml &>/dev/null &", []),
+        Step("gossipd members", ["..."]),
+        Step("cp shop.toml node.toml && gossipd reload", ["..."]),
+        Step("gossipd services", ["...", f" web-1 {HOST}:{shop} listed healthy"]),
+        Step("rm health", []),
+        Step("gossipd services | cat", ["...", f" web-1 {HOST}:{shop} left out ... HTTP 404"]),
+    ]
+    follow_in(tmp_path, steps)
+
+
 @needs("curl")
 def test_health_and_readiness(tmp_path: Path) -> None:
     text = part("docs/METRICS.md", "Metrics and health") + part("docs/METRICS.md", "Targets")

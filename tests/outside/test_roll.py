@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -13,53 +12,13 @@ import pytest
 
 from tests.outside.programs import CACHE_DIR, debian, fetch_once
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
+from tests.support.deploy.shop import start_shop, steady_requests
 from tests.support.doc_samples import shipped
 from tests.support.polling import wait_until
 from tests.support.terminal.emulator import Terminal
 
 pytestmark = pytest.mark.long
 ANSIBLE = "ansible-core==2.19.15"
-SHOP = """
-import http.server, os, time
-RELEASE = open("/srv/release").read().strip()
-
-class Shop(http.server.BaseHTTPRequestHandler):
-    def do_GET(self):
-        time.sleep(0.1)  # so a restart would meet open requests
-        self.send_response(500 if RELEASE == "broken" else 200)
-        self.end_headers()
-        self.wfile.write(f"{os.uname().nodename} {RELEASE}".encode())
-
-http.server.ThreadingHTTPServer(("", 8080), Shop).serve_forever()
-"""
-UNIT = "[Service]\\nExecStart=/usr/bin/python3 /srv/shop.py\\n[Install]\\nWantedBy=multi-user.target\\n"
-# Sends fifty requests a second until its standard input ends, then prints a count of each response.
-CUSTOMERS = """
-import asyncio, collections, json, sys, time
-
-async def buy(answers):
-    try:
-        async with asyncio.timeout(10):
-            reader, writer = await asyncio.open_connection(sys.argv[1], 8080)
-            writer.write(b"GET / HTTP/1.0\\r\\n\\r\\n")
-            answer = (await reader.read()).decode()
-            writer.close()
-        answers[" ".join([answer.split()[1], *answer.split()[-2:]])] += 1
-    except (OSError, IndexError) as error:
-        answers[repr(error)] += 1
-
-async def main():
-    answers, at, end = collections.Counter(), time.monotonic(), asyncio.Event()
-    asyncio.get_running_loop().add_reader(0, end.set)
-    async with asyncio.TaskGroup() as customers:
-        while not end.is_set():
-            customers.create_task(buy(answers))
-            at += 0.02
-            await asyncio.sleep(max(0, at - time.monotonic()))
-    print(json.dumps(answers))
-
-asyncio.run(main())
-"""
 RELEASE = "'echo {} | sudo tee /srv/release; sudo systemctl restart shop'"
 
 
@@ -69,15 +28,13 @@ def site() -> Iterator[ContainerSite]:
     with container_hosts(6, "400m") as site:
         one, *webs, five, six = site
         for web in webs[:3]:
-            web.run("cat >/srv/shop.py; echo old >/srv/release", text=SHOP)
-            web.run(f"printf '{UNIT}' >/etc/systemd/system/shop.service; systemctl enable --now shop")
+            start_shop(web)
         rows = [f"ada@{one.ip} lb-1 role=lb dns.listen=:5301", f"ada@{five.ip} db-1", f"ada@{six.ip} db-2"]
         check = "checks.shop=http://127.0.0.1:8080/"
         rows += [f"ada@{web.ip} web-{at} role=web http=8080 {check}" for at, web in enumerate(webs[:3], 1)]
         for machine in site:
             machine.add_user("ada")
         (site.home / "machines").write_text("\n".join(rows))
-        (site.home / "customers.py").write_text(CUSTOMERS)
         site.run_as_operator("gossipd secret >secret; gossipd install --secret secret --machines machines")
         yield site
 
@@ -102,15 +59,8 @@ def balanced(site: ContainerSite) -> Iterator[None]:
 
 def served(site: ContainerSite, line: str, status: int = 0) -> dict[str, int]:
     """Return the responses that clients receive while the operator runs a command."""
-    command = [
-        *site.netns_prefix(site.number),
-        sys.executable,
-        site.home / "customers.py",
-        next(iter(site)).ip,
-    ]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as customers:
+    with steady_requests(next(iter(site)), 8080) as answers:
         said = site.run_as_operator(f"sleep 1; {line}; status=$?; sleep 1; exit $status", status)
-        answers: dict[str, int] = json.loads(customers.communicate()[0])
     (site.home / "said").write_text(said)
     return answers
 

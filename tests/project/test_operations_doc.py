@@ -37,6 +37,7 @@ PAGES = (
     "docs/TROUBLESHOOTING.md",
     "docs/CONFIGURATION.md",
     "docs/MIGRATING.md",
+    "docs/NGINX.md",
 )
 TEXT = "\n".join((ROOT / page).read_text() for page in PAGES)
 DEPLOYMENT = (ROOT / "docs" / "DEPLOYMENT.md").read_text()
