@@ -29,7 +29,7 @@
 # make outside  test against real systemd, ssh, alert receivers, collectors and web servers (as root; ARGS="-m 'not long'" omits the slowest)
 # make hosts-install  install a cluster on twelve empty hosts over ssh (as root, some minutes; downloads Debian once)
 # make outages  run each outage twenty times and report the alerts (half an hour; ARGS="--times 3 --only rack")
-# make hosts  inject network faults between hosts with separate networks (70 minutes; ARGS="--hosts 12 --only partition")
+# make hosts  inject network faults and a CPU shortage among test hosts (80 minutes; ARGS="--hosts 12 --only partition")
 # make clean  delete the virtual environments, caches and results
 
 PYTHON ?= python3
@@ -148,7 +148,7 @@ churn: $(VENV)/.installed
 race: $(VENV)/.installed $(RACE)/.installed
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m tools.race.runner $(ARGS)
 
-hosts: $(VENV)/.installed-dev
+hosts: $(VENV)/.installed-dev $(RACE)/.installed
 	@$(BIN)/python -m tests.support.hosts.table $(ARGS)
 
 outages: $(VENV)/.installed-dev

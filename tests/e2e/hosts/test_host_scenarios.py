@@ -1,7 +1,8 @@
 """Under each network fault, nodes on separate hosts report each other's status correctly and in time.
 
 All scenarios run concurrently, because they mostly wait. `two_barely_reachable` runs only in `make hosts`,
-because random packet loss decides a run as short as these.
+because random packet loss decides a run as short as these. So does `cpu_shortage`, which would starve
+other tests.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
 
-from tests.support.hosts import scenarios
+from tests.support.hosts import disturbances, scenarios
 from tests.support.hosts.network import create_network, find_skip_reason
 from tests.support.hosts.scenarios import HostScenario, Measurement
 
@@ -35,6 +36,7 @@ SCENARIOS = (
     row(scenarios.lossy_host, 6, 20),
     row(scenarios.overloaded_host, 6, 15),
     row(scenarios.two_flapping, 6, 3, 10),
+    row(disturbances.short_outages, 4, 1, 3, 15),  # 3 s cause suspicions, and leave 2 s for a busy host
 )
 
 

@@ -86,6 +86,11 @@ class ObservationLog:
             if observation is None or observation.status != "alive":
                 yield f"{observer} lists {member} as {observation.status if observation else 'unknown'}"
 
+    def is_complete(self, living: Collection[str]) -> bool:
+        """Return whether these nodes all list each other. Suspects count: Serf logs no end of a suspicion."""
+        self.read()
+        return all(self._latest_status(*pair) in ("alive", "suspect") for pair in permutations(living, 2))
+
     def converged_at(self, living: Collection[str]) -> float:
         """Return since when all these nodes see each other as alive, or infinity."""
         if any(self.describe_disagreements(living)):

@@ -105,6 +105,24 @@ class Switch:
         self.drop(sources=hosts, share=share)
         self.drop(targets=hosts, share=share)
 
+    def start_outage(self, for_s: float) -> None:
+        """Drop all packets for `for_s`, and return at once. `heal` does not end the outage.
+
+        The kernel ends it, by the timeout of a set's elements. A second run of `nft` could come seconds late
+        on a busy host, and the nodes would be right to declare each other dead.
+        """
+        timeout = f"timeout {round(1000 * for_s)}ms"
+        commands = (
+            "add table bridge outage",
+            "delete table bridge outage",
+            "add table bridge outage",
+            "add set bridge outage lost { type ether_type; flags timeout; }",
+            "add chain bridge outage forwarded { type filter hook forward priority 0; }",
+            "add rule bridge outage forwarded ether type @lost drop",
+            f"add element bridge outage lost {{ ip {timeout}, arp {timeout} }}",
+        )
+        self.run("nft", "; ".join(commands))
+
     def heal(self) -> float:
         """Remove all faults except latency, and return the time."""
         self._faults.clear()

@@ -11,8 +11,10 @@ from typing import Protocol
 from gossip.common.config.secret_file import format_secrets, generate_secret
 from tools.launcher import node_command, serf_command
 from tools.observations import Observation, parse_gossipd_log, parse_serf_log
+from tools.race.systems import KINSHIP_PROGRAMS, KINSHIP_PYTHON
 
 PORT = 5001
+_KEY = base64.b64encode(bytes(32)).decode()
 
 
 class MembershipSystem(Protocol):
@@ -57,4 +59,18 @@ class Serf:
         return command + [f"-event-handler={hook}" for hook in hooks]
 
     def prepare_encryption(self, directory: Path) -> list[str]:
-        return [f"-encrypt={base64.b64encode(bytes(32)).decode()}"]
+        return [f"-encrypt={_KEY}"]
+
+
+class Kinship:
+    """The kinship node of `make race`, with default settings. It always encrypts, and has no hooks."""
+
+    name = "kinship"
+    parse_log = staticmethod(parse_gossipd_log)
+
+    def command(self, address: str, join: str, control: Path, hooks: Sequence[str]) -> list[str]:
+        program = (str(KINSHIP_PYTHON.absolute()), "-P", str(KINSHIP_PROGRAMS))
+        return [*program, "node", address, join, _KEY, str(control)]
+
+    def prepare_encryption(self, directory: Path) -> list[str]:
+        return []
