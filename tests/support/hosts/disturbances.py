@@ -38,6 +38,8 @@ def short_outages(
     for pause_s in [_BETWEEN_OUTAGES_S] * (times - 1) + [aftermath_s]:
         lan.start_outage(for_s)
         _watch(lan, for_s + pause_s)
+    if times > 1 and isinstance(lan.system, Gossipd):  # a busy host may miss a single outage
+        assert lan.observations.count("suspect", since=began), "the outages had no effect"
     return [
         Measurement("false deaths", lan.observations.count("dead", since=began), limit=0),
         Measurement("suspicions", lan.observations.count("suspect", since=began)),
@@ -53,7 +55,11 @@ def cpu_shortage(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]
         time.sleep(for_s)
     ended = time.time()
     _watch(lan, _AFTERMATH_S)
-    requests = [_measure_failed_requests(lan)] if isinstance(lan.system, Gossipd) else []
+    requests = []
+    if isinstance(lan.system, Gossipd):
+        requests.append(_measure_failed_requests(lan))
+    else:
+        _watch(lan, _SAMPLE_S)  # so that all systems are watched equally long
     return [
         Measurement("false deaths", lan.observations.count("dead", since=began), limit=0),
         Measurement("suspicions", lan.observations.count("suspect", since=began)),
