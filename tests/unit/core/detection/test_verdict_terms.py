@@ -222,6 +222,14 @@ def test_an_overloaded_node_without_relays_assumes_the_longest_delays(
     assert detector.find_verdict(failure, 0.0) == dead_at
 
 
+def test_an_overloaded_node_assumes_the_longest_delays_while_the_cluster_forms():
+    detector = Detector()
+    detector.congestion.window = 1
+    detector.congestion.tick(0.0, members=10, waiting=5)
+    detector.lag.peak_delay_s = 0.5
+    assert detector.find_verdict(FROZEN, 0.0) == 55.0
+
+
 def test_a_member_that_an_ack_has_revived_is_not_taken_for_reachable():
     detector = Detector()
     detector.handle_rejoin_by_ack(detector.member, 0.0)
