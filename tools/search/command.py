@@ -38,7 +38,7 @@ from tools.search.rounds import draw_interval_s
 from tools.search.shrink import remove_steps
 
 _STEPS = 60
-_LAG_STEP = 20  # in every second seed
+_LAG_STEP = 20
 _PAUSES_S = (0.02, 0.3, 1.0, 3.0, 20.0)
 _BATCH = 64
 _MAX_SHRINK_RUNS = 60
@@ -75,7 +75,7 @@ def generate_steps(seed: int) -> tuple[SearchStep, ...]:
     for number in range(1, _STEPS + 1):
         is_after_event = bool(steps) and steps[-1].kind not in ATTACK_STEPS
         kind = rng.choice(ATTACK_STEPS if is_after_event or rng.random() < 0.5 else others)
-        if number == _LAG_STEP and seed % 2 == 0:
+        if number == _LAG_STEP and seed % 3 == 2:  # never with claims: a ban needs the liar's own reply
             kind = "lag"
         at += rng.choice(_PAUSES_S) * rng.uniform(0.5, 1.5)
         steps.append(SearchStep(number, round(at, 2), kind, rng.getrandbits(32)))
