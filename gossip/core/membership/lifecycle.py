@@ -275,7 +275,6 @@ class Membership:
         match self.lookup(address):
             case Member() as member:
                 self.table.set_protocol(member, legacy.protocol_after_failure(member.protocol, reason))
-                self.detector.lacks_relays = not any(self._neighbours()) or self._is_isolated()
                 evidence = self.detector.handle_probe_failure(
                     member, reason, began, now.mono, has_connected=has_connected
                 )

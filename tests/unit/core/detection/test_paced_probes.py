@@ -26,6 +26,7 @@ def world(monkeypatch):
     """A node that lags steadily, and whose window admits one probe at a time."""
     world = NodeHarness(tls={"mode": "require"}, streams={"dialled": 0})
     world.admit(A, B, C, D, *PEERS)
+    world.open_inbound(PEERS[0])
     world.tick()
     world.reply_to_all()
     monkeypatch.setattr(LocalLag, "_backlog_s", ALLOWANCE_S)
@@ -52,7 +53,7 @@ def test_probes_wait_for_the_window_but_at_most_half_the_allowance(world):
     assert world.wakes < 30
     world.run(0.2)
     assert {*list_probed(world)} == {*PEERS}
-    world.run(3 + 55 + ALLOWANCE_S / 2 + 5)  # two probes, the longest silence, and one more wait
+    world.run(3 + 5 + 1.5 * ALLOWANCE_S + 5)  # two probes, the silence with its allowance, and one more wait
     assert {*world.blacklisted()} == {*PEERS}
 
 

@@ -203,7 +203,7 @@ def test_silence_counts_from_when_the_host_accepts_connections_again_but_only_on
 
 
 @pytest.mark.parametrize(
-    ("failure", "lacks_relays", "peak_delay_s", "window", "dead_at"),
+    ("failure", "is_joining", "peak_delay_s", "window", "dead_at"),
     [
         (FROZEN, True, 1.1, 1, 55.0),
         (LOST, True, 1.1, 1, 6.0),
@@ -212,22 +212,25 @@ def test_silence_counts_from_when_the_host_accepts_connections_again_but_only_on
         (FROZEN, True, 1.1, 12, 6.0),
     ],
 )
-def test_an_overloaded_node_without_relays_assumes_the_longest_delays(
-    failure, lacks_relays, peak_delay_s, window, dead_at
+def test_an_overloaded_node_that_is_joining_assumes_the_longest_delays(
+    failure, is_joining, peak_delay_s, window, dead_at
 ):
     detector = Detector()
-    detector.lacks_relays = lacks_relays
+    detector.is_joining = is_joining
     detector.congestion.window = window
     detector.lag.peak_delay_s, detector.lag.cluster_size = peak_delay_s, 2
     assert detector.find_verdict(failure, 0.0) == dead_at
 
 
-def test_an_overloaded_node_assumes_the_longest_delays_while_the_cluster_forms():
+def test_a_distant_hosts_long_probe_leaves_no_gap_before_the_last_try():
     detector = Detector()
-    detector.congestion.window = 1
-    detector.congestion.tick(0.0, members=10, waiting=5)
-    detector.lag.peak_delay_s = 0.5
-    assert detector.find_verdict(FROZEN, 0.0) == 55.0
+    detector.timeouts.observe_rtt(A, -1.0, -0.5)
+    detector.fail(LOST, -2.0, 0.0)
+    last_try_at = detector.probe_timeout_s(A, 0.0)
+    detector.fail(LOST, 0.0, last_try_at)
+    dead_at = last_try_at + detector.probe_timeout_s(A, last_try_at)
+    assert detector.fail(LOST, last_try_at, dead_at) is Evidence.SUSPICION_TIMEOUT
+    assert dead_at == pytest.approx(5 + 3, abs=0.02)
 
 
 def test_a_member_that_an_ack_has_revived_is_not_taken_for_reachable():
