@@ -125,3 +125,24 @@ def test_usual_stalls_do_not_save_a_host_that_accepts_no_connection(world, failu
             world.mono = max(world.mono, world.timers[Timer.WAKE] + stall_s)
             world.apply_output(world.node.handle_timer(Timer.WAKE, world.now))
     assert (A in world.blacklisted()) is is_dead
+
+
+@pytest.mark.parametrize(
+    ("has_restarted", "dialled", "is_prompt"), [(True, 4, True), (False, 0, True), (False, 4, False)]
+)
+def test_only_a_newcomer_that_awaits_a_stream_gives_its_frozen_peer_a_minute(
+    monkeypatch, has_restarted, dialled, is_prompt
+):
+    world = NodeHarness(streams={"dialled": dialled})
+    world.admit(A)
+    if has_restarted:
+        world.node = world.new_node(saved=world.node.snapshot(world.now))
+    monkeypatch.setattr(LocalLag, "_backlog_s", 0.5)
+    monkeypatch.setattr(LocalLag, "delay_s", 0.2)
+    world.node.membership.detector.congestion.window = 1.0
+    suspect(world, A, failure=TIMED_OUT)
+    world.apply_output(world.tick(0))
+    world.run(25)
+    assert (A in world.blacklisted()) is is_prompt
+    world.run(50)
+    assert A in world.blacklisted()
