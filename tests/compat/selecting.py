@@ -26,6 +26,7 @@ def select_everywhere(hosts, words):
     node = SimpleNamespace(
         members=lambda: views,
         blacklist=list,
+        config=SimpleNamespace(current=SimpleNamespace(checks={})),
         history=[HistoryEntry(0, "joined", view.entry.address, view.name or "") for view in views],
         send_event=lambda name, text, tags: events.append(tags),
     )

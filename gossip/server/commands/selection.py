@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from functools import reduce
+from collections.abc import Container, Sequence
 from typing import Final
 
 from gossip.common.presentation.health_words import (
@@ -30,19 +29,22 @@ from gossip.server.commands.narrowing import Listing, may_select_more, narrow_me
 _ABBREVIATION_MIN: Final = 3
 _NUMBER: Final = re.compile("[0-9]+")
 _NARROWED_NOTE: Final = "roll may select more hosts with these words; check with roll --dry-run"
-_PARTIAL_MATCH_WARNING: Final = "some hosts match one of these words, but only states are alternatives"
+_PARTIAL_MATCH_HINT: Final = "add '*' to list the hosts that match the other words"
 
 
 def list_members(
-    members: Sequence[MemberView], words: Sequence[str], tags: Sequence[str] = ()
+    members: Sequence[MemberView], words: Sequence[str], tags: Sequence[str] = (), checks: Container[str] = ()
 ) -> Listing[MemberView]:
-    """Return the members that `words` and `--tag` values select. Raise SelectorError."""
+    """Return the members that `words` and `--tag` values select. Raise SelectorError.
+
+    `checks` names this node's health checks. Those of other hosts are known only while they fail.
+    """
     selector = parse_selector(words, tags)
     return select_for_listing(
         selector,
         members,
         narrow=lambda: _narrow_members(members, selector, [*tags, *words]),
-        unite=lambda: _unite_members(members, selector),
+        unite=lambda: _unite_members(members, selector, checks),
     )
 
 
@@ -133,20 +135,31 @@ def _asks_for_healthy(selector: Selector) -> bool:
     return len(selector.names) > 1 and not HEALTHY_WORDS.isdisjoint(selector.names)
 
 
-def _unite_members(members: Sequence[MemberView], selector: Selector) -> Listing[MemberView]:
+def _unite_members(
+    members: Sequence[MemberView], selector: Selector, checks: Container[str]
+) -> Listing[MemberView]:
+    """Return the named hosts that have any of the given states or failing checks.
+
+    An unknown word may be a host that has not joined yet. If no other word names hosts, nobody is listed, or
+    a script that waits with `members db-1 healthy` would get all healthy hosts.
+    """
     if not may_select_more(selector):
         return Listing([])
     asks_for_healthy = _asks_for_healthy(selector)
     selector, conditions = _split_conditions(members, selector)
+    found = selector.select(members, allow_parts=True)
+    if conditions:
+        found = _select_by_health(found, conditions)
     states = _find_states(members, conditions)
-    candidates = selector.select(members, allow_parts=True)
-    if asks_for_healthy and states != conditions:
-        return Listing([], warning=_PARTIAL_MATCH_WARNING if selector.names and candidates else "")
-    groups = _group_conditions(conditions, states)
-    found = reduce(_select_by_health, groups, candidates)
-    if not found and len(groups) > 1 and _select_by_health(candidates, conditions):
-        return Listing([], warning=_PARTIAL_MATCH_WARNING)
-    return Listing(found, warning=selector.describe_idle_words(members, allow_parts=True) if found else "")
+    others = [word for word in conditions if word not in states]
+    if not found or (others and asks_for_healthy and not selector.names):
+        return Listing([])
+    unknown = [word for word in others if word not in checks and not _select_by_word(members, word)]
+    with_unknown = selector._replace(names=(*selector.names, *unknown))
+    warning = with_unknown.describe_idle_words(members, allow_parts=True)
+    if unknown and not selector.names:
+        return Listing([], warning=f"{warning}; {_PARTIAL_MATCH_HINT}")
+    return Listing(found, warning=warning)
 
 
 def _narrow_history(
@@ -205,8 +218,8 @@ def _split_conditions(hosts: Sequence[MemberView], selector: Selector) -> tuple[
 def _group_conditions(conditions: Sequence[str], states: Sequence[str]) -> list[Sequence[str]]:
     """Return groups of alternatives: one with the `states`, and one for each other condition.
 
-    Any other word may be a host that has not joined yet. As an alternative, it would have no effect, and a
-    script that waits with `members db-1 healthy` would get all healthy hosts.
+    Any other word may be a host that has not joined yet. As an alternative, it would have no effect, and
+    `history db-1 dead` would list all deaths.
     """
     others: list[Sequence[str]] = [[word] for word in conditions if word not in states]
     return [*others, states] if states else others

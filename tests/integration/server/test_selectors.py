@@ -297,10 +297,31 @@ def test_an_advisory_check_does_not_stand_in_for_the_host_that_it_awaits(words):
 @pytest.mark.parametrize("options", ["", "--json"])
 def test_an_empty_list_warns_if_one_of_several_problems_exists(options):
     node = build_node_with_states()
-    for words in ("http disk", "dead quota", "plain queue healthy"):
-        assert "only states are alternatives" in run_command(node, f"members {words} {options}").warning
+    for words in ("http disk", "dead disk"):
+        warning = run_command(node, f"members {words} {options}").warning
+        assert warning.startswith("no member matches disk; add '*'")
+        assert list_names(node, f"members {words} '*'") == list_names(node, f"members {words.split()[0]}")
     for words in ("db-1 healthy", "disk cert", "plain http"):
         assert run_command(node, f"members {words} {options}").warning == ""
+
+
+def test_a_group_stays_listed_while_another_group_is_down():
+    node = build_node(HOSTS[:3], [DEAD[3]])
+    line = "members --alive web db healthy"
+    assert list_names(node, line) == watch("web cache healthy", node) == "web-1 web-2"
+    assert run_command(node, line).warning == "no member matches db"
+
+
+def test_checks_are_alternatives_while_one_after_the_other_fails():
+    hosts = [*HOSTS[:3]]
+    for index, check, names in ((1, "http", "web-1"), (2, "disk", "web-1 web-2")):
+        failing = (FailingCheck(check, 1, ""),)
+        hosts[index] = replace(hosts[index], unhealthy_reason=f"{check} fails", failing=failing)
+        node = build_node(hosts, [DEAD[3]])
+        assert list_names(node, "members web http disk") == names
+        node.config.live.current = replace(node.config.current, checks={"disk": "exec:true"})
+        assert list_names(node, "members http disk") == names
+        assert list_names(node, "members dead http disk") == f"db-1 {names}"
 
 
 def test_the_name_option_waits_for_exactly_one_host():
