@@ -27,6 +27,7 @@ from gossip.server.commands import as_text
 from gossip.server.commands.narrowing import Listing, may_select_more, narrow_members, select_for_listing
 
 _ABBREVIATION_MIN: Final = 3
+_ANY_CHECK: Final = ("unhealthy", "failing")
 _NUMBER: Final = re.compile("[0-9]+")
 _NARROWED_NOTE: Final = "roll may select more hosts with these words; check with roll --dry-run"
 _PARTIAL_MATCH_HINT: Final = "add '*' to list the hosts that match the other words"
@@ -159,6 +160,10 @@ def _unite_members(
     warning = with_unknown.describe_idle_words(members, allow_parts=True)
     if unknown and not selector.names:
         return Listing([], warning=f"{warning}; {_PARTIAL_MATCH_HINT}")
+    if others:
+        # `db healthy` asks for no failing check, and `db unhealthy` for no check other than db.
+        wanted = states if asks_for_healthy else [word for word in conditions if word not in _ANY_CHECK]
+        found = _select_by_health(found, wanted)
     return Listing(found, warning=warning)
 
 

@@ -324,6 +324,17 @@ def test_checks_are_alternatives_while_one_after_the_other_fails():
         assert list_names(node, "members dead http disk") == f"db-1 {names}"
 
 
+def test_a_check_is_no_alternative_to_healthy_or_unhealthy():
+    unhealthy = replace(HOSTS[2], unhealthy_reason="http fails", failing=(FailingCheck("http", 1, ""),))
+    node = build_node([*HOSTS[:2], unhealthy])
+    node.config.live.current = replace(node.config.current, checks={"db": "exec:true"})
+    assert list_names(node, "members web http healthy") == "web-1"
+    for state in ("unhealthy", "failing"):
+        assert list_names(node, f"members db {state}") == ""
+        assert list_names(node, f"members db http {state}") == "web-2"
+        assert run_command(node, f"members web cache {state}").warning == "no member matches cache"
+
+
 def test_the_name_option_waits_for_exactly_one_host():
     node = build_node([replace(HOSTS[0], name="db-10")])
     assert list_names(node, "members --name db-1 healthy") == ""
