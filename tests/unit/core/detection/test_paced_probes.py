@@ -128,14 +128,16 @@ def test_usual_stalls_do_not_save_a_host_that_accepts_no_connection(world, failu
 
 
 @pytest.mark.parametrize(
-    ("has_restarted", "dialled", "is_prompt"), [(True, 4, True), (False, 0, True), (False, 4, False)]
+    ("before_lag", "dialled", "is_prompt"),
+    [("restart", 4, True), ("tick", 0, True), ("tick", 4, False), ("nothing", 0, False)],
 )
-def test_only_a_newcomer_that_awaits_a_stream_gives_its_frozen_peer_a_minute(
-    monkeypatch, has_restarted, dialled, is_prompt
-):
+def test_only_a_joining_node_gives_its_frozen_peer_a_minute(monkeypatch, before_lag, dialled, is_prompt):
     world = NodeHarness(streams={"dialled": dialled})
     world.admit(A)
-    if has_restarted:
+    if before_lag == "tick":
+        world.tick()
+        world.reply_to_all()
+    elif before_lag == "restart":
         world.node = world.new_node(saved=world.node.snapshot(world.now))
     monkeypatch.setattr(LocalLag, "_backlog_s", 0.5)
     monkeypatch.setattr(LocalLag, "delay_s", 0.2)
