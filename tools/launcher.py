@@ -18,9 +18,10 @@ from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
 from gossip.lab.load.target import HOST, process_group
 
 # The release with which every benchmark compares this checkout. It is pinned: against a baseline that moved
-# with each release, small losses would add up without ever missing a target.
-BASELINE_VERSION: Final = "0.11.0"
-_BASELINE_COMMIT: Final = "2d92441f"
+# with each release, small losses would add up without ever missing a target. The variable selects another
+# release for one run.
+BASELINE_VERSION: Final = os.environ.get("GOSSIPD_BASELINE") or "0.11.0"
+_BASELINE_COMMITS: Final = {"0.11.0": "2d92441f", "0.12.0": "65729dd5"}
 _ARCHIVES: Final = GOSSIPD_SCRIPT.parent / "tests/compat/released"
 
 
@@ -90,8 +91,10 @@ def unpack_baseline(parent: Path) -> Path:
 
     Both versions are compiled to bytecode, which would otherwise count as CPU time of the first start.
     """
+    if BASELINE_VERSION not in _BASELINE_COMMITS:
+        sys.exit(f"GOSSIPD_BASELINE is {BASELINE_VERSION}; choose from {', '.join(_BASELINE_COMMITS)}")
     directory = parent / BASELINE_VERSION
-    unpack_release(_BASELINE_COMMIT, directory)
+    unpack_release(_BASELINE_COMMITS[BASELINE_VERSION], directory)
     packages = (directory / "gossip", GOSSIPD_SCRIPT.parent / "gossip")
     subprocess.run((sys.executable, "-m", "compileall", "-q", *packages), check=True, capture_output=True)
     return directory / "gossipd.py"
