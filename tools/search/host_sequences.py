@@ -113,13 +113,22 @@ class ReportSequence:
             return True
         if reason in ("restarted", ADDRESS_TAKEN) and observer.up_since <= run.stopped_at:
             return False  # the next process has overtaken the record
+        if reason == ADDRESS_TAKEN:  # only a pull brings the record, and it may go to any member
+            answers = self._ask_neighbours(run)
+            return bool(answers) and all(answers)
         return self.is_leave_known_nearby(run)
 
     def is_leave_known_nearby(self, run: Run) -> bool:
         """Return whether a neighbour of the observer has had the leave record of `run` for a while."""
+        return any(self._ask_neighbours(run))
+
+    def _ask_neighbours(self, run: Run) -> list[bool]:
+        """Return for each neighbour whether it has had the leave record of `run` for a while."""
         leave = run.sim_node.node.local_record
-        return any(
-            each.record == leave and each.since < self._world.read_clock(peer).mono - _ASKING_S
+        return [
+            any(
+                each.record == leave and each.since < self._world.read_clock(peer).mono - _ASKING_S
+                for each in peer.node.membership.hosts.iter_latest_tombstones()
+            )
             for peer in list_neighbours(self._world, self._observer.sim_node, _ASKING_S)
-            for each in peer.node.membership.hosts.iter_latest_tombstones()
-        )
+        ]

@@ -51,6 +51,10 @@ def test_a_seed_that_crashes_before_its_first_answer_is_no_violation():
     assert search_hosts.play_steps(436265840, (25, 27)) is None
 
 
+def test_a_displaced_hosts_leave_that_only_one_neighbour_knows_may_be_missed():
+    assert search_hosts.play_steps(809983777, (1, *range(4, 11), 12, 14, *range(22, 27))) is None
+
+
 @pytest.mark.parametrize(
     ("flaw", "violation", "first_seed"),  # earlier seeds would only take time
     [
