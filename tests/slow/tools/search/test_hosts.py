@@ -49,6 +49,8 @@ def test_the_search_finds_no_violation(seed):
 
 def test_a_seed_that_crashes_before_its_first_answer_is_no_violation():
     assert search_hosts.play_steps(436265840, (25, 27)) is None
+    at_an_old_address = (1, 3, 4, 6, 8, 9, 14, *range(16, 25), 26, 27, 28)
+    assert search_hosts.play_steps(809983777, at_an_old_address) is None
 
 
 def test_a_displaced_hosts_leave_that_only_one_neighbour_knows_may_be_missed():
