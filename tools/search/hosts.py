@@ -26,6 +26,7 @@ from gossip.core.effects import SendRequest
 from gossip.core.origin import Origin, find_copy_evidence
 from gossip.core.settings import GossipSettings, NodeSettings, Settings
 from gossip.core.snapshot import origin_of, snapshot_for_copy
+from gossip.core.states import MemberState
 from gossip.core.wire.address import Address
 from gossip.lab.sim.cpu import CpuLimit, SharedCpus
 from gossip.lab.sim.invariants import InvariantViolation
@@ -322,9 +323,9 @@ class _Fleet:
     def _join_stranded(self) -> None:
         """Run `join` on each node whose only seed stopped before it could answer, as an operator must.
 
-        If the node knows no running peer, and no running peer lists it, nothing else unites them in time: a
-        peer retries an old tombstone only rarely. After 30 s the node would answer alone (HEALTH-RULES.md,
-        "Time limits"), but the checks assume one cluster.
+        If the node knows no running peer, and no running peer seeks it, nothing else unites them in time: the
+        address of a host that left is retried only rarely. After 30 s the node would answer alone
+        (HEALTH-RULES.md, "Time limits"), but the checks assume one cluster.
         """
         for process, seed in [*self._first_contacts.items()]:
             if self._world.now < process.sim_node.up_since + IN_FLIGHT_S:
@@ -334,8 +335,9 @@ class _Fleet:
             if not process.is_running or not has_lost_seed or seed.address in self._running:
                 continue
             others = [each for each in self._running.values() if each is not process]
-            is_listed = any(process.address in each.node.table for each in others)
-            if others and not is_listed and not any(map(process.knows, others)):
+            entries = (each.node.membership.lookup(process.address) for each in others)
+            is_sought = any(entry is not None and entry.state is not MemberState.LEFT for entry in entries)
+            if others and not is_sought and not any(map(process.knows, others)):
                 out = process.node.connect(others[0].address, process.now)
                 self._world.apply_output(process.sim_node, out)
 

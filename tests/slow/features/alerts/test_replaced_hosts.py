@@ -33,6 +33,15 @@ def test_a_new_host_at_the_address_neither_prevents_nor_closes_the_alert(site, a
     assert openings(site) == ["m4 has been", "m4 (10.0.0.9:5001) is"] and "is back" in site.chat()[1]
 
 
+@pytest.mark.parametrize("after_s", [9.5, 10, 10.5, 11])
+def test_an_alert_that_is_due_while_the_new_host_joins_is_not_lost(site, after_s):
+    site.kill(4)
+    site.wait(after_s)
+    site.add(4, name="other")
+    site.wait(90)
+    assert openings(site) in (["m4 has been"], ["m4 has been"] * 2)
+
+
 def test_each_host_at_an_address_has_its_own_alerts(site):
     site.kill(4)
     site.wait(25)
