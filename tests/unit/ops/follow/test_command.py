@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -145,8 +146,11 @@ def test_isolated_node_with_tombstones_is_trusted(bench: Bench) -> None:
     assert bench.show(look(TWO, THREE), look(dead=[TWO, THREE])) == ["5001,5002,5003", "5001"]
 
 
-def test_a_burst_of_changes_is_one_write(bench: Bench) -> None:
-    bench.args.wait_s = 0.001
+def test_a_burst_of_changes_is_one_write(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Each reading of the clock takes a second, so the burst outlasts `wait_s`, but none of its gaps does.
+    seconds = count()
+    monkeypatch.setattr(follow, "monotonic", lambda: next(seconds))
+    bench.args.wait_s = 3
     node: Any = ScriptedConnection([look(TWO)], bench.text, news=5)
     assert bench.follower._fetch_when_quiet(node) == look(TWO)
     assert node._news == 0
