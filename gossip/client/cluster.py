@@ -90,7 +90,8 @@ class Members:
         """Return the instances of a named service that should get traffic, by the same rule as `discover`.
 
         The node defines its services under `[services]`. Raise NoService if it has none of this name, which
-        is always the case for a node older than 0.9.0.
+        is always the case for a node older than 0.9.0. If the service has a `fallback_check`, an instance's
+        member may be `dead` or `left`.
 
         >>> settings = {"services": {"shop": {"port_tag": "http"}}}
         >>> with Cluster(tags={"http": "8080"}, settings=settings) as shop:
@@ -103,7 +104,10 @@ class Members:
             raise NoService(policy.describe_unknown_service(service))
         from gossip.core.views.services import list_instances, select_instances
 
-        found = list_instances(definition, self.session.snapshot.members.values())
+        snapshot = self.session.snapshot
+        hosts = {**snapshot.members, **{address: each.member for address, each in snapshot.checked.items()}}
+        fallbacks = {address: each.fallback for address, each in snapshot.checked.items()}
+        found = list_instances(definition, hosts.values(), lambda member: fallbacks.get(member.address))
         chosen = select_instances(definition, found, policy)
         return [Instance(each.member, each.port_tag, each.port) for each in chosen]
 

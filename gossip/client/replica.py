@@ -24,7 +24,7 @@ from gossip.client.members import (
     UserEvent,
     member_from_row,
 )
-from gossip.client.snapshot import MemberSnapshot
+from gossip.client.snapshot import CheckedHost, MemberSnapshot
 from gossip.common.control.client import ControlMessage
 from gossip.common.control.rows import MemberRow
 from gossip.core.wire.address import Address, is_in_networks
@@ -109,7 +109,8 @@ class Replica:
                 events.append(MemberUpdated(suspect, member))
         for row in current.values():
             events += self._diff_row(row, changes)
-        self._publish(changes, events)
+        checked = {address: _read_checked_host(row) for address, row in current.items() if row.fallback}
+        self._publish(changes, events, checked)
 
     def apply_event(self, message: ControlMessage) -> None:
         """Apply an `event` message of the control socket, and emit the resulting library events.
@@ -125,7 +126,8 @@ class Replica:
                 self._rows_since_request[row.address] = row
             if not self.is_frozen:
                 changes: dict[str, Member | None] = {}
-                self._publish(changes, [*self._diff_row(row, changes, event["event"] if event else "")])
+                events = [*self._diff_row(row, changes, event["event"] if event else "")]
+                self._publish(changes, events, self._update_checked(row))
         if event is not None and event["event"] == "user_event_heard":
             self.emit(UserEvent(event["name"], event["text"], event["sender"]))
 
@@ -135,6 +137,15 @@ class Replica:
         if before is not None and before.health != "suspect":
             now = replace(before, health="suspect")
             self._publish({self.address: now}, [MemberUpdated(now, before)])
+
+    def _update_checked(self, row: MemberRow) -> Mapping[str, CheckedHost] | None:
+        """Return the snapshot's `checked` with a row applied, or None if the row does not concern it."""
+        checked = self.snapshot.checked
+        if row.fallback:
+            return {**checked, row.address: _read_checked_host(row)}
+        if row.address in checked:
+            return {address: host for address, host in checked.items() if address != row.address}
+        return None
 
     def _diff_row(
         self, row: MemberRow, changes: dict[str, Member | None], event: str = ""
@@ -177,10 +188,15 @@ class Replica:
 
     # Output to subscribers.
 
-    def _publish(self, changes: Mapping[str, Member | None], events: Iterable[Event]) -> None:
+    def _publish(
+        self,
+        changes: Mapping[str, Member | None],
+        events: Iterable[Event],
+        checked: Mapping[str, CheckedHost] | None = None,
+    ) -> None:
         """Update the snapshot and then emit `events`, so that a reader finds each change in `members()`."""
-        if changes:
-            self.snapshot = self.snapshot.with_changes(changes, self.address)
+        if changes or checked is not None:
+            self.snapshot = self.snapshot.with_changes(changes, self.address, checked)
         for event in events:
             self.emit(event)
 
@@ -207,6 +223,13 @@ class Replica:
                 return [event.member, event.before]
             case MemberJoined() | MemberLeft() | MemberDead():
                 return [event.member]
+
+
+def _read_checked_host(row: MemberRow) -> CheckedHost:
+    member = member_from_row(row)
+    if not row.is_live:
+        member = replace(member, health="left" if row.status == "left" else "dead")
+    return CheckedHost(member, row.fallback)
 
 
 def _describe_departure(member: Member, row: MemberRow, event: str) -> Event:

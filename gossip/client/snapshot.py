@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from gossip.client.members import (
     Member,
 )
 from gossip.client.rendezvous import MemberSelection, OwnerCache
+from gossip.core.views.selection import Fallback
 
 _CACHED_FILTERS_MAX = 100  # how many different tag filters are cached
 _TagFilter = tuple[tuple[str, str], ...]
+
+
+class CheckedHost(NamedTuple):
+    """A host with instances that the node lists by a fallback check. It need not be a live member."""
+
+    member: Member
+    fallback: Fallback
 
 
 class MemberSnapshot:
@@ -27,6 +36,7 @@ class MemberSnapshot:
         revision: int = 0,
         owner_caches: dict[_TagFilter, OwnerCache] | None = None,
         own_address: str = "",
+        checked: Mapping[str, CheckedHost] | None = None,
     ) -> None:
         """Create a snapshot.
 
@@ -34,7 +44,9 @@ class MemberSnapshot:
         revision: increases by one with each successor.
         owner_caches: an OwnerCache per tag filter, shared with earlier and later snapshots.
         own_address: the address of the node whose view this is, or "" before the first sync.
+        checked: the hosts that pass a fallback check, by address; only `instances` reads them.
         """
+        self.checked = checked or {}
         self.own_address = own_address
         self.members: Mapping[str, Member] = members or {}
         self._added_at = dict.fromkeys(self.members, revision) if added_at is None else added_at
@@ -42,7 +54,12 @@ class MemberSnapshot:
         self._owner_caches = {} if owner_caches is None else owner_caches
         self._selections: dict[_TagFilter, MemberSelection] = {}
 
-    def with_changes(self, changes: Mapping[str, Member | None], own_address: str = "") -> MemberSnapshot:
+    def with_changes(
+        self,
+        changes: Mapping[str, Member | None],
+        own_address: str = "",
+        checked: Mapping[str, CheckedHost] | None = None,
+    ) -> MemberSnapshot:
         """Return the next snapshot. `changes` maps an address to its new Member, or to None to remove it."""
         members = dict(self.members)
         added_at = dict(self._added_at)
@@ -62,6 +79,7 @@ class MemberSnapshot:
             revision=revision,
             owner_caches=self._owner_caches,
             own_address=own_address or self.own_address,
+            checked=self.checked if checked is None else checked,
         )
 
     def select(self, tags: Mapping[str, object]) -> MemberSelection:

@@ -212,6 +212,7 @@ class ServiceSettings(Struct, frozen=True):
     fail_open: bool | None = None
     certified: bool = False
     consul_tags: tuple[str, ...] = ()
+    fallback_check: str = ""
 
 
 class HealthSettings(Struct, frozen=True):

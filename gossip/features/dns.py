@@ -40,7 +40,7 @@ from gevent import Greenlet, socket
 from gossip.core.settings import DnsSettings
 from gossip.core.text import normalize_text
 from gossip.core.views.models import MemberView
-from gossip.core.views.selection import Availability, Query, Service, select
+from gossip.core.views.selection import Availability, Query, Service, is_discoverable, is_present, select
 from gossip.core.views.services import list_instances, select_instances
 from gossip.core.wire.address import Address, is_loopback
 from gossip.server.api import RunningNode
@@ -75,7 +75,7 @@ _Records = tuple[dict[int, list[bytes]], list[bytes]]  # a name's records by typ
 
 
 class EncodedMember(NamedTuple):
-    """A live or recently departed member, prepared for DNS lookups.
+    """A discoverable host, prepared for DNS lookups.
 
     tags: lower-cased, plus the member's name as `node` and its address label as `addr`.
     record_type, record: its A or AAAA record, encoded without the owner name.
@@ -195,7 +195,9 @@ class NameLookup:
         return not labels or any(self._list_hosts((index, value)) for value in longer)
 
     def _list_hosts(self, topic: Topic) -> list[MemberView]:
-        return [view for view in self._directory.list_hosts(topic) if view.status != "dead"]
+        """Return the hosts that have a topic's name. An address is the target of a service's SRV records."""
+        exists = is_discoverable if topic[0] in (Index.SERVICE, Index.ADDRESS) else is_present
+        return [*filter(exists, self._directory.list_hosts(topic))]
 
     def _encode(self, view: MemberView) -> EncodedMember:
         """Encode a member's address record and its target name."""

@@ -38,6 +38,7 @@ from gossip.server.start_error import StartError, listen_error
 
 if TYPE_CHECKING:
     from gossip.features.checks.checker import HealthChecker
+    from gossip.features.checks.fallback import FallbackChecker
     from gossip.features.consul.api import ConsulApi
     from gossip.features.dns import DnsServer
     from gossip.features.hooks.dispatcher import Hooks
@@ -259,10 +260,11 @@ def _open_hooks(daemon: Daemon, settings: Settings) -> None:
 
 
 def open_checks(daemon: Daemon, settings: Settings) -> None:
-    """Start the health checks, now or when a reload first defines one. May block for a moment.
+    """Start health and fallback checks, now or when a reload first defines one. May block for a moment.
 
     Call this before the daemon starts, so that its first record already says whether the host is starting.
     """
+    _open_fallback_checks(daemon)
     checks: HealthChecker | None = None
     if settings.checks:
         from gossip.features.checks.boot import BootMarker
@@ -300,6 +302,34 @@ def _register_checker(daemon: Daemon) -> HealthChecker:
     daemon.checker = checks
     daemon.register(Feature(on_event=expedite, close=checks.close))
     return checks
+
+
+def _open_fallback_checks(daemon: Daemon) -> None:
+    """Start the fallback checks, now or when a reload first defines one."""
+    checker = _register_fallback_checker(daemon, daemon.config.current)
+    if checker is not None:
+        checker.start(daemon.config.current)
+
+    def apply_settings(changed: Settings) -> None:
+        nonlocal checker
+        checker = checker or _register_fallback_checker(daemon, changed)
+        if checker is not None:
+            checker.configure(changed)
+
+    daemon.register(Feature(on_settings=apply_settings))
+
+
+def _register_fallback_checker(daemon: Daemon, settings: Settings) -> FallbackChecker | None:
+    """Register and return a checker that is not configured yet, or return None if no service needs one."""
+    if not any(table.get("fallback_check") for table in settings.services.values()):
+        return None
+    from gossip.features.checks.abandoned import AbandonedChecks
+    from gossip.features.checks.fallback import FallbackChecker
+
+    checker = FallbackChecker(daemon, AbandonedChecks(settings.node.data_dir, daemon.address))
+    daemon.readiness.count_unchecked = checker.count_awaited
+    daemon.register(Feature(on_event=checker.handle_event, follows_hosts=True, close=checker.close))
+    return checker
 
 
 def _open_notifier(daemon: Daemon) -> Callable[[Settings], None]:

@@ -8,7 +8,7 @@ the member history and the node's problems. Optional features plug in through `D
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from functools import cached_property, partial
 from random import Random, SystemRandom
 from typing import TYPE_CHECKING
@@ -28,6 +28,7 @@ from gossip.core.membership.feed import HostChange
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.user_messages import RETIRE_QUERY
+from gossip.core.views.fallback import FallbackResults, Target
 from gossip.core.views.history import History
 from gossip.core.views.models import (
     ConvergenceView,
@@ -471,6 +472,15 @@ class Daemon:
     def set_starting_checks(self, starting: Mapping[str, str]) -> None:
         """Record the local health checks that have not passed yet, each with its failure reason or ""."""
         self.driver.execute(self._node.set_starting_checks(starting, now()))
+
+    @property
+    def fallback_results(self) -> FallbackResults:
+        return self._node.views.fallback
+
+    def store_fallback_results(self, host: Address, passing: Set[Target] | None) -> None:
+        """Store results as `FallbackResults.store` does, and wake the directory's watchers."""
+        if self.fallback_results.store(host, passing):
+            self.driver.has_changes.set()
 
     def save(self, within_s: float = SAVE_WAIT_S) -> str:
         return "" if self._snapshot_writer is None else self._snapshot_writer.save(within_s)

@@ -19,14 +19,14 @@ from gevent.event import Event as Flag
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.common.presentation.service_report import ServiceReport, report_service
+from gossip.common.presentation.service_report import ServiceReport, report_empty_service, report_service
 from gossip.common.util.slices import enable_time_slicing, in_slices, yield_if_due
 from gossip.core.detection.flapping import STABLE_S
 from gossip.core.effects import Instant
 from gossip.core.host import HostId, address_of
 from gossip.core.settings import LiveSettings
 from gossip.core.views.models import MemberView
-from gossip.core.views.selection import DEPARTED_S, Query, Service, Tier
+from gossip.core.views.selection import DEPARTED_S, Query, Service, is_discoverable, is_in_catalog
 from gossip.core.views.services import list_instances
 
 if TYPE_CHECKING:
@@ -43,6 +43,7 @@ class Index(Enum):
 
     HOSTS = auto()
     SERVICE = auto()
+    FORMER = auto()  # by service: the hosts whose instances went when they left, or were banned or blocked
     NAME = auto()
     ADDRESS = auto()  # by `Address.label`
 
@@ -66,8 +67,8 @@ _NO_HOSTS: Final = _Group()
 class Directory:
     """A view of each host of one node. Call `refresh` before reading; `Daemon.directory` does.
 
-    Only the live, the dead and those that have just left belong to topics. A view's ages and counters date
-    from its last change. `revision` grows with each change of any host.
+    The selection rule says which hosts belong to topics. A view's ages and counters date from its last
+    change. `revision` grows with each change of any host.
     """
 
     def __init__(self, views: NodeViews, settings: LiveSettings, clock: Callable[[], Instant]) -> None:
@@ -123,6 +124,8 @@ class Directory:
     def report_service(self, service: Service) -> ServiceReport:
         """Report a service's instances. May yield to other greenlets."""
         topic = (Index.SERVICE, service.name)
+        if not self.revision_of(topic):
+            return report_empty_service(service, self.list_hosts((Index.FORMER, service.name)))
         return self.remember(
             service,
             self.revision_of(topic),
@@ -232,19 +235,24 @@ class Directory:
                 del groups[value]
             if not groups:
                 del self._groups[index]
-        self._count_names(_list_names(before if old_topics else None), _list_names(view if topics else None))
+        self._count_names(_list_names(before, old_topics), _list_names(view, topics))
 
     def _list_topics(self, view: MemberView | None) -> set[Topic]:
         if view is None or view.state is None:
             return set()
-        if view.tombstone_status not in (None, "dead") and view.availability.base is not Tier.DEPARTED:
-            return set()
-        name = (view.name or "").lower()
-        topics: set[Topic] = {ALL_HOSTS, (Index.NAME, name), (Index.ADDRESS, view.entry.address.label)}
-        topics.update((tag.lower(), value.lower()) for tag, value in view.tags.items())
+        is_known = is_in_catalog(view)
+        topics: set[Topic] = set()
+        if is_known:
+            topics.update((tag.lower(), value.lower()) for tag, value in view.tags.items())
+        if is_known or is_discoverable(view):
+            name = (view.name or "").lower()
+            topics.update([ALL_HOSTS, (Index.NAME, name), (Index.ADDRESS, view.entry.address.label)])
         for query, service in self._services:
-            if query.matches(view.tags) and list_instances(service, [view]):
-                topics.update([ALL_SERVICES, (Index.SERVICE, service.name)])
+            if query.matches(view.tags) and (instances := list_instances(service, [view])):
+                if is_known or any(each.is_fallback for each in instances):
+                    topics.update([ALL_SERVICES, (Index.SERVICE, service.name)])
+                elif not view.successor:
+                    topics.add((Index.FORMER, service.name))
         return topics
 
     def _touch(self, topics: Iterable[Topic], *, only_state: bool = False) -> None:
@@ -284,8 +292,10 @@ def _sort_key(host: HostId) -> str:
     return f"{version}{ip:032x}{port:04x}{host}"
 
 
-def _list_names(view: MemberView | None) -> set[str]:
-    return set() if view is None or view.displaced else {view.address, view.name or view.address}
+def _list_names(view: MemberView | None, topics: set[Topic]) -> set[str]:
+    if view is None or view.displaced or ALL_HOSTS not in topics:
+        return set()
+    return {view.address, view.name or view.address}
 
 
 def _read_facts(view: MemberView) -> tuple[object, ...]:

@@ -15,7 +15,7 @@ from ipaddress import ip_address
 from itertools import combinations
 from pathlib import Path
 
-from gossip.common.config.checks import parse_check
+from gossip.common.config.checks import parse_check, parse_fallback_check
 from gossip.common.config.data_dir import make_private_directory
 from gossip.common.config.hooks import parse_hook
 from gossip.common.config.loader import get_setting_value
@@ -100,6 +100,9 @@ def find_runtime_faults(settings: Settings) -> Iterator[str]:
         if spec.ca_file:
             yield from _check(f"{key}, option ca", spec.ca_file, _ca_problem)
         yield from _check_program(key, check.run, spec.program)
+    for name, service in settings.services.items():
+        if (url := service.get("fallback_check")) and (ca_file := parse_fallback_check(url).ca_file):
+            yield from _check(f"services.{name}.fallback_check, option ca", ca_file, _ca_problem)
 
 
 def create_own_directories(settings: Settings) -> None:

@@ -1,4 +1,4 @@
-"""Parse the health checks in the [checks] section."""
+"""Parse the health checks in the [checks] section, and the fallback checks of services."""
 
 from __future__ import annotations
 
@@ -16,10 +16,14 @@ from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.password_redaction import redact_passwords
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.views.selection import is_tag_in_scope
+from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck, build_health_failure, parse_health_tags
 from gossip.core.wire.record import MAX_TAGS_BYTES, add_metadata, check_health_room, fingerprint_receivers
 
 _CHECK_EXPECTED: Final = "expected http://HOST/PATH, https://HOST/PATH, tcp://HOST:PORT or exec:PROGRAM"
+_FALLBACK_EXPECTED: Final = "expected http://{address}/PATH, https://{address}/PATH or tcp://{address}"
+_FALLBACK_URL: Final = re.compile(r"((?i:https?|tcp)://(?:[^/?#]*@)?)\{address\}([/?#].*)?", re.DOTALL)
+_ANY_INSTANCE: Final = Address("192.0.2.1", 80)
 _URL_OPTIONS: Final = ("name", "ca", "verify", "method", "header")
 _OPTIONS_EXPECTED: Final = (
     "expected name=HOST, ca=FILE or verify=false after #, separated by &; or method=METHOD, header=NAME:VALUE"
@@ -49,14 +53,14 @@ class CheckSpec(Struct, frozen=True):
     headers: tuple[tuple[str, str], ...] = ()
 
 
-def parse_check(text: str) -> CheckSpec:
+def parse_check(text: str, expected: str = _CHECK_EXPECTED) -> CheckSpec:
     """Parse an `http://`, `https://`, `tcp://` or `exec:` health check. Raises ValueError."""
     kind, colon, rest = text.partition(":")
     match kind.lower() if colon else "":
         case "exec":
-            return CheckSpec("exec", "", parse_command_line(rest, _CHECK_EXPECTED))
+            return CheckSpec("exec", "", parse_command_line(rest, expected))
         case "http" | "https" | "tcp" as known:
-            url = parse_url(text, (known,), _CHECK_EXPECTED)
+            url = parse_url(text, (known,), expected)
             options, headers = _parse_options(known, url.fragment)
             url = url._replace(fragment="")
             if known != "tcp":
@@ -71,7 +75,24 @@ def parse_check(text: str) -> CheckSpec:
                 )
             if url.port and not url.path.strip("/"):
                 return CheckSpec("tcp", url.netloc.rpartition("@")[2])
-    raise ValueError(_CHECK_EXPECTED)
+    raise ValueError(expected)
+
+
+def parse_fallback_check(text: str, instance: Address = _ANY_INSTANCE) -> CheckSpec:
+    """Parse a service's `fallback_check` for one instance. Raises ValueError, whatever the instance.
+
+    `{address}` must be the URL's whole host and port, so that no other server is ever contacted.
+    """
+    if text.lower().startswith("exec:"):
+        raise ValueError(f"{_FALLBACK_EXPECTED}; a program belongs under [checks] on the host itself")
+    found = _FALLBACK_URL.fullmatch(text)
+    if found is None or text.count("{address}") > 1:
+        raise ValueError(
+            f"{_FALLBACK_EXPECTED}; write {{address}} once, in place of the host and port, "
+            "and add #name=HOST for a virtual host"
+        )
+    before, after = found.groups("")
+    return parse_check(f"{before}{instance}{after}", _FALLBACK_EXPECTED)
 
 
 def redact_check(check: str | Mapping[str, Any]) -> str | dict[str, Any]:

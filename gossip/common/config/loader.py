@@ -560,6 +560,9 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
             yield {SERVICES_PREFIX + name: SERVICE_EXPECTED}
         elif service.get("certified") and not service.get("tags"):
             yield {SERVICES_PREFIX + name: "expected tags too, because certified applies only to them"}
+        elif service.get("fallback_check") and not service.get("port_tag"):
+            problem = 'expected port_tag too, such as port_tag = "http", because fallback_check needs a port'
+            yield {SERVICES_PREFIX + name: problem}
     if WILDCARD.match(node.listen) and not node.advertise:
         problem = "expected node.advertise too, the ip:port at which others reach this node"
         yield {"node.listen": problem, "node.advertise": ""}

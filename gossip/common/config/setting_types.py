@@ -20,7 +20,7 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, get_args, get_ori
 from msgspec import Struct
 
 from gossip.common.addressing.listen import normalize_listen, parse_listen_rule, parse_server_rule
-from gossip.common.config.checks import parse_check
+from gossip.common.config.checks import parse_check, parse_fallback_check
 from gossip.common.config.errors import ItemErrors
 from gossip.common.config.hooks import parse_hook
 from gossip.common.config.hostnames import to_ascii_hostname
@@ -740,4 +740,5 @@ SERVICE_KEYS: Final[Mapping[str, SettingType]] = {  # of a [services.NAME] table
             off_is_empty=False,
         ),
     ),
+    "fallback_check": SettingType("fallback_check", str, rule=TextRule(check=parse_fallback_check)),
 }

@@ -89,7 +89,12 @@ def _find_unbraced(key: str, text: str) -> Iterator[str]:
         if name in os.environ:
             yield name
         elif name.isupper() or not text[found.start() - 1 : found.start()].isalnum():
-            yield "NAME" if key.startswith(_URL_SETTINGS) else name
+            yield "NAME" if _is_url(key) or "{address}" in text else name
+
+
+def _is_url(key: str) -> bool:
+    """Return whether a setting, or a key of its table, holds URLs."""
+    return key.startswith(_URL_SETTINGS) or (key.startswith("services.") and key.endswith(".fallback_check"))
 
 
 def _find_command(key: str, text: str) -> int:
@@ -135,9 +140,12 @@ class Expansion:
         return bool(self.secrets) or any(map(_SECRET_NAME.match, self.names))
 
     def _expand(self, value: object) -> object:
-        is_url = self._key.startswith(_URL_SETTINGS)
+        is_url = _is_url(self._key)
         if isinstance(value, Mapping):
-            return {name: self._expand_entry(item, is_url=is_url) for name, item in value.items()}
+            return {
+                name: self._expand_entry(item, is_url=_is_url(f"{self._key}.{name}"))
+                for name, item in value.items()
+            }
         if not isinstance(value, list):
             return self._expand_item(value, is_url=is_url)
         items = [self._expand_item(item, is_url=is_url) for item in value]

@@ -19,10 +19,13 @@ from gossip.core.views.check_rules import is_failing
 from gossip.core.views.selection import (
     AVAILABLE,
     Availability,
+    Fallback,
     Policy,
     Query,
     find_availability,
     find_departure_left_s,
+    is_discoverable,
+    is_present,
 )
 from gossip.core.wire.address import Address
 
@@ -65,6 +68,7 @@ class TemplateMember:
     is_overdue: bool = False
     service: str = field(default="", kw_only=True)
     certified_tags: Mapping[str, str] = field(default_factory=dict, kw_only=True, repr=False)
+    fallback: Fallback = field(default_factory=dict, kw_only=True, repr=False)
     availability: Availability = field(default=AVAILABLE, repr=False)
     policy: Policy = field(default=Policy(), repr=False)
     selected_by: Query | None = field(default=None, repr=False, compare=False)
@@ -85,9 +89,14 @@ def members_from_view(view: ClusterView) -> tuple[list[TemplateMember], list[Tem
 
 
 def list_departed(view: ClusterView) -> list[TemplateMember]:
-    """Return the members that left so recently that the selection rule may still return them."""
-    rows = _sort_rows(row for row in view.rows if find_departure_left_s(row))
-    return _members_from_rows(rows, view.policy)
+    """Return the former members that the selection rule may still return."""
+    rows = _sort_rows(row for row in view.rows if not row.is_live and is_present(row))
+    departed = _members_from_rows(rows, view.policy)
+    if checked := {row.address for row in view.rows if is_discoverable(row) and not is_present(row)}:
+        # These are listed beside live members, and HAProxy refuses two servers of the same name.
+        everyone = _members_from_rows([*filter(is_discoverable, view.rows)], view.policy)
+        departed += [member for member in everyone if member.id in checked]
+    return departed
 
 
 def find_view_lifetime_s(view: ClusterView) -> float:
@@ -128,6 +137,7 @@ def _members_from_rows(rows: Sequence[MemberRow], policy: Policy) -> list[Templa
                 is_starting=bool(row.starting),
                 is_overdue=is_failing(row),
                 certified_tags=row.certified_tags,
+                fallback=row.fallback,
                 availability=find_availability(row),
                 policy=policy,
             )

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from gossip.common.control.client import LIVE_STATUSES
-from gossip.core.views.selection import Policy, read_services
+from gossip.core.views.selection import Fallback, Policy, read_services
 
 _DEFAULT_POLICY: Final = Policy()
 
@@ -63,6 +63,7 @@ class MemberRow:
         self.more_failing: int = row.get("more_failing", 0)
         self.failed_scopes = [_read_scope(each) for each in row.get("failed_scopes", [None])]
         self.certified_tags: Mapping[str, str] = row.get("certified", {}).get("tags", {})
+        self.fallback: Fallback = row.get("fallback", {})
         self.policy = _read_policy(row)
 
     @property

@@ -5,25 +5,31 @@ The `services` command, `status`, `drain`, the metrics, the web UI and the Consu
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
 
 from msgspec import Struct
 
 from gossip.common.presentation import member_text
+from gossip.common.presentation.outage_text import abbreviate_names, format_host_name
+from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.slices import in_slices
 from gossip.core.views.models import MemberView, find_policy
 from gossip.core.views.selection import Policy, Query, Service, Tier
 from gossip.core.views.services import Instance, list_instances, select_instances
 from gossip.core.wire.address import Address
 
+_REMOVALS: Final = {"left": "left", "misbehaving": "been banned", "blocked": "been blocked"}
 
-class InstanceReport(Struct, frozen=True):
+
+class InstanceReport(Struct, frozen=True, omit_defaults=True):
     """One instance. The field names are keys of `services --json`.
 
     member: the gossip address of the member that runs it.
     address: `ip:port`, or only the IP if the service has no port tag; `port` is then 0.
     is_listed: whether service discovery returns it.
     health: one word, such as "healthy", "unhealthy", "drained" or "dead". `reason` gives the cause, or "".
+    is_fallback: whether only its fallback check lists it. `health` is then that of its node.
     """
 
     name: str
@@ -34,10 +40,15 @@ class InstanceReport(Struct, frozen=True):
     is_listed: bool
     health: str
     reason: str
+    is_fallback: bool = False
 
 
-class ServiceReport(Struct, frozen=True):
-    """One service. The field names are keys of `services --json`. `summary` is a phrase for people."""
+class ServiceReport(Struct, frozen=True, omit_defaults=True):
+    """One service. The field names are keys of `services --json`. `summary` is a phrase for people.
+
+    fallback: how many of the `healthy` instances count only because of their fallback check.
+    former: if there is no instance, the number of former members that had one, by status.
+    """
 
     name: str
     query: str
@@ -45,23 +56,54 @@ class ServiceReport(Struct, frozen=True):
     listed: int
     summary: str
     instances: Sequence[InstanceReport]
+    fallback: int = 0
+    former: Mapping[str, int] = {}
+
+
+def report_empty_service(service: Service, former: Sequence[MemberView]) -> ServiceReport:
+    """Report a service without instances, and name the `former` members that had one."""
+    by_status: dict[str, list[str]] = {}
+    for view in former:
+        by_status.setdefault(view.status, []).append(format_host_name(view, escape_text))
+    causes = []
+    for status, names in by_status.items():
+        verb = "has" if len(names) == 1 else "have"
+        causes.append(f"{abbreviate_names(names)} {verb} {_REMOVALS[status]}")
+    counts = {status: len(names) for status, names in by_status.items()}
+    summary = "; ".join(causes) or "no member matches"
+    return ServiceReport(service.name, str(service), 0, 0, summary, [], former=counts)
+
+
+def advise_on_lost_nodes(report: ServiceReport) -> str:
+    """Return the remedy for a service that is down because all its nodes have left or died, or else ""."""
+    conditions = {each.health for each in report.instances} | report.former.keys()
+    if report.healthy or not conditions or conditions - {"left", "dead"}:
+        return ""
+    return (
+        "start gossipd on these hosts; without it, an instance is listed only while it passes "
+        f"services.{report.name}.fallback_check"
+    )
 
 
 def report_service(service: Service, hosts: Sequence[MemberView], policy: Policy) -> ServiceReport:
     """Report one service, given the hosts that may have instances. May yield."""
     instances = list_instances(service, in_slices(hosts))
+    if not instances:
+        return report_empty_service(service, [])
     listed = {(each.member.host_id, each.port_tag) for each in select_instances(service, instances, policy)}
     healthy = sum(each.is_healthy for each in instances)
     rows = [
         _report_instance(service, each, is_listed=(each.member.host_id, each.port_tag) in listed)
         for each in in_slices(instances)
     ]
-    summary = f"{healthy} of {len(rows)} healthy" if rows else "no member matches"
-    if rows and not listed:
+    summary = f"{healthy} of {len(rows)} healthy"
+    if fallback := sum(each.is_fallback for each in instances):
+        summary += f", {fallback} only by the fallback check"
+    if not listed:
         summary += ", so discovery returns nothing"
     elif len(listed) > healthy:
         summary += f", but discovery returns {len(listed)}"
-    return ServiceReport(service.name, str(service), healthy, len(listed), summary, rows)
+    return ServiceReport(service.name, str(service), healthy, len(listed), summary, rows, fallback)
 
 
 def _report_instance(service: Service, instance: Instance[MemberView], *, is_listed: bool) -> InstanceReport:
@@ -77,6 +119,7 @@ def _report_instance(service: Service, instance: Instance[MemberView], *, is_lis
         is_listed=is_listed,
         health=health,
         reason=reason,
+        is_fallback=instance.is_fallback,
     )
 
 
@@ -86,6 +129,10 @@ def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[
     Neither text contains an age, so both change only when the facts do.
     """
     view = instance.member
+    if instance.is_fallback:
+        return _name_node_condition(view), "only its fallback check keeps it in service"
+    if view.tombstone_status == "left" and instance.tier is Tier.EXCLUDED:  # another instance passes
+        return "left", ""
     if view.tombstone_status == "dead":
         return "dead", member_text.describe_tombstone("dead", view.blacklisted or "").note
     query = Query(service.tags, (instance.port_tag,))
@@ -113,6 +160,15 @@ def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[
                 if query.is_affected(check.affects, view.tags)
             ]
             return "starting", f"waiting for {member_text.join_with_and(names)}"
+
+
+def _name_node_condition(view: MemberView) -> str:
+    """Return the word for why gossip cannot vouch for a host."""
+    if view.tombstone_status:
+        return view.tombstone_status
+    if view.unconfirmed:
+        return "unconfirmed"
+    return "unreachable" if view.flapping_s is None else "flapping"
 
 
 def describe_unserved(members: Sequence[MemberView]) -> Iterator[str]:

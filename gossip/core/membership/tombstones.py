@@ -69,6 +69,7 @@ class Tombstones:
         self._schedule: list[tuple[float, Address]] = []
         self._due: dict[Address, None] = {}  # taken from the heap, and not yet rescheduled
         self.seeds: Set[Address] = frozenset()  # the addresses that `node.join` last resolved to
+        self.retained: Set[Address] = frozenset()  # the hosts whose fallback checks are running
 
     def __len__(self) -> int:
         return len(self._by_address)
@@ -186,7 +187,7 @@ class Tombstones:
     def find_expired(self, mono: float) -> list[Address]:
         """Return the addresses whose tombstones are older than `forget_after_s` or beyond `max_members`.
 
-        Blocked addresses never expire, and do not count towards the limit.
+        Blocked addresses never expire, and do not count towards the limit. `retained` ones do not age.
         """
         settings = self._settings.current
         surplus = len(self) - settings.gossip.max_members
@@ -198,7 +199,8 @@ class Tombstones:
                 continue
             if len(old) >= surplus and mono - tombstone.since < settings.blacklist.forget_after_s:
                 break  # all further tombstones are younger
-            old.append(tombstone.address)
+            if len(old) < surplus or tombstone.address not in self.retained:
+                old.append(tombstone.address)
         return old
 
     def max_retry_delay_s(self, retries: int) -> float:

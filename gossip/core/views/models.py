@@ -19,7 +19,7 @@ from gossip.core.host import DisplacedHost, HostId
 from gossip.core.membership.tombstones import TombstoneStatus
 from gossip.core.views.check_rules import is_only_starting
 from gossip.core.views.provenance import ProvenanceEntry
-from gossip.core.views.selection import Availability, Policy, find_availability, read_services
+from gossip.core.views.selection import Availability, Fallback, Policy, find_availability, read_services
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
@@ -78,9 +78,10 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     services: Mapping[str, Mapping[str, Any]] | UnsetType = UNSET  # its [services], if any; only there too
     certified: Binding | UnsetType = UNSET  # what its certificate binds, if anything
     successor: str | UnsetType = UNSET  # the address at which a former member returned, or was replaced
-    # Only for a member that left: what each check that it was failing then affects.
+    # Only for a member that left, or with `fallback`: what each check that it last reported failing affects.
     failed_scopes: tuple[tuple[str, ...] | None, ...] | UnsetType = UNSET
     absent: bool | UnsetType = UNSET  # true if it left, and has not returned within `notify.left_after_s`
+    fallback: Fallback | UnsetType = UNSET
 
     @cached_property
     def entry(self) -> Entry:

@@ -19,6 +19,7 @@ from gossip.core.membership.bindings import CONTRADICTS_CERTIFICATE, find_certif
 from gossip.core.membership.tombstones import STATUS_BY_STATE
 from gossip.core.peers import Tombstone
 from gossip.core.states import MemberState
+from gossip.core.views.fallback import FallbackResults, list_failed_scopes
 from gossip.core.views.models import (
     ConvergenceView,
     MemberReport,
@@ -32,7 +33,6 @@ from gossip.core.views.models import (
 from gossip.core.views.selection import Policy, read_services
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.health_tags import HealthFailure
 from gossip.core.wire.record import FINGERPRINT_SEPARATOR, Record
 
 if TYPE_CHECKING:
@@ -72,6 +72,7 @@ class NodeViews:
         completeness: Completeness,
     ) -> None:
         self.find_awaited = completeness.find_awaited
+        self.fallback = FallbackResults(membership)
         self._local = local
         self._settings = settings
         self._membership = membership
@@ -189,7 +190,7 @@ class NodeViews:
             is_restored and member.suspicion.failed_probes > 0
         )
         is_healthy = _is_in_service(member.record) or keep_unhealthy
-        return _build_view(
+        view = _build_view(
             member.entry,
             now,
             member.entry.timestamp,
@@ -209,6 +210,7 @@ class NodeViews:
             certified=find_certified(member) or UNSET,
             **_record_fields(member.record),
         )
+        return self.fallback.apply(view, member)
 
     def alert_senders(self, fingerprint: str) -> list[Address]:
         """Return this node, then the members that send alerts to the receiver with `fingerprint`."""
@@ -269,7 +271,7 @@ class NodeViews:
             fields["absent"] = True
         # A banned member may never have had a valid record.
         named = tombstone.record or tombstone.certification.binding
-        return _build_view(
+        view = _build_view(
             tombstone.entry,
             now,
             tombstone.entry.timestamp,
@@ -280,9 +282,10 @@ class NodeViews:
             drained=None if health is None else health.drained,  # a drained host's death raises no alert
             unhealthy_since=None if health is None or health.drained is None else health.since,
             starting=health.starting if health and health.is_only_starting else (),  # for service discovery
-            failed_scopes=_list_failed_scopes(health) if tombstone.state is MemberState.LEFT else UNSET,
+            failed_scopes=list_failed_scopes(health) if tombstone.state is MemberState.LEFT else UNSET,
             **fields,
         )
+        return self.fallback.apply(view, tombstone)
 
     def recently_dead(self, now: Instant) -> list[MemberView]:
         """Return up to `MAX_DEAD_IN_METRICS` dead members, the most recent death first."""
@@ -357,14 +360,6 @@ def _is_expected_back(tombstone: Tombstone) -> bool:
         return False
     health = tombstone.record.actual_health if tombstone.record else None
     return health is None or health.drained is None
-
-
-def _list_failed_scopes(health: HealthFailure | None) -> tuple[tuple[str, ...] | None, ...]:
-    """Return what each check that does not pass affects. Failures without details affect the whole host."""
-    if health is None:
-        return ()
-    scopes = tuple(check.affects for check in (*health.failing, *health.starting))
-    return (None,) if health.more_failing or not (scopes or health.is_advisory) else scopes
 
 
 def _is_in_service(record: Record | None) -> bool:

@@ -3,7 +3,8 @@
 DNS, `/sd`, templates, the library and `roll` all call `select`. It applies the query's filters, puts each
 remaining member into a `Tier`, and returns the best tier that is not empty, much like Envoy's priority
 levels. Returning any tier but the first is *failing open*: a host that may not answer is better than no host.
-`services.py` applies the same function to the instances of a named service.
+`services.py` applies the same function to the instances of a named service, which may also be listed by a
+fallback check (`fallback.py`).
 
 A node selects among its `MemberView` values, and a client among its `MemberRow` values.
 The library imports this module, so it must stay light.
@@ -24,6 +25,9 @@ if TYPE_CHECKING:
 
 DEPARTED_S: Final = 10.0  # how long a member that left may still be returned; enough to restart gossipd
 _ROLE_TAG: Final = "role"
+
+# The instances of a host that are listed only by a fallback check: their port tags, by service.
+Fallback = Mapping[str, Sequence[str]]
 
 
 class Tier(IntEnum):
@@ -53,6 +57,10 @@ class Service(NamedTuple):
     def __str__(self) -> str:
         query = Query(self.tags, (" or ".join(self.port_tags),) if self.port_tags else ())
         return f"certified {query}" if self.certified else str(query)
+
+    def accepts_certified(self, certified_tags: Mapping[str, str]) -> bool:
+        """Return whether a certificate that binds these tags is enough for the service."""
+        return not self.certified or certified_tags.items() >= {*self.tags}
 
 
 class Policy(NamedTuple):
@@ -274,6 +282,23 @@ class Condition(CheckReport[Check], Protocol):
     def drained(self) -> str | None: ...
     @property
     def failed_scopes(self) -> Sequence[tuple[str, ...] | None] | UnsetType: ...
+    @property
+    def fallback(self) -> Fallback | UnsetType: ...
+
+
+def is_present(view: Condition) -> bool:
+    """Return whether a host exists for queries by tag or name: it is a member, or has only just left."""
+    return view.status in ("ok", "suspect") or find_departure_left_s(view) > 0
+
+
+def is_in_catalog(view: Condition) -> bool:
+    """Return whether reports show a host with all its instances. As in Consul, that includes the dead."""
+    return is_present(view) or view.status == "dead"
+
+
+def is_discoverable(view: Condition) -> bool:
+    """Return whether a host exists for any query, if only for a service whose fallback check it passes."""
+    return is_present(view) or bool(view.fallback)
 
 
 def find_departure_left_s(view: Condition) -> float:
@@ -290,7 +315,9 @@ def find_availability(view: Condition) -> Availability:
         failed = tuple(Impairment(Tier.UNHEALTHY, scope) for scope in view.failed_scopes or ())
         return Availability(Tier.DEPARTED, failed)
     if view.unconfirmed or view.status not in ("ok", "suspect"):
-        return Availability(Tier.EXCLUDED)
+        # An instance that a fallback check lists keeps these, because a further filter may name one.
+        scopes = view.failed_scopes if view.fallback else ()
+        return Availability(Tier.EXCLUDED, tuple(Impairment(Tier.EXCLUDED, scope) for scope in scopes or ()))
     if view.usable and not view.unhealthy_reason:
         return AVAILABLE
     impairments = tuple(_find_impairments(view))

@@ -1,16 +1,18 @@
 """Named services: expand a `Service` into its instances, and apply the selection rule to them.
 
 An instance is a member at one of the service's port tags. It keeps only the member's problems that affect the
-service at that port, so `select` can choose among instances exactly as it does among members.
+service at that port, so `select` can choose among instances exactly as it does among members. A passing
+fallback check replaces what gossip knows of the member's connectivity, but none of those problems.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from gossip.core.views.selection import (
     Availability,
+    Fallback,
     Policy,
     Query,
     Selectable,
@@ -39,6 +41,7 @@ class Instance(NamedTuple, Generic[_Member]):
     port_tag: str
     port: int
     availability: Availability
+    is_fallback: bool  # whether it counts as healthy only because its fallback check passes
 
     @property
     def tags(self) -> Mapping[str, str]:
@@ -56,16 +59,27 @@ class Instance(NamedTuple, Generic[_Member]):
         return self.tier is Tier.HEALTHY
 
 
-def list_instances(service: Service, members: Iterable[_Member]) -> list[Instance[_Member]]:
-    """Return all instances of a service, whatever their health, in the order of `members`."""
+def list_instances(
+    service: Service,
+    members: Iterable[_Member],
+    read_fallback: Callable[[Any], Fallback | None] = lambda member: member.fallback,
+) -> list[Instance[_Member]]:
+    """Return all instances of a service, whatever their health, in the order of `members`.
+
+    `read_fallback` is for the library, whose members cannot get another field without breaking their pickles.
+    """
     queries = {tag: Query(service.tags, (tag,)) for tag in service.port_tags} or {"": Query(service.tags)}
-    return [
-        Instance(member, tag, int(member.tags[tag]) if tag else 0, _apply_scopes(member, query))
-        for member in members
-        if not service.certified or member.certified_tags.items() >= {*service.tags}
-        for tag, query in queries.items()
-        if query.matches(member.tags)
-    ]
+    instances = []
+    for member in members:
+        for tag, query in queries.items():
+            if query.matches(member.tags) and service.accepts_certified(member.certified_tags):
+                availability = _apply_scopes(member, query)
+                is_fallback = tag in (read_fallback(member) or {}).get(service.name, ())
+                if is_fallback:
+                    availability = availability._replace(base=Tier.HEALTHY)
+                port = int(member.tags[tag]) if tag else 0
+                instances.append(Instance(member, tag, port, availability, is_fallback))
+    return instances
 
 
 def _apply_scopes(member: Selectable, query: Query) -> Availability:

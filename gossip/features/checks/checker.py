@@ -31,11 +31,10 @@ from gossip.common.config.checks import parse_check
 from gossip.common.util.child_process import SpawnResourceError
 from gossip.core.settings import CheckDefinitions, CheckSettings, HealthSettings, resolve_checks
 from gossip.features.checks.boot import BootMarker
-from gossip.features.checks.runner import run_check
+from gossip.features.checks.runner import STALE_RESULT_S, run_check
 
 _QUICK_RETRY_S = 1.0
 _RETRY_MAX_S = 10.0  # a failure is confirmed within this time, whatever the interval
-_STALE_RESULT_S = 60.0  # how long a result stands while the check cannot run
 _FIRST_RESULTS_S = 0.25  # enough for most checks, so that a healthy host never announces that it is starting
 
 ResultCallback = Callable[[str, str | None], None]  # a check's name, and its failure reason or None
@@ -236,7 +235,7 @@ class HealthChecker:
             except SpawnResourceError as missing:  # a local problem, not a failure of the service
                 self._on_exhaustion(missing.resource)
                 exhausted_since = min(exhausted_since, began)
-                if name in self._unproven or began >= exhausted_since + _STALE_RESULT_S:
+                if name in self._unproven or began >= exhausted_since + STALE_RESULT_S:
                     failures += 1
                     is_failing = self._count_failure(name, _describe_exhaustion(missing), failures, check)
             else:

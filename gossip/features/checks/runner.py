@@ -21,6 +21,7 @@ from gossip.server.net.outbound.http_client import HttpClient
 from gossip.server.net.outbound.http_messages import Content, Response, describe_request_error
 from gossip.server.net.outbound.https import TlsOptions
 
+STALE_RESULT_S = 60.0  # how long a result stands while the check cannot run
 _LOCATION_CHARS_MAX = 60
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _BODY_BYTES = 256 * 1024  # closing with unread data resets the connection, which servers log as an error

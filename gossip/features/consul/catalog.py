@@ -3,6 +3,7 @@
 Each member is a Consul node with the check `serfHealth`, which is critical once the member is dead. Each
 instance has one more check, which passes exactly if the selection rule returns the instance. A client that
 filters by checks therefore gets the same instances as one that asks for `?passing`, also when failing open.
+For the same reason, `serfHealth` passes beside an instance that a fallback check lists.
 
 Methods that take an `index` put it into the `ModifyIndex` of each object.
 """
@@ -16,6 +17,7 @@ from uuid import NAMESPACE_URL, uuid5
 from gossip.common.presentation.service_report import InstanceReport, report_service
 from gossip.common.util.slices import in_slices
 from gossip.core.views.models import MemberView
+from gossip.core.views.selection import is_discoverable, is_in_catalog, is_present
 from gossip.server.directory import ALL_HOSTS, ALL_SERVICES, Directory, Index, Topic
 from gossip.version import __version__
 
@@ -49,7 +51,7 @@ class Catalog:
 
     def list_nodes(self, index: int) -> list[Json]:
         """Answer /v1/catalog/nodes."""
-        return [self._build_node(view, index) for view in in_slices(self.hosts)]
+        return [self._build_node(view, index) for view in in_slices(self.hosts) if is_in_catalog(view)]
 
     def list_instances(self, name: str, tags: Collection[str], index: int) -> list[Json]:
         """Answer /v1/catalog/service/NAME, which, as in Consul, disregards health."""
@@ -69,7 +71,7 @@ class Catalog:
                 "Node": self._build_node(self._by_address[each.member], index),
                 "Service": self._build_service(name, each) | _index_fields(index),
                 "Checks": [
-                    self._build_node_check(self._by_address[each.member], index),
+                    self._build_node_check(self._by_address[each.member], index, each),
                     self._build_instance_check(name, each, index),
                 ],
             }
@@ -143,15 +145,21 @@ class Catalog:
             "Connect": {},
         }
 
-    def _build_node_check(self, view: MemberView, index: int) -> Json:
-        is_dead = view.status == "dead"
+    def _build_node_check(self, view: MemberView, index: int, instance: InstanceReport | None = None) -> Json:
+        """Return the check of a host, on its own or beside one instance."""
+        if is_present(view):
+            status, output = "passing", "alive"
+        elif is_discoverable(view) and (instance is None or instance.is_fallback):
+            status, output = "passing", f"{view.status}, but a fallback check passes"
+        else:
+            status, output = "critical", view.status
         return {
             "Node": self._name_node(view),
             "CheckID": "serfHealth",
             "Name": "Serf Health Status",
-            "Status": "critical" if is_dead else "passing",
+            "Status": status,
             "Notes": "",
-            "Output": "dead" if is_dead else "alive",
+            "Output": output,
             "ServiceID": "",
             "ServiceName": "",
             "ServiceTags": (),

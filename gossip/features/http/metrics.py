@@ -445,10 +445,16 @@ def _service_gauges(services: Sequence[ServiceReport]) -> Iterator[Metric]:
     healthy = GaugeMetricFamily(
         "gossipd_service_healthy_instances", "Healthy instances of a named service.", labels=["service"]
     )
+    fallback = GaugeMetricFamily(
+        "gossipd_service_fallback_instances",
+        "Instances of a named service that count as healthy only because they pass its fallback check.",
+        labels=["service"],
+    )
     for service in services:
         known.add_metric([service.name], len(service.instances))
         healthy.add_metric([service.name], service.healthy)
-    yield from (known, healthy)
+        fallback.add_metric([service.name], service.fallback)
+    yield from (known, healthy, fallback)
 
 
 def _certificate_gauge(name: str, verb: str, at: float | None) -> GaugeMetricFamily:

@@ -214,9 +214,8 @@ def _encode_targets(
     """
     instances = list_instances(service, in_slices(sorted(hosts, key=lambda view: not view.is_own)))
     if policy is None:
-        chosen = [
-            each for each in instances if not each.member.tombstone_status and filters.matches(each.tags)
-        ]
+        live = (each for each in instances if each.is_fallback or not each.member.tombstone_status)
+        chosen = [each for each in live if filters.matches(each.tags)]
     else:
         chosen = select_instances(service, in_slices(instances), policy, filters)
     groups = {}

@@ -284,6 +284,7 @@ class Follower:
                 f"{view.own.address} is joining: {why_incomplete}; {self._args.output} is left unchanged"
             )
         self._known = {row.address for row in view.peers}  # the node may return at another address
+        self._known |= {row.address for row in view.rows if row.fallback}
 
     def _update(self, view: ClusterView) -> bool:
         """Write the file and run the command if the rendered text has changed.

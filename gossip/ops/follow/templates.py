@@ -20,6 +20,7 @@ from traceback import extract_tb
 import jinja2
 from jinja2.loaders import split_template_path
 
+from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember, list_departed, members_from_view
 from gossip.common.control.rows import ClusterView
 from gossip.common.usage.selector import Selector, SelectorError, parse_selector
@@ -126,7 +127,10 @@ class Template:
         `other_lines`.
         """
         live, dead = members_from_view(view)
-        members = _select_by_options([*live, *list_departed(view)], tags, view)
+        pool = live
+        if departed := list_departed(view):  # a host keeps its place when its node goes, which saves a reload
+            pool = sorted([*live, *departed], key=lambda member: Address.parse(member.id).sort_key)
+        members = _select_by_options(pool, tags, view)
         if not members.everyone and (typo := next(filter(None, map(find_filter_typo, tags)), "")):
             raise TemplateError(f"no member has {printable(' and '.join(tags), 200)}: {typo}")
         self._policy = view.policy
@@ -219,14 +223,16 @@ class UsableMembers(list[TemplateMember]):
     """The members that the selection rule returns for `query`, out of `pool`.
 
     The pool is kept, so that a further filter selects afresh. `everyone` holds its members that match the
-    query, whatever their health, except for those that have left.
+    query, whatever their health, except for former members that no fallback check lists.
     """
 
     def __init__(self, pool: Sequence[TemplateMember], query: Query) -> None:
         self.query = query
         self.pool = [member for member in pool if query.matches(member.tags)]
         self.everyone = _dedupe(
-            member for member in self.pool if member.availability.base is not Tier.DEPARTED
+            member
+            for member in self.pool
+            if member.health in LIVE_STATUSES or member.availability.base is Tier.HEALTHY
         )
         chosen = select(self.pool, query, pool[0].policy) if pool else []
         super().__init__(replace(member, selected_by=query) for member in _dedupe(chosen))
@@ -283,6 +289,7 @@ def list_service(members: Iterable[TemplateMember], name: str, policy: Policy) -
         replace(
             _move_to_port(each.member, each.port or each.member.port),
             service=service.name,
+            is_usable=each.member.is_usable or each.is_fallback,
             availability=each.availability,
             policy=policy.for_service(service),
         )

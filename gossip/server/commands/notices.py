@@ -12,6 +12,7 @@ from gossip.common.presentation.phrases import (
     format_duration,
 )
 from gossip.core import events, user_messages
+from gossip.core.fallback_events import FallbackEnded, FallbackListed
 from gossip.core.settings import SettingDifference
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
@@ -37,6 +38,10 @@ def format_notice(event: events.Event, view_of: Callable[[Address], MemberView])
         why = member_text.format_failure_cause(event.reason)
         retry = format_duration(event.retry_in_s)
         return style_event_line(event, f"{event.member} can't be joined: {why}; next retry in {retry}")
+    if isinstance(event, FallbackListed | FallbackEnded):  # these notices also wake `follow`
+        instance = f"{event.named_service} on {_member_label(event.endpoint, view_of(event.member).name)}"
+        how = "listed only" if isinstance(event, FallbackListed) else "no longer listed"
+        return style_event_line(event, f"{instance} is {how} by its fallback check")
     text = _member_notice(event, lambda node: _member_label(node, view_of(node).name))
     return None if text is None else style_event_line(event, text)
 

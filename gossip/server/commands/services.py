@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from gossip.common.presentation.phrases import escape_text
-from gossip.common.presentation.service_report import ServiceReport
+from gossip.common.presentation.service_report import ServiceReport, advise_on_lost_nodes
 from gossip.common.util.slices import in_slices
 from gossip.common.util.tables import align_columns
 from gossip.core.views.models import MemberView
@@ -65,3 +65,5 @@ def _format_service(report: ServiceReport) -> Iterator[str]:
     ]
     for instance, line in zip(report.instances, align_columns(rows), strict=True):
         yield StyledLine(f"  {line}", "" if instance.health == "healthy" else as_text.SUSPECT)
+    if advice := advise_on_lost_nodes(report):
+        yield f"  {advice}"

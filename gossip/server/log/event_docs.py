@@ -100,6 +100,8 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "value": "the new value, as in the file",
     "purpose": "why the node pulled",
     "reason": "the cause",
+    "named_service": "the name of the service",  # many users have `service` and `instance` in `log.fields`
+    "endpoint": "the IP and port of the service's instance",
     "rejected": "how many lines were rejected, by reason",
     "retry_in_s": "the time until the next attempt",
     "round": "how many rounds the node had started",

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from time import time
-from typing import Final, get_args
+from typing import TYPE_CHECKING, Final, get_args
 
 from msgspec.structs import replace
 
@@ -28,6 +28,9 @@ from gossip.server.api import NodeApi, Problem, ProblemSeverity
 from gossip.server.problems.cluster_state import ClusterState, read_alerting_state
 from gossip.server.problems.own_problems import OTHER_HOSTS, OWN_TOPICS
 from gossip.server.problems.remedies import NETWORK_REASONS, find_peer_remedy, quote_command
+
+if TYPE_CHECKING:
+    from gossip.common.presentation.service_report import ServiceReport
 
 LOSS_KINDS: Final = ("member_dead", "partitioned")  # critical if the node has lost its seeds in this way
 _NAME_CONFLICTS_MAX: Final = 10
@@ -64,6 +67,7 @@ TOPICS: Final = {
     "drained": "drain",
     "name_conflict": "names",
     "service_unhealthy": OTHER_HOSTS,
+    "service_fallback": OTHER_HOSTS,
     **{kind: OTHER_HOSTS for kind, _ in (*_OUTAGES.values(), *_CONDITIONS.values())},
 }
 
@@ -147,17 +151,37 @@ def _list_own_reasons(own: MemberView, checks: Sequence[FailingCheck]) -> dict[s
 
 
 def _find_service_problems(state: ClusterState) -> Iterator[Problem]:
-    """Yield a problem for each service that has no healthy instance."""
+    """Yield a problem for each service that has no healthy instance, or depends on its fallback check."""
     for report in state.services:
-        if report.healthy:
-            continue
-        detail = report.summary
+        if not report.healthy:
+            yield _describe_unhealthy_service(report)
+        elif report.fallback:
+            instances = format_count(report.fallback, "instance", "instances")
+            summary = f"Service {report.name} lists {instances} only by its fallback check"
+            names = {each.member: escape_text(each.name) for each in report.instances if each.is_fallback}
+            detail = outage_text.list_names([*names.values()])
+            remedy = (
+                "start gossipd on these hosts, or repair the connection to its port; "
+                f"to take a stopped host out of service, run {quote_command('retire NAME')}"
+            )
+            yield Problem("service_fallback", "warning", report.name, summary, detail, remedy)
+
+
+def _describe_unhealthy_service(report: ServiceReport) -> Problem:
+    from gossip.common.presentation.service_report import advise_on_lost_nodes  # most nodes have no service
+
+    detail = report.summary
+    if advice := advise_on_lost_nodes(report):
+        remedy = advice
+    elif report.instances:
         remedy = f"{quote_command(f'services {report.name}')} shows what is wrong with each instance"
-        if not report.instances:
-            detail = f"no member matches {escape_text(report.query)}"
-            remedy = f"start a host with these tags, or correct services.{report.name}"
-        summary = f"Service {report.name} has no healthy instance"
-        yield Problem("service_unhealthy", "error", report.name, summary, detail, remedy)
+    elif report.former:
+        remedy = f"{quote_command('members')} shows what has happened to each host"
+    else:
+        detail = f"no member matches {escape_text(report.query)}"
+        remedy = f"start a host with these tags, or correct services.{report.name}"
+    summary = f"Service {report.name} has no healthy instance"
+    return Problem("service_unhealthy", "error", report.name, summary, detail, remedy)
 
 
 def _format_remedy(template: str) -> str:
@@ -219,19 +243,19 @@ def _describe_effect(check: FailingCheck) -> str:
     return f"this host is out of service for {member_text.join_with_and(check.affects)}"
 
 
-def list_drain_warnings(members: Sequence[MemberView]) -> list[str]:
-    """Say what happens to the traffic that only this host can serve, given a drained node's live members."""
+def list_drain_warnings(members: Sequence[MemberView], tombstones: Sequence[MemberView] = ()) -> list[str]:
+    """Say what happens to the traffic that only this host can serve, as a drained node sees it."""
     warnings = [member_text.describe_remaining_traffic(members)]
     if any(view.services for view in members if view.is_own):
         from gossip.common.presentation.service_report import describe_unserved
 
-        warnings += describe_unserved(members)
+        warnings += describe_unserved([*members, *(view for view in tombstones if view.fallback)])
     return [each for each in warnings if each]
 
 
 def _describe_own_drain(own: MemberView, state: ClusterState) -> Problem:
     """Describe the drain of this host, and whether the host still gets traffic."""
-    traffic = "; ".join(list_drain_warnings(state.members))
+    traffic = "; ".join(list_drain_warnings(state.members, state.tombstones))
     effect = f"it causes no alerts, but {traffic}" if traffic else "it gets no traffic and causes no alerts"
     summary = f"This host is drained ({escape_text(own.drained)})" if own.drained else "This host is drained"
     remedy = f"when the work is done, run {quote_command('undrain')}"

@@ -10,7 +10,7 @@ Each `why_...` method returns a one-line reason, or None if there is no problem:
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
@@ -50,6 +50,7 @@ class Readiness:
         self._has_remote_peer = False  # a member on another host has replied
         self._refusal: Problem | None = None  # of the latest stream that this node dialled
         self.refused_by: dict[Address, str] = {}  # as in `NodeApi`
+        self.count_unchecked: Callable[[], int] = lambda: 0  # or `FallbackChecker.count_awaited`
         self._round = -1
         self._stalled_s = 0.0
 
@@ -196,7 +197,17 @@ class Readiness:
         return f"{why}: {error}" if error else why
 
     def why_not_discoverable(self) -> str | None:
-        """Return why discovery is waiting (`core/dissemination/completeness.py`), or None."""
+        """Return why discovery is waiting, or None."""
+        return self._why_awaiting_members() or self._why_awaiting_checks()
+
+    def _why_awaiting_checks(self) -> str | None:
+        if unchecked := self.count_unchecked():
+            hosts = format_count(unchecked, "host", "hosts")
+            return f"the node is still running its first fallback checks of {hosts}"
+        return None
+
+    def _why_awaiting_members(self) -> str | None:
+        """Return why the member list is incomplete (`core/dissemination/completeness.py`), or None."""
         if self._node.stopping.is_set():
             return _STOPPING
         if (awaited := self._node.find_awaited()) is None:
@@ -220,11 +231,11 @@ class Readiness:
         with seeds must not pass for the cluster, unless it remembers being a member.
         """
         if self._node.find_awaited() is Awaited.VOUCHER and not self._node.stopping.is_set():
-            return None
+            return self._why_awaiting_checks()
         status = self._node.status()
         waiting = self.why_not_discoverable()
         if self._has_joined or status.members > 1 or self._node.stopping.is_set():
             return waiting
         if not self._has_other_seeds:
-            return None
+            return self._why_awaiting_checks()
         return waiting if filter_former_members(self._node.blacklist()) else self._why_not_joined()

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from gossip.common.config.files import ConfigPaths, as_path_list, list_config_files
 from gossip.common.config.loader import ConfigError, advertised_address, flatten_tables, validate_setting
-from gossip.common.config.setting_types import CHECKS_PREFIX
+from gossip.common.config.setting_types import CHECKS_PREFIX, SERVICES_PREFIX
 from gossip.common.config.sinks import parse_sink
 from gossip.common.config.variables import has_reference
 from gossip.common.util.paths import expand_path
@@ -94,6 +94,9 @@ def _holds_secret(key: str, value: object) -> bool:
     """Return whether a file's value for `key` would be redacted. Items that use variables do not count."""
     if isinstance(value, dict) and key.startswith(CHECKS_PREFIX):
         value = value.get("run")
+    if isinstance(value, dict) and key.startswith(SERVICES_PREFIX):
+        url = str(value.get("fallback_check", ""))
+        return not has_reference(url) and redact_setting(url) != url
     for item in value if isinstance(value, list) else [value]:
         with suppress(ConfigError):
             if isinstance(item, str) and not has_reference(item):

@@ -23,6 +23,7 @@ PROBLEM_EVENTS: Final[Mapping[str, tuple[str, ...]]] = {
     "cut_off": ("partitioned",),
     "event_refused": ("log_loss",),
     "events_dropped": ("log_loss",),
+    "fallback_listed": ("service_fallback",),
     "greenlet_crashed": ("internal_error",),
     "hook_failed": ("hook",),
     "hook_skipped": ("hook",),

@@ -12,9 +12,9 @@ function renderInstance({ name, member, address, is_listed: isListed, health, re
     makeElement("span", {}, [isListed ? "listed" : "left out", typeset(reason)].filter(Boolean).join(": ")));
 }
 
-/** Return a service as a disclosure, which starts open unless all its instances are healthy. */
-function renderService({ report: { name, query, healthy, summary, instances }, more }) {
-  const isWell = healthy > 0 && healthy === instances.length + more;
+/** Return a service as a disclosure, which starts open unless all its instances and their nodes are healthy. */
+function renderService({ report: { name, query, healthy, fallback, summary, instances }, more }) {
+  const isWell = healthy > 0 && !fallback && healthy === instances.length + more;
   const heading = makeElement("summary", {},
     makeElement("b", { "data-mark": isWell ? "healthy" : healthy ? "unhealthy" : "error" }, name), ` ${summary} `, makeElement("small", {}, query));
   const rest = more ? [makeElement("p", { class: "soft" }, `and ${count(more, "more instance")}; the services command lists all`)] : [];

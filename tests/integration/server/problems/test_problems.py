@@ -106,6 +106,11 @@ def partition(node):
     node.lose_peer(reason="timeout")
 
 
+def list_by_fallback_check(node):
+    node.own_fields = {"discovery": DISCOVERY, "services": {"shop": {"port_tag": ["http"]}}}
+    node.change_peer(tags={"http": "80"}, unconfirmed=True, fallback={"shop": ["http"]})
+
+
 def overdue_host(node):
     node.config.change("notify.left_after_s=60")
     node.lose_peer("left", "left")
@@ -248,6 +253,14 @@ CASES = [
         "service_unhealthy",
         set_to(own_fields={"discovery": DISCOVERY, "services": {"shop": {"port_tag": ["http"]}}}),
         *("error", "note", "no member matches port http", "services.shop"),
+    ),
+    (
+        "service_fallback",
+        list_by_fallback_check,
+        "warning",
+        "note",
+        "only by its fallback check: b",
+        "gossipd",
     ),
 ]
 

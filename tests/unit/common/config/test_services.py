@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from gossip.common.config.checks import parse_fallback_check
 from gossip.common.config.loader import load_settings
 from gossip.common.config.setting_types import SERVICE_KEYS
 from gossip.core.redaction import format_setting
 from gossip.core.settings import ServiceSettings
+from gossip.core.wire.address import Address
+from gossip.server.requirements import find_runtime_faults
 from tests.support.config_helpers import error_of
 
 
@@ -43,7 +46,29 @@ def test_the_keys_of_a_service_may_come_from_several_sources(tmp_path, monkeypat
         ("shop.port_tag=http,http", "each tag once"),
         ("shop={port_tag=''}", "expected the name of a tag"),
         ("shop={port_tag='http', fail_open=2}", "fail_open: expected true or false"),
+        ("shop={tags={role='web'}, fallback_check='tcp://{address}'}", "expected port_tag too"),
+        ("shop.fallback_check=exec:curl {address}", "a program belongs under [checks]"),
+        ("shop.fallback_check=http://127.0.0.1/health", "write {address} once"),
+        ("shop.fallback_check=http://proxy/{address}", "in place of the host and port"),
+        ("shop.fallback_check=http://{address}@proxy/", "in place of the host and port"),
+        ("shop.fallback_check=http://{address}.example.org/", "in place of the host and port"),
+        ("shop.fallback_check=http://{address}:81/", "in place of the host and port"),
+        ("shop.fallback_check=tcp://{address}/health", "or tcp://{address}"),
+        ("shop.fallback_check=http://{address}/#verify=false", "expected https://"),
     ],
 )
 def test_a_mistake_is_explained(value, problem):
     assert problem in error_of(sets=[f"services.{value}"])
+
+
+def test_a_fallback_check_has_the_options_and_variables_of_a_health_check(tmp_path, monkeypatch):
+    monkeypatch.setenv("SHOP", "open&sesame")
+    path = tmp_path / "a.toml"
+    url = "https://{address}/health#header=X-Shop:${SHOP}&ca=missing.pem"
+    path.write_text(f'[services.shop]\nport_tag = "http"\nfallback_check = "{url}"')
+    settings = load_settings(str(path))
+    check = parse_fallback_check(settings.services["shop"]["fallback_check"], Address("fd00::1", 8443))
+    assert (check.target, check.headers) == ("https://[fd00::1]:8443/health", (("X-Shop", "open&sesame"),))
+    assert "sesame" not in format_setting(settings.services["shop"])
+    (fault,) = find_runtime_faults(settings)
+    assert fault.startswith("services.shop.fallback_check, option ca")

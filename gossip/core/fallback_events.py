@@ -1,0 +1,41 @@
+"""The events of fallback checks (`views/fallback.py`). They are declared like those in `events.py`."""
+
+from __future__ import annotations
+
+from gossip.core.events import Event
+from gossip.core.wire.address import Address
+
+
+class FallbackListed(
+    Event, name="fallback_listed", module="membership", level="warning", repeats=("named_service", "endpoint")
+):
+    """Gossip cannot vouch for a host. Its instance is listed only because it passes the `fallback_check`."""
+
+    member: Address
+    named_service: str
+    endpoint: Address
+
+
+class FallbackEnded(Event, name="fallback_ended", module="membership", repeats=("named_service", "endpoint")):
+    """A `fallback_check` no longer lists an instance, usually because its node is back or the check fails."""
+
+    member: Address
+    named_service: str
+    endpoint: Address
+
+
+class FallbackFailed(
+    Event, name="fallback_failed", module="membership", repeats=("named_service", "endpoint")
+):
+    """An instance has begun to fail its service's `fallback_check`."""
+
+    member: Address
+    named_service: str
+    endpoint: Address
+    reason: str
+
+
+class FallbackAbandoned(Event, name="fallback_abandoned", module="membership"):
+    """A former member has failed its fallback checks for a minute. They stop until its node returns."""
+
+    member: Address

@@ -1,0 +1,137 @@
+"""Which instances need a fallback check, and when a passing check lists one.
+
+The loss of a node says little about its host's application: gossipd alone may have stopped, or a firewall may
+block only its port. For a service with `fallback_check`, this node then asks the application itself. Envoy
+does likewise for a host that is absent from its discovery service.
+
+`features/checks/fallback.py` runs the checks, and stores their results here. A result becomes part of a
+host's view only if the host still qualifies when the view is built. So a ban or a drain takes effect at once,
+and a suspect whose check passes is listed in the very view that first shows it as dead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Set
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
+
+from gossip.core.membership.bindings import find_certified
+from gossip.core.peers import Member, Tombstone
+from gossip.core.states import MemberState
+from gossip.core.views.models import MemberView
+from gossip.core.views.selection import DEPARTED_S, Query, Service, Tier
+from gossip.core.wire.address import Address
+from gossip.core.wire.health_tags import HealthFailure
+
+if TYPE_CHECKING:
+    from gossip.core.membership.lifecycle import Membership
+
+
+class Target(NamedTuple):
+    """An instance to check. `address` has the host's verified IP, and the port in its tag `port_tag`."""
+
+    service: str
+    port_tag: str
+    address: Address
+
+
+class FallbackResults:
+    """The passing targets of each host. The checker sets `services` to those that have a fallback check."""
+
+    def __init__(self, membership: Membership) -> None:
+        self.services: Iterable[Service] = ()
+        self._membership = membership
+        self._passing: dict[Address, Set[Target]] = {}  # has every host that is being checked
+        self._tags_by_ip: dict[str, list[Mapping[str, str]]] = {}
+        self._indexed_revision = -1
+        # Otherwise a site whose nodes stop on a Friday would lose its servers on Saturday.
+        membership.tombstones.retained = self._passing.keys()
+
+    def list_targets(self, host: Address) -> list[Target]:
+        """Return the instances of a host to check now. There are none while gossip vouches for the host."""
+        peer = self._membership.lookup(host)
+        if peer is None or peer.record is None or not self._needs_check(peer):
+            return []
+        tags = peer.record.tags
+        health = peer.record.actual_health
+        if health is not None and health.drained is not None:
+            return []
+        binding = find_certified(peer)
+        targets = []
+        for service in self.services:
+            if not service.accepts_certified(binding.tags if binding else {}):
+                continue
+            for tag in service.port_tags:
+                query = Query(service.tags, (tag,))
+                is_impaired = any(query.is_affected(scope, tags) for scope in list_failed_scopes(health))
+                if query.matches(tags) and not is_impaired and not self._is_taken_over(peer, tag, tags[tag]):
+                    targets.append(Target(service.name, tag, Address(host.host, int(tags[tag]))))
+        return targets
+
+    def store(self, host: Address, passing: Set[Target] | None) -> bool:
+        """Store which targets of a host pass, or None if it is not checked. Return whether that is new."""
+        if passing == self._passing.get(host):
+            return False
+        if passing is None:
+            del self._passing[host]
+        else:
+            self._passing[host] = passing
+        self._membership.changes.mark_view(host)
+        return True
+
+    def apply(self, view: MemberView, peer: Member | Tombstone) -> MemberView:
+        """Return the view of `peer`, with `fallback` set if a passing check lists any of its instances."""
+        passing = self._passing.get(peer.address)
+        if not passing or view.displaced or peer.record is None:
+            return view
+        if view.availability.base is Tier.HEALTHY:  # a suspect is listed anyway
+            return view
+        # A host that shuts down stops gossipd first. Its application still passes, but is about to stop too.
+        if peer.state is MemberState.LEFT and (view.tombstone_age_s or 0.0) < DEPARTED_S:
+            return view
+        listed: dict[str, list[str]] = {}
+        for target in self.list_targets(peer.address):
+            if target in passing:
+                listed.setdefault(target.service, []).append(target.port_tag)
+        if not listed:
+            return view
+        return replace(view, fallback=listed, failed_scopes=list_failed_scopes(peer.record.actual_health))
+
+    def _needs_check(self, peer: Member | Tombstone) -> bool:
+        """Return whether gossip cannot vouch for a host, or soon may not, although the host is expected."""
+        is_only_copied = not peer.tenure.replied  # from another node's snapshot, so the IP is not verified
+        if is_only_copied or peer.address in self._membership.reused_addresses:
+            return False
+        if isinstance(peer, Tombstone):
+            return peer.is_vacant and not peer.is_final
+        is_flapping = self._membership.flapping.flapping_since(peer.address) is not None
+        may_be_unreachable = peer.suspicion.recheck is not None
+        return peer.state is not MemberState.ALIVE or may_be_unreachable or is_flapping
+
+    def _is_taken_over(self, peer: Member | Tombstone, port_tag: str, port: str) -> bool:
+        """Return whether a member announces the IP and port of a former member.
+
+        A program without a name may restart with another gossip port. Its tombstone would pass every check,
+        and keep the instance listed even while the new node is drained.
+        """
+        if isinstance(peer, Member):
+            return False
+        table = self._membership.table
+        if not table.count_on_network(peer.address) and peer.address.host != table.local_record.address.host:
+            return False
+        if self._indexed_revision != table.changes.revision:
+            self._indexed_revision = table.changes.revision
+            self._tags_by_ip = {}
+            records = [table.local_record, *(member.record for member in table.members.values())]
+            for record in filter(None, records):
+                self._tags_by_ip.setdefault(record.address.host, []).append(record.tags)
+        return any(tags.get(port_tag) == port for tags in self._tags_by_ip.get(peer.address.host, ()))
+
+
+def list_failed_scopes(health: HealthFailure | None) -> tuple[tuple[str, ...] | None, ...]:
+    """Return what each check that does not pass affects. Failures without details affect the whole host."""
+    if health is None:
+        return ()
+    scopes = tuple(check.affects for check in (*health.failing, *health.starting))
+    return (None,) if health.more_failing or not (scopes or health.is_advisory) else scopes

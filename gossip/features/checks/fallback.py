@@ -1,0 +1,238 @@
+"""Run the fallback checks of named services. `core/views/fallback.py` decides which instances need one.
+
+Each checked instance has a greenlet, which only records results. One further greenlet reconciles a host after
+each result and each event about it: it starts and stops checks, passes the results to the node, and emits the
+events that also update `follow` and the library. While gossip vouches for every host, nothing runs.
+
+A listed instance goes after two failures in a row. For a hung application, that takes at most
+`_INTERVAL_S + _TIMEOUT_S + _RETRY_MIN_S`, or 4.5 s.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence, Set
+from math import inf
+from random import uniform
+from time import monotonic
+from typing import Final, Protocol
+
+import gevent
+from gevent import Greenlet
+from gevent.event import Event as Flag
+from gevent.lock import Semaphore
+from msgspec import Struct, field
+
+from gossip.common.config.checks import parse_fallback_check
+from gossip.common.util.child_process import SpawnResourceError
+from gossip.common.util.slices import enable_time_slicing, yield_if_due
+from gossip.core.events import Event
+from gossip.core.fallback_events import FallbackAbandoned, FallbackEnded, FallbackFailed, FallbackListed
+from gossip.core.host import HostId, address_of
+from gossip.core.membership.feed import HostChange
+from gossip.core.settings import Settings
+from gossip.core.views.fallback import FallbackResults, Target
+from gossip.core.views.models import MemberView
+from gossip.core.views.selection import read_services
+from gossip.core.wire.address import Address
+from gossip.features.checks.abandoned import AbandonedChecks, identify_check
+from gossip.features.checks.runner import STALE_RESULT_S, run_check
+
+_INTERVAL_S: Final = 1.0
+_TIMEOUT_S: Final = 2.5
+_RETRY_UNTIL_S: Final = 4.0  # after the last success
+_RETRY_MIN_S: Final = 1.0
+_ABANDON_S: Final = 60.0
+_CHECKS_PER_S: Final = 150  # with more instances than this, the interval grows
+_CONCURRENT_MAX: Final = 256
+# Failing instances have their own limit, or the timeouts of a lost rack would delay the listed ones.
+_CONCURRENT_FAILING_MAX: Final = 64
+
+
+class CheckingNode(Protocol):
+    """What the checker needs of the daemon."""
+
+    @property
+    def report_exhaustion(self) -> Callable[[str], None]: ...
+    @property
+    def fallback_results(self) -> FallbackResults: ...
+    def store_fallback_results(self, host: Address, passing: Set[Target] | None) -> None: ...
+    def find_host(self, host: HostId) -> MemberView | None: ...
+    def list_hosts(self) -> Sequence[MemberView]: ...
+    def emit(self, event: Event) -> None: ...
+
+
+class _Check(Struct):
+    """The check of one instance, with monotonic times. `passes` is None until the first result."""
+
+    url: str
+    greenlet: Greenlet = None
+    passes: bool | None = None
+    ran_at: float = field(default_factory=monotonic)
+    passed_at: float = -inf
+    failing_since: float = inf
+
+    @property
+    def needs_retry(self) -> bool:
+        """Whether the check has failed once, which does not count yet."""
+        return bool(self.passes) and self.failing_since < inf
+
+
+class FallbackChecker:
+    """Check the instances for which gossip cannot vouch. Pass it all settings, events and host changes."""
+
+    def __init__(self, node: CheckingNode, abandoned: AbandonedChecks) -> None:
+        self._node = node
+        self._abandoned = abandoned
+        self._urls: Mapping[str, str] = {}  # by service
+        self._checks: dict[Address, dict[Target, _Check]] = defaultdict(dict)
+        self._check_count = 0
+        self._listed: dict[Address, set[Target]] = {}  # as the events have announced
+        self._awaited: set[Address] = set()
+        self._pending: set[Address] = set()
+        self._has_pending = Flag()
+        self._slots = Semaphore(_CONCURRENT_MAX)
+        self._failing_slots = Semaphore(_CONCURRENT_FAILING_MAX)
+        self._reconciler = gevent.spawn(self._keep_reconciling)
+
+    def start(self, settings: Settings) -> None:
+        """Begin to check the hosts in the snapshot. Call this before the node starts, which expires some."""
+        self.configure(settings)
+        while self._pending:
+            self._reconcile(self._pending.pop())
+        self._awaited = {*self._checks}
+
+    def count_awaited(self) -> int:
+        """Return how many hosts from the snapshot lack a first result, so that a list could be incomplete."""
+        return len(self._awaited)
+
+    def configure(self, settings: Settings) -> None:
+        """Apply valid settings. An instance whose check changes keeps its status until the next results."""
+        tables = {name: table for name, table in settings.services.items() if table.get("fallback_check")}
+        self._urls = {name: table["fallback_check"] for name, table in tables.items()}
+        self._node.fallback_results.services = read_services(tables)
+        for host in (
+            *self._abandoned.list_hosts(),
+            *(view.entry.address for view in self._node.list_hosts()),
+        ):
+            self._mark(host)
+
+    def handle_event(self, event: Event) -> None:
+        """Note the host that an event is about. Never blocks."""
+        if isinstance(event, HostChange):
+            self._mark(address_of(event.host))
+        elif isinstance(member := getattr(event, "member", None), Address):
+            self._mark(member)  # the feed lacks some changes, such as the start of flapping
+
+    def close(self) -> None:
+        """Stop all checks."""
+        self._reconciler.kill()
+        gevent.killall([check.greenlet for checks in self._checks.values() for check in checks.values()])
+        self._abandoned.close()
+
+    # Reconciling hosts.
+
+    def _mark(self, host: Address) -> None:
+        self._pending.add(host)
+        self._has_pending.set()
+
+    def _keep_reconciling(self) -> None:
+        enable_time_slicing()
+        while self._has_pending.wait():
+            self._has_pending.clear()
+            while self._pending:
+                self._reconcile(self._pending.pop())
+                yield_if_due()
+
+    def _reconcile(self, host: Address) -> None:
+        """Run exactly the checks that a host needs now, and publish their results. Never blocks."""
+        checks = self._checks[host]
+        targets = self._choose_targets(host, checks)
+        self._check_count += len(targets) - len(checks)
+        for target in checks.keys() - targets:
+            checks.pop(target).greenlet.kill(block=False)
+        for target in targets:
+            url = self._urls[target.service]
+            if target not in checks:
+                checks[target] = _Check(url)
+                checks[target].greenlet = gevent.spawn(self._keep_checking, host, target, checks[target])
+            elif checks[target].url != url:
+                checks[target].url = url
+                checks[target].failing_since = inf
+        if all(check.passes is not None for check in checks.values()):
+            self._awaited.discard(host)
+        if not checks:
+            del self._checks[host]
+        passing = {target for target, check in checks.items() if check.passes}
+        self._node.store_fallback_results(host, passing if checks else None)
+        self._announce_changes(host, passing)
+
+    def _choose_targets(self, host: Address, checks: Mapping[Target, _Check]) -> list[Target]:
+        """Return the targets of a host, without the abandoned ones. Abandon a former member if that is due.
+
+        One passing instance shows that the IP has not gone to a stranger, so the others are still checked.
+        """
+        targets = self._node.fallback_results.list_targets(host)
+        view = self._node.find_host(host)
+        if view is None or view.tombstone_status is None:
+            self._abandoned.forget(host)
+            return targets
+        if checks and all(check.ran_at >= check.failing_since + _ABANDON_S for check in checks.values()):
+            self._abandoned.add(host, [identify_check(view, each, checks[each].url) for each in checks])
+            self._node.emit(FallbackAbandoned(host))
+        abandoned = self._abandoned.find(host)
+        return [
+            each for each in targets if identify_check(view, each, self._urls[each.service]) not in abandoned
+        ]
+
+    def _announce_changes(self, host: Address, passing: Set[Target]) -> None:
+        """Emit an event for each instance that has begun or ceased to be listed by its check."""
+        listed = set()
+        if passing and (view := self._node.find_host(host)) and view.fallback:
+            listed = {each for each in passing if each.port_tag in view.fallback.get(each.service, ())}
+        before = self._listed.pop(host, set())
+        if listed:
+            self._listed[host] = listed
+        for target in sorted(before - listed):
+            self._node.emit(FallbackEnded(host, target.service, target.address))
+        for target in sorted(listed - before):
+            self._node.emit(FallbackListed(host, target.service, target.address))
+
+    # Checking instances.
+
+    def _keep_checking(self, host: Address, target: Target, check: _Check) -> None:
+        """Check one instance until the greenlet is killed."""
+        while True:
+            with self._failing_slots if check.passes is False else self._slots:
+                began = monotonic()
+                self._run_once(host, target, check)
+            self._mark(host)
+            interval_s = _INTERVAL_S
+            if not check.needs_retry:  # the jitter spreads the checks of hosts that were lost together
+                interval_s = max(_INTERVAL_S, self._check_count / _CHECKS_PER_S) * uniform(0.8, 1.0)
+            gevent.sleep(max(0.0, began + interval_s - monotonic()))
+
+    def _run_once(self, host: Address, target: Target, check: _Check) -> None:
+        """Run a check, and record its result. Emit an event if it begins to count as failing."""
+        timeout_s = _TIMEOUT_S
+        if check.needs_retry:
+            timeout_s = max(_RETRY_MIN_S, round(check.passed_at + _RETRY_UNTIL_S - monotonic(), 1))
+        try:
+            reason = run_check(parse_fallback_check(check.url, target.address), timeout_s)
+        except SpawnResourceError as missing:  # a local problem, not a failure of the application
+            self._node.report_exhaustion(missing.resource)
+            if check.passes is None or monotonic() >= check.ran_at + STALE_RESULT_S:
+                check.passes = False
+            return
+        check.ran_at = monotonic()
+        if reason is None:
+            check.passes = True
+            check.passed_at = check.ran_at
+            check.failing_since = inf
+            return
+        is_first_failure = check.failing_since == inf
+        if check.needs_retry or (is_first_failure and not check.passes):
+            check.passes = False
+            self._node.emit(FallbackFailed(host, target.service, target.address, reason))
+        if is_first_failure:
+            check.failing_since = check.ran_at
