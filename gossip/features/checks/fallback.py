@@ -37,6 +37,7 @@ from gossip.core.views.selection import read_services
 from gossip.core.wire.address import Address
 from gossip.features.checks.abandoned import AbandonedChecks, identify_check
 from gossip.features.checks.runner import STALE_RESULT_S, run_check
+from gossip.server.net.outbound.http_client import HttpClient
 
 _INTERVAL_S: Final = 1.0
 _TIMEOUT_S: Final = 2.5
@@ -93,6 +94,7 @@ class FallbackChecker:
         self._has_pending = Flag()
         self._slots = Semaphore(_CONCURRENT_MAX)
         self._failing_slots = Semaphore(_CONCURRENT_FAILING_MAX)
+        HttpClient()  # imports urllib3 now: on a busy host, it could delay a first result past the verdict
         self._reconciler = gevent.spawn(self._keep_reconciling)
 
     def start(self, settings: Settings) -> None:
