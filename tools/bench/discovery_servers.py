@@ -27,7 +27,7 @@ from tools.bench.fleet import SyntheticFleet
 from tools.bench.servers import BenchError
 from tools.launcher import launch, node_command
 
-_PORT = 8080
+SERVICE_PORT = 8080
 _START_TIMEOUT_S = 180.0
 _TIMEOUT_S = 600.0
 _LEAVE_GAP_S = 0.003
@@ -87,7 +87,7 @@ class ServiceFleet(SyntheticFleet):
             incarnation_ms=int(1000 * time()),
             state=0,
             name=f"host-{member.address.label}",
-            tags={"app": self._service_of[member], "http": str(_PORT)},
+            tags={"app": self._service_of[member], "http": str(SERVICE_PORT)},
             cluster="",
             secret=sha256(member.line).digest(),
             signatures=Ed25519(),
@@ -98,6 +98,13 @@ class ServiceFleet(SyntheticFleet):
     def drain(self, member: Entry) -> None:
         """Announce that a member is drained."""
         self.publish(self._sign(member, HealthFailure(int(time()), "drained", drained="")))
+
+    def crash(self) -> None:
+        """End all members at once, without a leave."""
+        while self._listeners:
+            self._listeners.popitem()[1].close()
+        for sock in list(self._streams):
+            sock.shutdown(socket.SHUT_RDWR)
 
     def leave(self, members: Sequence[Entry]) -> None:
         """Let members leave gracefully, one after another."""
@@ -130,12 +137,12 @@ def _run_server(command: Sequence[str], http_port: int, dns_port: int) -> Iterat
 
 
 @contextmanager
-def run_gossipd(fleet: ServiceFleet) -> Iterator[DiscoveryServer]:
+def run_gossipd(fleet: ServiceFleet, *further_settings: str) -> Iterator[DiscoveryServer]:
     """Run a node with a data directory, which has joined the fleet and defines all its services."""
     gossip_port, http_port, dns_port = free_ports(3)
     settings = [f"http.listen={HOST}:{http_port}", f"dns.listen={HOST}:{dns_port}", "node.data_dir=data"]
     settings += [f"services.{name}={{tags={{app='{name}'}}, port_tag='http'}}" for name in fleet.services]
-    options = [f"--set={each}" for each in settings]
+    options = [f"--set={each}" for each in (*settings, *further_settings)]
     command = node_command(f"{HOST}:{gossip_port}", str(fleet.members[0].address), options=options)
     with _run_server(command, http_port, dns_port) as server:
         wait_until(lambda: server.count("/sd?port_tag=http") == len(fleet.members), "the node to join")
@@ -152,14 +159,14 @@ def run_consul(members: Sequence[Entry]) -> Iterator[DiscoveryServer]:
     with _run_server(command, ports["http"], ports["dns"]) as server:
         wait_until(lambda: server.count("/v1/status/leader"), "Consul to start")
         for member in members:
-            tags = {"app": "s0", "http": str(_PORT)}
+            tags = {"app": "s0", "http": str(SERVICE_PORT)}
             host = member.address.host
             checks = [{"Name": "host"}, {"Name": "s0", "ServiceID": "s0"}]
             node = {
                 "Node": f"host-{member.address.label}",
                 "Address": host,
                 "NodeMeta": tags,
-                "Service": {"Service": "s0", "Address": host, "Port": _PORT, "Meta": tags},
+                "Service": {"Service": "s0", "Address": host, "Port": SERVICE_PORT, "Meta": tags},
                 "Checks": [each | {"Status": "passing"} for each in checks],
             }
             server.fetch("/v1/catalog/register", "PUT", json.dumps(node))

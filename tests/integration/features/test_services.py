@@ -74,7 +74,7 @@ def ask_everyone(site):
     passing = catalog.list_health("shop", (), 1, only_passing=True)
     everything = catalog.list_health("shop", (), 1, only_passing=False)
     assert passing == [each for each in everything if {c["Status"] for c in each["Checks"]} == {"passing"}]
-    (report,) = json.loads(run_command(site, "services --json").lines[0])
+    (report,) = json.loads(run_command(site, "services shop --json").lines[0])
     return {
         "dns": read_srv(site, "shop.service"),
         "rfc2782": read_srv(site, "_shop._tcp.service"),

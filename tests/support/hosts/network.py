@@ -74,8 +74,11 @@ class Host:
         if ahead_s is not None:
             clock = str(self.home / "ahead")
             self.set_clock(ahead_s)
-        where = (str(os.getpid()), str(self._lan.pid), f"h{self.number}", clock)
-        self._start((sys.executable, _ENTER, *where), join, args)
+        self._start(self.build_prefix(clock), join, args)
+
+    def build_prefix(self, clock: str = "-") -> tuple[str, ...]:
+        """Return the command prefix that runs a program on this host; see `enter_host.py`."""
+        return sys.executable, _ENTER, str(os.getpid()), str(self._lan.pid), f"h{self.number}", clock
 
     def _start(self, prefix: Sequence[str], join: Host, args: Sequence[str]) -> None:
         log = self.home / f"{sum(1 for _ in self.home.glob('*.log'))}.log"

@@ -1,0 +1,267 @@
+"""What every consumer lists while a simulated cluster fails, given the results of fallback checks."""
+
+import json
+
+import dns.rcode
+import msgspec
+import pytest
+
+from gossip.common.control.members import members_from_view
+from gossip.core.views.selection import DEPARTED_S
+from gossip.core.wire.address import Address
+from gossip.lab.sim.network import block_between, isolate
+from gossip.lab.sim.world import SimulatedWorld
+from gossip.ops.deploy.roll_plan import find_blocker, read_members
+from gossip.ops.follow.templates import Template
+from gossip.server.commands.registry import run_command
+from gossip.server.problems.listing import list_drain_warnings, read_problems
+from tests.integration.features.test_services import ask_everyone, open_library, read_sd, read_servers
+from tests.integration.server.test_directory import OWN, Outputs, act, make_settings
+from tests.support.rows import decode_view
+
+ONE, TWO = Address("10.1.0.1", 5001), Address("10.1.0.2", 5001)
+SHOP = "services.shop={tags={role='web'}, port_tag='http', fallback_check='tcp://{address}'}"
+CACHE_CHECK = "checks.cache={run='exec:true', affects=['redis']}"
+STEP_S = 0.5
+
+
+class Site(Outputs):
+    """Two web hosts and their observer. Every fallback check passes, unless its address is `broken`."""
+
+    def __init__(self, *sets):
+        self.world = SimulatedWorld(1)
+        self.world.add_node(make_settings(OWN, SHOP, "services.other.port_tag=http", *sets), OWN)
+        self.broken = set()
+        self.observe()
+        self.add(ONE, "one")
+        self.add(TWO, "two")
+        self.world.run_until(40)
+
+    def observe(self):
+        super().__init__(self.world, follow=True)
+        self.results = self.world.nodes[OWN].node.views.fallback
+        self.results.services = [self.status().policy.find_service("shop")]
+
+    def add(self, address, name, role="web"):
+        sets = [f"node.name={name}", f"tags.role={role}", "tags.http=80", "tags.redis=6379", CACHE_CHECK]
+        self.world.add_node(make_settings(address, *sets), address)
+
+    @property
+    def view(self):
+        rows = [*self.members(), *(view for view in self.blacklist() if not view.displaced)]
+        return {"address": str(OWN), "rows": json.loads(msgspec.json.encode(rows))}
+
+    def run_checks(self):
+        for host in self.world.nodes:
+            targets = self.results.list_targets(host)
+            passing = {each for each in targets if str(each.address) not in self.broken}
+            self.results.store(host, passing if targets else None)
+
+    def read_listed(self):
+        """Return the last digits of the listed IPs, on which all consumers must agree."""
+        found = ask_everyone(self)
+        if not any(view.status == "left" and view.tombstone_age_s < DEPARTED_S for view in self.blacklist()):
+            found["library"] = sorted(each.address for each in open_library(self).instances("shop"))
+        assert found == dict.fromkeys(found, found["dns"])
+        return "".join(address.partition(":")[0][-1] for address in found["dns"])
+
+    def watch(self, for_s):
+        """Return the sequence of different answers. Each is read before the checks can react to a change."""
+        seen = []
+        for _ in range(round(for_s / STEP_S)):
+            self.run_checks()
+            self.world.run_until(self.world.now + STEP_S)
+            if seen[-1:] != [listed := self.read_listed()]:
+                seen.append(listed)
+        return seen
+
+    def show(self):
+        return [" ".join(line.split()) for line in run_command(self, "services shop").lines]
+
+
+@pytest.mark.parametrize(
+    ("fault", "condition"),
+    [
+        (lambda world: world.kill(ONE), "dead"),
+        (lambda world: world.network.filters.append(isolate({OWN})), "dead"),
+        (lambda world: world.network.filters.append(block_between({OWN}, {ONE})), "unreachable"),
+    ],
+)
+def test_a_working_instance_has_no_gap_and_goes_when_it_fails(fault, condition):
+    site = Site()
+    assert site.results.list_targets(ONE) == []
+    fault(site.world)
+    assert site.watch(25) == ["12"]
+    assert f"one 10.1.0.1:80 listed {condition}: only its fallback check keeps it in service" in site.show()
+    assert "10.1.0.1:80" in read_sd(site, "service=shop&keep_ill=true")
+    site.broken.add("10.1.0.1:80")
+    assert site.watch(1) == ["2"]
+
+
+def test_a_node_in_a_crash_loop_stays_listed():
+    site = Site()
+    for _ in range(3):
+        site.world.kill(ONE)
+        assert site.watch(5) == ["12"]
+        site.world.restart(ONE, keep_snapshot=True)
+        assert site.watch(4) == ["12"]
+    assert "listed flapping" in site.show()[1]
+
+
+@pytest.mark.parametrize("starting", [{}, {"cache": ""}])
+def test_a_leave_takes_a_host_out_for_ten_seconds(starting):
+    site = Site()
+    act(site.world, ONE, "set_starting_checks", starting)
+    site.world.stop(ONE)
+    assert site.watch(9.5) == ["2"]
+    assert site.watch(2) == ["2", "12"]
+
+
+@pytest.mark.parametrize("end", [SimulatedWorld.kill, SimulatedWorld.stop])
+def test_only_the_answers_of_the_service_change(end):
+    def read_others():
+        return (
+            [site.ask_dns(name) for name in ("web.role", "_http._tcp.web.role", "one.node", "other.service")],
+            [read_sd(site, query) for query in ("", "role=web", "keep_ill=true", "service=other")],
+            [site.ask_catalog(path) for path in ("catalog/nodes", "health/service/other")],
+            [Template(name, {}).render(decode_view(site.view), [], "") for name in ("nginx", "hosts")],
+            (open_library(site).members(), open_library(site).discover("http")),
+        )
+
+    site = Site()
+    end(site.world, ONE)
+    site.world.run_until(60)
+    without_check = read_others()
+    assert site.ask_dns("10-1-0-1-5001.addr")[0] == dns.rcode.NXDOMAIN
+    assert site.watch(1) == ["12"]
+    assert read_others() == without_check
+    assert site.ask_dns("10-1-0-1-5001.addr")[1][0].endswith("A 10.1.0.1")
+    checks = json.loads(site.ask_catalog("health/state/any").replace(b",,", b","))
+    passing = {each["CheckID"] for each in checks if (each["Node"], each["Status"]) == ("one", "passing")}
+    assert passing == {"serfHealth", "service:shop:http"}
+    hosts = read_members(decode_view(site.view))
+    assert find_blocker([hosts[str(ONE)], hosts[str(TWO)]], [hosts[str(TWO)]]).startswith("one is ")
+
+
+@pytest.mark.parametrize("end", [SimulatedWorld.kill, SimulatedWorld.stop])
+@pytest.mark.parametrize(
+    "report",
+    [("drain", ""), ("set_health_check_result", "app", "down"), ("set_starting_checks", {"app": ""})],
+)
+def test_the_check_never_overrides_the_last_report(report, end):
+    site = Site()
+    act(site.world, ONE, *report)
+    site.watch(1)
+    end(site.world, ONE)
+    assert site.watch(12) == ["2"]
+    assert site.results.list_targets(ONE) == []
+
+
+def test_each_instance_of_a_host_is_judged_on_its_own():
+    site = Site("services.shop.port_tag=http,redis")
+    act(site.world, ONE, "set_health_check_result", "cache", "down")
+    site.broken.add("10.1.0.2:80")
+    site.watch(1)
+    site.world.kill(ONE)
+    site.world.stop(TWO)
+    site.watch(12)
+    assert read_sd(site, "service=shop") == ["10.1.0.1:80", "10.1.0.2:6379"]
+    assert read_sd(site, "service=shop&port_tag=redis") == ["10.1.0.2:6379"]
+    assert "two 10.1.0.2:80 left out left" in site.show()
+
+
+@pytest.mark.parametrize(
+    "remove",
+    [
+        pytest.param(lambda site: act(site.world, OWN, "retire", ONE), id="retired"),
+        pytest.param(lambda site: act(site.world, OWN, "block", ONE), id="blocked"),
+        pytest.param(lambda site: site.add(Address("10.1.0.3", 5001), "one", "db"), id="replaced"),
+        pytest.param(lambda site: site.add(ONE, "new", "db"), id="displaced"),
+        pytest.param(lambda site: site.add(Address(ONE.host, 5002), "new", "db"), id="port taken over"),
+    ],
+)
+def test_a_removed_host_does_not_come_back(remove):
+    site = Site()
+    site.world.kill(ONE)
+    assert site.watch(5) == ["12"]
+    remove(site)
+    site.world.run_until(60)
+    assert site.watch(2) == ["2"]
+
+
+def test_a_final_leave_is_final():
+    site = Site()
+    actor = site.world.nodes[ONE]
+    site.world.apply_output(actor, actor.node.handle_stop(site.world.read_clock(actor), is_final=True))
+    site.world.kill(ONE)
+    assert site.watch(12) == ["2"]
+
+
+def test_a_host_without_the_required_certificate_is_not_contacted():
+    site = Site("services.shop.certified=true")
+    site.world.kill(ONE)
+    assert site.watch(5) == [""]
+    assert site.results.list_targets(ONE) == []
+
+
+def test_saved_hosts_stay_listed_while_they_are_unconfirmed_and_missing():
+    site = Site()
+    site.world.stop(OWN)
+    site.world.network.filters.append(isolate({OWN}))
+    site.world.restart(OWN, keep_snapshot=True)
+    site.observe()
+    assert site.watch(1) == ["12"]
+    assert "listed unconfirmed" in site.show()[1]
+    assert site.watch(30) == ["12"]
+    assert "listed dead" in site.show()[1]
+
+
+def test_a_tombstone_does_not_expire_while_it_is_checked():
+    site = Site("blacklist.forget_after_s=5")
+    site.world.kill(ONE)
+    assert site.watch(15) == ["12"]
+    site.results.services = []
+    assert site.watch(4) == ["2"]
+    assert site.blacklist() == []
+
+
+def test_a_generated_file_keeps_its_order_and_unique_names():
+    site = Site()
+    site.add(Address("10.1.0.3", 5001), "one")
+    site.world.run_until(80)
+    site.world.kill(ONE)
+    assert site.watch(5) == ["123"]
+    view = decode_view(site.view)
+    text = Template("haproxy", {}, "shop").render(view, [], "")
+    _, names, addresses, _ = zip(
+        *(line.split() for line in text.splitlines() if "server" in line), strict=True
+    )
+    assert ([*addresses], len({*names})) == (read_servers(text), 3)
+    assert [member.id for member in members_from_view(view)[1]] == [str(ONE)]
+
+
+def test_a_drain_does_not_claim_that_the_host_keeps_the_traffic():
+    site = Site("tags.role=web", "tags.http=80")
+    site.world.network.filters.append(isolate({OWN}))
+    act(site.world, OWN, "drain", "")
+    assert site.watch(15) == ["12"]
+    assert "service shop" not in str(list_drain_warnings(site.members(), site.blacklist()))
+
+
+def test_the_hosts_of_a_service_without_instances_are_named():
+    def read_problem():
+        return next(each for each in read_problems(site) if each.subject == "shop")
+
+    site = Site()
+    site.world.stop(ONE)
+    site.world.stop(TWO)
+    site.world.run_until(60)
+    heading, advice = site.show()
+    assert heading == "shop (role=web at port http): one and two have left"
+    assert "services.shop.fallback_check" in advice
+    assert (read_problem().detail, read_problem().remedy) == ("one and two have left", advice)
+    act(site.world, OWN, "block", TWO)
+    assert read_problem().detail == "one has left; two has been blocked"
+    for host in (ONE, TWO):
+        act(site.world, OWN, "retire", host)
+    assert read_problem().detail == "no member matches role=web at port http"

@@ -1,0 +1,180 @@
+"""Fallback checks on real daemons: when they run, what removes an instance, and what a restart keeps."""
+
+from contextlib import ExitStack
+
+import pytest
+
+from gossip.common.util.child_process import SpawnResourceError
+from gossip.core.fallback_events import FallbackAbandoned, FallbackFailed
+from gossip.features.checks import fallback
+from gossip.process.wiring import open_checks
+from gossip.server.problems.cluster_state import report_services
+from tests.support.application import Application
+from tests.support.peers import ON_LOOPBACK, free_addresses
+from tests.support.polling import wait_until
+from tests.support.services import configure, get, serving_http
+
+pytestmark = ON_LOOPBACK
+SHOP = "services.shop={port_tag=['http', 'http2'], fallback_check='http://{address}/health'}"
+
+
+class Site:
+    """A balancer's node with a data directory, and a web host."""
+
+    def __init__(self, start, directory, stack):
+        self._start = start
+        self._directory = directory
+        self.stack = stack
+        self.addresses = free_addresses(2)
+        self.app = stack.enter_context(Application())
+        self.start_balancer()
+        self.start_web()
+
+    def start_balancer(self):
+        self.lb = self._start(self.addresses[0], data_dir=str(self._directory))
+        configure(self.lb, SHOP, "suspicion.first_answer_s=60", "suspicion.refused_s=0.1")
+        open_checks(self.lb.daemon, self.lb.daemon.config.current)
+        self.stack.callback(self.lb.daemon.features.close)
+
+    def restart_balancer(self):
+        self.lb.shut_down()
+        self.lb.daemon.features.close()
+        self.start_balancer()
+
+    def start_web(self):
+        self.web = self._start(
+            *reversed(self.addresses), name="web", tags={"http": str(self.app.server_port)}
+        )
+        wait_until(lambda: len(self.lb.states()) == 2 and not self.lb.daemon.readiness.why_not_discoverable())
+
+    def crash_web(self):
+        self.web.vanish()
+        self.wait_for("listed")
+
+    def count_listed(self):
+        return report_services(self.lb.daemon)[0].listed
+
+    def list_events(self):
+        names = (event.log_name for event in self.lb.log.events)
+        return [name.removeprefix("fallback_") for name in names if name.startswith("fallback_")]
+
+    def wait_for(self, event):
+        wait_until(lambda: self.list_events()[-1:] == [event], lambda: f"{event} after {self.list_events()}")
+
+    def assert_no_requests(self):
+        """Fail if a check runs while the node completes ten rounds, which is many intervals."""
+        requests = len(self.app.paths)
+        last_round = self.lb.daemon.status().round + 10
+        wait_until(lambda: self.lb.daemon.status().round >= last_round)
+        assert len(self.app.paths) == requests
+
+
+@pytest.fixture
+def site(start, tmp_path, monkeypatch):
+    for name, value in {"_INTERVAL_S": 0.02, "_TIMEOUT_S": 60, "_RETRY_MIN_S": 60}.items():
+        monkeypatch.setattr(fallback, name, value)
+    with ExitStack() as stack:
+        yield Site(start, tmp_path, stack)
+
+
+def test_checks_run_only_while_the_node_is_gone(site):
+    site.assert_no_requests()
+    site.app.status = 302
+    site.crash_web()
+    with serving_http(site.lb) as port:
+        assert 'gossipd_service_fallback_instances{service="shop"} 1.0' in get(port, "/metrics").body
+    site.start_web()
+    site.wait_for("ended")
+    site.assert_no_requests()
+    assert (site.list_events(), {*site.app.paths}) == (["listed", "ended"], {"/health"})
+
+
+def test_one_slow_or_bad_answer_is_forgiven_but_a_hang_is_not(site, monkeypatch):
+    site.crash_web()
+    site.app.script = [500, 200, 500]
+    site.app.wait_for_requests(5)
+    monkeypatch.setattr(fallback, "_TIMEOUT_S", 1.0)
+    site.app.wait_for_requests(2)
+    site.app.script = [None]
+    site.app.wait_for_requests(3)
+    assert site.list_events() == ["listed"]
+    monkeypatch.setattr(fallback, "_RETRY_MIN_S", 0.1)
+    monkeypatch.setattr(fallback, "_RETRY_UNTIL_S", 0.0)
+    site.app.status = None
+    site.wait_for("ended")
+    assert site.count_listed() == 0
+    assert [each.reason for each in site.lb.log.of_type(FallbackFailed)] == ["no answer within 0.1 s"]
+    site.app.status = 200
+    site.wait_for("listed")
+    assert site.count_listed() == 1
+
+
+def test_a_changed_setting_applies_without_a_gap(site):
+    site.crash_web()
+    configure(site.lb, "services.shop.fallback_check=http://{address}/ready")
+    wait_until(lambda: "/ready" in site.app.paths)
+    assert site.list_events() == ["listed"]
+    configure(site.lb, "services.shop.fallback_check=")
+    site.wait_for("ended")
+    assert site.count_listed() == 0
+    configure(site.lb, "services.shop.fallback_check=tcp://{address}")
+    site.wait_for("listed")
+
+
+def test_a_restarted_node_awaits_its_first_results(site):
+    site.crash_web()
+    site.app.may_answer.clear()
+    site.restart_balancer()
+    assert "first fallback checks of 1 host" in site.lb.daemon.readiness.why_incomplete()
+    site.app.may_answer.set()
+    wait_until(lambda: site.lb.daemon.readiness.why_incomplete() is None)
+    assert site.count_listed() == 1
+
+
+@pytest.mark.parametrize("is_url_corrected", [False, True])
+def test_an_abandoned_host_stays_out_across_a_reload_and_a_restart(site, monkeypatch, is_url_corrected):
+    monkeypatch.setattr(fallback, "_ABANDON_S", 0.2)
+    site.crash_web()
+    site.app.status = 404
+    wait_until(lambda: site.lb.log.of_type(FallbackAbandoned))
+    site.app.status = 200  # a stranger
+    configure(site.lb, "services.shop.consul_tags=new")
+    site.assert_no_requests()
+    site.restart_balancer()
+    site.assert_no_requests()
+    assert site.count_listed() == 0
+    if is_url_corrected:
+        configure(site.lb, "services.shop.fallback_check=http://{address}/ready")
+        site.wait_for("listed")
+    else:
+        site.start_web()
+        site.crash_web()
+    assert site.count_listed() == 1
+
+
+def test_a_host_is_not_abandoned_while_one_of_its_instances_passes(site, monkeypatch):
+    monkeypatch.setattr(fallback, "_ABANDON_S", 0.05)
+    second = site.stack.enter_context(Application())
+    site.web.daemon.set_tags({"http2": str(second.server_port)})
+    wait_until(lambda: site.count_listed() == 2)
+    site.crash_web()
+    second.status = 500
+    second.wait_for_requests(10)
+    assert site.count_listed() == 1
+    second.status = 200
+    wait_until(lambda: site.count_listed() == 2)
+
+
+def test_a_local_shortage_keeps_the_last_result_for_a_while(site, monkeypatch):
+    attempts = []
+
+    def run_out(*arguments):
+        attempts.append(arguments)
+        raise SpawnResourceError("descriptors")
+
+    site.crash_web()
+    monkeypatch.setattr(fallback, "run_check", run_out)
+    wait_until(lambda: len(attempts) > 3)
+    assert site.count_listed() == 1
+    monkeypatch.setattr(fallback, "STALE_RESULT_S", 0.0)
+    site.wait_for("ended")
