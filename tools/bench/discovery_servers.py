@@ -99,13 +99,6 @@ class ServiceFleet(SyntheticFleet):
         """Announce that a member is drained."""
         self.publish(self._sign(member, HealthFailure(int(time()), "drained", drained="")))
 
-    def crash(self) -> None:
-        """End all members at once, without a leave."""
-        while self._listeners:
-            self._listeners.popitem()[1].close()
-        for sock in list(self._streams):
-            sock.shutdown(socket.SHUT_RDWR)
-
     def leave(self, members: Sequence[Entry]) -> None:
         """Let members leave gracefully, one after another."""
         for member in members:

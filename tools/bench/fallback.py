@@ -1,7 +1,7 @@
 """Benchmark fallback checks: `python -m tools.bench.fallback`.
 
-All members of a service crash at once. Half of their applications keep answering, and the others accept
-connections but hang, which costs a check the most time. The CPU figure is that of the whole node, within the
+The nodes of a service leave within two seconds. Half of their applications keep answering, and the others
+hang, which costs a check the most time. The CPU figure is that of the whole node, within the
 minute for which it still checks the hung half. Afterwards, some working applications begin to fail.
 """
 
@@ -18,6 +18,7 @@ from gevent.server import StreamServer
 
 from gossip.common.util import terminal
 from gossip.common.util.system import raise_open_files_limit
+from gossip.core.views.selection import DEPARTED_S
 from gossip.lab.load.target import synthetic_members
 from gossip.lab.load.usage import read_cpu_s
 from gossip.server.net.server import open_listening_socket
@@ -53,10 +54,10 @@ class _Applications:
         working = {ip for ip, each in self.statuses.items() if each == 200}
         began = monotonic()
         while monotonic() < began + _TIMEOUT_S:
-            targets = json.loads(node.fetch("/sd?service=s0")[1])
+            targets = json.loads(node.fetch("/sd?service=s1")[1])
             listed = {each["targets"][0].partition(":")[0] for each in targets}
             if missing := working - listed:
-                raise BenchError(f"{len(missing)} working instances were not listed")
+                raise BenchError(f"{len(missing)} working instances were not listed, such as {min(missing)}")
             if listed == working:
                 return monotonic() - began
             gevent.sleep(_POLL_S)
@@ -66,11 +67,14 @@ class _Applications:
 def measure(instances: int) -> str:
     """Return a row of the table for a service of this size, which must be at least 40."""
     raise_open_files_limit()
-    fleet = ServiceFleet(synthetic_members(instances, int(time())), instances)
-    ips = [member.address.host for member in fleet.members]
+    fleet = ServiceFleet(synthetic_members(2 * instances, int(time())), instances)
+    lost = fleet.members[instances:]  # the others relay their leaves
+    ips = [member.address.host for member in lost]
     applications = _Applications(ips)
-    with run_gossipd(fleet, "services.s0.fallback_check=http://{address}/health") as node:
-        fleet.crash()
+    with run_gossipd(fleet, "services.s1.fallback_check=http://{address}/health") as node:
+        applications.statuses.update(dict.fromkeys(ips[::2]))
+        fleet.leave(lost)
+        gevent.sleep(DEPARTED_S + 1)
         applications.fail(ips[::2], None, node)
         cpu_s = read_cpu_s(node.pid)
         gevent.sleep(_WINDOW_S)
