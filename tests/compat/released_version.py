@@ -127,6 +127,13 @@ class Version0120(Released):
     program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
+class Version0130(Released):
+    """A node of version 0.13.0."""
+
+    commit = "a65c9191"
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
+
+
 ALL_RELEASED = (
     Released,
     LaterReleased,
@@ -138,6 +145,7 @@ ALL_RELEASED = (
     Version0100,
     Version0110,
     Version0120,
+    Version0130,
 )
 PREVIOUS = ALL_RELEASED[-1]
 # The appendix of PROTOCOL.md has rules for "X and earlier", which any older release exercises too. Only
