@@ -17,11 +17,10 @@ from typing import Any, Final
 from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
 from gossip.lab.load.target import HOST, process_group
 
-# The release with which every benchmark compares this checkout. It is pinned: against a baseline that moved
-# with each release, small losses would add up without ever missing a target. The variable selects another
-# release for one run.
-BASELINE_VERSION: Final = os.environ.get("GOSSIPD_BASELINE") or "0.11.0"
-_BASELINE_COMMITS: Final = {"0.11.0": "2d92441f", "0.12.0": "65729dd5"}
+_BASELINE_COMMITS: Final = {"0.11.0": "2d92441f", "0.12.0": "65729dd5", "0.13.0": "a65c9191"}  # oldest first
+# The release with which every benchmark compares this checkout: by default, the latest. An earlier one shows
+# whether small losses have added up over several releases.
+BASELINE_VERSION: Final = os.environ.get("GOSSIPD_BASELINE") or list(_BASELINE_COMMITS)[-1]
 _ARCHIVES: Final = GOSSIPD_SCRIPT.parent / "tests/compat/released"
 
 

@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from tests.compat.released_version import PREVIOUS, run_there
 from tests.support.processes import ROOT
 
 _UNPACK = "import pathlib, sys, tools.launcher as tool; tool.unpack_baseline(pathlib.Path(sys.argv[1]))"
@@ -17,9 +18,17 @@ def unpack(wanted, directory):
     return subprocess.run(command, cwd=ROOT, env=env, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.parametrize(("wanted", "version"), [("", "0.11.0"), ("0.12.0", "0.12.0")])
-def test_the_variable_selects_the_release(wanted, version, tmp_path):
-    assert unpack(wanted, tmp_path).stderr == ""
+def test_the_default_is_the_latest_frozen_release(tmp_path):
+    assert unpack("", tmp_path).stderr == ""
+    (directory,) = tmp_path.iterdir()
+    latest = run_there(PREVIOUS.commit, "-c", "from gossip.version import __version__; print(__version__)")
+    assert directory.name == latest.strip()
+    assert f'__version__ = "{directory.name}"' in (directory / "gossip/version.py").read_text()
+
+
+@pytest.mark.parametrize("version", ["0.11.0", "0.12.0"])
+def test_the_variable_selects_the_release(version, tmp_path):
+    assert unpack(version, tmp_path).stderr == ""
     assert f'__version__ = "{version}"' in (tmp_path / version / "gossip/version.py").read_text()
 
 

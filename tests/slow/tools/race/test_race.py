@@ -17,7 +17,7 @@ import pytest
 
 from tests.support.processes import ROOT
 from tools import doc_tables
-from tools.launcher import write_credentials
+from tools.launcher import BASELINE_VERSION, write_credentials
 from tools.observations import Observation
 from tools.race import runner
 from tools.race import table as race_table
@@ -40,6 +40,7 @@ from tools.race.systems import (
 )
 from tools.race.table import RaceResult, format_manual_tables, format_report, format_summary, publish
 
+_RELATIVE = f"relative to release {BASELINE_VERSION}"
 A, B, C = "127.0.0.1:21001", "127.0.0.1:21002", "127.0.0.1:21003"
 LIFECYCLE = {
     "joined": [0.25],
@@ -154,8 +155,8 @@ def test_ratios_need_the_other_column_in_the_same_run() -> None:
         RaceResult(system("gossipd", 0), 20, {"crowd_cpu": [100]}),
     ]
     rows = format_report([stuck, *others], 200).split("\n")
-    assert "| idle CPU, relative to release 0.11.0 | 1.50 MISSED | - | at most 1.30 |" in rows
-    assert "| detection of `kill -9`, relative to release 0.11.0 | 0.80 | - | at most 1.10 |" in rows
+    assert f"| idle CPU, {_RELATIVE} | 1.50 MISSED | - | at most 1.30 |" in rows
+    assert f"| detection of `kill -9`, {_RELATIVE} | 0.80 | - | at most 1.10 |" in rows
     assert (
         "| CPU time of the mass start, relative to plaintext | 5.0 MISSED | 1.0 | with TLS at most 4.0 |"
         in rows
@@ -178,7 +179,7 @@ def test_memory_is_compared_with_the_baseline_and_with_plaintext() -> None:
         RaceResult(system("gossipd with a secret", 1), 20, {"rss_mib": [47.5]}),
     ]
     rows = format_report(results, 0).split("\n")
-    assert "| idle memory, relative to release 0.11.0 | 1.10 MISSED | - | at most 1.05 |" in rows
+    assert f"| idle memory, {_RELATIVE} | 1.10 MISSED | - | at most 1.05 |" in rows
     assert "| idle memory, in addition to plaintext | - | 3.5 MiB MISSED | with TLS at most 3.0 MiB |" in rows
 
 
@@ -193,7 +194,7 @@ def test_forming_a_cluster_has_a_target_with_and_without_a_secret():
     assert (
         "| 3.2 s (3.4 s) MISSED | 0.2 s | 7.7 s (19 s) | 2.2 s (9 s) | in plaintext at most 3 s |" in report
     )
-    assert "relative to release 0.11.0 | 16.00 | 3.50 MISSED | with TLS at most 1.50 |" in report
+    assert f"{_RELATIVE} | 16.00 | 3.50 MISSED | with TLS at most 1.50 |" in report
 
 
 def test_detection_is_compared_with_the_baseline(monkeypatch, capsys):
@@ -201,18 +202,16 @@ def test_detection_is_compared_with_the_baseline(monkeypatch, capsys):
         assert Path(next(part for part in racer.command(A, B, Path()) if part.endswith(".py"))).is_file()
         return (
             {"killed": [2.0], "stopped": [5.0]}
-            if "0.11.0" in racer.name
+            if BASELINE_VERSION in racer.name
             else {"killed": [2.1], "stopped": [6.0]}
         )
 
     monkeypatch.setattr(runner, "measure_lifecycle", measure)
     assert runner.main(["--only-detection", "--modes", "plaintext"]) == 0
     rows = capsys.readouterr().out.splitlines()
-    assert "|  | gossipd, 20 nodes | gossipd 0.11.0, 20 nodes | target |" in rows
-    assert "| detection of `kill -9`, relative to release 0.11.0 | 1.05 | at most 1.10 |" in rows
-    assert (
-        "| detection of a frozen process, relative to release 0.11.0 | 1.20 MISSED | at most 1.10 |" in rows
-    )
+    assert f"|  | gossipd, 20 nodes | gossipd {BASELINE_VERSION}, 20 nodes | target |" in rows
+    assert f"| detection of `kill -9`, {_RELATIVE} | 1.05 | at most 1.10 |" in rows
+    assert f"| detection of a frozen process, {_RELATIVE} | 1.20 MISSED | at most 1.10 |" in rows
 
 
 @pytest.mark.parametrize("name", ["gossipd", "Serf"])
