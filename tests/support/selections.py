@@ -106,6 +106,8 @@ BY_STATE = {
     "db-1 http": "",
     "db-1 cache dead left": "",
 }
+# In the web UI, every word that is neither a name nor a state must match. In commands, they are alternatives.
+BY_STATE_IN_COMMANDS = BY_STATE | {"http quota": "broker idle slow", "db-1 http": "broker idle slow"}
 
 
 def build_node_with_states():

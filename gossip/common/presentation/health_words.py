@@ -7,10 +7,11 @@ one, so a filter must not depend on the printed text.
 from __future__ import annotations
 
 import re
-from collections.abc import Set
+from collections.abc import Iterable, Set
 from typing import Final
 
 from gossip.common.presentation.member_text import is_unhealthy
+from gossip.common.util.slices import in_slices
 from gossip.core.views.check_rules import list_unexcused_checks
 from gossip.core.views.models import MemberView
 
@@ -55,6 +56,13 @@ def find_health_words(view: MemberView) -> Set[str]:
     if checks or view.more_failing or "unhealthy" in states:
         states.add("failing")
     return states | (checks - HEALTHY_WORDS)  # a failing check that is named `ok` is no sign of health
+
+
+def find_failing_checks(hosts: Iterable[MemberView]) -> set[str]:
+    """Return the words for the checks that fail on any of `hosts`, unless they are also `STATE_WORDS`."""
+    return {
+        word for view in in_slices(hosts) if view.failing for word in find_health_words(view)
+    } - STATE_WORDS
 
 
 def _find_problems(view: MemberView) -> set[str]:

@@ -85,9 +85,11 @@ class Selector(NamedTuple):
     def select(self, hosts: Sequence[_Host], *, allow_parts: bool = False) -> list[_Host]:
         """Return the selected hosts, in the given order. Only commands that list may `allow_parts`."""
         if self.names:
-            hosts = _unite(hosts, [select_named(hosts, name, allow_parts=allow_parts) for name in self.names])
+            hosts = unite_subsets(
+                hosts, [select_named(hosts, name, allow_parts=allow_parts) for name in self.names]
+            )
         for alternatives in self.group_tags():
-            hosts = _unite(hosts, [term.select(hosts) for term in alternatives])
+            hosts = unite_subsets(hosts, [term.select(hosts) for term in alternatives])
         return list(hosts)
 
     def group_tags(self) -> list[list[TagTerm]]:
@@ -216,7 +218,7 @@ def compile_pattern(pattern: str) -> Callable[[str], object]:
     return re.compile(translate(pattern.replace("[", "[[]"))).match
 
 
-def _unite(hosts: Sequence[_Host], subsets: Sequence[Sequence[_Host]]) -> Sequence[_Host]:
+def unite_subsets(hosts: Sequence[_Host], subsets: Sequence[Sequence[_Host]]) -> Sequence[_Host]:
     """Return the `hosts` that are in any subset. Rows cannot be hashed, and two may share an address."""
     if len(subsets) == 1:
         return subsets[0]

@@ -1,8 +1,20 @@
-"""How 0.11.0 read a selection, and when that reading still applies.
+"""How `members`, `watch`, `history` and `retire` read the bare words of a selection.
 
-Up to 0.11.0, each word narrowed what the previous ones had left, so `members 'web-*' '*-1'` listed only
-web-1. Scripts rely on that. So `members`, `history` and `retire` narrow first, and read the words as
-alternatives only if that leaves nobody, as for `web-1 db-1`.
+This reading is frozen. A word can be a host or a check, so any better guess changes the result of somebody's
+script. A new way to select is an option, like `members --health`.
+
+First, each word narrows what the previous ones have left: `members 'web-*' '*-1'` lists only web-1. If that
+leaves nobody, as for `web-1 db-1`, the words are alternatives, as in any `Selector`.
+
+In `members` and `watch`, a word that names no host selects by health. If it is no state or known check
+either, it may be a host that has not joined, or a check that passes everywhere. `selection.py` decides by
+the harm of a wrong guess:
+
+- A question about trouble hides no host in trouble. States and checks are alternatives, so `http disk` and
+  `dead disk` list the hosts that match either word, even if one host matches both or disk is unknown.
+- A question about health does not pass for an unknown host. `db-1 healthy` and `cache dead` list nobody.
+
+The price is that `db-1 http` and `dead db-1` ignore an unknown db-1, with a warning.
 """
 
 from __future__ import annotations
@@ -42,8 +54,8 @@ def select_for_listing(
     narrow: Callable[[], Listing[_Row]],
     unite: Callable[[], Listing[_Row]],
 ) -> Listing[_Row]:
-    """Return 0.11.0's result, from `narrow`, or else the result of `unite`. Raise SelectorError."""
-    # In 0.11.0, `KEY!=` held for every host, which is no result to keep.
+    """Return the result of `narrow` or, if that has no rows, of `unite`. Raise SelectorError."""
+    # Narrowing would read `KEY!=` as the absence of a tag named `KEY!`, which holds for every host.
     if all(term.is_literal_in(hosts) for term in selector.tags if term.is_negated and not term.value):
         narrowed = narrow()
         if narrowed.rows:
@@ -53,7 +65,7 @@ def select_for_listing(
 
 
 def narrow_members(members: Sequence[MemberView], word: str) -> list[MemberView]:
-    """Return the members that one word selected in 0.11.0, where a pattern matched no address."""
+    """Return the members that one word leaves. A pattern matches names, but no address."""
     if "=" in word:
         return narrow_by_tag(members, parse_tag_term(word))
     matches = compile_pattern(word)
@@ -70,7 +82,7 @@ def narrow_members(members: Sequence[MemberView], word: str) -> list[MemberView]
 
 
 def narrow_by_tag(members: Sequence[MemberView], term: TagTerm) -> list[MemberView]:
-    """Return the members that a term selected in 0.11.0, where `!` and a second `=` were part of the tag."""
+    """Return the members that a term leaves, taking `!` and a second `=` for a part of the tag."""
     return term.read_literally()._replace(is_pattern=term.is_pattern).select(members)
 
 

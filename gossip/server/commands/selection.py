@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Sequence
+from collections.abc import Callable, Iterable, Sequence, Set
+from functools import partial
 from typing import Final
 
 from gossip.common.presentation.health_words import (
     HEALTHY_WORDS,
     STATE_WORDS,
+    find_failing_checks,
     find_health_words,
     is_short_for_name,
 )
@@ -19,6 +21,7 @@ from gossip.common.usage.selector import (
     parse_selector,
     read_ip,
     select_named,
+    unite_subsets,
 )
 from gossip.common.util.slices import in_slices
 from gossip.core.text import format_count, normalize_text, printable
@@ -34,19 +37,22 @@ _PARTIAL_MATCH_HINT: Final = "add '*' to list the hosts that match the other wor
 
 
 def list_members(
-    members: Sequence[MemberView], words: Sequence[str], tags: Sequence[str] = (), checks: Container[str] = ()
+    members: Sequence[MemberView],
+    words: Sequence[str],
+    tags: Sequence[str] = (),
+    checks: Iterable[str] = (),
+    *,
+    are_named: bool = False,
 ) -> Listing[MemberView]:
-    """Return the members that `words` and `--tag` values select. Raise SelectorError.
+    """Return the members that `words` and `--tag` values select; see `narrowing`. Raise SelectorError.
 
     `checks` names this node's health checks. Those of other hosts are known only while they fail.
+    `are_named` says that `--name` has already selected the `members`.
     """
     selector = parse_selector(words, tags)
-    return select_for_listing(
-        selector,
-        members,
-        narrow=lambda: _narrow_members(members, selector, [*tags, *words]),
-        unite=lambda: _unite_members(members, selector, checks),
-    )
+    unite = partial(_unite_members, members, selector, checks, are_named=are_named)
+    narrow = partial(_narrow_members, members, selector, [*tags, *words], unite)
+    return select_for_listing(selector, members, narrow=narrow, unite=unite)
 
 
 def describe_empty_list(searched: int, words: Sequence[str]) -> str:
@@ -79,26 +85,40 @@ def list_history(
 
 
 def _narrow_members(
-    members: Sequence[MemberView], selector: Selector, words: Sequence[str]
+    members: Sequence[MemberView],
+    selector: Selector,
+    words: Sequence[str],
+    unite: Callable[[], Listing[MemberView]],
 ) -> Listing[MemberView]:
     states = _find_states(members, selector.names) if selector.names[1:] else []
     # Several states are alternatives. A single one narrows like any word, without a search of all names.
     alternatives = [word for word in states if states[1:] and not _narrow_by_name(members, word)]
     narrowed = list(members)
     names = []  # without the words about health
+    health_filters = 0
     warning = ""
-    for word in map(normalize_text, words):
+    for word in dict.fromkeys(map(normalize_text, words)):
         if word in alternatives:
-            narrowed = _select_by_health(narrowed, alternatives)
+            if word == alternatives[0]:
+                narrowed = _select_by_health(narrowed, alternatives)
+                health_filters += 1
             continue
         found = _narrow_by_name(narrowed, word)
         if found and word in selector.names:
             names.append(word)
-        if found and word in STATE_WORDS and found != _select_by_word(narrowed, word):
+        if found and word in STATE_WORDS and found != _select_by_health(narrowed, [word]):
             warning = f"{word} matches a host's name, so it does not select by health"
-        if not found and word not in states and _asks_for_healthy(selector):
-            return Listing([])
-        narrowed = found or _narrow_by_health(narrowed, word, members)
+        if not found:
+            if word not in states and _asks_for_healthy(selector):
+                return Listing([])
+            found = _narrow_by_health(narrowed, word, members)
+            health_filters += 1
+        narrowed = found
+    if narrowed and health_filters > 1:
+        # After `http disk`, only the hosts that fail both checks are left. They must not hide the others.
+        united = unite()
+        rows = unite_subsets(members, [narrowed, united.rows])
+        return Listing(list(rows), warning=warning or united.warning)
     is_ambiguous = len(narrowed) < len(members) and may_select_more(Selector(tuple(names), selector.tags))
     return Listing(narrowed, hint=_NARROWED_NOTE if is_ambiguous else "", warning=warning)
 
@@ -115,13 +135,13 @@ def _narrow_by_health(
 ) -> list[MemberView]:
     """Apply a word that names none of the `narrowed` hosts.
 
-    `members web db` means two groups of hosts, also while a web host fails a check named db. As in 0.11.0,
+    `members web db` means two groups of hosts, also while a web host fails a check named db. So
     such a word narrows only if it begins the health column.
     """
-    found = _select_by_word(narrowed, word)
+    found = _select_by_health(narrowed, [word])
     if word in STATE_WORDS or len(narrowed) == len(everyone):
         return found
-    by_column = [view for view in in_slices(found) if _begins_health_column(view, word)]
+    by_column = [view for view in in_slices(found) if _begins_health_column(view, (word,))]
     if len(by_column) < len(found) and narrow_members(everyone, word):
         return by_column
     return found
@@ -137,13 +157,9 @@ def _asks_for_healthy(selector: Selector) -> bool:
 
 
 def _unite_members(
-    members: Sequence[MemberView], selector: Selector, checks: Container[str]
+    members: Sequence[MemberView], selector: Selector, own_checks: Iterable[str], *, are_named: bool
 ) -> Listing[MemberView]:
-    """Return the named hosts that have any of the given states or failing checks.
-
-    An unknown word may be a host that has not joined yet. If no other word names hosts, nobody is listed, or
-    a script that waits with `members db-1 healthy` would get all healthy hosts.
-    """
+    """Return the named hosts that have any of the given states or failing checks."""
     if not may_select_more(selector):
         return Listing([])
     asks_for_healthy = _asks_for_healthy(selector)
@@ -155,16 +171,32 @@ def _unite_members(
     others = [word for word in conditions if word not in states]
     if not found or (others and asks_for_healthy and not selector.names):
         return Listing([])
-    unknown = [word for word in others if word not in checks and not _select_by_word(members, word)]
+    checks = {*own_checks, *find_failing_checks(members)}
+    unknown = [word for word in others if word not in checks and not _select_by_health(members, [word])]
     with_unknown = selector._replace(names=(*selector.names, *unknown))
     warning = with_unknown.describe_idle_words(members, allow_parts=True)
-    if unknown and not selector.names:
+    if not (selector.names or are_named) and _asks_about_unknown_host(conditions, states, unknown, checks):
         return Listing([], warning=f"{warning}; {_PARTIAL_MATCH_HINT}")
     if others:
         # `db healthy` asks for no failing check, and `db unhealthy` for no check other than db.
         wanted = states if asks_for_healthy else [word for word in conditions if word not in _ANY_CHECK]
         found = _select_by_health(found, wanted)
     return Listing(found, warning=warning)
+
+
+def _asks_about_unknown_host(
+    conditions: Sequence[str], states: Sequence[str], unknown: Sequence[str], checks: Set[str]
+) -> bool:
+    """Return whether an `unknown` word means a host that has not joined, rather than a check that passes.
+
+    People name a host before its state, as in `cache dead`. In `dead disk` and `disk http dead`, they list
+    kinds of trouble, and an empty result would hide the hosts that have the other kinds.
+    """
+    if not unknown or not states:
+        return False
+    if any("ok".startswith(state) for state in states):
+        return True
+    return conditions[0] in unknown and checks.isdisjoint(conditions)
 
 
 def _narrow_history(
@@ -215,7 +247,7 @@ def _split_conditions(hosts: Sequence[MemberView], selector: Selector) -> tuple[
         known = (text for host in in_slices(hosts) for text in (host.name, host.address, read_ip(host)))
         return not any(text and _NUMBER.sub("0", text) == shape for text in known)
 
-    conditions = list(filter(is_condition, selector.names))
+    conditions = list(filter(is_condition, dict.fromkeys(selector.names)))
     names = tuple(word for word in selector.names if word not in conditions)
     return selector._replace(names=names), conditions
 
@@ -236,32 +268,28 @@ def _find_states(members: Sequence[MemberView], words: Sequence[str]) -> list[st
     def is_abbreviation(word: str) -> bool:
         if not any(state.startswith(word) for state in STATE_WORDS):
             return False
-        return len(word) >= _ABBREVIATION_MIN or bool(_select_by_word(members, word))
+        return len(word) >= _ABBREVIATION_MIN or bool(_select_by_health(members, [word]))
 
-    return [word for word in words if word in STATE_WORDS or is_abbreviation(word)]
+    return [word for word in dict.fromkeys(words) if word in STATE_WORDS or is_abbreviation(word)]
 
 
 def _select_by_health(members: Sequence[MemberView], words: Sequence[str]) -> list[MemberView]:
-    if len(words) == 1:
-        return _select_by_word(members, words[0])
-    wanted = {id(view) for word in words for view in _select_by_word(members, word)}
-    return [view for view in members if id(view) in wanted] if wanted else []
+    """Return the members for which any word is a state or a failing check, or begins the health column."""
+    wanted = frozenset(words)
+    prefixes = tuple(wanted - STATE_WORDS)
+    has_states = len(prefixes) < len(wanted)
+
+    def matches(view: MemberView) -> bool:
+        if (has_states or view.failing) and not wanted.isdisjoint(find_health_words(view)):
+            return True
+        return bool(prefixes) and _begins_health_column(view, prefixes)
+
+    return list(filter(matches, in_slices(members)))
 
 
-def _select_by_word(members: Sequence[MemberView], word: str) -> list[MemberView]:
-    """Return the members for which `word` is a state or a failing check, or abbreviates the health column."""
-    if word in STATE_WORDS:
-        return [view for view in in_slices(members) if word in find_health_words(view)]
-    return [
-        view
-        for view in in_slices(members)
-        if _begins_health_column(view, word) or (view.failing and word in find_health_words(view))
-    ]
-
-
-def _begins_health_column(view: MemberView, word: str) -> bool:
+def _begins_health_column(view: MemberView, words: tuple[str, ...]) -> bool:
     """A healthy member matches only the start of `ok`, because `members health` looks for a failing check."""
     column = as_text.format_health(view)
     if column == as_text.HEALTHY:
-        return "ok".startswith(word)
-    return column.startswith(word)
+        column = "ok"
+    return column.startswith(words)

@@ -139,7 +139,8 @@ def _members(
     if name:
         matches = compile_pattern(normalize_text(name))
         members = [view for view in in_slices(members) if matches(view.name or "")]
-    members, hint, warning = list_members(members, args, tag, node.config.current.checks)
+    checks = node.config.current.checks
+    members, hint, warning = list_members(members, args, tag, checks, are_named=bool(name))
     typos = (find_filter_typo(each, "--tag ") for each in tag)
     if not members and (typo := next(filter(None, [find_quote_typo(name), *typos]), "")):
         wanted = " and ".join(map(as_text.escape_input, filter(None, [name, *tag])))

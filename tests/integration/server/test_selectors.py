@@ -2,6 +2,8 @@
 
 import json
 import re
+from itertools import permutations
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given
@@ -10,7 +12,7 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from gossip import Refused
-from gossip.common.presentation.health_words import STATE_WORDS, STATES
+from gossip.common.presentation.health_words import HEALTHY_WORDS, STATE_WORDS, STATES, find_health_words
 from gossip.common.presentation.member_text import Label, format_label
 from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.health_tags import FailingCheck
@@ -21,6 +23,7 @@ from gossip.ops.deploy.roll_options import build_parser, parse_arguments
 from gossip.ops.deploy.roll_plan import read_members
 from gossip.ops.follow.command import describe_idle_tags
 from gossip.ops.follow.templates import Template, TemplateError
+from gossip.server.commands import selection
 from gossip.server.commands.line_completion import complete_line
 from gossip.server.commands.overview import build_overview
 from gossip.server.commands.registry import run_command
@@ -29,6 +32,7 @@ from tests.support.processes import ROOT
 from tests.support.rows import decode_view
 from tests.support.selections import (
     BY_STATE,
+    BY_STATE_IN_COMMANDS,
     BY_TAG,
     HOSTS,
     HOSTS_IN_STATES,
@@ -229,7 +233,7 @@ def test_a_literal_tag_stays_literal_while_its_host_is_down():
     assert node.sent[0][2].select(HOSTS) == []
 
 
-@pytest.mark.parametrize(("words", "names"), BY_STATE.items())
+@pytest.mark.parametrize(("words", "names"), BY_STATE_IN_COMMANDS.items())
 def test_a_state_selects_exactly_its_hosts(words, names):
     node = build_node_with_states()
     assert list_names(node, f"members {words}") == watch(words, node) == names
@@ -262,20 +266,62 @@ def test_a_name_that_looks_like_a_state_still_selects_its_host(name):
     ),
     position=st.integers(0, 3),
 )
-def test_an_unknown_name_never_selects_more_than_a_known_one(known, unknown, conditions, position):
+def test_a_question_about_health_never_passes_for_an_unknown_host(known, unknown, conditions, position):
     node = build_node_with_states()
     node.history = [HistoryEntry(0, "dead", host.entry.address, host.name) for host in HOSTS_IN_STATES]
 
-    def select(name):
-        words = " ".join([*conditions[:position], name, *conditions[position:]])
-        return list_names(node, f"members {words}"), list_names(node, f"history {words}"), watch(words, node)
+    follows_state = not {*STATE_WORDS, "dra"}.isdisjoint(conditions[:position])
+    is_about_trouble = HEALTHY_WORDS.isdisjoint(conditions) and (follows_state or "http" in conditions)
+    with_unknown, with_known = (
+        " ".join([*conditions[:position], name, *conditions[position:]]) for name in (unknown, known)
+    )
 
-    for few, many in zip(select(unknown), select(known), strict=True):
-        assert {*few.split()} <= {*many.split()}
+    def selects_more(select):
+        return not {*select(with_unknown).split()} <= {*select(with_known).split()}
+
+    assert not selects_more(lambda words: list_names(node, f"history {words}"))
+    if selects_more(lambda words: watch(words, node)):
+        assert is_about_trouble
+    if selects_more(lambda words: list_names(node, f"members {words}")):
+        assert is_about_trouble
+        assert unknown in run_command(node, f"members {with_unknown}").warning
+
+
+@given(
+    hosts=st.sampled_from(["", "*", "zone!=a"]),
+    first=st.sampled_from(["http", "quota", "dead", "drained", "suspect"]),
+    others=st.lists(st.sampled_from(["http", "quota", "disk", "dead", "left", "drained", "sus"]), max_size=3),
+)
+def test_a_question_about_trouble_lists_the_hosts_of_each_word(hosts, first, others):
+    node = build_node_with_states()
+    names = {name for word in (first, *others) for name in list_names(node, f"members {word}").split()}
+    words = " ".join([hosts, first, *others])
+    assert list_names(node, f"members {words}") == watch(words, node) == " ".join(sorted(names))
+
+
+def fail_checks(host, *checks):
+    failing = tuple(FailingCheck(check, 1, "") for check in checks)
+    return replace(host, unhealthy_reason="a check fails", failing=failing)
+
+
+@pytest.mark.parametrize("check", ["http", "health"])
+@pytest.mark.parametrize("hosts", ["", "*", "web", "role=web", "--tag=role=web", "--name=web-*"])
+def test_failing_hosts_stay_listed_while_a_second_check_passes_and_fails(hosts, check):
+    for failing in ([check], [check, "disk"], ["disk"]):
+        node = build_node([HOSTS[0], fail_checks(HOSTS[1], *failing), fail_checks(HOSTS[2], check)])
+        for words in (*permutations([hosts, check, "disk"]), (hosts, "disk", check, "dead")):
+            assert list_names(node, f"members {' '.join(words)}") == "web-1 web-2"
+
+
+@pytest.mark.parametrize("words", [["healthy", "dead"] * 15, sorted(STATE_WORDS)])
+def test_more_states_do_not_examine_a_host_more_often(words):
+    with patch.object(selection, "find_health_words", wraps=find_health_words) as examine:
+        assert members(" ".join(words)) == join_names(HOSTS)
+    assert examine.call_count == len(HOSTS)
 
 
 def test_an_unknown_name_may_be_the_first_letter_of_a_state():
-    assert members("a healthy") == members("s healthy") == ""
+    assert members("a healthy") == members("s healthy") == members("o cache") == ""
 
 
 def test_two_groups_stay_whole_while_a_check_with_the_name_of_one_fails():
@@ -295,12 +341,15 @@ def test_an_advisory_check_does_not_stand_in_for_the_host_that_it_awaits(words):
 
 
 @pytest.mark.parametrize("options", ["", "--json"])
-def test_an_empty_list_warns_if_one_of_several_problems_exists(options):
+def test_an_unknown_word_is_reported_if_one_of_several_problems_exists(options):
     node = build_node_with_states()
-    for words in ("http disk", "dead disk"):
-        warning = run_command(node, f"members {words} {options}").warning
-        assert warning.startswith("no member matches disk; add '*'")
-        assert list_names(node, f"members {words} '*'") == list_names(node, f"members {words.split()[0]}")
+    for words in ("http disk", "disk http", "dead disk"):
+        assert run_command(node, f"members {words} {options}").warning == "no member matches disk"
+    assert list_names(node, "members disk dead") == ""
+    warning = run_command(node, f"members disk dead {options}").warning
+    assert warning.startswith("no member matches disk; add '*'")
+    for words in ("dead disk", "disk dead '*'", "disk dead --name '*'"):
+        assert list_names(node, f"members {words}") == "lost off"
     for words in ("db-1 healthy", "disk cert", "plain http"):
         assert run_command(node, f"members {words} {options}").warning == ""
 
