@@ -19,6 +19,7 @@ from gossip.core.views.models import MemberView, filter_former_members
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_json, as_text, completion, explain
 from gossip.server.commands.arguments import resolve_host, resolve_node
+from gossip.server.commands.health_option import complete_health, describe_health_typos, filter_by_health
 from gossip.server.commands.registry import (
     ANY,
     ONE,
@@ -99,6 +100,13 @@ def _table(node: NodeApi, args: list[str], *, state: Sequence[str] = (), json: b
             repeatable=True,
             completer=completion.complete_member_tag,
         ),
+        CommandOption(
+            "health",
+            "a state, such as dead, or a failing check; repeatable",
+            "WORD",
+            repeatable=True,
+            completer=complete_health,
+        ),
         CommandOption("suspect", "only members whose last pull failed"),
         CommandOption("alive", "omit members that died or left"),
         CommandOption("gone", "only members that died or left"),
@@ -115,6 +123,7 @@ def _members(
     state: Sequence[str] = (),
     name: str = "",
     tag: Sequence[str] = (),
+    health: Sequence[str] = (),
     suspect: bool = False,
     alive: bool = False,
     gone: bool = False,
@@ -145,6 +154,9 @@ def _members(
     if not members and (typo := next(filter(None, [find_quote_typo(name), *typos]), "")):
         wanted = " and ".join(map(as_text.escape_input, filter(None, [name, *tag])))
         raise UsageError(f"no member has {wanted}: {typo}")
+    if health:  # last, or `db-1 --health healthy` would find db-10 while db-1 is unhealthy
+        members = filter_by_health(members, health)
+        warning = "; ".join(filter(None, [warning, *describe_health_typos(node, health)]))
     yield_if_due()
     if sort:
         members.sort(key=_MEMBER_KEYS[sort])
@@ -157,9 +169,9 @@ def _members(
         return CommandResult((as_json.encode_members(members),), warning=warning)
     if not members:
         # Only a terminal gets the hint, so `members db | grep db` cannot find the word in it.
-        hint = describe_empty_list(searched, [*args, *tag])
+        hint = describe_empty_list(searched, [*args, *tag, *health])
         return CommandResult(("no member matches",), hint=hint, warning=warning)
-    is_filtered = bool(args or state or name or tag or suspect or gone)
+    is_filtered = bool(args or state or name or tag or health or suspect or gone)
     has_times = times or sort in _TIME_COLUMNS
     table = as_text.format_member_table(members, has_times=has_times, may_fold=not is_filtered)
     return CommandResult((*table, *name_conflicts), hint=hint, warning=warning)

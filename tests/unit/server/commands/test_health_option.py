@@ -1,0 +1,84 @@
+"""`members --health` selects by state or failing check, without guesses."""
+
+import json
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from gossip.common.presentation.health_words import STATE_WORDS
+from gossip.core.wire.health_tags import FailingCheck
+from gossip.server.commands.line_completion import complete_line
+from gossip.server.commands.registry import run_command
+from tests.support.selections import BY_STATE, HOSTS, HOSTS_IN_STATES, build_node, build_node_with_states
+
+
+def list_names(node, options):
+    result = run_command(node, f"members {options} --json")
+    assert result.warning == ""
+    return sorted(row["name"] for row in json.loads(result.lines[0]))
+
+
+@pytest.mark.parametrize("word", [*sorted(STATE_WORDS), "quota"])
+def test_a_word_selects_exactly_its_hosts(word):
+    assert list_names(build_node_with_states(), f"--health {word}") == BY_STATE[word].split()
+
+
+@pytest.mark.parametrize("word", ["broker", "htt", "dra", "disk", "health", "healthz"])
+def test_names_abbreviations_and_passing_checks_select_nobody(word):
+    assert list_names(build_node_with_states(), f"--health {word}") == []
+
+
+@given(st.lists(st.sampled_from([*sorted(STATE_WORDS), "http", "quota", "disk"]), min_size=1, max_size=3))
+def test_values_are_alternatives_and_each_host_is_judged_alone(words):
+    hosts = [*HOSTS_IN_STATES, replace(HOSTS[2], name="dead"), replace(HOSTS[3], name="http-1")]
+    options = [f"--health={word}" for word in words]
+    alone = {name for host in hosts for option in options for name in list_names(build_node([host]), option)}
+    assert list_names(build_node(hosts), " ".join(options)) == sorted(alone)
+
+
+def test_a_script_waits_until_its_host_has_joined_and_is_healthy():
+    hosts = [replace(HOSTS[0], name="db-10")]
+    node = build_node(hosts)
+    wait = "--name db-1 --health healthy"
+    assert list_names(node, wait) == []
+    hosts.append(replace(HOSTS[3], unhealthy_reason="db fails", failing=(FailingCheck("db", 1, ""),)))
+    assert list_names(node, wait) == list_names(node, "db-1 --health healthy") == []
+    assert list_names(node, "--tag role=db --health db --health healthy") == ["db-1"]
+    hosts[1] = HOSTS[3]
+    assert list_names(node, wait) == ["db-1"]
+    assert list_names(node, f"{wait} --tag role=lb") == []
+
+
+@pytest.mark.parametrize(
+    ("word", "advice"),
+    [
+        ("dead,left", "--health dead --health left"),
+        ("http*", "one exact word"),
+        ("--json", "one exact word"),
+        ("unhealty", "did you mean unhealthy?"),
+        ("DEAD", "did you mean dead?"),
+    ],
+)
+def test_a_typo_is_reported_unless_a_check_has_that_name(word, advice):
+    node = build_node_with_states()
+    assert advice in run_command(node, ["members", "--health", word]).warning
+    node.config.live.current = replace(node.config.current, checks={word: "exec:true"})
+    assert list_names(node, f"--health {word}") == []
+
+
+@pytest.mark.parametrize(
+    ("typed", "offers"),
+    [
+        ("--he", ["--health "]),
+        ("--health dea", ["dead", "deadlock"]),
+        ("--health dead --health=q", ["--health=quota"]),
+        ("--health ce", ["cert"]),
+        ("--health brok", []),
+    ],
+)
+def test_tab_completes_states_and_checks(typed, offers):
+    node = build_node_with_states()
+    node.config.live.current = replace(node.config.current, checks={"cert": "exec:true"})
+    assert [each.text for each in complete_line(node, f"members {typed}")] == offers
