@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from gossip.common.control.members import TemplateMember
 from gossip.core.views.models import HistoryEntry, MemberView
+from gossip.core.wire.health_tags import FailingCheck
 from gossip.features.shell.watch_view import WatchState, filter_and_sort_rows
 from gossip.ops.deploy.roll import _select_hosts
 from gossip.ops.deploy.roll_options import build_parser, parse_arguments
@@ -21,11 +22,11 @@ _PARSER = build_parser()
 
 
 def select_everywhere(hosts, words):
-    views = [MemberView(state=0, **host) for host in hosts]
+    views = [_build_view(**host) for host in hosts]
     events = []
     node = SimpleNamespace(
-        members=lambda: views,
-        blacklist=list,
+        members=lambda: [view for view in views if view.tombstone_status is None],
+        blacklist=lambda: [view for view in views if view.tombstone_status is not None],
         config=SimpleNamespace(current=SimpleNamespace(checks={})),
         history=[HistoryEntry(0, "joined", view.entry.address, view.name or "") for view in views],
         send_event=lambda name, text, tags: events.append(tags),
@@ -42,6 +43,15 @@ def select_everywhere(hosts, words):
         "retire": _retire(views, words),
         "roll": _roll(views, words),
     }
+
+
+def _build_view(failing=(), **fields):
+    view = MemberView(state=0, failing=tuple(FailingCheck(name, 1, "") for name in failing), **fields)
+    if view.tombstone_status is not None:
+        return replace(view, blacklisted=view.status, tombstone_age_s=1.0)
+    if failing or view.drained is not None:
+        return replace(view, usable=False, unhealthy_reason="out of service")
+    return view
 
 
 def _list(node, command, words):
