@@ -12,6 +12,7 @@ the harm of a wrong guess:
 
 - A question about trouble hides no host in trouble. States and checks are alternatives, so `http disk` and
   `dead disk` list the hosts that match either word, even if one host matches both or disk is unknown.
+  Only `unhealthy` and `failing` are no alternatives to a check: `failing disk` says which check must fail.
 - A question about health does not pass for an unknown host. `db-1 healthy` and `cache dead` list nobody.
 
 The price is that `db-1 http` and `dead db-1` ignore an unknown db-1, with a warning.
