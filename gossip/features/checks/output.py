@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 
 from gossip.common.util.password_redaction import redact_passwords
+from gossip.core.text import MAX_CAUSE_CHARS, printable, shorten_middle
 from gossip.core.wire.health_tags import MAX_REASON_CHARS
 
 OUTPUT_BYTES = 8192
@@ -27,7 +28,6 @@ _WITH_THRESHOLDS = rf"{_LABEL}=[-+\d.U…][^\s|;]*+;[-\d.:~@;]"
 _DATA_WITH_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})*{_WITH_THRESHOLDS}[^|]*+$")
 # The limit on output may cut a quoted label.
 _DATA_WITHOUT_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})+(?:'[^']*+)?$")
-_STATUS_BEFORE_CAUSE = re.compile(r"\b(?:WARNING|CRITICAL|UNKNOWN)\W+\w")
 
 
 def decode_output(output: bytes) -> str:
@@ -59,7 +59,9 @@ def _remove_performance_data(line: str) -> str:
     text = line.rpartition("|")[0]
     if "|" in text:  # a plugin's text has no bar, unlike `12:00 | ERROR | request failed | status=503`
         return line
-    # In `level=error | code=500` and `DB CRITICAL | lag=512s`, the data is the cause, and displaces nothing.
-    if len(line) <= MAX_REASON_CHARS and not _STATUS_BEFORE_CAUSE.search(text):
+    # In `CRITICAL: failed | status=503`, the data is part of the cause. It stays if member lists still show
+    # all of the text, and `checks` the whole line.
+    is_text_whole = shorten_middle(line, MAX_REASON_CHARS).startswith(printable(text.rstrip()))
+    if is_text_whole and len(line) <= MAX_CAUSE_CHARS:
         return line
     return _DATA_WITHOUT_THRESHOLDS.sub("", line)

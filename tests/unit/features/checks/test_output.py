@@ -13,6 +13,8 @@ from gossip.features.checks.runner import run_check
 from tests.support.processes import DEADLINE_S
 
 ReasonOf = Callable[[str], str]
+SHORT_CAUSE = "DB CRITICAL: 98 of 100 used"
+LONG_CAUSE = "DB CRITICAL: the connection pool of the database shop is full, 98 of 100 used"
 
 
 @pytest.fixture
@@ -24,24 +26,35 @@ def reason_of(tmp_path: Path) -> ReasonOf:
     return run
 
 
-@pytest.mark.parametrize("cause", ["DB CRITICAL: 98 of 100 used", "the pool is full, " * 4 + "98 of 100"])
+@pytest.mark.parametrize("cause", [SHORT_CAUSE, LONG_CAUSE])
 @pytest.mark.parametrize(
     "data",
     [
-        "time=0.02s",
-        "users=98",
         "time=1m30s;5;10",
         "time=0.02s postgres=1;90;95;0;100",
-        " time=0,02s;  size=3KB;",
-        "'C: used'=97% 'Bob''s'=U rate=-1.5e-3B/s",
         "time=1s lag=5;@10:20;~:30",
-        "api_token=5 used=3",
         "used=3;4;5 state=broken",
         pytest.param("'a b c d e f g h'=1s " * 500, id="beyond the limit"),
     ],
 )
 def test_performance_data_is_omitted(cause: str, data: str, reason_of: ReasonOf) -> None:
     assert reason_of(f"{cause} | {data}") == cause
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        "time=0.02s",
+        "users=98",
+        " time=0,02s;  size=3KB;",
+        "'C: used'=97% 'Bob''s'=U rate=-1.5e-3B/s",
+        "api_token=5 used=3",
+        "status=503 attempts=3 connect_time=0.02s total_time=9.5s size=0B",
+    ],
+)
+def test_data_without_thresholds_goes_only_if_it_displaces_the_cause(data: str, reason_of: ReasonOf) -> None:
+    assert reason_of(f"{LONG_CAUSE} | {data}") == LONG_CAUSE
+    assert reason_of(f"{SHORT_CAUSE} | {data}") == f"{SHORT_CAUSE} | {data}".replace("token=5", "token=…")
 
 
 @pytest.mark.parametrize("rest", ["rc=2; not mounted", "lag=93s exceeds 30s", "db=UP", "peer=10.0.0.1:80"])
@@ -53,6 +66,7 @@ def test_other_text_after_a_bar_stays(rest: str, reason_of: ReasonOf) -> None:
     "line",
     [
         "2027-01-01 12:00:00,123 | ERROR | app.health | upstream billing request failed | status=503",
+        "CRITICAL: failed | status=503",
         "REPLICATION CRITICAL | lag=512s",
         "MySQL replication - [CRITICAL] | lag=512s",
         "CRITICAL | replication_lag=512s",
