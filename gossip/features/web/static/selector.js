@@ -2,13 +2,26 @@
 
 // As in gossip/common/presentation/health_words.py, which decides each host's `health_words`.
 const STATE_WORDS = "ok healthy unhealthy failing unsteady misbehaving starting drained suspect unreachable flapping distrusted dead left absent missing banned blocked".split(" ");
+const HEALTHY_WORDS = ["ok", "healthy"];
 const ABBREVIATION_MIN = 3;
 
 const searchText = ({ name, address, note, tags }) => [name, address, note, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
+// `HostUnreachable` and `HOST_UNREACHABLE` are two words each.
+const splitWords = (text) => text.replace(/([a-z])([A-Z])/g, "$1 $2").toLowerCase().split(/[^a-z]/);
 
 /** Return whether a state's word begins a word of the host's name: `left` for db-left, not `ok` for broker-1. */
 const isShortForName = (state, { name }) => name.toLowerCase().split(/[^a-z]/).some((part) => part.startsWith(state));
 const hasHealth = (host, word) => host.health_words.includes(word) || host.health_text.startsWith(word);
+
+/**
+ * Return the hosts in a state or, if there are none, those whose note has its word, as in `upstream unreachable`.
+ * A note such as `not healthy` must never make a host pass for healthy.
+ */
+function selectByState(hosts, state) {
+  const inState = hosts.filter((host) => hasHealth(host, state));
+  if (inState.length || HEALTHY_WORDS.includes(state)) return inState;
+  return hosts.filter(({ note }) => splitWords(note).includes(state));
+}
 
 /** Return whether a row contains `word`. The word for a state is not searched for in notes and tags. */
 const contains = (host, word) => hasHealth(host, word) || (STATE_WORDS.includes(word) ? isShortForName(word, host) : searchText(host).includes(word));
@@ -58,18 +71,21 @@ function applyWord(hosts, word) {
   const named = selectNamed(hosts, word);
   if (named.length || resemblesHost(hosts, word)) return ["name", named];
   // Only states are alternatives. Any other word may be a host that has not joined yet, and must select nobody.
+  if (STATE_WORDS.includes(word)) return ["health", selectByState(hosts, word)];
   const inState = hosts.filter((host) => hasHealth(host, word));
   const isAbbreviation = STATE_WORDS.some((each) => each.startsWith(word)) && (word.length >= ABBREVIATION_MIN || inState.length > 0);
-  if (STATE_WORDS.includes(word) || isAbbreviation) return ["health", inState];
+  if (isAbbreviation) return ["health", inState];
   return [`text ${word}`, hosts.filter((host) => contains(host, word))];
 }
 
 /** Return the hosts whose rows contain all the lower-case `words` (of states, any one) or, if there are none, those that the words select. */
 export function selectHosts(hosts, words) {
   const states = words.filter((word) => STATE_WORDS.includes(word) && !hosts.some((host) => isShortForName(word, host)));
-  const matches = (host, word) => (states.includes(word) ? states.some((state) => hasHealth(host, state)) : contains(host, word));
+  const byState = new Map(words.filter((word) => STATE_WORDS.includes(word)).map((state) => [state, new Set(selectByState(hosts, state))]));
+  const matchesWord = (host, word) => contains(host, word) || byState.get(word)?.has(host);
+  const matches = (host, word) => (states.includes(word) ? states : [word]).some((each) => matchesWord(host, each));
   // A phrase from a note may include a state's word, as in `no space left`.
-  const hasPhrase = (host) => words.length > states.length && host.note.toLowerCase().includes(words.join(" "));
+  const hasPhrase = (host) => words.some((word) => !byState.has(word)) && host.note.toLowerCase().includes(words.join(" "));
   const containing = hosts.filter((host) => hasPhrase(host) || words.every((word) => matches(host, word)));
   if (containing.length) return containing;
   const groups = new Map();

@@ -21,6 +21,16 @@ STATIC = ROOT / "gossip/features/web" / "static"
 _MEMBERS, _DEAD = 1000, 700
 _EXAMPLE_HOSTS = range(len(HOSTS))
 _ALL_STATES = range(1)
+_NOTES = {
+    "web-1": "api: upstream unreachable",
+    "web-2": "api: not healthy, not ok, deadline passed",
+    "db-1": "sync: HostUnreachable, replica unhealthy",
+    "healthy-eating": "",
+    "blocked-ads": "",
+    "mq-1": "queue: blocked",
+}
+_WITH_NOTES = tuple(range(len(_NOTES)))
+_NONE_HEALTHY = _WITH_NOTES[:3]
 _KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 _OVER = "() => document.documentElement.scrollWidth - document.documentElement.clientWidth"
 
@@ -106,6 +116,11 @@ def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
         node = build_node_with_states()
         node.config.change("notify.left_after_s=60")
         machines = to_builtins([*build_host_rows(node, read_alerting_state(node, 1000), 1000).values()])
+    elif getattr(request, "param", None) in (_WITH_NOTES, _NONE_HEALTHY):
+        for row, (name, note) in zip(machines, _NOTES.items(), strict=False):
+            row.update(name=name, note=note, tags={})
+            if note:
+                row.update(health_text="unhealthy", health_words=["unhealthy", "failing"])
     elif len(machines) == 2:
         machines[-1]["tags"] = {"role": "db"}
     elif len(machines) == 4:
@@ -252,6 +267,31 @@ def test_the_filter_selects_as_the_commands_do_and_still_searches_the_text(page:
     for words, names in [*list_selections("web"), *searches, ("lb db healthy", "db-1 lb-1")]:
         page.fill("#filter", words)
         assert sorted(page.locator("tbody tr[id] th").all_text_contents()) == names.split(), words
+
+
+@pytest.mark.parametrize("page", [_WITH_NOTES], indirect=True)
+def test_a_state_that_no_host_is_in_is_searched_for_in_the_reasons(page: Page) -> None:
+    searches = {
+        "unreachable": "db-1 web-1",
+        "web unreachable": "web-1",
+        "web-* unreachable": "web-1",
+        "zone!=z1 dead unreachable": "db-1 web-1",
+        "blocked": "blocked-ads mq-1",
+        "dead": "",
+        "cache unreachable": "",
+        "healthy": "blocked-ads healthy-eating",
+        "web-2 ok": "",
+    }
+    for words, names in searches.items():
+        page.fill("#filter", words)
+        assert sorted(page.locator("tbody tr[id] th").all_text_contents()) == names.split(), words
+
+
+@pytest.mark.parametrize("page", [_NONE_HEALTHY], indirect=True)
+def test_healthy_is_never_searched_for_in_the_reasons(page: Page) -> None:
+    for words, count in (("api", 2), ("healthy", 0), ("ok", 0), ("web-* healthy", 0)):
+        page.fill("#filter", words)
+        expect(page.locator("tbody tr[id]")).to_have_count(count)
 
 
 @pytest.mark.parametrize("page", [_ALL_STATES], indirect=True)
