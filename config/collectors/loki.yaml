@@ -1,5 +1,6 @@
 # gossipd to Loki: Loki's push format, with one stream per node and level and the event's JSON as the line.
 #   gossipd:  log.sinks = ["loki+http://127.0.0.1:3100/loki/api/v1/push?label=job:gossipd&label=host:web1"]
+#   prepare:  sudo install -d -o USER /var/lib/loki   (unless Loki runs as root)
 #   check:    loki -config.file=loki.yaml -verify-config
 #   try:      loki -config.file=loki.yaml
 #   tenants:  with auth_enabled, add &header=X-Scope-OrgID:TENANT

@@ -162,11 +162,11 @@ class FluentBit:
 
     def __init__(self, folder: Path, output: str = "") -> None:
         (self.port,) = free_ports(1)
-        self.out = folder / "events.jsonl"
+        self.out = folder / "log" / "events.jsonl"  # the sample must create its directories
         sample = (SAMPLES / "fluent-bit.conf").read_text("utf-8")
         for ours, own in {
-            "/var/lib/fluent-bit": folder,
-            "/var/log/gossipd": folder,
+            "/var/lib/fluent-bit": folder / "lib",
+            "/var/log/gossipd": self.out.parent,
             "9880": self.port,
         }.items():
             assert ours in sample

@@ -28,3 +28,15 @@ def test_prometheus_has_an_alertmanager_to_uncomment(name: str) -> None:
 def test_fluent_bit_retries_without_a_limit() -> None:
     _, output = (SAMPLES / "fluent-bit.conf").read_text("utf-8").split("[OUTPUT]")
     assert re.search(r"(?m)^ +retry_limit +false$", output)
+
+
+def test_fluent_bit_creates_its_directory() -> None:
+    _, output = (SAMPLES / "fluent-bit.conf").read_text("utf-8").split("[OUTPUT]")
+    assert re.search(r"(?m)^ +mkdir +true$", output)
+
+
+@pytest.mark.parametrize("name", sorted(path.name for path in SAMPLES.iterdir()))
+def test_a_sample_says_how_to_create_each_directory_that_it_writes_to(name: str) -> None:
+    text = (SAMPLES / name).read_text("utf-8")
+    prepared = " ".join(re.findall(r"prepare: +sudo install -d (.*)", text)).split()
+    assert set(re.findall(r"/var/\w+/[\w-]+", text)) <= set(prepared)

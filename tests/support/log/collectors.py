@@ -101,12 +101,11 @@ class Rsyslogd:
             pytest.skip("rsyslogd is not installed; on Debian: apt-get install rsyslog")
         self.port, self.tls_port = free_ports(2)
         self._options = ["-M", tls_modules] if tls_modules else []
-        self.out = directory / "events.jsonl"
+        self.out = directory / "new" / "events.jsonl"  # the sample must create its directory
         self._conf, self._pid_file = directory / "rsyslog.conf", directory / "rsyslogd.pid"
         sample = (SAMPLES / "rsyslog.conf").read_text("utf-8")
         own = {
-            "/var/spool/rsyslog": directory,
-            "/var/log/gossipd": directory,
+            "/var/log/gossipd": self.out.parent,
             "/etc/rsyslog.d/tls": directory,
         }
         own |= {'"6514"': f'"{self.port}"', '"6515"': f'"{self.tls_port}"'}
