@@ -16,6 +16,8 @@ however, only the witness reaches it. After an early close, the first connection
 A collector at its connection limit closes the witness while the first connection stays open. For a while,
 each connection is then opened only after the previous one has ended. A restart still fails step 3, unless a
 load balancer hides it.
+
+A reset fails step 2, unless the collector is known to end every TLS connection so (see `reset_survey`).
 """
 
 from __future__ import annotations
@@ -32,13 +34,23 @@ from gevent.util import wrap_errors
 from gossip.common.config.sinks import Sink
 from gossip.common.util.system import unacknowledged_bytes
 from gossip.server.log.ship.delivery import Receipt, delivery_deadline
-from gossip.server.log.ship.tcp import closed_error, connect, send, shutdown_and_drain, stays_open
+from gossip.server.log.ship.reset_survey import ResetSurvey
+from gossip.server.log.ship.tcp import (
+    PROMPT_S,
+    RESET_HINT,
+    Ending,
+    closed_error,
+    connect,
+    read_certificate,
+    send,
+    shutdown_and_drain,
+    stays_open,
+)
 from gossip.server.net.outbound.https import disconnect
 
 # HAProxy retries a refused connection for 3 s. A witness is idle for twice this time, which must stay below
 # the common idle timeout of 10 s.
 _DEFAULT_CONFIRM_S: Final = "4"
-PROMPT_S: Final = 0.5  # a collector accepts, refuses or closes a connection within this time
 _WITHOUT_WITNESS_S: Final = 3600.0  # after the collector has had no room for one
 _CLOSED_EARLY_HINT: Final = (
     "if it is full, raise its connection limit; if it closes early by design, lower the option confirm_s"
@@ -54,10 +66,14 @@ class ConfirmedStream:
     all unconfirmed batches again.
     """
 
-    def __init__(self, sink: Sink) -> None:
+    def __init__(self, sink: Sink, resets: ResetSurvey) -> None:
         self._sink = sink
         self._confirm_s = float(sink.option("confirm_s", _DEFAULT_CONFIRM_S))
         self._sock: Any = None
+        self._has_batches = False  # on the current connection
+        # Without steps 1 and 3, a reset may be the only sign of a refused certificate, so none is harmless.
+        self._may_reset = sink.is_tls and self._confirm_s > 0
+        self._resets = resets
         # It connects in the background: a collector that serves one connection at a time delays TLS.
         self._witness: Greenlet | None = None
         self._no_witness_until = 0.0
@@ -69,19 +85,19 @@ class ConfirmedStream:
 
     def deliver(self, payload: Sequence[bytes], timeout_s: float | None = None) -> Receipt:
         """Write a batch to the current connection, or to a new one. Raises OSError."""
+        if self._sock is None:
+            self._open(timeout_s)
+        else:
+            self.check()
+        self._has_batches = True
         with delivery_deadline(timeout_s):
-            if self._sock is None:
-                self._open()
-            else:
-                self.check()
             send(self._sock, b"".join(payload))
         return Receipt()
 
     def probe(self, timeout_s: float) -> None:
         """Take an empty connection through steps 1 and 2, and let its witness take over. Raises OSError."""
         if self._confirm_s:
-            with delivery_deadline(timeout_s):
-                self._open()
+            self._open(timeout_s)
             self.check(self._confirm_s)
             self.rotate(timeout_s)
 
@@ -108,6 +124,7 @@ class ConfirmedStream:
             raise following
         self._sock.close()
         self._sock = following
+        self._has_batches = False
         self._witness = None
         # A slow close may be a load balancer that gave up, so the next connection must last longer still.
         self.due_at = monotonic() + (self._confirm_s and self._confirm_s + 2 * close_s)
@@ -133,17 +150,24 @@ class ConfirmedStream:
             self._sock = None
         self._close_witness()
 
-    def _open(self) -> None:
-        self._sock = connect(self._sink)
+    def _open(self, timeout_s: float | None) -> None:
+        if self._may_reset:
+            self._resets.run_if_due(timeout_s)
+        with delivery_deadline(timeout_s):
+            self._sock = connect(self._sink)
+        self._has_batches = False
         self.due_at = monotonic() + self._confirm_s
         self._open_witness()
 
     def _half_close(self, timeout_s: float) -> float:
         """Wait until the collector has read everything and closed; return how long that took."""
         began = monotonic()
+        certificate = read_certificate(self._sock)
         with delivery_deadline(timeout_s, _NEVER_CLOSES_HINT):
-            # A collector that refuses the certificate fails step 1 or 3, unless `confirm_s` is 0.
-            shutdown_and_drain(self._sock, trust_close_notify=self._confirm_s > 0)
+            ending = shutdown_and_drain(self._sock, may_reset=self._may_reset)
+        self._resets.record_ending(certificate, ending)
+        if ending is Ending.RESET and self._has_batches and not self._resets.always_resets(certificate):
+            raise closed_error(self._sock, hint=RESET_HINT)
         if unacknowledged_bytes(self._sock):
             raise closed_error(self._sock, "the collector closed the connection before it had everything")
         return monotonic() - began

@@ -18,10 +18,12 @@ from typing import NamedTuple
 
 from gossip.common.config.sinks import Sink
 from gossip.core.settings import LogSettings
-from gossip.server.log.ship.confirmed_stream import PROMPT_S, ConfirmedStream
+from gossip.server.log.ship.confirmed_stream import ConfirmedStream
 from gossip.server.log.ship.delivery import DeliveryTimeoutError
+from gossip.server.log.ship.reset_survey import ResetSurvey
 from gossip.server.log.ship.shipper import Batch, Shipper
 from gossip.server.log.ship.spool import Spool, SpoolPosition
+from gossip.server.log.ship.tcp import PROMPT_S
 from gossip.server.log.ship.transports import create_transport
 
 
@@ -48,13 +50,18 @@ class StreamShipper(Shipper):
     def __init__(
         self, name: str, sink: Sink, spool: Spool, start: SpoolPosition, settings: LogSettings
     ) -> None:
-        self._stream = ConfirmedStream(sink)
+        self._resets = ResetSurvey(sink)
+        self._stream = ConfirmedStream(sink, self._resets)
         super().__init__(name, sink, spool, start, settings, self._stream)
         self._current: _Unconfirmed | None = None  # on the open connection
         self._previous: _Unconfirmed | None = None  # on the connection before it
         self._window = sys.maxsize  # events per connection
         self._lifted_for = self.position  # the end of the backlog when the limit was last lifted
         self._was_closed_early = False  # the last failure may come from a load balancer without a collector
+
+    def finish(self, confirm_by: float) -> None:
+        self._resets.cut_short()
+        super().finish(confirm_by)
 
     @property
     def _unsent(self) -> SpoolPosition:

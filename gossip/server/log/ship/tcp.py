@@ -10,6 +10,7 @@ import errno
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from enum import Enum, auto
 from time import monotonic
 from typing import Any, Final
 
@@ -22,9 +23,17 @@ from gossip.server.log.ship.delivery import DeliveryError, DeliveryTimeoutError,
 from gossip.server.net.outbound import dial
 from gossip.server.net.outbound.https import start_tls
 
+PROMPT_S: Final = 0.5  # a collector accepts, refuses or closes a connection within this time
 _READ_BYTES: Final = 65_536
 _TCP_CLOSE_S: Final = 0.2  # twice this still counts as a prompt close
-_RESET_HINT: Final = "if it always closes with a reset, set confirm=sent, or in Fluentd linger_timeout 1"
+RESET_HINT: Final = "if it always closes with a reset, set confirm=sent, or in Fluentd linger_timeout 1"
+
+
+class Ending(Enum):
+    """How a collector has answered a half-close."""
+
+    CLEAN = auto()
+    RESET = auto()  # close_notify and then a reset, which may or may not mean that events were left unread
 
 
 def connect(sink: Sink) -> Any:
@@ -35,6 +44,14 @@ def connect(sink: Sink) -> Any:
     except DeliveryTimeoutError:
         hint = "if the port does not use TLS, use syslog+tcp://"
         raise DeliveryError("no answer to the TLS handshake", hint=hint) from None
+
+
+def read_certificate(sock: Any) -> bytes:
+    """Return the collector's certificate, or nothing without TLS. Raises OSError after a reset."""
+    if not isinstance(sock, ssl.SSLSocket):
+        return b""
+    with _explain_reset(sock):
+        return sock.getpeercert(binary_form=True) or b""
 
 
 def closed_error(
@@ -84,25 +101,29 @@ def _is_open(sock: Any) -> bool:
         return False
 
 
-def shutdown_and_drain(sock: Any, *, trust_close_notify: bool = False) -> None:
-    """Half-close a connection, then read until the peer closes it. Raises OSError, as after a reset.
+def shutdown_and_drain(sock: Any, *, may_reset: bool = False) -> Ending:
+    """Half-close a connection, then read until the peer closes it.
 
-    With `trust_close_notify`, a close_notify that answers ours is a clean close, even if a reset follows.
-    Fluentd ends every connection so. But so may a collector that refuses a certificate, which the caller must
-    have ruled out.
+    A reset raises OSError. With `may_reset`, one that follows the answer to our close_notify is returned
+    instead, for the caller to judge.
     """
-    with _explain_reset(sock, _RESET_HINT):
+    with _explain_reset(sock, RESET_HINT):
         # A session ticket or close_notify must not end a wait. macOS refuses options on a closed connection.
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, _READ_BYTES)
         is_answer_due = isinstance(sock, ssl.SSLSocket) and _send_close_notify(sock)
         # Through the base class, because an SSLSocket would stop decrypting, and so miss an alert.
         socket.socket.shutdown(sock, socket.SHUT_WR)
-        if trust_close_notify and is_answer_due and _drain_to_close_notify(sock):
-            return
+        if may_reset and is_answer_due and _drain_to_close_notify(sock):
+            try:
+                _wait_for_tcp_close(sock)
+            except ConnectionError:
+                return Ending.RESET
+            return Ending.CLEAN
         _wait_for_tcp_close(sock)
         while not _is_at_end(sock):
             _wait_for_tcp_close(sock)
         _wait_for_tcp_close(sock)  # a reset may follow close_notify, but a collector need not close at all
+    return Ending.CLEAN
 
 
 def _drain_to_close_notify(sock: Any) -> bool:

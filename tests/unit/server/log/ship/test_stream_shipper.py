@@ -13,49 +13,17 @@ import gevent
 import pytest
 from gevent import socket, ssl
 from gevent.event import Event as Flag
-from gevent.pool import Pool
 
-from gossip.server.log.ship.shipper import ShipperView
-from tests.support.log.collectors import ShippingLog, ShippingLogFactory, event_numbers, shipping_logs
+from tests.support.log.collectors import ShippingLogFactory, event_numbers, shipping_logs
+from tests.support.log.tcp_collector import CONFIRM_S, Collector, server_context, view
 from tests.support.polling import wait_until
 from tests.support.processes import HOST
-from tests.support.tls import named_ca
-from tests.support.tolerant_servers import TolerantStreamServer
-
-CONFIRM_S = 0.1
 
 
 @pytest.fixture
 def ship(closes_its_sockets: None) -> Iterator[ShippingLogFactory]:
     with shipping_logs() as start:
         yield start
-
-
-class Collector:
-    """A TCP server that passes each new connection to `handle`; by default it stores the lines."""
-
-    def __init__(self, connections_max: int | None = None, **tls: Any) -> None:
-        self.lines: list[bytes] = []
-        self.handle: Callable[[Any], object] = self.store
-        self.handlers = Pool(connections_max)
-        self.server = TolerantStreamServer((HOST, 0), self._handle, spawn=self.handlers, **tls)
-        self.server.start()
-
-    def url(self, scheme: str = "tcp", confirm_s: float = CONFIRM_S) -> str:
-        framing = "" if scheme == "tcp" else "&framing=newline"
-        return f"{scheme}://{HOST}:{self.server.server_port}?confirm_s={confirm_s}{framing}"
-
-    def store(self, sock: Any) -> None:
-        with sock.makefile("rb") as lines:
-            for line in lines:
-                self.lines.append(line)
-
-    def numbers(self) -> list[int]:
-        return event_numbers([line[line.index(b"{") :] for line in self.lines if line.endswith(b"\n")])
-
-    def _handle(self, sock: Any, _: object) -> None:
-        with suppress(OSError):
-            self.handle(sock)
 
 
 @pytest.fixture
@@ -69,18 +37,6 @@ def collect() -> Iterator[Callable[..., Collector]]:
     yield start
     for collector in started:
         collector.server.stop(0)
-
-
-def view(log: ShippingLog) -> ShipperView:
-    return log.router.shipper_views()[0]
-
-
-def server_context(directory: Path) -> ssl.SSLContext:
-    """Return a collector's TLS context, and write its CA to ca.pem."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    named_ca("Ours").issue_cert(HOST).configure_cert(context)
-    named_ca("Ours").cert_pem.write_to_path(directory / "ca.pem")
-    return context
 
 
 def discard(sock: Any) -> None:
