@@ -36,6 +36,11 @@ class FallbackFailed(
 
 
 class FallbackAbandoned(Event, name="fallback_abandoned", module="membership"):
-    """A former member has failed its fallback checks for a minute. They stop until its node returns."""
+    """A former member's instance is not checked again until its node returns.
+
+    The host has failed its fallback checks for a minute, or the endpoint belongs to another node now.
+    """
 
     member: Address
+    named_service: str
+    endpoint: Address

@@ -180,6 +180,7 @@ class Tombstone(Struct):
     is_flap: bool = False  # its death counted towards flapping, and so will its return
     successor: Address | None = None  # where its host has returned, or was replaced
     has_witness: bool = False  # it is MISSING, and a witness has answered (`membership/witnesses.py`)
+    has_stranger: bool = False  # a different host, with another cluster name, has answered a retry
     last_failure: str = ""  # why the last retry failed
     early_retry_from: float = -inf  # the earliest time for another retry ahead of schedule
     reported_retry_from: float = -inf  # the same, for one that a peer's report causes

@@ -27,6 +27,7 @@ from gossip.core.dissemination.requests import OpenRequest, RequestScheduler
 from gossip.core.dissemination.streams import StreamOverlay
 from gossip.core.effects import Instant, Output, ResolveJoinNames
 from gossip.core.events import RequestPurpose
+from gossip.core.host import is_same_host
 from gossip.core.legacy import build_entry_rules
 from gossip.core.membership import bindings
 from gossip.core.membership.address_reuse import (
@@ -585,12 +586,23 @@ class ReplyHandler:
         reply.merged.events += self._membership.handle_probe_failure(
             peer, reason, now, request.probes, request.began
         )
+        self._note_stranger(reply)
         detail = f"it {describe_cluster_mismatch(theirs, settings.node.cluster)}"
         self._close_reply(reply, out, answered=False, against=reason, detail=detail)
         if is_news and request.purpose.is_operator_requested and _record_prefix(peer) in reply.raw.data:
             # The peer will refuse the stream, but then probes this node and can report the mismatch too.
             self._streams.cancel_awaited_dial(peer, now.mono)
             self._dial_unless_connected(peer, out, now)
+
+    def _note_stranger(self, reply: _Reply) -> None:
+        """Note whether another cluster's node is a different host, rather than ours with a mistyped name.
+
+        The record is not verified: it only ends the fallback checks of the address that sent it.
+        """
+        tombstone = self._membership.tombstones.get(reply.peer)
+        _, prefix, rest = reply.raw.data.partition(_record_prefix(reply.peer))
+        if tombstone and tombstone.record and (record := parse_record(prefix + rest.partition(b"\n")[0])):
+            tombstone.has_stranger = not is_same_host(tombstone.record, record)
 
     def _fetch_table(self, reply: _Reply, out: Output) -> None:
         """Request the peer's whole table. That request settles the probes of this one."""

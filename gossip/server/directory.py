@@ -43,7 +43,7 @@ class Index(Enum):
 
     HOSTS = auto()
     SERVICE = auto()
-    FORMER = auto()  # by service: the hosts whose instances went when they left, or were banned or blocked
+    FORMER = auto()  # by service: the former members whose instances are no longer reported
     NAME = auto()
     ADDRESS = auto()  # by `Address.label`
 
@@ -248,11 +248,12 @@ class Directory:
             name = (view.name or "").lower()
             topics.update([ALL_HOSTS, (Index.NAME, name), (Index.ADDRESS, view.entry.address.label)])
         for query, service in self._services:
-            if query.matches(view.tags) and (instances := list_instances(service, [view])):
-                if is_known or any(each.is_fallback for each in instances):
-                    topics.update([ALL_SERVICES, (Index.SERVICE, service.name)])
-                elif not view.successor:
-                    topics.add((Index.FORMER, service.name))
+            if not query.matches(view.tags):
+                continue
+            if any(is_known or each.is_fallback for each in list_instances(service, [view])):
+                topics.update([ALL_SERVICES, (Index.SERVICE, service.name)])
+            elif _has_had_instance(view, service):
+                topics.add((Index.FORMER, service.name))
         return topics
 
     def _touch(self, topics: Iterable[Topic], *, only_state: bool = False) -> None:
@@ -284,6 +285,13 @@ class Directory:
             if host not in self._due_at or due_at < self._due_at[host] - 0.001:  # ages are rounded
                 self._due_at[host] = due_at
                 heappush(self._timers, (due_at, next(self._timer_ids), host))
+
+
+def _has_had_instance(view: MemberView, service: Service) -> bool:
+    """Return whether a former member without a successor matches a service. Its binding may have expired."""
+    if view.tombstone_status is None or view.successor:
+        return False
+    return bool(list_instances(service._replace(certified=False), [view]))
 
 
 def _sort_key(host: HostId) -> str:

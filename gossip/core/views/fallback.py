@@ -65,9 +65,30 @@ class FallbackResults:
             for tag in service.port_tags:
                 query = Query(service.tags, (tag,))
                 is_impaired = any(query.is_affected(scope, tags) for scope in list_failed_scopes(health))
-                if query.matches(tags) and not is_impaired and not self._is_taken_over(peer, tag, tags[tag]):
+                if query.matches(tags) and not is_impaired:
                     targets.append(Target(service.name, tag, Address(host.host, int(tags[tag]))))
         return targets
+
+    def is_taken_over(self, host: Address, target: Target) -> bool:
+        """Return whether a former member's target is known to belong to a stranger, or to a member.
+
+        A program without a name may restart with another gossip port. Its tombstone would pass every check,
+        and keep the instance listed even while the new node is drained.
+        """
+        tombstone = self._membership.tombstones.get(host)
+        if (tombstone and tombstone.has_stranger) or host in self._membership.reused_addresses:
+            return True
+        table = self._membership.table
+        if not table.count_on_network(host) and host.host != table.local_record.address.host:
+            return False
+        if self._indexed_revision != table.changes.revision:
+            self._indexed_revision = table.changes.revision
+            self._tags_by_ip = {}
+            records = [table.local_record, *(member.record for member in table.members.values())]
+            for record in filter(None, records):
+                self._tags_by_ip.setdefault(record.address.host, []).append(record.tags)
+        port = str(target.address.port)
+        return any(tags.get(target.port_tag) == port for tags in self._tags_by_ip.get(host.host, ()))
 
     def store(self, host: Address, passing: Set[Target] | None) -> bool:
         """Store which targets of a host pass, or None if it is not checked. Return whether that is new."""
@@ -100,33 +121,14 @@ class FallbackResults:
 
     def _needs_check(self, peer: Member | Tombstone) -> bool:
         """Return whether gossip cannot vouch for a host, or soon may not, although the host is expected."""
-        is_only_copied = not peer.tenure.replied  # from another node's snapshot, so the IP is not verified
-        if is_only_copied or peer.address in self._membership.reused_addresses:
+        if not peer.tenure.replied:  # it is from another node's snapshot, so its IP is not verified
             return False
         if isinstance(peer, Tombstone):
-            return peer.is_vacant and not peer.is_final
+            was_retired = peer.state is MemberState.MISSING and peer.has_witness  # while this node was off
+            return peer.is_vacant and not peer.is_final and not was_retired
         is_flapping = self._membership.flapping.flapping_since(peer.address) is not None
         may_be_unreachable = peer.suspicion.recheck is not None
         return peer.state is not MemberState.ALIVE or may_be_unreachable or is_flapping
-
-    def _is_taken_over(self, peer: Member | Tombstone, port_tag: str, port: str) -> bool:
-        """Return whether a member announces the IP and port of a former member.
-
-        A program without a name may restart with another gossip port. Its tombstone would pass every check,
-        and keep the instance listed even while the new node is drained.
-        """
-        if isinstance(peer, Member):
-            return False
-        table = self._membership.table
-        if not table.count_on_network(peer.address) and peer.address.host != table.local_record.address.host:
-            return False
-        if self._indexed_revision != table.changes.revision:
-            self._indexed_revision = table.changes.revision
-            self._tags_by_ip = {}
-            records = [table.local_record, *(member.record for member in table.members.values())]
-            for record in filter(None, records):
-                self._tags_by_ip.setdefault(record.address.host, []).append(record.tags)
-        return any(tags.get(port_tag) == port for tags in self._tags_by_ip.get(peer.address.host, ()))
 
 
 def list_failed_scopes(health: HealthFailure | None) -> tuple[tuple[str, ...] | None, ...]:

@@ -10,7 +10,7 @@ The snapshot writer already reports an unusable directory.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Set
+from collections.abc import Set
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
@@ -55,9 +55,9 @@ class AbandonedChecks:
         """Return the digests of a host's abandoned checks."""
         return self._digests.get(host, frozenset())
 
-    def add(self, host: Address, digests: Iterable[str]) -> None:
-        """Record that checks of a host were abandoned. Never blocks."""
-        self._digests.setdefault(host, set()).update(digests)
+    def add(self, host: Address, digest: str) -> None:
+        """Record that a check of a host was abandoned. Never blocks."""
+        self._digests.setdefault(host, set()).add(digest)
         self._schedule_save()
 
     def forget(self, host: Address) -> None:

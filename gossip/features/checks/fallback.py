@@ -4,8 +4,8 @@ Each checked instance has a greenlet, which only records results. One further gr
 each result and each event about it: it starts and stops checks, passes the results to the node, and emits the
 events that also update `follow` and the library. While gossip vouches for every host, nothing runs.
 
-A listed instance goes after two failures in a row. For a hung application, that takes at most
-`_INTERVAL_S + _TIMEOUT_S + _RETRY_MIN_S`, or 4.5 s.
+A listed instance goes after two failures in a row. For a hung application, that takes
+`_INTERVAL_S + _TIMEOUT_S + _RETRY_MARGIN_S`, or 4.5 s; if its answers were slow before, up to 5 s.
 """
 
 from __future__ import annotations
@@ -41,8 +41,7 @@ from gossip.server.net.outbound.http_client import HttpClient
 
 _INTERVAL_S: Final = 1.0
 _TIMEOUT_S: Final = 2.5
-_RETRY_UNTIL_S: Final = 4.0  # after the last success
-_RETRY_MIN_S: Final = 1.0
+_RETRY_MARGIN_S: Final = 1.0  # a retry may take this much longer than the last success
 _ABANDON_S: Final = 60.0
 _CHECKS_PER_S: Final = 150  # with more instances than this, the interval grows
 _CONCURRENT_MAX: Final = 256
@@ -70,7 +69,7 @@ class _Check(Struct):
     greenlet: Greenlet = None
     passes: bool | None = None
     ran_at: float = field(default_factory=monotonic)
-    passed_at: float = -inf
+    success_s: float = 0.0  # how long the last success took
     failing_since: float = inf
 
     @property
@@ -179,13 +178,20 @@ class FallbackChecker:
         if view is None or view.tombstone_status is None:
             self._abandoned.forget(host)
             return targets
-        if checks and all(check.ran_at >= check.failing_since + _ABANDON_S for check in checks.values()):
-            self._abandoned.add(host, [identify_check(view, each, checks[each].url) for each in checks])
-            self._node.emit(FallbackAbandoned(host))
-        abandoned = self._abandoned.find(host)
-        return [
-            each for each in targets if identify_check(view, each, self._urls[each.service]) not in abandoned
-        ]
+        has_failed = all(check.ran_at >= check.failing_since + _ABANDON_S for check in checks.values())
+        chosen = []
+        for target in targets:
+            url = self._urls[target.service]
+            digest = identify_check(view, target, url)
+            if digest in self._abandoned.find(host):
+                continue
+            is_overdue = has_failed and target in checks and checks[target].url == url
+            if is_overdue or self._node.fallback_results.is_taken_over(host, target):
+                self._abandoned.add(host, digest)
+                self._node.emit(FallbackAbandoned(host, target.service, target.address))
+            else:
+                chosen.append(target)
+        return chosen
 
     def _announce_changes(self, host: Address, passing: Set[Target]) -> None:
         """Emit an event for each instance that has begun or ceased to be listed by its check."""
@@ -218,7 +224,8 @@ class FallbackChecker:
         """Run a check, and record its result. Emit an event if it begins to count as failing."""
         timeout_s = _TIMEOUT_S
         if check.needs_retry:
-            timeout_s = max(_RETRY_MIN_S, round(check.passed_at + _RETRY_UNTIL_S - monotonic(), 1))
+            timeout_s = min(_TIMEOUT_S, round(check.success_s + _RETRY_MARGIN_S, 1))
+        began = monotonic()
         try:
             reason = run_check(parse_fallback_check(check.url, target.address), timeout_s)
         except SpawnResourceError as missing:  # a local problem, not a failure of the application
@@ -229,7 +236,7 @@ class FallbackChecker:
         check.ran_at = monotonic()
         if reason is None:
             check.passes = True
-            check.passed_at = check.ran_at
+            check.success_s = check.ran_at - began
             check.failing_since = inf
             return
         is_first_failure = check.failing_since == inf

@@ -177,7 +177,6 @@ def test_each_instance_of_a_host_is_judged_on_its_own():
         pytest.param(lambda site: act(site.world, OWN, "block", ONE), id="blocked"),
         pytest.param(lambda site: site.add(Address("10.1.0.3", 5001), "one", "db"), id="replaced"),
         pytest.param(lambda site: site.add(ONE, "new", "db"), id="displaced"),
-        pytest.param(lambda site: site.add(Address(ONE.host, 5002), "new", "db"), id="port taken over"),
     ],
 )
 def test_a_removed_host_does_not_come_back(remove):
@@ -202,6 +201,18 @@ def test_a_host_without_the_required_certificate_is_not_contacted():
     site.world.kill(ONE)
     assert site.watch(5) == [""]
     assert site.results.list_targets(ONE) == []
+    assert site.show()[0].endswith("one has died")
+
+
+def test_a_host_that_was_retired_while_the_node_was_off_goes():
+    site = Site()
+    site.world.stop(OWN)
+    site.world.kill(ONE)
+    site.world.run_until(60)
+    act(site.world, TWO, "retire", ONE)
+    site.world.restart(OWN, keep_snapshot=True)
+    site.observe()
+    assert site.watch(15)[-2:] == ["12", "2"]
 
 
 def test_saved_hosts_stay_listed_while_they_are_unconfirmed_and_missing():

@@ -1,7 +1,10 @@
 """Fallback checks on real daemons: when they run, what removes an instance, and what a restart keeps."""
 
 from contextlib import ExitStack
+from math import inf
+from types import SimpleNamespace
 
+import gevent
 import pytest
 
 from gossip.common.util.child_process import SpawnResourceError
@@ -63,15 +66,19 @@ class Site:
 
     def assert_no_requests(self):
         """Fail if a check runs while the node completes ten rounds, which is many intervals."""
+        self._wait_for_rounds(2)  # the last request may still be under way
         requests = len(self.app.paths)
-        last_round = self.lb.daemon.status().round + 10
-        wait_until(lambda: self.lb.daemon.status().round >= last_round)
+        self._wait_for_rounds(10)
         assert len(self.app.paths) == requests
+
+    def _wait_for_rounds(self, count):
+        last_round = self.lb.daemon.status().round + count
+        wait_until(lambda: self.lb.daemon.status().round >= last_round)
 
 
 @pytest.fixture
 def site(start, tmp_path, monkeypatch):
-    for name, value in {"_INTERVAL_S": 0.02, "_TIMEOUT_S": 60, "_RETRY_MIN_S": 60}.items():
+    for name, value in {"_INTERVAL_S": 0.02, "_TIMEOUT_S": 60, "_RETRY_MARGIN_S": 60}.items():
         monkeypatch.setattr(fallback, name, value)
     with ExitStack() as stack:
         yield Site(start, tmp_path, stack)
@@ -89,24 +96,74 @@ def test_checks_run_only_while_the_node_is_gone(site):
     assert (site.list_events(), {*site.app.paths}) == (["listed", "ended"], {"/health"})
 
 
-def test_one_slow_or_bad_answer_is_forgiven_but_a_hang_is_not(site, monkeypatch):
+def test_one_bad_answer_is_forgiven_but_a_hang_is_not(site, monkeypatch):
     site.crash_web()
     site.app.script = [500, 200, 500]
     site.app.wait_for_requests(5)
-    monkeypatch.setattr(fallback, "_TIMEOUT_S", 1.0)
-    site.app.wait_for_requests(2)
-    site.app.script = [None]
-    site.app.wait_for_requests(3)
     assert site.list_events() == ["listed"]
-    monkeypatch.setattr(fallback, "_RETRY_MIN_S", 0.1)
-    monkeypatch.setattr(fallback, "_RETRY_UNTIL_S", 0.0)
+    site.app.script = [200]  # for a request that has begun with the long timeout
     site.app.status = None
+    monkeypatch.setattr(fallback, "_TIMEOUT_S", 0.1)
     site.wait_for("ended")
     assert site.count_listed() == 0
     assert [each.reason for each in site.lb.log.of_type(FallbackFailed)] == ["no answer within 0.1 s"]
+    monkeypatch.setattr(fallback, "_TIMEOUT_S", 60)
     site.app.status = 200
     site.wait_for("listed")
     assert site.count_listed() == 1
+
+
+@pytest.mark.parametrize("usual_s", [0.0, 0.9, 1.6, 2.4])
+def test_one_slow_answer_is_forgiven_and_a_hang_takes_at_most_five_seconds(site, monkeypatch, usual_s):
+    clock = SimpleNamespace(now=0.0, passed_at=0.0)
+    durations_s = [usual_s, 3.0, usual_s, usual_s]
+
+    def answer(check, timeout_s):
+        needs_s = durations_s.pop(0) if durations_s else inf
+        clock.now += min(needs_s, timeout_s)
+        if needs_s > timeout_s:
+            return str(clock.now - clock.passed_at)
+        clock.passed_at = clock.now
+        return None
+
+    def sleep(for_s):
+        clock.now += for_s
+        gevent.sleep(0.01)
+
+    monkeypatch.undo()
+    monkeypatch.setattr(fallback, "run_check", answer)
+    monkeypatch.setattr(fallback, "monotonic", lambda: clock.now)
+    monkeypatch.setattr(fallback, "gevent", SimpleNamespace(**vars(gevent) | {"sleep": sleep}))
+    site.web.vanish()
+    wait_until(lambda: not durations_s and site.lb.log.of_type(FallbackAbandoned))
+    (failure,) = site.lb.log.of_type(FallbackFailed)
+    assert round(float(failure.reason), 3) <= 5
+
+
+def test_an_old_tombstone_does_not_outlast_the_drain_of_a_new_node_at_its_endpoint(site, start):
+    site.crash_web()
+    new = start(*free_addresses(1), site.lb.address, tags={"http": str(site.app.server_port)})
+    site.wait_for("ended")
+    new.daemon.drain("")
+    wait_until(lambda: site.lb.daemon.member(new.address).drained is not None)
+    new.vanish()
+    wait_until(lambda: new.address in site.lb.blacklisted())
+    site.assert_no_requests()
+    assert site.count_listed() == 0
+
+
+@pytest.mark.parametrize(("name", "is_stranger"), [("web", False), ("stage", True)])
+def test_a_host_of_another_cluster_is_told_from_a_mistyped_cluster_name(site, start, name, is_stranger):
+    site.crash_web()
+    start(site.web.address, name=name, cluster="other")
+    wait_until(lambda: site.lb.blacklisted()[site.web.address] == "cluster_mismatch")
+    if is_stranger:
+        site.wait_for("ended")
+        site.restart_balancer()
+        site.assert_no_requests()
+    else:
+        site.app.wait_for_requests(5)
+    assert site.count_listed() == (not is_stranger)
 
 
 def test_a_changed_setting_applies_without_a_gap(site):
