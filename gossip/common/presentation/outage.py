@@ -19,6 +19,7 @@ from ipaddress import ip_network
 from typing import Final, NamedTuple
 
 from gossip.common.presentation import member_text
+from gossip.common.presentation.location_tags import may_be_location
 from gossip.common.presentation.member_text import Condition, Label
 from gossip.core.detection.flapping import STABLE_S, find_flapping_start
 from gossip.core.host import HostId
@@ -28,7 +29,6 @@ NO_RESPONSE_REASONS = ("timeout", "unreachable")  # failure reasons when the hos
 _REFUSED: Final = "refused"  # the host is up, but no process listens
 _GROUP_WINDOW_S = 20.0  # problems that begin within this time of each other form one outage
 _PARTITION_WINDOW_S = 60.0  # members that stop responding within this time may have one cause
-_WORKLOAD_TAGS = ("role", "version")  # these describe a host's job, not its location
 _MAY_RUN: Final = "The hosts may still be running."
 
 HostViews = Sequence[MemberView]
@@ -327,9 +327,9 @@ def find_covering_domain(domains: Mapping[str, HostViews], hosts: HostViews) -> 
 
 
 def _candidate_domains(view: MemberView) -> Iterator[str]:
-    """Yield a host's possible failure domains: its tags except role and version, and its subnet."""
+    """Yield a host's possible failure domains: the tags that may be a location, and its subnet."""
     for tag, value in view.tags.items():
-        if tag not in _WORKLOAD_TAGS:
+        if may_be_location(tag, value):
             yield f"{tag} {value}"
     host = view.entry.address.host
     yield _format_network(host, 64) if ":" in host else _format_network(f"{host.rpartition('.')[0]}.0", 24)

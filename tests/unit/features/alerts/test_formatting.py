@@ -275,3 +275,19 @@ def test_long_names_shorten_the_list_of_hosts_to_fit_the_size_limit(why: str, is
     dead = [each for each in hosts if each.tombstone_status]
     text = compose_alert(alert, AlertContext(hosts[len(dead) :], NOW.wall, dead)).text
     assert len(text.encode()) <= 2000 and " and 28 more" in text
+
+
+def alert_for_hosts_tagged(**tags: str) -> str:
+    return alert_for([replace(view(number, "refused"), tags=tags) for number in (1, 2)])
+
+
+@pytest.mark.parametrize("tag", ["http=8080", "http2=81", "shop=443", "redis=6379", "ssh=22", "site_port=90"])
+def test_a_port_tag_is_no_place(tag: str) -> None:
+    tags = dict([tag.split("=")])
+    assert alert_for_hosts_tagged(**tags).startswith("gossipd on 2 of 12 hosts has been dead")
+    assert alert_for_hosts_tagged(**tags, rack="7").startswith("gossipd in rack 7 has been dead")
+
+
+@pytest.mark.parametrize("place", ["rack 80", "room 2101", "rack_id 8080", "enclosure 22", "lab 204"])
+def test_a_place_may_have_a_number(place: str) -> None:
+    assert alert_for_hosts_tagged(**dict([place.split()])).startswith(f"gossipd in {place} has been dead")
