@@ -38,6 +38,7 @@ _BOOT_S: Final = 180.0  # how long a host may need to boot, as after a power fai
 _DETECTION_SKEW_S: Final = 60.0  # how much earlier a peer may have detected and reported a death
 _GAP_S: Final = 3.0  # a suspicion this long counts as a failure, even without a declared death
 _REPORTABLE_S: Final = 30.0  # a longer outage should have caused an alert
+_RECOVERY_SKEW_S: Final = 10.0  # how much later a peer may detect a recovery, and still report the failure
 _CLAIMS_MAX: Final = 1000
 _PRESUMED_ID: Final = 10**15  # the id of a presumed alert; greater than any real id
 _CHECKS_MAX: Final = 50  # per member, because a malicious member can invent checks
@@ -180,6 +181,12 @@ class Incident(Struct, eq=False):
             return at > max(-inf if self.previous_alert_at is None else self.previous_alert_at, since)
         return at > (self.deliveries["lost"].at if kind == "again" else self.recovered_at or inf)
 
+    def discard_unreported_failure(self, now: Instant, since_s: float = 0.0) -> None:
+        """Date the incident from a new failure, if the earlier one was too short to report."""
+        if not self.deliveries and not self.fails_often:
+            self.began_at = now.mono
+            self.since = now.wall - since_s
+
     def suspend(self, now: float) -> None:
         """Hold back all alerts about this incident."""
         if self.left_at is None:
@@ -292,10 +299,7 @@ class IncidentTracker:
             existing.recovered_at = None
             existing.suspected_at = None
             existing.is_silent = is_silent
-            if not existing.deliveries and not existing.fails_often:
-                # The earlier failure was too short to report.
-                existing.began_at = now.mono
-                existing.since = now.wall - since_s
+            existing.discard_unreported_failure(now, since_s)
         checks[check].name = name
         checks[check].is_stable = is_stable
         checks[check].resume(now.mono)
@@ -324,6 +328,8 @@ class IncidentTracker:
             was_isolated = self.isolated_at >= incident.suspected_at
             if not was_isolated and incident.suspected_at <= now.mono - _GAP_S:
                 incident.failure_count += 1
+                if incident.recovery_group is None:
+                    incident.discard_unreported_failure(now)
                 incident.detected_at = now.mono
                 incident.recovered_at = now.mono
         incident.suspected_at = None
@@ -401,6 +407,23 @@ class IncidentTracker:
                 if known is not None and (claim.alert_id, sender) <= (known.alert_id, known.sender):
                     is_confirmed = claim.is_confirmed or known.is_confirmed
                     deliveries[claim.kind] = Delivery(known.at, sender, claim.alert_id, is_confirmed)
+
+    def is_other_failure(self, incident: Incident, sender: Address, sent_at: float) -> bool:
+        """Return whether a failure alert with the fingerprint of a recovered `incident` had another cause.
+
+        Suppose that web-2 restarts too quickly for an alert, and lb-1 is partitioned then or later. lb-1
+        reports all hosts as lost, including web-2. If that counted as the alert about the restart, a recovery
+        alert would follow. Ignoring a claim loses no recovery alert, because its sender still owes one.
+        """
+        if incident.recovered_at is None:
+            return False
+        ended_at = incident.recovered_at + (STABLE_S if incident.fails_often else 0.0)
+        if sent_at > ended_at + _RECOVERY_SKEW_S:
+            return True
+        absence = self._by_member.get(sender, {}).get("")
+        if incident.check or incident.is_minority or absence is None or not absence.is_silent:
+            return False
+        return absence.began_at <= sent_at <= (absence.recovered_at or inf)
 
     def was_missed(self, kind: AlertKind, incident: Incident, sender: Address) -> bool:
         """Return whether `sender` could have sent this kind of alert before this node knew of the incident.

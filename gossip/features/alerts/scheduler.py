@@ -382,6 +382,10 @@ class AlertScheduler:
                 for each in candidates
                 if kind not in each.deliveries and each.matches_claim(kind, effective_at)
             ]
+            if kind == "lost":
+                covered = [
+                    each for each in covered if not self.incidents.is_other_failure(each, sender, sent_at)
+                ]
             # The sender is added to the ranking, because it may have left since.
             if covered and self._rank_for(alert, sender).index(sender) > turn:
                 covered = [each for each in covered if self.incidents.was_missed(kind, each, sender)]

@@ -410,3 +410,30 @@ def test_alerts_about_other_members_delay_a_waiting_incident_only_once() -> None
     for number, at in enumerate([*range(30), 1829, 3629, 5429]):
         budget.charge(BudgetCharge(Address("10.9.9.9", 5001 + number), True, LIAR, number, float(at)))
     assert budget.allowed_at(waiting) == 29.0 + 1800.0
+
+
+@pytest.mark.parametrize("crash_at", [0, 185, 210, 230])
+@pytest.mark.parametrize("seed", range(3))
+def test_a_partition_causes_no_recovery_alert_for_a_brief_crash(crash_at: int, seed: int) -> None:
+    stage = SchedulerCluster(5, seed)
+
+    def observe(what: str) -> None:
+        for observer in (1, 2, 4) if crash_at > 200 else (0, 1, 2, 4):
+            stage._detect(what, observer, 3)
+
+    stage.at(crash_at, lambda: (stage.dead.add(3), observe("record_failure")))
+    stage.at(crash_at + 6, lambda: (stage.dead.clear(), observe("record_recovery")))
+    stage.at(200, lambda: stage.cut([0]))
+    stage.at(250, stage.heal)
+    stage.run(500)
+    recoveries = [post for post in stage.posts if post.kind == "back"]
+    assert recoveries and not [post for post in recoveries if post.sender != 0 and 3 in post.about]
+
+
+def test_a_brief_crash_and_a_later_suspicion_are_not_one_long_outage() -> None:
+    scheduler = AlertScheduler(OWN)
+    scheduler.incidents.record_failure(OTHER, Instant(0, 0))
+    scheduler.incidents.record_recovery(OTHER, Instant(6, 6))
+    scheduler.incidents.record_suspicion(OTHER, Instant(200, 200))
+    scheduler.incidents.record_recovery(OTHER, Instant(204, 204))
+    assert not any(scheduler.poll(Instant(at, at), SenderView([OWN], 3)) for at in range(204, 400))
