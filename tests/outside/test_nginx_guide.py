@@ -27,6 +27,8 @@ pytestmark = pytest.mark.long
 WEBHOOK = "10.9.0.250:9000"  # on the operator's workstation
 # Commands that only read. A reader repeats them until a change has arrived; all others must work at once.
 QUERIES = ("gossipd services", "cat /", "curl ")
+SETTINGS = "/etc/gossipd/gossipd.toml"
+UPSTREAM = "/etc/nginx/conf.d/shop-upstream.conf"
 TIMES = re.compile(r"\d\d:\d\d UTC|\b\d+ (?:s|seconds|minutes?)\b")
 
 
@@ -71,7 +73,7 @@ def read_alerts(site: ContainerSite) -> list[dict[str, Any]]:
 
 def wait_for_upstream(balancer: ContainerHost, *webs: ContainerHost) -> None:
     """Wait until the file that `follow` writes lists exactly these hosts."""
-    upstream = balancer.root / "etc/nginx/conf.d/shop-upstream.conf"
+    upstream = balancer.root / UPSTREAM.removeprefix("/")
     wait_until(
         lambda: re.findall(r"server (\S+):8080;", upstream.read_text()) == [web.ip for web in webs],
         lambda: upstream.read_text() + balancer.run("journalctl -u gossipd-follow"),
@@ -118,13 +120,23 @@ def site() -> Iterator[ContainerSite]:
                 webhook.kill()
 
 
-def test_the_guide_works_as_shown_and_no_request_fails(site: ContainerSite) -> None:
-    guide = adapt((ROOT / "docs" / "NGINX.md").read_text("utf-8"))
-    _, install, connect, fail, repair, drain, deploy = re.split(r"\n## \d\. ", guide)
-    balancer, web_1, web_2, web_3 = site
-    follow_section(site, install)
-    follow_section(site, connect)
+def read_sections() -> list[str]:
+    """Return the guide's numbered sections."""
+    return re.split(r"\n## \d\. ", adapt((ROOT / "docs" / "NGINX.md").read_text("utf-8")))[1:]
+
+
+def set_up(site: ContainerSite) -> None:
+    """Follow the guide until nginx serves the shop."""
+    balancer, *_ = site
+    for section in read_sections()[:2]:
+        follow_section(site, section)
     wait_until(lambda: balancer.run("curl -s 127.0.0.1").endswith(" old"), "the shop, not the default site")
+
+
+def test_the_guide_works_as_shown_and_no_request_fails(site: ContainerSite) -> None:
+    fail, repair, drain, deploy = read_sections()[2:]
+    balancer, web_1, web_2, web_3 = site
+    set_up(site)
 
     with steady_requests(balancer, 80) as answers:
         follow_section(site, fail)
@@ -169,3 +181,52 @@ def test_the_guide_works_as_shown_and_no_request_fails(site: ContainerSite) -> N
     web_2.run("gossipd drain")
     balancer.switch_on()
     wait_for_upstream(balancer, web_1, web_3)
+
+
+@contextmanager
+def one_alert(site: ContainerSite, event: str, text: str) -> Iterator[None]:
+    """Require that the block causes one alert, which contains `text`, within a minute."""
+    before = len(read_alerts(site))
+    yield
+    wait_until(lambda: read_alerts(site)[before:], f"an alert with {text!r}", 60)
+    (alert,) = read_alerts(site)[before:]
+    assert alert["event"] == event and text in alert["text"], alert
+
+
+def test_a_broken_follow_is_harmless_and_causes_one_alert(site: ContainerSite) -> None:
+    balancer, *webs = site
+    set_up(site)
+    balancer.run("gossipd files nginx.j2 >good.j2; cp good.j2 shop.j2")
+    balancer.run(
+        "sed -i 's,--template nginx,--template /root/shop.j2,' /etc/systemd/system/gossipd-follow.service"
+    )
+    # Neither a repeated installation nor a boot may lose the checks or cause an alert.
+    site.run_as_operator("gossipd install --secret cluster.secret --machines machines")
+    balancer.run("systemctl stop gossipd")
+    balancer.cut_power()
+    balancer.switch_on()
+
+    drop_in = "/run/systemd/system/nginx.service.d"
+    break_reload = f"mkdir {drop_in}; printf '[Service]\\nExecReload=\\nExecReload=false' >{drop_in}/a.conf"
+    faults = {
+        "inactive": ("systemctl stop gossipd-follow", "systemctl start gossipd-follow"),
+        "is undefined": ("echo '{{ typo }}' >>shop.j2", "cp good.j2 shop.j2"),
+        "--validate exited": ("sed -i 's/server /sever /' shop.j2", "cp good.j2 shop.j2"),
+        "--exec exited": (
+            f"{break_reload}; systemctl daemon-reload; echo '# new' >>shop.j2",
+            f"rm -r {drop_in}; systemctl daemon-reload",
+        ),
+    }
+    with steady_requests(balancer, 80) as answers:
+        for reason, (cause, repair) in faults.items():
+            with one_alert(site, "lost", reason):
+                balancer.run(cause)
+            assert reason in balancer.run("gossipd doctor", 1)
+            wait_for_upstream(balancer, *webs)
+            with one_alert(site, "back", "is passing again on lb-1"):
+                balancer.run(repair)
+                wait_until(lambda: "fails" not in balancer.run("gossipd checks", None), "the repair")
+            # Under the same name, the next fault would count as flapping, and its recovery take minutes.
+            balancer.run(f"sed -i 's/checks.upstream/&x/' {SETTINGS}; systemctl reload gossipd")
+    assert {answer.split()[0] for answer in answers} == {"200"}, answers
+    assert [alert["event"] for alert in read_alerts(site)] == ["test", *["lost", "back"] * len(faults)]

@@ -6,5 +6,10 @@ OUTPUT_MAX = 64 << 20  # an ad-blocking hosts file has 6 MiB
 class FollowError(Exception):
     """`gossipd follow` cannot update its file now, or its `--exec` command failed.
 
-    The message is one line.
+    The message is one line. `summary` is for the marker, from where it may reach alerts, so it omits command
+    lines, which can contain passwords.
     """
+
+    def __init__(self, message: str, *, summary: str = "") -> None:
+        super().__init__(message)
+        self.summary = summary or message

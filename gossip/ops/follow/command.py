@@ -1,28 +1,26 @@
 """The `gossipd follow` subcommand, which keeps a file up to date with the members of a running node.
 
 It subscribes to changes on the node's control socket, debounces them, renders a template, and runs a command
-if the file has changed. Whatever fails is retried: the connection, the rendering, the write and the command.
+if the file has changed. Whatever fails is retried, and shown in a marker file: the connection, the rendering,
+the write, the validation and the command.
 It is a separate process that needs Jinja2 but none of the node's dependencies.
 
-Exit status: 0 after Ctrl-C, SIGTERM or a successful `--once`; 1 if `--once` could not write the file or run
-the command; 2 for a usage or template error; 3 if `--once` found no node.
+Exit status: 0 after Ctrl-C, SIGTERM or a successful `--once`; 1 if `--once` could not write or validate the
+file, or run the command; 2 for a usage or template error; 3 if `--once` found no node.
 """
 
 from __future__ import annotations
 
 import argparse
-import errno
 import os
 import shlex
 import shutil
 import signal
-import stat
 import sys
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
-from secrets import token_hex
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
@@ -36,7 +34,6 @@ from gossip.common.control.sockets import AmbiguousNodeError, SocketError
 from gossip.common.control.waiting import why_waiting
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.usage.selector import parse_selector
-from gossip.common.util.atomic_file import replace_atomically
 from gossip.common.util.paths import expand_path
 from gossip.common.util.program import list_shipped_directory
 from gossip.common.util.terminal import print_error, print_note, redirect_to_null
@@ -45,18 +42,20 @@ from gossip.core.text import printable
 from gossip.ops.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE
 from gossip.ops.follow import OUTPUT_MAX, FollowError
 from gossip.ops.follow.exec_command import ExecError, FollowCommand
+from gossip.ops.follow.marker import PendingMarker, Stage
+from gossip.ops.follow.output_file import write_file
+from gossip.ops.follow.validation import RejectedError, Validator, roll_back_unvalidated
 
 if TYPE_CHECKING:
     from gossip.ops.follow.templates import Template
 
 _RECONNECT_INTERVAL_S = 1.0
+_NODE_RESTART_S = 10.0  # a shorter disconnection does not create the marker
 _REPLY_TIMEOUT_S = 30.0
 _POLL_INTERVAL_S = 10.0  # some member fields, and the template itself, change without an update
 _RETRY_S = 1.0  # after a problem
 _SHORTEST_READ_S = 0.001  # a timeout of 0 would make the socket non-blocking
 _DEBOUNCE_PERIODS_MAX = 10  # continuous updates delay a write by at most this many times `--wait-s`
-# A file that cannot be replaced for one of these reasons may still be writable in place.
-_IN_PLACE_ERRNOS = (errno.EBUSY, errno.EROFS, errno.EACCES, errno.EPERM)
 _EPILOG = """\
 Bundled templates: {}.
 
@@ -83,6 +82,7 @@ Filters for lists of members:
   service("shop")             the instances of this named service, each as a member at its port
   at_port("http")             members with a port in the tag `http`, which is used in their address and port
 """
+_VALIDATE_HELP = 'command to run before --exec, e.g. "nginx -t"; if it fails, the previous file is put back'
 _SOCKET_HELP = "the node's name, port, ip:port or control socket; optional if only one node is running"
 
 
@@ -91,6 +91,10 @@ def main(argv: Sequence[str]) -> int:
     args = _parse_arguments(argv)
     from gossip.ops.follow import templates  # imported late so that --help works without Jinja2
 
+    with suppress(OSError):  # the first update tries again, and reports the error
+        _roll_back(args.path)  # now, because the template may be broken or the node down
+    if args.validator:
+        _unwind_on_signals()
     try:
         variables = dict(each.split("=", 1) for each in args.var)
         follower = Follower(args, templates.Template(args.template, variables, args.service))
@@ -112,8 +116,23 @@ def main(argv: Sequence[str]) -> int:
     return EXIT_OK
 
 
+def _unwind_on_signals() -> None:
+    """Turn signals that would end the process at once into SystemExit, which rolls a validation back."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) is signal.SIG_DFL:
+            signal.signal(number, lambda received, _: sys.exit(128 + received))
+
+
+def _roll_back(path: Path | None) -> None:
+    if path is not None and roll_back_unvalidated(path):
+        _print_status(f"{path}: rolled back a change that had not passed --validate")
+
+
 def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
-    """Parse and validate the arguments. Adds `command` (the split `--exec`) and `path` (None: stdout)."""
+    """Parse and validate the arguments.
+
+    Adds `command` and `validator` (the split `--exec` and `--validate`), and `path` (None: stdout).
+    """
     parser = CommandLineParser(
         prog="gossipd.py follow",
         description="Keep a file up to date with the live members of a running node.",
@@ -125,6 +144,7 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--template", metavar="FILE", required=True, help="a Jinja2 template, or the name of a bundled one")
     add("--output", metavar="PATH", required=True, help="file to write, or - for standard output")
     add("--exec", metavar="CMD", default="", help='command to run after each change, e.g. "nginx -s reload"')
+    add("--validate", metavar="CMD", default="", help=_VALIDATE_HELP)
     add(
         "--tag",
         metavar="KEY=VALUE",
@@ -151,21 +171,30 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
             parser.error(f"argument --var: expected NAME=VALUE, got {each}")
     if not 0 <= args.wait_s <= 3600:
         parser.error(f"argument --wait-s: expected 0 to 3600 seconds, got {args.wait_s:g}")
-    try:
-        args.command = shlex.split(args.exec)
-    except ValueError as error:
-        parser.error(f"argument --exec: {error}")
-    if args.command and shutil.which(args.command[0]) is None:
-        parser.error(f"argument --exec: program not found: {args.command[0]}")
-    if warning := find_shell_operator_warning(args.exec):
-        parser.warn(f"--exec: {warning}")
+    args.command = _parse_command(parser, "--exec", args.exec)
+    args.validator = _parse_command(parser, "--validate", args.validate)
     args.path = None if args.output == "-" else Path(expand_path(args.output)).resolve()
     if args.path is None:
+        if args.validator:
+            parser.error("argument --validate: needs a file to test; give --output a path instead of -")
         args.once = True
         args.command = []
     elif os.path.exists(args.path) and not os.path.isfile(args.path):
         parser.error(f"argument --output: {args.path} is not a regular file")
     return args
+
+
+def _parse_command(parser: CommandLineParser, option: str, text: str) -> list[str]:
+    """Split the command line given for `option`, and require that its program exists."""
+    try:
+        words = shlex.split(text)
+    except ValueError as error:
+        parser.error(f"argument {option}: {error}")
+    if words and shutil.which(words[0]) is None:
+        parser.error(f"argument {option}: program not found: {words[0]}")
+    if warning := find_shell_operator_warning(text):
+        parser.warn(f"{option}: {warning}")
+    return words
 
 
 class Follower:
@@ -174,7 +203,9 @@ class Follower:
     def __init__(self, args: argparse.Namespace, template: Template) -> None:
         self._args = args
         self._template = template
-        self._command = FollowCommand(args.command, args.path, is_once=args.once)
+        self._marker = PendingMarker(args.path)
+        self._command = FollowCommand(args.command, self._marker, is_once=args.once)
+        self._validator = Validator(args.validator, args.path) if args.validator else None
         self._has_rendered = False
         self._known: set[str] | None = None  # the other live addresses in the last accepted view
         self._problem = "" if args.once else "it has just begun"  # non-empty, to report the first result
@@ -199,6 +230,7 @@ class Follower:
             selector, partial(open_client, response_timeout_s=_REPLY_TIMEOUT_S), keeps_name=True
         )
         reason = ""  # why the node is disconnected
+        disconnected_at = 0.0
         while True:
             try:
                 with progress_note(partial("waiting for {} to answer".format, selector or "the node")):
@@ -209,6 +241,7 @@ class Follower:
                         _print_status(change)
                     if reason:
                         _print_status(f"connected to {node.address}")
+                        self._marker.set_problem(Stage.CONNECT, "")
                         reason = ""
                     self.follow(node)
                     return
@@ -217,7 +250,11 @@ class Follower:
                     raise
                 if str(error) != reason:
                     _print_status(f"{error}; {self._args.output} is left unchanged until a node responds")
+                if not reason:
+                    disconnected_at = monotonic()
                 reason = str(error)
+                if monotonic() >= disconnected_at + _NODE_RESTART_S:
+                    self._marker.set_problem(Stage.CONNECT, reason)
             sleep(_RECONNECT_INTERVAL_S)
             self._retry_command_if_due()
 
@@ -245,7 +282,7 @@ class Follower:
                 if self._args.once:
                     raise
                 if str(problem) != self._problem:
-                    _print_status(problem)
+                    _print_status(f"{problem}; will retry" if isinstance(problem, RejectedError) else problem)
                 self._problem = str(problem)
                 wait_s = _RETRY_S
             if self._is_stopping:
@@ -293,7 +330,7 @@ class Follower:
         """
         self._is_busy = True
         try:
-            if self._write(view):
+            if self._write_and_mark(view):
                 self._run_command("written")
             elif self._command.is_left_over:
                 self._run_command("unchanged, but may not have been applied")
@@ -344,6 +381,19 @@ class Follower:
         self._retry_command_if_due()
         return bool(message)
 
+    def _write_and_mark(self, view: ClusterView) -> bool:
+        """Call `_write`, and record its outcome in the marker."""
+        was_owed = self._marker.is_command_owed
+        try:
+            is_written = self._write(view)
+        except FollowError as problem:
+            self._marker.set_problem(Stage.WRITE, problem.summary)
+            if isinstance(problem, RejectedError):
+                self._marker.set_command_owed(was_owed)
+            raise
+        self._marker.set_problem(Stage.WRITE, "")
+        return is_written
+
     def _write(self, view: ClusterView) -> bool:
         """Render the template and write the result if it differs.
 
@@ -351,58 +401,39 @@ class Follower:
         """
         path = self._args.path
         try:
+            _roll_back(path)
             # Bytes that are not valid UTF-8 are preserved.
             previous = None if path is None or not path.exists() else read_verbatim(path, OUTPUT_MAX)
             text = self._template.render(view, self._args.tag, previous or "")
             if not self._has_rendered and (note := describe_idle_tags(view, self._args.tag)):
                 print_note(note)
             self._has_rendered = True
-            if text == previous:
-                return False
-            data = text.encode("utf-8", "surrogateescape")
             if path is None:
-                sys.stdout.buffer.write(data)  # the same bytes as in a file, in any locale
+                sys.stdout.buffer.write(_encode(text))  # the same bytes as in a file, in any locale
                 sys.stdout.buffer.flush()
-            else:
+            elif self._validator is not None and (text != previous or self._command.is_left_over):
+                self._validator.require_due(_encode(text))
                 self._command.mark_pending()
-                write_file(path, data)
+                self._validator.write(_encode(text), None if previous is None else _encode(previous))
+            elif text != previous:
+                self._command.mark_pending()
+                write_file(path, _encode(text))
         except BrokenPipeError:
             raise
         except UnreadableError as error:
             raise FollowError(f"{path}: {error}") from None
         except OSError as error:
             raise FollowError(f"{self._args.output}: cannot be written ({error.strerror or error})") from None
-        return True
+        return text != previous
+
+
+def _encode(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")
 
 
 def _print_status(text: object) -> None:
     """Print one sanitised line to standard error."""
     print_error(printable(str(text)))
-
-
-def write_file(path: Path, data: bytes) -> None:
-    """Replace a file atomically, keeping its mode and owner. Raises OSError.
-
-    A file that cannot be replaced, such as a container's bind-mounted /etc/hosts, is overwritten in place.
-    """
-    try:
-        _replace_keeping_owner(path, data)
-    except OSError as error:
-        if error.errno not in _IN_PLACE_ERRNOS or not path.exists():
-            raise
-        with os.fdopen(os.open(path, os.O_WRONLY), "wb") as file:
-            file.write(data)
-            file.truncate()
-
-
-def _replace_keeping_owner(path: Path, data: bytes) -> None:
-    """Replace `path` atomically, with its mode and owner if it exists. Other writers may do the same."""
-    with replace_atomically(path, path.with_name(f".{path.name}.{token_hex(4)}.tmp"), 0o666) as file:
-        with suppress(FileNotFoundError):
-            old = path.stat()
-            os.chown(file.fileno(), old.st_uid, old.st_gid)
-            os.chmod(file.fileno(), stat.S_IMODE(old.st_mode))
-        file.write(data)
 
 
 def describe_idle_tags(view: ClusterView, tags: Sequence[str]) -> str:

@@ -6,7 +6,6 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -16,87 +15,13 @@ import pytest
 
 from gossip.ops.follow import command as follow
 from gossip.ops.follow import exec_command as follow_command
-from gossip.ops.follow.command import Follower, FollowError, write_file
+from gossip.ops.follow.command import FollowError
 from gossip.ops.follow.exec_command import ExecError, run_command
-from gossip.ops.follow.templates import Template
+from gossip.ops.follow.output_file import write_file
+from tests.support.follow_bench import OWN, THREE, TWO, Bench, EndOfScript, ScriptedConnection, look
 from tests.support.hosts.network import find_skip_reason
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT, HeadlessNode, Process, Spawn, free_ports, settings
-
-OWN, TWO, THREE = (f"127.0.0.1:500{number}" for number in (1, 2, 3))
-NEWS = {"is": "news", "line": "x", "lost": 0}
-Look = dict[str, Any]
-
-
-def look(*live: str, dead: Sequence[str] = (), incomplete: str | None = None) -> Look:
-    status = {**dict.fromkeys([OWN, *live], "ok"), **dict.fromkeys(dead, "dead")}
-    rows = [{"address": a, "status": s, "name": None, "tags": {}, "state": 0} for a, s in status.items()]
-    return {"is": "picture", "id": 1, "incomplete": incomplete, "picture": {"address": OWN, "rows": rows}}
-
-
-class ScriptedConnection:
-    """A fake control connection that returns a sequence of `look` replies and then ends."""
-
-    address = OWN
-
-    def __init__(self, looks: Sequence[Look], written: Callable[[], str], news: int = 0) -> None:
-        self.disconnected_error = EndOfScript()
-        self.skipped = 0
-        self.seen: list[str] = []  # what was in the file at each look
-        self._looks: Iterator[Look] = iter(looks)
-        self._written = written
-        self._news = news
-
-    def request(self, do: str) -> Look:
-        self.seen.append(self._written())
-        found = next(self._looks, None)
-        if found is None:
-            raise self.disconnected_error
-        return found
-
-    def read(self, timeout_s: float) -> Look:
-        if self._news <= 0:
-            raise TimeoutError
-        self._news -= 1
-        return NEWS
-
-
-class EndOfScript(Exception):
-    """The scripted node has no replies left."""
-
-
-class Bench:
-    """A follower with a template that lists the members, and a command that counts its runs."""
-
-    def __init__(self, folder: Path, *args: str) -> None:
-        self.path, self.runs, self.template = folder / "out", folder / "runs", folder / "t.j2"
-        self.template.write_text("{{ members | map(attribute='port') | join(',') }}")
-        command = f"sh -c 'echo x >> {self.runs}'"
-        words = [
-            "--template",
-            str(self.template),
-            "--output",
-            str(self.path),
-            "--wait-s",
-            "0",
-            "--exec",
-            command,
-        ]
-        self.args = follow._parse_arguments([*words, *args])
-        self.follower = Follower(self.args, Template(str(self.template), {}))
-
-    def show(self, *looks: Look) -> list[str]:
-        """Return the file's content after each `look` reply."""
-        node: Any = ScriptedConnection(looks, self.text)
-        with pytest.raises(EndOfScript):
-            self.follower.follow(node)
-        return node.seen[1:]
-
-    def text(self) -> str:
-        return self.path.read_text() if self.path.exists() else "-"
-
-    def count(self) -> int:
-        return len(self.runs.read_text().split()) if self.runs.exists() else 0
 
 
 @pytest.fixture
@@ -241,6 +166,56 @@ def test_without_a_place_for_the_marker_only_a_service_runs_the_command_at_start
     assert bench.count() == runs
 
 
+def test_the_marker_shows_a_template_error_until_its_repair(tmp_path):
+    marker = tmp_path / ".out.pending"
+    bench = Bench(tmp_path)
+    bench.show(look(TWO))
+    bench.template.write_text("{{ nobody }}")
+    bench.show(look(TWO))
+    assert marker.read_text().startswith(f"# {bench.template}:1: 'nobody' is undefined")
+    restarted = Bench(tmp_path)  # with a good template
+    restarted.show(look(incomplete="joining"))
+    assert marker.exists()
+    restarted.show(look(TWO))
+    assert not marker.exists() and bench.count() == 1
+
+
+def test_the_marker_stays_until_every_problem_is_over(tmp_path, clock):
+    marker = tmp_path / ".out.pending"
+    bench = failing_bench(tmp_path)
+    bench.show(look(TWO), look(TWO))
+    assert marker.read_text() == "# --exec exited with status 1\n"
+    bench.template.write_text("{{ nobody }}")
+    (tmp_path / "fixed").touch()
+    clock[0] += 30
+    bench.show(look(TWO))
+    assert bench.count() == 2 and "undefined" in marker.read_text()
+
+
+def test_the_marker_shows_a_missing_node_but_not_its_restart(tmp_path, monkeypatch):
+    bench = Bench(tmp_path, "--socket", str(tmp_path / "none.sock"))
+    marked = []
+
+    def sleep(_):
+        marked.append((tmp_path / ".out.pending").exists())
+        if len(marked) == 3:
+            raise EndOfScript
+
+    monkeypatch.setattr(follow, "sleep", sleep)
+    monkeypatch.setattr(follow, "monotonic", lambda: 6 * len(marked))
+    with pytest.raises(EndOfScript):
+        bench.follower.run()
+    assert marked == [False, False, True]
+
+
+def test_the_marker_is_not_written_through_a_symlink(bench, tmp_path):
+    (tmp_path / "other").write_text("mine")
+    (tmp_path / ".out.pending").symlink_to("other")
+    bench.template.write_text("{{ nobody }}")
+    bench.show(look(TWO))
+    assert (tmp_path / "other").read_text() == "mine"
+
+
 def test_a_failed_write_is_retried_without_a_change(tmp_path):
     bench = Bench(tmp_path, "--output", str(tmp_path / "later" / "out"))
     bench.show(look(TWO), look(TWO))
@@ -317,7 +292,7 @@ def test_a_mounted_file_is_written_in_place(tmp_path: Path) -> None:
         pytest.skip(reason)
     (tmp_path / "outside").write_text("a long line\n")
     (tmp_path / "hosts").touch()
-    write = "from gossip.ops.follow.command import *; write_file(Path(sys.argv[1]), b'short\\n')"
+    write = "from gossip.ops.follow.output_file import *; write_file(Path(sys.argv[1]), b'short\\n')"
     script = f'mount --bind "$1/outside" "$1/hosts" && "$2" -c "import sys; {write}" "$1/hosts"'
     entering = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, "sh", tmp_path, sys.executable]
     subprocess.run(entering, cwd=ROOT, check=True, timeout=60)
@@ -337,6 +312,11 @@ def test_a_file_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
     [
         (["--exec", "no-such-program -x"], "argument --exec: program not found: no-such-program"),
         (["--exec", "a 'b"], "argument --exec: No closing quotation"),
+        (["--validate", "no-such-program"], "argument --validate: program not found: no-such-program"),
+        (
+            ["--validate", "true", "--output", "-"],
+            "argument --validate: needs a file to test; give --output a path instead of -",
+        ),
         (["--var", "x"], "argument --var: expected NAME=VALUE, got x"),
         (["--wait-s", "nan"], "argument --wait-s: expected 0 to 3600 seconds, got nan"),
         (["--output", "/"], "argument --output: / is not a regular file"),

@@ -1,0 +1,87 @@
+"""The file `.NAME.pending` beside the output of `follow`, which exists while the output is not in effect.
+
+A health check can test for the marker, and show the reason in its first line. A restarted `follow` learns
+from the marker that the `--exec` command is still owed, unless the last line is `_NOT_OWED`. So an empty
+marker, as left by a crash or a full disk, means that the command must run.
+
+Each line begins with `# `, because some programs read every file in their configuration directory.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from enum import Enum, auto
+from pathlib import Path
+
+from gossip.core.text import printable
+
+_NOT_OWED = "# exec=done"
+_REASON_CHARS_MAX = 1000
+_READ_CHARS_MAX = 2 * _REASON_CHARS_MAX
+
+
+class Stage(Enum):
+    """The steps that can fail independently. The marker shows the problem of the earliest."""
+
+    CONNECT = auto()
+    WRITE = auto()  # includes rendering and validation
+    EXEC = auto()
+
+
+class PendingMarker:
+    """Keeps the marker of `output` current, where the directory allows that. No output: no marker.
+
+    is_command_owed: whether the output may have changed since the command last succeeded.
+    """
+
+    def __init__(self, output: Path | None) -> None:
+        self._path = output.with_name(f".{output.name}.pending") if output else None
+        self._problems: dict[Stage, str] = {}
+        self.is_command_owed = False
+        if self._path is not None and (text := _read_marker(self._path)) is not None:
+            lines = text.splitlines() or [""]
+            self.is_command_owed = lines[-1] != _NOT_OWED
+            self._problems[Stage.WRITE] = lines[0].removeprefix("# ")  # a restart alone is no recovery
+
+    @property
+    def is_writable(self) -> bool:
+        return self._path is not None and os.access(self._path.parent, os.W_OK)
+
+    def set_command_owed(self, is_owed: bool) -> None:
+        self.is_command_owed = is_owed
+        self._save()
+
+    def set_problem(self, stage: Stage, reason: str) -> None:
+        """Record why `stage` fails, or with "" that it works. Other users can read the reason."""
+        self._problems[stage] = reason
+        self._save()
+
+    def _save(self) -> None:
+        if self._path is None:
+            return
+        text = ""
+        if reason := next(filter(None, map(self._problems.get, Stage)), ""):
+            text = f"# {printable(reason, _REASON_CHARS_MAX)}\n"
+            if not self.is_command_owed:
+                text += f"{_NOT_OWED}\n"
+        with suppress(OSError):
+            if not reason and not self.is_command_owed:
+                self._path.unlink()
+            elif text != _read_marker(self._path):
+                with open(self._path, "w", encoding="utf-8", errors="replace", opener=open_directly) as file:
+                    file.write(text)
+
+
+def open_directly(path: str, flags: int) -> int:
+    """An opener for `open` that neither follows a symlink nor waits for a FIFO, as others may put in /tmp."""
+    return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK, 0o666)
+
+
+def _read_marker(path: Path) -> str | None:
+    """Return the marker's text, "" if it is unreadable, or None if there is no marker."""
+    try:
+        with open(path, encoding="utf-8", errors="replace", opener=open_directly) as file:
+            return file.read(_READ_CHARS_MAX) if path.is_file() else ""
+    except OSError:
+        return "" if os.path.exists(path) else None
