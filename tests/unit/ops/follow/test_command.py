@@ -172,7 +172,7 @@ def test_the_marker_shows_a_template_error_until_its_repair(tmp_path):
     bench.show(look(TWO))
     bench.template.write_text("{{ nobody }}")
     bench.show(look(TWO))
-    assert marker.read_text().startswith(f"# {bench.template}:1: 'nobody' is undefined")
+    assert marker.read_text().startswith("# t.j2:1: 'nobody' is undefined")
     restarted = Bench(tmp_path)  # with a good template
     restarted.show(look(incomplete="joining"))
     assert marker.exists()
