@@ -160,7 +160,7 @@ def test_the_guide_works_as_shown_and_no_request_fails(site: ContainerSite) -> N
         follow_section(site, deploy)
     assert {"200 m2 new", "200 m3 new", "200 m4 new"} <= answers.keys() and sum(answers.values()) > 500
 
-    # The page only states these. `follow` outlasts its node, and drops a host whose node is stopped.
+    # The page only states these. `follow` outlasts its node, and at first drops a host that left.
     with no_failed_request(balancer):
         balancer.run("systemctl stop gossipd")
         balancer.run("systemctl start gossipd")
@@ -205,6 +205,8 @@ def test_a_broken_follow_is_harmless_and_causes_one_alert(site: ContainerSite) -
     balancer.run("systemctl stop gossipd")
     balancer.cut_power()
     balancer.switch_on()
+    wait_until(lambda: UPSTREAM in balancer.run("journalctl -b -u gossipd-follow"), "the first update")
+    assert "inactive" not in balancer.run("journalctl -b -u gossipd")
 
     drop_in = "/run/systemd/system/nginx.service.d"
     break_reload = f"mkdir {drop_in}; printf '[Service]\\nExecReload=\\nExecReload=false' >{drop_in}/a.conf"
@@ -230,3 +232,45 @@ def test_a_broken_follow_is_harmless_and_causes_one_alert(site: ContainerSite) -
             balancer.run(f"sed -i 's/checks.upstream/&x/' {SETTINGS}; systemctl reload gossipd")
     assert {answer.split()[0] for answer in answers} == {"200"}, answers
     assert [alert["event"] for alert in read_alerts(site)] == ["test", *["lost", "back"] * len(faults)]
+
+
+def wait_for_service(site: ContainerSite, summary: str) -> None:
+    """Wait until lb-1 gives this summary of the service, and each web server has then answered requests."""
+    balancer, *webs = site
+    wait_until(
+        lambda: f": {summary}\n" in balancer.run("gossipd services"), lambda: balancer.run("gossipd services")
+    )
+    targets = {web: count_requests(web) + 100 for web in webs}
+    wait_until(lambda: all(count_requests(web) >= targets[web] for web in webs), "requests to every server")
+
+
+def test_the_site_survives_a_mistyped_setting_and_a_firewall(site: ContainerSite) -> None:
+    balancer, *webs = site
+    set_up(site)
+    with no_failed_request(balancer):
+        for web in webs:
+            web.run(f"cp {SETTINGS} good.toml; printf '[helth]\\nevery_s = 5\\n' >>{SETTINGS}")
+            web.run("systemctl restart gossipd", 1)
+        wait_for_service(site, "3 of 3 healthy, 3 only by the fallback check")
+        for web in webs:
+            web.run(f"cp good.toml {SETTINGS}; systemctl start gossipd")
+        wait_for_service(site, "3 of 3 healthy")
+
+    nft = [*site.netns_prefix(balancer.number), "nft"]
+    rules = "type filter hook input priority 0; tcp dport 5001 drop; tcp sport 5001 drop;"
+    with no_failed_request(balancer):
+        subprocess.run([*nft, f"table inet firewall {{ chain input {{ {rules} }}; }}"], check=True)
+        wait_for_service(site, "3 of 3 healthy, 3 only by the fallback check")
+        wait_until(lambda: read_alerts(site)[-1]["event"] == "lost", "an alert about the partition")
+        balancer.run("systemctl restart gossipd")
+        wait_for_service(site, "3 of 3 healthy, 3 only by the fallback check")
+
+    # The list is not frozen meanwhile.
+    webs[0].run("systemctl stop shop")
+    wait_for_upstream(balancer, *webs[1:])
+    webs[0].run("systemctl start shop")
+    wait_for_upstream(balancer, *webs)
+
+    with no_failed_request(balancer):
+        subprocess.run([*nft, "delete table inet firewall"], check=True)
+        wait_for_service(site, "3 of 3 healthy")
