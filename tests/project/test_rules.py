@@ -82,6 +82,7 @@ FOUNDATION = {
     "settings": "",
     "host": "wire",
     "events": "wire settings",
+    "fallback_events": "wire events",
     "effects": "wire events",
     "states": "events",
     "uptime": "wire",
