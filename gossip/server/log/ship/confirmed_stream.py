@@ -97,6 +97,7 @@ class ConfirmedStream:
     def probe(self, timeout_s: float) -> None:
         """Take an empty connection through steps 1 and 2, and let its witness take over. Raises OSError."""
         if self._confirm_s:
+            self._resets.skip_spot_check()
             self._open(timeout_s)
             self.check(self._confirm_s)
             self.rotate(timeout_s)
@@ -135,6 +136,8 @@ class ConfirmedStream:
 
         A node that stops does not wait for step 3, so only a prompt close counts. Raises OSError.
         """
+        if self._may_reset:
+            self._resets.catch_up(self.due_at - monotonic())
         self.check(self.due_at - monotonic())
         return self._half_close(timeout_s) <= PROMPT_S or not self._confirm_s
 

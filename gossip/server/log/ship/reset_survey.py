@@ -17,6 +17,10 @@ from enum import Enum, auto
 from time import monotonic
 from typing import Any, Final
 
+import gevent
+from gevent.event import Event as Flag
+from gevent.util import wrap_errors
+
 from gossip.common.config.sinks import Sink
 from gossip.server.log.ship.delivery import delivery_deadline
 from gossip.server.log.ship.tcp import (
@@ -31,6 +35,7 @@ from gossip.server.net.outbound.https import disconnect
 
 # The number varies, or round robin could send every retry to the same collector, whose resets do not count.
 _SURVEY_CONNECTIONS: Final = range(8, 13)
+_SURVEY_S: Final = 2.0  # the events wait meanwhile
 # Until this host has acknowledged the session tickets, Nagle's algorithm holds back the collector's
 # close_notify, and its reset would discard it.
 _DELAYED_ACK_S: Final = 0.1
@@ -51,11 +56,19 @@ class ResetSurvey:
         self._sink = sink
         self._always_resetting: set[bytes] = set()  # certificates
         self._due = _Due.SPOT_CHECK
-        self._is_stopping = False
+        self._stopping = Flag()
 
     def cut_short(self) -> None:
-        """End any survey after its current connection: a node that stops needs the time to send."""
-        self._is_stopping = True
+        """Abandon any survey: a node that stops needs the time to send."""
+        self._stopping.set()
+
+    def skip_spot_check(self) -> None:
+        """Let the caller's own empty connection stand in for a spot check.
+
+        With round robin between a live and a dead collector, a spot check would always take the live one.
+        """
+        if self._due is _Due.SPOT_CHECK:
+            self._due = _Due.NOTHING
 
     def always_resets(self, certificate: bytes) -> bool:
         return certificate in self._always_resetting
@@ -74,8 +87,23 @@ class ResetSurvey:
 
         No other connection may be open, because the collector may have room for only one.
         """
-        if self._due is _Due.NOTHING:
+        if self._due is _Due.NOTHING or self._stopping.is_set():
             return
+        survey = gevent.spawn(wrap_errors(OSError, self._run), timeout_s)
+        try:
+            gevent.wait([survey, self._stopping], count=1)
+        finally:
+            survey.kill()
+        if isinstance(outcome := survey.get(), OSError):
+            raise outcome
+
+    def catch_up(self, within_s: float) -> None:
+        """Try the empty connection that a stop has put off, while the last events await confirmation."""
+        if self._due is not _Due.NOTHING:
+            with suppress(OSError), gevent.Timeout(max(within_s, PROMPT_S), False):
+                self._run(None)
+
+    def _run(self, timeout_s: float | None) -> None:
         certificate, ending = self._try_empty_connection(timeout_s)
         expected = Ending.RESET if self.always_resets(certificate) else Ending.CLEAN
         if self._due is _Due.SURVEY or ending is not expected:
@@ -85,11 +113,11 @@ class ResetSurvey:
         self._due = _Due.NOTHING
 
     def _try_more_connections(self, timeout_s: float | None) -> list[tuple[bytes, Ending | None]]:
-        """Return the other results of a survey. No connection is opened after `timeout_s`."""
+        """Return the other results of a survey. No connection is opened after `_SURVEY_S`."""
         began = monotonic()
         endings = []
         for _ in range(random.choice(_SURVEY_CONNECTIONS) - 1):
-            if self._is_stopping or (timeout_s is not None and monotonic() - began >= timeout_s):
+            if self._stopping.is_set() or monotonic() - began >= _SURVEY_S:
                 break
             with suppress(OSError):  # one broken collector must not keep events from the others
                 endings.append(self._try_empty_connection(timeout_s))

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from gevent import socket, ssl
 
+from gossip.server.net.outbound import dial
 from tests.support.log.collectors import ShippingLog, shipping_logs
 from tests.support.log.tcp_collector import Collector, server_context, view
 from tests.support.polling import wait_until
@@ -70,6 +71,7 @@ def site(
     context: ssl.SSLContext, tmp_path: Path, closes_its_sockets: None, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Site]:
     monkeypatch.setattr("gossip.server.log.ship.reset_survey._DELAYED_ACK_S", 0.01)  # see TCP_NODELAY
+    monkeypatch.setattr("gossip.server.log.ship.reset_survey._SURVEY_S", 60)
     address = Collector()
     with shipping_logs() as ship:
         url = f"{address.url('syslog+tls', confirm_s=0.02)}&ca={tmp_path}/ca.pem"
@@ -138,6 +140,37 @@ def test_a_node_that_stops_at_once_does_not_wait_for_a_survey(
     site.log.emit_numbered(1)
     site.log.router.close(30)
     assert site.address.numbers() == [0]
+
+
+def test_a_stop_sends_the_last_events_although_an_empty_connection_is_slow(
+    site: Site, context: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gossip.server.log.ship.reset_survey._DELAYED_ACK_S", 600)
+    site.route_to(Backend(context))
+    site.log.emit_numbered(1)
+    wait_until(lambda: len(site.address.handlers), "the empty connection")
+    site.log.router.close(30)
+    wait_until(lambda: site.address.numbers() == [0], "the last event")
+
+
+def test_the_backlog_is_not_repeated_while_one_of_two_collectors_is_down(
+    site: Site, context: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse_every_second(*address: Any) -> Any:
+        attempts.append(address)
+        if len(attempts) % 2 == 0:
+            raise ConnectionRefusedError
+        return open_socket(*address)
+
+    site.route_to(Backend(context, always_resets=True))
+    site.ship_event()
+    wait_until(lambda: len(site.address.handlers) == 0, "the idle connection closed")
+    attempts: list[Any] = []
+    open_socket = dial.open_socket
+    monkeypatch.setattr(dial, "open_socket", refuse_every_second)
+    site.log.emit_numbered(1)
+    wait_until(lambda: len(attempts) >= 14 and 1 in site.address.numbers(), "several retries")
+    assert site.address.numbers() == [0, 1]
 
 
 def test_a_stalled_collector_that_resets_every_connection_late_confirms_nothing(
