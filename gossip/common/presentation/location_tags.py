@@ -17,7 +17,7 @@ _WORD: Final = re.compile(r"[a-z]+")
 _PORT_WORD: Final = re.compile(r"port|https?|web|api|app|admin|grpc|metrics|tcp|udp|ssh|ftp|smtp|dns")
 _LOCATION_WORD: Final = re.compile(
     r"rack|row|aisle|cage|cabinet|shelf|chassis|room|hall|floor|building|site|location|dc|datacent(er|re)"
-    r"|zone|az|region|cell|pod|host|hypervisor|switch|vlan|pdu"
+    r"|zone|az|region|cell|pod|host|hypervisor|switch|vlan|pdu|store|branch|office|cluster|pool|asn"
 )
 # Ports below 80 are left out, because many numbered things count that far.
 _WELL_KNOWN_PORTS: Final = frozenset(
@@ -35,7 +35,7 @@ def may_be_location(name: str, value: str) -> bool:
     if number is None:
         return True
     for word in reversed(_WORD.findall(name.lower())):  # `site_port` is a port, and `web_rack` a rack
-        if _LOCATION_WORD.fullmatch(word):
+        if _LOCATION_WORD.fullmatch(word.removesuffix("id")):
             return True
         if _PORT_WORD.fullmatch(word):
             return False

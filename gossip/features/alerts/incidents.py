@@ -409,17 +409,20 @@ class IncidentTracker:
                     deliveries[claim.kind] = Delivery(known.at, sender, claim.alert_id, is_confirmed)
 
     def is_other_failure(self, incident: Incident, sender: Address, sent_at: float) -> bool:
-        """Return whether a failure alert with the fingerprint of a recovered `incident` had another cause.
+        """Return whether a failure alert with the fingerprint of `incident` had another cause.
 
         Suppose that web-2 restarts too quickly for an alert, and lb-1 is partitioned then or later. lb-1
         reports all hosts as lost, including web-2. If that counted as the alert about the restart, a recovery
         alert would follow. Ignoring a claim loses no recovery alert, because its sender still owes one.
+        Likewise, lb-1's alert must not silence a real death of web-2 just after the partition.
         """
         if incident.recovered_at is None:
-            return False
-        ended_at = incident.recovered_at + (STABLE_S if incident.fails_often else 0.0)
-        if sent_at > ended_at + _RECOVERY_SKEW_S:
-            return True
+            if incident.began_at <= sent_at:
+                return False
+        else:
+            ended_at = incident.recovered_at + (STABLE_S if incident.fails_often else 0.0)
+            if sent_at > ended_at + _RECOVERY_SKEW_S:
+                return True
         absence = self._by_member.get(sender, {}).get("")
         if incident.check or incident.is_minority or absence is None or not absence.is_silent:
             return False

@@ -288,6 +288,8 @@ def test_a_port_tag_is_no_place(tag: str) -> None:
     assert alert_for_hosts_tagged(**tags, rack="7").startswith("gossipd in rack 7 has been dead")
 
 
-@pytest.mark.parametrize("place", ["rack 80", "room 2101", "rack_id 8080", "enclosure 22", "lab 204"])
+@pytest.mark.parametrize(
+    "place", ["rack 80", "room 2101", "rack_id 8080", "enclosure 22", "lab 204", "store 4711", "rackid 1101"]
+)
 def test_a_place_may_have_a_number(place: str) -> None:
     assert alert_for_hosts_tagged(**dict([place.split()])).startswith(f"gossipd in {place} has been dead")

@@ -437,3 +437,19 @@ def test_a_brief_crash_and_a_later_suspicion_are_not_one_long_outage() -> None:
     scheduler.incidents.record_suspicion(OTHER, Instant(200, 200))
     scheduler.incidents.record_recovery(OTHER, Instant(204, 204))
     assert not any(scheduler.poll(Instant(at, at), SenderView([OWN], 3)) for at in range(204, 400))
+
+
+@pytest.mark.parametrize("isolated", range(4))
+def test_the_alert_about_a_partition_does_not_cover_a_death_just_after_it(isolated: int) -> None:
+    stage = SchedulerCluster(5, 0)
+
+    def die() -> None:
+        stage.dead.add(4)
+        for observer in range(4):
+            stage._detect("record_failure", observer, 4)
+
+    stage.at(200, lambda: stage.cut([isolated]))
+    stage.at(240, stage.heal)
+    stage.at(250, die)
+    stage.run(400)
+    assert len([post for post in stage.posts if post.kind == "lost" and [*post.about] == [4]]) == 1
