@@ -20,6 +20,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from functools import partial
+from math import inf
 from pathlib import Path
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
@@ -207,6 +208,7 @@ class Follower:
         self._command = FollowCommand(args.command, self._marker, is_once=args.once)
         self._validator = Validator(args.validator, args.path) if args.validator else None
         self._has_rendered = False
+        self._without_list_since = inf
         self._known: set[str] | None = None  # the other live addresses in the last accepted view
         self._problem = "" if args.once else "it has just begun"  # non-empty, to report the first result
         self._is_busy = self._is_stopping = False
@@ -230,7 +232,6 @@ class Follower:
             selector, partial(open_client, response_timeout_s=_REPLY_TIMEOUT_S), keeps_name=True
         )
         reason = ""  # why the node is disconnected
-        disconnected_at = 0.0
         while True:
             try:
                 with progress_note(partial("waiting for {} to answer".format, selector or "the node")):
@@ -241,7 +242,6 @@ class Follower:
                         _print_status(change)
                     if reason:
                         _print_status(f"connected to {node.address}")
-                        self._marker.set_problem(Stage.CONNECT, "")
                         reason = ""
                     self.follow(node)
                     return
@@ -250,11 +250,8 @@ class Follower:
                     raise
                 if str(error) != reason:
                     _print_status(f"{error}; {self._args.output} is left unchanged until a node responds")
-                if not reason:
-                    disconnected_at = monotonic()
                 reason = str(error)
-                if monotonic() >= disconnected_at + _NODE_RESTART_S:
-                    self._marker.set_problem(Stage.CONNECT, reason)
+                self._mark_missing_list(reason)
             sleep(_RECONNECT_INTERVAL_S)
             self._retry_command_if_due()
 
@@ -317,11 +314,20 @@ class Follower:
     def _require_complete_view(self, view: ClusterView, why_incomplete: str | None) -> None:
         """Raise FollowError if the node is still joining. Otherwise remember its members."""
         if why_incomplete:
+            self._mark_missing_list(f"the node is joining: {why_incomplete}")
             raise FollowError(
                 f"{view.own.address} is joining: {why_incomplete}; {self._args.output} is left unchanged"
             )
         self._known = {row.address for row in view.peers}  # the node may return at another address
         self._known |= {row.address for row in view.rows if row.fallback}
+        self._without_list_since = inf
+        self._marker.set_problem(Stage.CONNECT, "")
+
+    def _mark_missing_list(self, reason: str) -> None:
+        """Record why there is no member list, once that has lasted longer than a restart of the node."""
+        self._without_list_since = min(self._without_list_since, monotonic())
+        if monotonic() >= self._without_list_since + _NODE_RESTART_S:
+            self._marker.set_problem(Stage.CONNECT, reason)
 
     def _update(self, view: ClusterView) -> bool:
         """Write the file and run the command if the rendered text has changed.

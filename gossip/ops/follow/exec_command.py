@@ -41,6 +41,8 @@ class FollowCommand:
         self._marker = marker
         self._pause_s = 0.0
         self._retry_at: float | None = None
+        if not (words or is_once):
+            marker.set_command_owed(False)  # left by a run with `--exec`
         if not (is_once or marker.is_writable):
             self.mark_pending()
 

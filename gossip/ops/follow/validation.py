@@ -3,12 +3,14 @@
 A command such as `nginx -t` reads the file at its real path, so the new version is written first, and rolled
 back unless the command succeeds. In case `follow` is killed in between, the undo log `.NAME.undo` lies beside
 the output. Its first line has the new version's digest and whether the file existed; the previous content
-follows. The next `follow` rolls back only if the digest matches, so it keeps a repair that was made by hand.
+follows in base64. As in the marker, each line is a comment, because Apache may include the whole directory.
+The next `follow` rolls back only if the digest matches, so it keeps a repair that was made by hand.
 """
 
 from __future__ import annotations
 
 import os
+from base64 import decodebytes, encodebytes
 from collections.abc import Sequence
 from contextlib import suppress
 from hashlib import sha256
@@ -69,8 +71,9 @@ class Validator:
 
     def _try_version(self, data: bytes, previous: bytes | None) -> None:
         header = b"%s %s\n" % (_digest(data), _ABSENT if previous is None else _EXISTED)
+        lines = (header + encodebytes(previous or b"")).splitlines(keepends=True)
         with suppress(OSError):  # a file that is overwritten in place may be in a read-only directory
-            write_private_file(_locate_undo_log(self._output), header + (previous or b""))
+            write_private_file(_locate_undo_log(self._output), b"".join(b"# " + line for line in lines))
         try:
             write_file(self._output, data)
             run_command(self._words)
@@ -86,8 +89,8 @@ def roll_back_unvalidated(output: Path) -> bool:
     if not os.path.isfile(undo_log) or undo_log.lstat().st_uid != os.geteuid():
         return False
     with open(undo_log, "rb", opener=open_directly) as file:
-        digest, _, state = file.readline().strip().partition(b" ")
-        previous = file.read() if state == _EXISTED else None
+        digest, _, state = file.readline().strip(b"# \n").partition(b" ")
+        previous = decodebytes(file.read()) if state == _EXISTED else None
     if not output.exists() or _digest(output.read_bytes()) != digest:
         _remove_undo_log(output)
         return False

@@ -208,6 +208,22 @@ def test_the_marker_shows_a_missing_node_but_not_its_restart(tmp_path, monkeypat
     assert marked == [False, False, True]
 
 
+def test_the_marker_shows_a_node_that_cannot_join(tmp_path, monkeypatch):
+    bench = Bench(tmp_path)
+    marked = []
+    monkeypatch.setattr(follow, "monotonic", lambda: 6 * len(marked))
+    for reply in [look(incomplete="no seed answers")] * 3 + [look(TWO)]:
+        bench.show(reply)
+        marked.append((tmp_path / ".out.pending").exists())
+    assert marked == [False, False, True, False]
+
+
+def test_the_marker_goes_when_a_failing_command_is_removed(tmp_path):
+    Bench(tmp_path, "--exec", "false").show(look(TWO))
+    Bench(tmp_path, "--exec", "").show(look(TWO))
+    assert not (tmp_path / ".out.pending").exists()
+
+
 def test_the_marker_is_not_written_through_a_symlink(bench, tmp_path):
     (tmp_path / "other").write_text("mine")
     (tmp_path / ".out.pending").symlink_to("other")

@@ -72,3 +72,8 @@ def test_a_command_that_is_owed_after_a_restart_waits_for_validation(tmp_path, c
     clock[0] += 1
     bench.show(look(TWO))
     assert (bench.count(), list_hidden(tmp_path)) == (1, [])
+
+
+def test_a_server_that_reads_the_whole_directory_finds_only_comments_beside_the_output(tmp_path):
+    bench = Bench(tmp_path, "--validate", f"sh -c '! grep -v ^# {tmp_path}/.out.*'")
+    assert bench.show(look(TWO), look(THREE)) == ["5001,5002", "5001,5003"]
