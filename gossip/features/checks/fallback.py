@@ -41,9 +41,9 @@ from gossip.server.net.outbound.http_client import HttpClient
 
 _INTERVAL_S: Final = 1.0
 _TIMEOUT_S: Final = 2.5
-_RETRY_MARGIN_S: Final = 1.0  # a retry may take this much longer than the last success
+_RETRY_MARGIN_S: Final = 1.0  # after a slow failure, a retry may take this much longer than a success
 _ABANDON_S: Final = 60.0
-_CHECKS_PER_S: Final = 150  # with more instances than this, the interval grows
+_CHECKS_PER_S: Final = 100  # with more instances than this, the interval grows
 _CONCURRENT_MAX: Final = 256
 # Failing instances have their own limit, or the timeouts of a lost rack would delay the listed ones.
 _CONCURRENT_FAILING_MAX: Final = 64
@@ -70,6 +70,7 @@ class _Check(Struct):
     passes: bool | None = None
     ran_at: float = field(default_factory=monotonic)
     success_s: float = 0.0  # how long the last success took
+    failure_s: float = 0.0  # and the last failure
     failing_since: float = inf
 
     @property
@@ -223,7 +224,7 @@ class FallbackChecker:
     def _run_once(self, host: Address, target: Target, check: _Check) -> None:
         """Run a check, and record its result. Emit an event if it begins to count as failing."""
         timeout_s = _TIMEOUT_S
-        if check.needs_retry:
+        if check.needs_retry and check.failure_s > _INTERVAL_S:
             timeout_s = min(_TIMEOUT_S, round(check.success_s + _RETRY_MARGIN_S, 1))
         began = monotonic()
         try:
@@ -239,6 +240,7 @@ class FallbackChecker:
             check.success_s = check.ran_at - began
             check.failing_since = inf
             return
+        check.failure_s = check.ran_at - began
         is_first_failure = check.failing_since == inf
         if check.needs_retry or (is_first_failure and not check.passes):
             check.passes = False
