@@ -265,6 +265,8 @@ class Follower:
             reply = self._fetch_when_quiet(node)
             if self._must_wait_for_peers(reply):
                 _print_status(f"{node.address} has just started; waiting for other members to contact it")
+                self._without_list_since = inf  # this wait ends by itself
+                self._marker.set_problem(Stage.CONNECT, "")
                 while self._must_wait_for_peers(reply):
                     self._wait_for_update(node, _RETRY_S)
                     reply = self._fetch_when_quiet(node)

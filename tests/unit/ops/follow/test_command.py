@@ -208,11 +208,13 @@ def test_the_marker_shows_a_missing_node_but_not_its_restart(tmp_path, monkeypat
     assert marked == [False, False, True]
 
 
-def test_the_marker_shows_a_node_that_cannot_join(tmp_path, monkeypatch):
+@pytest.mark.parametrize("waiting", [None, "it may be a restarted seed"])
+def test_the_marker_shows_a_node_that_cannot_join(tmp_path, monkeypatch, waiting):
     bench = Bench(tmp_path)
+    bench.show(look(TWO))
     marked = []
     monkeypatch.setattr(follow, "monotonic", lambda: 6 * len(marked))
-    for reply in [look(incomplete="no seed answers")] * 3 + [look(TWO)]:
+    for reply in [look(incomplete="no seed answers")] * 3 + [look(TWO) | {"waiting": waiting}]:
         bench.show(reply)
         marked.append((tmp_path / ".out.pending").exists())
     assert marked == [False, False, True, False]
