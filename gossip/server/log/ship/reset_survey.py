@@ -100,7 +100,7 @@ class ResetSurvey:
     def catch_up(self, within_s: float) -> None:
         """Try the empty connection that a stop has put off, while the last events await confirmation."""
         if self._due is not _Due.NOTHING:
-            with suppress(OSError), gevent.Timeout(max(within_s, PROMPT_S), False):
+            with suppress(OSError), gevent.Timeout(max(within_s, _SURVEY_S), False):
                 self._run(None)
 
     def _run(self, timeout_s: float | None) -> None:

@@ -146,11 +146,23 @@ def test_a_stop_sends_the_last_events_although_an_empty_connection_is_slow(
     site: Site, context: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("gossip.server.log.ship.reset_survey._DELAYED_ACK_S", 600)
+    monkeypatch.setattr("gossip.server.log.ship.reset_survey._SURVEY_S", 0.1)
     site.route_to(Backend(context))
     site.log.emit_numbered(1)
     wait_until(lambda: len(site.address.handlers), "the empty connection")
     site.log.router.close(30)
     wait_until(lambda: site.address.numbers() == [0], "the last event")
+
+
+def test_an_early_stop_confirms_its_events_with_a_distant_collector(
+    site: Site, context: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gossip.server.log.ship.reset_survey._DELAYED_ACK_S", 0.6)
+    monkeypatch.setattr("gossip.server.log.ship.confirmed_stream.PROMPT_S", 60)
+    site.route_to(Backend(context, always_resets=True))
+    site.log.emit_numbered(1)
+    site.log.router.close(60)
+    assert view(site.log).sent == 1
 
 
 def test_the_backlog_is_not_repeated_while_one_of_two_collectors_is_down(
