@@ -42,6 +42,21 @@ def suspect(world, *peers, failure=None):
         world.apply_output(world.node.handle_dial_failure(peer, world.now))
 
 
+def close_window(world, for_s=1000.0):
+    """Make the node congested, with a window that admits no probe for a while."""
+    congestion = world.node.membership.detector.congestion
+    opens_at = world.mono + for_s
+    usual = congestion.next_probe_at
+    congestion.window = 1.0
+    congestion.next_probe_at = lambda open_since: max(opens_at, usual(open_since))
+
+
+def stall(world, for_s):
+    world.mono += for_s
+    world.node.membership.detector.observe_timer_lag(for_s, world.mono)
+    world.apply_output(world.wake_after(0))
+
+
 def list_probed(world):
     return [request.peer for _, request in world.requests]
 
@@ -148,3 +163,78 @@ def test_only_a_joining_node_gives_its_frozen_peer_a_minute(monkeypatch, before_
     assert (A in world.blacklisted()) is is_prompt
     world.run(50)
     assert A in world.blacklisted()
+
+
+def test_a_node_is_still_joining_while_it_has_candidates_to_verify(monkeypatch):
+    world = NodeHarness(streams={"dialled": 0})
+    world.admit(A, B)
+    monkeypatch.setattr(LocalLag, "_backlog_s", 0.5)
+    monkeypatch.setattr(LocalLag, "delay_s", 0.2)
+    close_window(world)
+    world.apply_output(world.receive(world.open_outbound(B), *map(world.record, PEERS)))
+    suspect(world, A, failure=TIMED_OUT)
+    world.apply_output(world.tick(0))
+    world.run(50)
+    assert A not in world.blacklisted()
+    world.run(25)
+    assert A in world.blacklisted()
+
+
+def test_a_probe_waits_at_most_a_minute_however_much_the_node_lags(world, monkeypatch):
+    monkeypatch.setattr(LocalLag, "_backlog_s", 1000.0)
+    close_window(world)
+    suspect(world, A)
+    world.run(59.9)
+    assert list_probed(world) == []
+    world.run(0.2)
+    assert list_probed(world) == [A]
+
+
+def test_a_probe_on_behalf_of_a_peer_waits_for_the_window_too(world):
+    stream, _ = world.open_inbound(B)
+    close_window(world)
+    world.apply_output(world.receive(stream, encode_suspect(A, [b"1"])))
+    world.run(ALLOWANCE_S / 2)
+    assert list_probed(world) == []
+    world.run(ALLOWANCE_S / 2)
+    assert list_probed(world) == [A]
+
+
+def test_only_the_first_probe_of_a_stopped_process_waits(world):
+    close_window(world)
+    suspect(world, A, failure=REFUSED)
+    world.run(ALLOWANCE_S / 2 + 2.1)
+    assert world.blacklisted() == {A: "refused"}
+
+
+def test_usual_stalls_do_not_extend_the_wait_of_a_due_probe(world):
+    close_window(world)
+    suspect(world, A)
+    for _ in range(7):
+        stall(world, 1.5)
+    assert list_probed(world) == [A]
+
+
+@pytest.mark.parametrize("afterwards", ["a failed dial", "a stall"])
+def test_a_closed_stream_stays_first_after(world, afterwards):
+    stream = world.open_outbound(A)
+    close_window(world, for_s=5)
+    suspect(world, B)
+    world.run(0.2)
+    world.apply_output(world.node.handle_stream_end(stream, world.now))
+    if afterwards == "a stall":
+        stall(world, 1.5)
+    else:
+        suspect(world, A)
+    world.run(6)
+    assert list_probed(world) == [A, B]
+
+
+def test_the_second_probe_after_a_closed_stream_overtakes_other_first_probes(world):
+    world.failing[A] = TIMED_OUT
+    world.apply_output(world.node.handle_stream_end(world.open_outbound(A), world.now))
+    world.run(0.2)
+    close_window(world, for_s=5)
+    suspect(world, B)
+    world.run(8)
+    assert list_probed(world) == [A, A, B]
