@@ -96,7 +96,7 @@ class LivenessExchange:
         """
         address = member.address
         is_awaited = self._detector.has_open_suspicion(address) or self._indirect_probes.is_relaying(address)
-        return is_awaited or not self._detector.lag.allowance_s
+        return is_awaited or not self._detector.lag.is_overloaded
 
     def ask_new_neighbour(self, stream_id: int, out: Output, now: Instant) -> None:
         """Send the open indirect probes on a new stream, whose peer may reach a suspect, or be one."""

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from gossip.core import events as ev
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.cause_limit import CauseLimit
+from gossip.core.detection.local_lag import Stall
 from gossip.core.detection.refutation import Refutations
 from gossip.core.dissemination.anti_entropy import AntiEntropy
 from gossip.core.dissemination.broadcast import Broadcaster
@@ -217,9 +218,11 @@ class ReplyHandler:
         # unless such stalls are usual here: a starved node would otherwise never drop a lost host.
         late_s = took_s - request.timeout_s
         has_expired = late_s > 0 or (failure.reason == "timeout" and not failure.is_shed)
-        survives_stall = not failure.has_connected and detector.lag.is_usual(late_s)
-        has_stalled = has_expired and not failure.is_local and detector.observe_timer_lag(late_s, now.mono)
-        is_local = failure.is_local or (has_stalled and not survives_stall)
+        stall = Stall.NONE
+        if has_expired and not failure.is_local:
+            stall = detector.observe_timer_lag(late_s, now.mono)
+        is_outdated = stall is Stall.UNUSUAL or (stall is Stall.USUAL and failure.has_connected)
+        is_local = failure.is_local or is_outdated
         counts = not is_local and request.repeat_at is None and not self._is_obsolete(peer, request)
         out = Output(events=self._count_failure(peer, request, failure, now) if counts else [])
         finished = ev.PullFailed(

@@ -16,8 +16,8 @@ each node has its own view, and states are never gossiped.
 back to the same state only emits its event. `Membership.change_state` (`membership/lifecycle.py`) applies the
 rows to addresses, and `DisplacedHosts.change_state` to hosts that have lost theirs. Such a host begins in the
 state that `find_displaced_state` gives. A node that restarts from its snapshot begins with its members
-RESTORED, and its tombstones as they were. `VerdictTerms` says when a suspicion times out, and `PeerProtocol`
-what a member understands.
+RESTORED, and its tombstones as they were. `detection/verdict.py` says when a suspicion times out, and
+`PeerProtocol` what a member understands.
 
 Flapping and health are not states; they describe a member in any state. Nor is the digit that users call a
 node's "state", which is `entry.state`.
@@ -77,7 +77,7 @@ class Evidence(StrEnum):
     REFUTATION = auto()  # it floods a signed uptime that is provably recent (`detection/refutation.py`)
     REPEATED_PROOF = auto()  # after an ack or a refutation, the recheck fails too, and another follows
     PROBE_FAILURE = auto()  # a request fails, or the reply does not qualify it as a member
-    SUSPICION_TIMEOUT = auto()  # two probes have failed, and the time that `VerdictTerms` gives has come
+    SUSPICION_TIMEOUT = auto()  # two probes have failed, and the time of the verdict has come
     NO_TRACE = auto()  # the same for a RESTORED member that no peer has listed, if a witness may exist
     LISTED = auto()  # a peer lists the address, as a member, a suspect or dead; or no witness answers
     CONNECT_FAILURE = auto()  # the operator's `join` command (`Node.connect`) fails; not a pull from a seed
@@ -204,40 +204,3 @@ def find_displaced_state(state: MemberState, *, is_unexplained: bool) -> MemberS
     if state in (BANNED, BLOCKED):  # the ban was on the address, and the new host has answered its retry
         return DEAD
     return state
-
-
-class VerdictTerms(NamedTuple):
-    """Everything that decides when a member whose probes fail is dead. Times are monotonic seconds.
-
-    term           default              reason
-    -------------  -------------------  ----------------------------------------------------------------------
-    silent_since                        The first probe may have failed on a broken link, so silence counts
-                                        from when the relays were asked. If the host accepts connections
-                                        again, it counts from then, once: after an outage or a restart, all
-                                        nodes probe the member at the same moment.
-    silent_s       5 s                  A process may pause.
-    local_lag_s    0, or up to 25 s     This node's own host is overloaded, so every reply is read late.
-    grace_s        0, or 5 to 25 s      The member seems busy, and may have to answer every node. It applies
-                                        only while its host accepts connections, which a lost host does not.
-    weak_link_s    0, or 10 s           This node recently could not connect to the live member, and a lossy
-                                        link drops acks too.
-    refused_since                       A refusal shows that the process has stopped. Infinite without one,
-                                        or if a proof of life has shown that a firewall refuses.
-    refused_s      2 s                  A quick restart is not a death.
-    network_s      0, or up to 7 s      The member or the relays are far away, or replies are slow.
-    """
-
-    silent_since: float
-    silent_s: float
-    local_lag_s: float
-    grace_s: float
-    weak_link_s: float
-    refused_since: float
-    refused_s: float
-    network_s: float
-
-
-def compute_verdict_time(terms: VerdictTerms) -> float:
-    """Return when the member is dead, unless a reply or a proof of life arrives first."""
-    timeout_s = terms.silent_s + terms.local_lag_s + terms.grace_s + terms.weak_link_s
-    return min(terms.silent_since + timeout_s, terms.refused_since + terms.refused_s) + terms.network_s

@@ -7,6 +7,7 @@ reports it. Congestion control, the failure detector and refutations all read it
 from __future__ import annotations
 
 from collections import deque
+from enum import Enum, auto
 from math import inf
 
 _SAMPLES = 6
@@ -20,6 +21,14 @@ _MAX_NODES_PER_HOST = 200
 _MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S, _MAX_HALF_LIFE_S = 5.0, 0.2, 20.0
 
 
+class Stall(Enum):
+    """Whether a timer fired so late that this node's measurements of its peers are void."""
+
+    NONE = auto()
+    USUAL = auto()  # the allowance already covered it, as on a starved node
+    UNUSUAL = auto()
+
+
 class LocalLag:
     """The lateness of recent timers, and what follows from it. Times are monotonic seconds."""
 
@@ -31,8 +40,9 @@ class LocalLag:
         self._lags: deque[float] = deque([0.0] * _SAMPLES, maxlen=_SAMPLES)
         self._last_timer_at = -inf
 
-    def observe(self, late_s: float, now: float) -> bool:
+    def observe(self, late_s: float, now: float) -> Stall:
         """Record how late a timer fired, and return whether the process had stalled."""
+        is_usual = late_s <= self.allowance_s  # before this timer raises the allowance
         if now - self._last_timer_at > late_s / 10:  # timers that were held up by the same pause count once
             self._lags.append(late_s)
         half_life_s = min(_MAX_HALF_LIFE_S, max(_MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S * self.cluster_size))
@@ -41,13 +51,18 @@ class LocalLag:
         self._last_timer_at = now
         if late_s >= _SLOW_S:
             self.slow_at = now
-        if late_s >= _STALL_S:
-            self.stalled_at = now
-        return late_s >= _STALL_S
+        if late_s < _STALL_S:
+            return Stall.NONE
+        self.stalled_at = now
+        return Stall.USUAL if is_usual else Stall.UNUSUAL
 
-    def is_usual(self, late_s: float) -> bool:
-        """Return whether the allowance already covers a timer's lateness. Call this before `observe`."""
-        return late_s <= self.allowance_s
+    def observe_cluster_size(self, nodes: int) -> None:
+        self.cluster_size = nodes
+
+    @property
+    def is_overloaded(self) -> bool:
+        """Whether this node gets so little CPU that it allows its peers extra time, and sends less."""
+        return self.allowance_s > 0
 
     @property
     def delay_s(self) -> float:

@@ -42,7 +42,7 @@ class AdaptiveTimeouts:
         took `connect_s`, does not wait for the peer's process, and so limits what distance can explain.
         """
         if began >= self._lag.stalled_at:
-            if not self._lag.allowance_s or peer in self._min_rtt_s:
+            if not self._lag.is_overloaded or peer in self._min_rtt_s:
                 known_s = self._min_rtt_s.get(peer, inf)
                 self._min_rtt_s[peer] = min(now - began, _TRIPS_PER_REQUEST * connect_s, known_s)
             self._median_rtt.add(peer, now - began, now)

@@ -118,7 +118,8 @@ class InitialSync:
         clock_stops_at = now if self._is_holding_back(now) else next_timer_at
         self.completeness.update(answered, self._find_missing(), now, clock_stops_at)
         is_alone = len(self._probing_peers) < _MASS_START_PEERS
-        self._membership.detector.congestion.is_joining_alone = is_alone and not self.completeness.is_final
+        congestion = self._membership.detector.congestion
+        congestion.observe_join(is_joining_alone=is_alone and not self.completeness.is_final)
 
     def _find_missing(self) -> Awaited | None:
         has_read_table = bool(self._is_exhausted)
@@ -152,8 +153,7 @@ class InitialSync:
         window, so a node that is not busy does not count as holding back while such probes are open. Once
         they have failed, their source is no longer credible.
         """
-        detector = self._membership.detector
-        is_busy = detector.congestion.is_congested or detector.lag.allowance_s > 0
+        is_busy = self._membership.detector.is_sending_less
         if not is_busy and self._awaits_reply():
             return False
         due = self._membership.probe_queue.iter_credible(now)

@@ -584,7 +584,7 @@ class Membership:
 
     def _count_refutation(self, member: Member, now: Instant) -> list[ev.Event]:
         """Return MemberFlapping if a member keeps refuting, unless lag on this host may be the cause."""
-        if self.detector.lag.allowance_s:
+        if self.detector.lag.is_overloaded:
             return []
         silent_since = member.suspicion.since if member.suspicion.failed_probes else now.mono
         changes = self.flapping.observe_refutation(member.address, silent_since, now.mono)

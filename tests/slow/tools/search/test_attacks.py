@@ -80,7 +80,7 @@ def test_a_lagging_node_whose_probes_starve_is_caught(monkeypatch):
     steps = [SearchStep(1, 10.0, "lag", 1), SearchStep(2, 40.0, "change", 1)]
     assert search.find_violation(CLUSTER_SEED, steps) is None
     monkeypatch.setattr(
-        RequestScheduler, "_window_opens_at", property(lambda own: inf if own._is_overloaded else 0)
+        RequestScheduler, "_window_opens_at", property(lambda own: inf if own._lag.is_overloaded else 0)
     )
     assert "does not list" in search.find_violation(CLUSTER_SEED, steps).violation
 

@@ -31,8 +31,10 @@ PEERS = [nth_address(number) for number in range(10)]
 
 
 def control_with_best_rtt(rtt_s: float, lag: LocalLag | None = None) -> CongestionControl:
-    control = CongestionControl(LiveSettings(Settings()), Random(1), lag or LocalLag())
-    control.tick(0.0, members=100, waiting=99)
+    lag = lag or LocalLag()
+    lag.observe_cluster_size(200)
+    control = CongestionControl(LiveSettings(Settings()), Random(1), lag)
+    control.tick(0.0, waiting=99)
     for peer in PEERS:
         control.observe_reply(peer, 0.0, rtt_s)
     return control
@@ -130,7 +132,7 @@ def test_shed_requests_do_not_erase_the_measured_local_delay() -> None:
 
 def test_the_round_trip_times_of_hosts_that_have_left_are_forgotten() -> None:
     control = control_with_best_rtt(0.001)
-    control.tick(4000.0, members=100, waiting=99)
+    control.tick(4000.0, waiting=99)
     reply_in_turn(control, PEERS, 0.85, 4000.0)  # would be queueing delay if the old times were known
     assert control.window >= 16
 

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from gossip.core import events as ev
 from gossip.core.detection.failure_detector import FailureDetector
+from gossip.core.detection.local_lag import Stall
 from gossip.core.dissemination.requests import select_probe_targets
 from gossip.core.events import RequestPurpose
 from gossip.core.settings import LiveSettings, Settings
@@ -238,8 +239,8 @@ def test_a_late_timer_restarts_all_suspicions() -> None:
     member = native_member(A)
     for began, ended in ((0.0, 0.5), (0.5, 4.9)):
         assert detector.handle_probe_failure(member, "timeout", began, ended) is Evidence.PROBE_FAILURE
-    assert not detector.observe_timer_lag(0.9, 4.9)
-    assert detector.observe_timer_lag(1.1, 4.9)
+    assert detector.observe_timer_lag(0.9, 4.9) is Stall.NONE
+    assert detector.observe_timer_lag(1.1, 4.9) is Stall.UNUSUAL
     assert detector.suspects() == [A]
     assert detector.handle_probe_failure(member, "timeout", 5.0, 5.5) is Evidence.PROBE_FAILURE
 

@@ -216,7 +216,7 @@ def test_an_overloaded_node_that_is_joining_assumes_the_longest_delays(
     failure, is_joining, peak_delay_s, window, dead_at
 ):
     detector = Detector()
-    detector.is_joining = is_joining
+    detector.tick(0.0, members=1, waiting=0, has_found_cluster=lambda: not is_joining)
     detector.congestion.window = window
     detector.lag.peak_delay_s, detector.lag.cluster_size = peak_delay_s, 2
     assert detector.find_verdict(failure, 0.0) == dead_at

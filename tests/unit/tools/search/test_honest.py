@@ -7,7 +7,7 @@ from math import inf
 
 import pytest
 
-from gossip.core.detection import failure_detector
+from gossip.core.detection import verdict
 from gossip.core.detection.self_check import SelfCheck
 from gossip.core.effects import Output
 from gossip.core.events import MemberAdded, MemberBlacklisted, MemberFlapping
@@ -220,7 +220,7 @@ THROTTLED = CpuQuota((1,), 40, share=0.1)
 def test_a_silent_member_must_be_dropped_in_time(monkeypatch, faults, reported_at_s):
     plan = Plan(nodes=6, faults=faults, tail_s=1)
     assert check_plan(plan) == []
-    monkeypatch.setattr(failure_detector, "compute_verdict_time", lambda _terms: inf)
+    monkeypatch.setattr(verdict, "compute_verdict_time", lambda _terms: inf)
     late = [each for each in check_plan(plan) if (each.observer, each.subject) == (1, 2)]
     assert [(each.property, each.at_s) for each in late] == [("completeness", reported_at_s + 1)]
 
