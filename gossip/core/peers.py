@@ -53,7 +53,7 @@ class Suspicion(Struct):
     """The probing of a member that may be dead. The member stays ALIVE until the first probe has failed."""
 
     next_probe_at: float  # infinity while a probe is in flight
-    since: float  # when the suspicion arose
+    since: float  # when the suspicion arose, or last restarted
     cause: ProbePriority = ProbePriority.OWN_EVIDENCE  # the most urgent one so far
     is_settled: bool = False  # a proof of life has arrived, and only the recheck remains
     relays_asked_at: float = inf  # when the first indirect probe was sent
@@ -64,6 +64,11 @@ class Suspicion(Struct):
     closed_since: float = inf  # since when every probe has been refused, or closed unanswered
     has_new_process: bool = False  # a record of a later process has arrived meanwhile
     recheck: Recheck | None = None
+    first_since: float = inf  # `since` before any restart
+
+    @property
+    def began_at(self) -> float:
+        return min(self.first_since, self.since, self.relays_asked_at)
 
     @property
     def has_asked_relays(self) -> bool:
@@ -263,3 +268,5 @@ class Details(Struct, frozen=True):
     entry: Entry | None = None  # the node's own entry and record, if the evidence includes them
     record: Record | None = None
     former_host: str | None = None  # as in `MemberAdded`
+    suspected_s: float | None = None  # these two as in `MemberBlacklisted`
+    allowance_s: float | None = None

@@ -148,3 +148,10 @@ def compute_verdict_time(terms: VerdictTerms) -> float:
     """Return when the member is dead, unless a reply or a proof of life arrives first."""
     timeout_s = terms.silent_s + terms.local_lag_s + terms.grace_s + terms.weak_link_s
     return min(terms.silent_since + timeout_s, terms.refused_since + terms.refused_s) + terms.network_s
+
+
+def compute_allowance_used_s(terms: VerdictTerms) -> float:
+    """Return by how much the allowance for local lag postpones the verdict. Refusals do not wait for it."""
+    if terms.silent_since == inf:  # a legacy peer
+        return 0.0
+    return compute_verdict_time(terms) - compute_verdict_time(terms._replace(local_lag_s=0.0))

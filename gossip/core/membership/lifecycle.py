@@ -283,6 +283,8 @@ class Membership:
                 if evidence is Evidence.SUSPICION_TIMEOUT and self.hosts.may_be_retired(member):
                     evidence = Evidence.NO_TRACE
                 details = Details(reason=reason)
+                if evidence is Evidence.SUSPICION_TIMEOUT:
+                    details = self.detector.describe_verdict(member, reason, now.mono)
                 return [] if evidence is None else self.change_state(address, evidence, now, details)
             case Tombstone() as tombstone:
                 if tombstone.may_return_by_ack and not is_shed:  # relays would add to a listener's overload
@@ -629,7 +631,14 @@ def _build_event(
         case ev.MemberUnreachable, _, _:
             return ev.MemberUnreachable(address, details.relay or address)
         case ev.MemberBlacklisted, _, Tombstone(reason=reason, retry_at=retry_at, record=record):
-            return ev.MemberBlacklisted(address, reason, round(retry_at - now.mono, 3), record_name(record))
+            return ev.MemberBlacklisted(
+                address,
+                reason,
+                round(retry_at - now.mono, 3),
+                record_name(record),
+                suspected_s=details.suspected_s,
+                allowance_s=details.allowance_s,
+            )
         case ev.MemberMissing, _, Tombstone(reason=reason, record=record):
             return ev.MemberMissing(address, reason, record_name(record))
         case ev.MemberDisplaced, Member() | Tombstone() as former, _:

@@ -149,6 +149,7 @@ class NodeStatus(Struct, frozen=True):
     restored: int = 0  # members from the snapshot that have neither answered nor been given up
     policy: Policy = Policy()  # of its service discovery
     seed_failures: Mapping[str, JoinFailed] = {}  # the latest of each failing entry of `node.join`
+    allowance_s: float = 0.0  # the extra time that it allows a silent member, because of its own lag
 
     @property
     def blacklisted(self) -> int:

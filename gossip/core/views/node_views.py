@@ -121,6 +121,7 @@ class NodeViews:
             restored=len(membership.restored),
             policy=self.policy,
             seed_failures=dict(self._join_schedule.failures),
+            allowance_s=membership.detector.allowance_s,
         )
 
     def stats(self, clients: int, accepted: int) -> NodeStats:

@@ -378,6 +378,11 @@ class StateMetrics(Struct, frozen=True, eq=False):
             "called", "0 while no member connects to this node, as behind a firewall.", now.is_reachable
         )
         yield _gauge("cut_off", "1 while this node is partitioned from all its peers.", now.is_partitioned)
+        yield _gauge(
+            "overload_allowance_seconds",
+            "Extra time that this node allows a silent member, because the node itself is short of CPU.",
+            now.allowance_s,
+        )
         yield _gauge("open_pulls", "Pulls in progress.", stats.open_pulls)
         yield _gauge("streams", "Open streams, inbound and outbound.", stats.streams)
         yield _gauge("checks_waiting", "Nodes waiting to be probed.", stats.pending_probes)

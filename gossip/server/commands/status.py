@@ -32,8 +32,11 @@ def is_ready(node: NodeApi) -> bool:
     return all(each.severity != "critical" for each in node.own_problems())
 
 
+_NOTABLE_ALLOWANCE_S = 1.0
+
+
 def format_status(node: NodeApi, state: ClusterState) -> list[str]:
-    """Format `status`: five labelled lines about the node, the number of problems, and a line for each."""
+    """Format `status`: labelled lines about the node, the number of problems, and a line for each."""
     status = node.status()
     problems = list_problems(node, find_host_problems(state))
     name = escape_text(local_name(node))
@@ -46,8 +49,13 @@ def format_status(node: NodeApi, state: ClusterState) -> list[str]:
         ("ready", "yes" if is_ready(node) else "no"),
         ("encryption", _describe_encryption(node)),
         ("cluster", ", ".join(filter(None, [members, _format_counts(state.tombstones)]))),
-        ("problems", str(len(problems) or "none")),
     ]
+    if status.allowance_s > _NOTABLE_ALLOWANCE_S:
+        extra = f"{status.allowance_s:.1f} s"
+        rows.append(
+            ("overload", f"short of CPU: waits an extra {extra} before declaring a silent member dead")
+        )
+    rows.append(("problems", str(len(problems) or "none")))
     first, *others = align_columns(rows)
     heading = StyledLine(first, "" if status.strategy is None else as_text.BAD)
     return [heading, *others, *(_format_problem(each, state.wall) for each in problems)]
@@ -110,6 +118,7 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
         "is_called": status.is_reachable,
         "is_cut_off": status.is_partitioned,
         "clock_ahead_s": round_seconds(status.clock_ahead_s),
+        "allowance_s": round(status.allowance_s, 3),
         "failing_sinks": node.failing_sinks,
         "failing_receivers": node.failing_receivers,
         "checks": [*checks],

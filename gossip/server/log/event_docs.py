@@ -181,6 +181,9 @@ _EVENT_FIELD_DOCS: Final[Mapping[str, str]] = {
     "candidate_refused.reason": "`no_own_entry`, `rejected_lines`, `cluster_mismatch`, `table_full`, "
     "`too_many_on_ip`, `not_allowed` (`gossip.allow`), or why the pull failed",
     "member_blacklisted.reason": "`misbehaving`, `left`, `address_taken`, or why the pull failed",
+    "member_blacklisted.suspected_s": "for a death by this node's own probes, how long the suspicion lasted",
+    "member_blacklisted.allowance_s": "how much of `suspected_s` was the extra time that this node allowed "
+    "because it was short of CPU",
     "member_missing.reason": "why the last probe failed",
     "caller_refused.reason": "`bad_hello`: the first line is malformed or names this node as the client; "
     "`not_allowed`: the client's address is not in `gossip.allow`; `blacklisted`: the client is banned; "

@@ -4,6 +4,7 @@ import pytest
 
 from gossip.core.detection.local_lag import LocalLag
 from gossip.core.effects import Timer
+from gossip.core.events import MemberBlacklisted
 from gossip.core.wire.messages import encode_suspect
 from tests.support.core.harness import (
     NO_CONNECTION,
@@ -238,3 +239,36 @@ def test_the_second_probe_after_a_closed_stream_overtakes_other_first_probes(wor
     suspect(world, B)
     world.run(8)
     assert list_probed(world) == [A, A, B]
+
+
+def find_death(world):
+    (death,) = (event for _, event in world.events if isinstance(event, MemberBlacklisted))
+    return death
+
+
+@pytest.mark.parametrize("has_stalled", [False, True])
+@pytest.mark.parametrize(
+    ("failure", "backlog_s", "used_s"),
+    [(TIMED_OUT, 20, 20), (NO_CONNECTION, 8, 8), (REFUSED, 20, 0), (TIMED_OUT, 0, 0)],
+)
+def test_a_death_tells_the_whole_time_of_the_suspicion_and_the_allowance_in_it(
+    world, monkeypatch, failure, backlog_s, used_s, has_stalled
+):
+    monkeypatch.setattr(LocalLag, "_backlog_s", backlog_s)
+    began = world.mono
+    suspect(world, A, failure=failure)
+    world.run(1)
+    if has_stalled:
+        stall(world, 1.5)
+    world.run(60)
+    death = find_death(world)
+    assert death.suspected_s == pytest.approx(world.death_time(A) - began, abs=0.001)
+    assert death.allowance_s == used_s < death.suspected_s
+
+
+def test_a_legacy_peer_gets_no_allowance(monkeypatch):
+    world = NodeHarness()
+    world.admit_legacy(A)
+    monkeypatch.setattr(LocalLag, "_backlog_s", ALLOWANCE_S)
+    world.apply_output(world.lose(A, TIMED_OUT))
+    assert find_death(world).allowance_s == 0
