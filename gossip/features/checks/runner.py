@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
+from math import inf
 from time import monotonic
 from urllib.parse import urlsplit
 
@@ -16,7 +17,7 @@ from gossip.core.redaction import redact_secrets
 from gossip.core.text import MAX_CAUSE_CHARS, printable, shorten_middle
 from gossip.features.checks.output import OUTPUT_BYTES, decode_output, find_reason
 from gossip.features.checks.sandbox import explain_failure, read_sandbox
-from gossip.server.net.outbound.dial import open_socket
+from gossip.server.net.outbound.dial import connect_to_any, lookup_addresses
 from gossip.server.net.outbound.http_client import HttpClient
 from gossip.server.net.outbound.http_messages import Content, Response, describe_request_error
 from gossip.server.net.outbound.https import TlsOptions
@@ -26,6 +27,7 @@ _LOCATION_CHARS_MAX = 60
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _BODY_BYTES = 256 * 1024  # closing with unread data resets the connection, which servers log as an error
 _BODY_TIME_SHARE = 0.9  # of the timeout: the status decides, so a slow body must not fail the check
+_SLOW_LOOKUP_S = 0.9  # a silent name server costs at least a second
 # By OpenSSL's verify code: 62 and 64 for a wrong name or IP, 18 to 21 for an unknown issuer.
 _CERTIFICATE_HINTS = {
     **dict.fromkeys((62, 64), "certificate: issued for another name; set #name=HOST in the URL"),
@@ -43,13 +45,22 @@ def run_check(
     """
     if check.kind == "exec":
         return _run_exec_check(check.program, timeout_s)
+    began = monotonic()
+    lookup_s = inf
+
+    def end_lookup() -> None:
+        nonlocal lookup_s
+        lookup_s = monotonic() - began
+
     try:
         with Timeout(timeout_s):
             if check.kind == "tcp":
                 host, _, port = check.target.rpartition(":")
-                open_socket(host.strip("[]"), int(port)).close()
+                addresses = lookup_addresses(host.strip("[]"), int(port))
+                end_lookup()
+                connect_to_any(addresses).close()
                 return None
-            response = _send_request(check, monotonic() + _BODY_TIME_SHARE * timeout_s)
+            response = _send_request(check, began + _BODY_TIME_SHARE * timeout_s, end_lookup)
             if 300 <= response.status < 400:
                 location = printable(
                     redact_secrets(response.headers.get("Location", "")), _LOCATION_CHARS_MAX
@@ -59,7 +70,7 @@ def run_check(
                 )
             return f"HTTP {response.status}" if response.status >= 400 else None
     except Timeout:
-        return f"no answer within {timeout_s:g} s"
+        return _describe_timeout(timeout_s, lookup_s)
     except OSError as error:
         if missing := exhausted_resource(error):
             raise SpawnResourceError(missing) from None
@@ -67,7 +78,16 @@ def run_check(
         return hint or describe_request_error(error)
 
 
-def _send_request(check: CheckSpec, body_deadline: float) -> Response:
+def _describe_timeout(timeout_s: float, lookup_s: float) -> str:
+    """Say what used up a check's time. With a measured value in it, every run would announce a change."""
+    if lookup_s == inf:
+        return f"the name lookup took longer than {timeout_s:g} s"
+    if lookup_s >= _SLOW_LOOKUP_S:
+        return f"no answer within {timeout_s:g} s, including a slow name lookup"
+    return f"no answer within {timeout_s:g} s"
+
+
+def _send_request(check: CheckSpec, body_deadline: float, on_lookup: Callable[[], None]) -> Response:
     """Send a check's request, and read a small response to its end. Raises RequestError."""
     headers = {"Accept": "*/*", **dict(check.headers)}  # some servers refuse a request without Accept
     if check.server_name:  # the server chooses the virtual host by this header
@@ -76,7 +96,7 @@ def _send_request(check: CheckSpec, body_deadline: float) -> Response:
             check.server_name if port in (None, _DEFAULT_PORTS[check.kind]) else f"{check.server_name}:{port}"
         )
     tls = TlsOptions(server_name=check.server_name, ca_file=check.ca_file, verify=check.verify)
-    return HttpClient().request(
+    return HttpClient(on_lookup=on_lookup).request(
         check.method,
         check.target,
         Content(headers=headers),

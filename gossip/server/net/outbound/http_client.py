@@ -71,12 +71,20 @@ class _Origin(NamedTuple):
 class HttpClient:
     """Sends one request at a time. With `keep_alive`, it reuses the connection, and must be closed.
 
-    Requests that run concurrently need a client each; creating one is cheap.
+    Requests that run concurrently need a client each; creating one is cheap. `on_lookup` is called as soon as
+    the server's addresses are known.
     """
 
-    def __init__(self, *, use_proxy: bool = False, keep_alive: bool = False) -> None:
+    def __init__(
+        self,
+        *,
+        use_proxy: bool = False,
+        keep_alive: bool = False,
+        on_lookup: Callable[[], object] = lambda: None,
+    ) -> None:
         from gossip.server.net.outbound import http_exchange
 
+        self._on_lookup = on_lookup
         self._exchange = http_exchange.exchange
         self._use_proxy = use_proxy
         self._keep_alive = keep_alive
@@ -197,6 +205,7 @@ class HttpClient:
         if self._sock is None:
             with self._in_stage(Stage.LOOKUP):
                 addresses = dial.lookup_addresses(origin.host, origin.port)
+            self._on_lookup()
             with self._in_stage(Stage.CONNECT):
                 self._sock = dial.connect_to_any(addresses)
         self._proxy_failure = ""

@@ -87,6 +87,8 @@ def describe_request_error(error: OSError) -> str:
     if isinstance(error, ConnectionRefusedError):
         return "refuses connections"
     if isinstance(error, socket.gaierror):
+        if error.errno == socket.EAI_AGAIN:
+            return "no usable answer from a name server"
         return "hostname not found"
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"certificate: {error.verify_message}"
