@@ -14,6 +14,7 @@ from __future__ import annotations
 import json
 import logging
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -174,8 +175,7 @@ class NodeProcess:
                 link.close()  # another node has this address; ours will exit with an error
             time.sleep(_POLL_S)
         if popen.poll() is None:
-            popen.kill()
-            popen.wait()
+            wait_or_kill(popen, 0)
             raise NodeFailed(
                 f"the node at {self.address} opened no control socket within {_START_TIMEOUT_S:g} s"
             )
@@ -192,14 +192,18 @@ class NodeProcess:
                 os.write(self._lifeline, PROGRAM_FAILED if has_failed else PROGRAM_FINISHED)
 
     def wait_for_exit(self) -> None:
-        """Wait until the node has exited. Safe in a signal handler, because it avoids Popen's lock."""
+        """Wait a while for the node's exit. Safe in a signal handler, because it avoids Popen's lock."""
         if self._popen is None:
             return
         if not hasattr(os, "waitid"):  # macOS with Python 3.12 or earlier
             wait_or_kill(self._popen, _STOP_TIMEOUT_S)
             return
+        # A node on a hung disk never exits. gevent patches `time.sleep`, which then fails in a handler.
+        options = os.WEXITED | os.WNOWAIT | (os.WNOHANG if hasattr(signal, "sigtimedwait") else 0)
+        deadline = time.monotonic() + _STOP_TIMEOUT_S
         with suppress(ChildProcessError):  # already reaped
-            os.waitid(os.P_PID, self._popen.pid, os.WEXITED | os.WNOWAIT)
+            while os.waitid(os.P_PID, self._popen.pid, options) is None and time.monotonic() < deadline:
+                signal.sigtimedwait((), _POLL_S)
 
     def stop(self) -> None:
         """Stop the node gracefully and wait for it. Kill it if that takes too long."""

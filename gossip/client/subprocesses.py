@@ -5,10 +5,13 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 GOSSIPD_SCRIPT: Final = Path(__file__).resolve().parents[2] / "gossipd.py"
+
+_KILL_WAIT_S = 2.0
 
 
 def gossipd_command(*arguments: str, program: Path = GOSSIPD_SCRIPT) -> list[str]:
@@ -37,5 +40,6 @@ def wait_or_kill(process: Any, within_s: float) -> int | None:
         return int(process.wait(within_s))
     except subprocess.TimeoutExpired:
         process.kill()
-        process.wait()
+        with suppress(subprocess.TimeoutExpired):  # it waits for a hung disk
+            process.wait(_KILL_WAIT_S)
         return None

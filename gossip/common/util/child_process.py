@@ -20,10 +20,14 @@ from gevent import Timeout, get_hub
 from gevent.event import AsyncResult
 from gevent.monkey import get_original
 from gevent.os import nb_read
+from gevent.threadpool import ThreadPool
 
 from gossip.common.util.exhaustion import exhausted_resource
+from gossip.common.util.stuck_run import KILL_WAIT_S, STUCK_REASON, StuckRun, find_last_run
 from gossip.common.util.system import INITIAL_OPEN_FILES
 
+STUCK_POLL_S = 0.1
+_MAX_THREADS = 256  # only a stuck run keeps one
 _BAD_SCRIPT = "its interpreter is missing, or it has Windows line ends"
 _CHUNK_BYTES = 65_536
 _USUAL_DESCRIPTORS = 256
@@ -49,6 +53,7 @@ def run_program(
     output_max: int,
     *,
     keep_tail: bool = False,
+    last_run: StuckRun | None = None,
 ) -> tuple[str, bytes]:
     """Run a program without a shell, and return an error message ("" on success) and its output.
 
@@ -56,8 +61,16 @@ def run_program(
     `stdin` must fit a pipe buffer. On a timeout the program's process group is killed.
     After a normal exit, background children live on but their output is lost.
 
+    If `last_run` is stuck, this run first waits up to `timeout_s` for it, and then fails without starting.
+    The default is the last run of the same command line.
+
     Blocks only the calling greenlet. Raises SpawnResourceError if a retry may succeed.
     """
+    last_run = last_run or find_last_run(*program)
+    if not _wait_for_turn(last_run, timeout_s):
+        return STUCK_REASON, b""
+    if not _wait_for_file(program[0], last_run, timeout_s):
+        return f"{program[0]}: reading the file took longer than {timeout_s:g} s", b""
     _disable_fd_inheritance()
     try:
         read_fd, write_fd = os.pipe()
@@ -75,6 +88,7 @@ def run_program(
                 pid = _spawn(program, environment, stdin, write_fd)
             ended = _watch_exit(pid)
             code = ended.get()
+        last_run.clear()
         if code > 0:
             problem = f"exit status {code}"
         elif code < 0:
@@ -91,15 +105,54 @@ def run_program(
         problem = f"{program[0]}: {_BAD_SCRIPT if is_bad_script else error.strerror}"
     finally:
         if pid and not ended.ready():
-            with suppress(PermissionError):  # it runs as another user, as with sudo
-                os.killpg(pid, signal.SIGKILL)
-                ended.get()
+            last_run.kill(pid, ended.ready)
         _close(write_fd)
         reader.kill()
         with suppress(BlockingIOError):
             output += os.read(read_fd, _CHUNK_BYTES)  # output that the reader has not seen yet
         os.close(read_fd)
+        if pid and last_run.is_program_stuck:
+            ended.wait(KILL_WAIT_S)
     return problem, bytes(output[part])
+
+
+def _wait_for_turn(last_run: StuckRun, timeout_s: float) -> bool:
+    """Return whether the next run may start in time. On a merely slow disk, the last one ends soon."""
+    with Timeout(timeout_s, False):
+        while last_run.blocks_next_run:
+            gevent.sleep(STUCK_POLL_S)
+    return not last_run.blocks_next_run
+
+
+def _wait_for_file(name: str, last_run: StuckRun, timeout_s: float) -> bool:
+    """Return whether the file system of a program's file responds in time.
+
+    `posix_spawn` holds the GIL until the file is loaded, so on a hung share it would freeze the whole node,
+    even from a thread. A plain read in a thread does not. Any error is left for `posix_spawn` to report.
+    """
+    try:
+        reading = _get_thread_pool().spawn(_read_first_byte, name)
+    except RuntimeError:  # no thread can be started
+        return True
+    reading.wait(timeout_s)
+    if not reading.ready():
+        reading.wait(STUCK_POLL_S)  # the whole process may have been paused
+    if not reading.ready():
+        last_run.abandon(reading.ready)
+    return bool(reading.ready())
+
+
+@cache
+def _get_thread_pool() -> ThreadPool:
+    """Return a separate pool, so that stuck threads cannot keep name lookups waiting."""
+    return ThreadPool(_MAX_THREADS)
+
+
+def _read_first_byte(name: str) -> None:
+    with suppress(OSError, ValueError):
+        if path := shutil.which(name):
+            with open(path, "rb", buffering=0) as file:
+                file.read(1)
 
 
 @cache

@@ -13,9 +13,10 @@ from gevent.event import AsyncResult
 from gevent.event import Event as Flag
 
 from gossip.common.config.hooks import HEALTH_EVENTS, Hook
-from gossip.common.util.child_process import SpawnResourceError, run_program
+from gossip.common.util.child_process import STUCK_POLL_S, SpawnResourceError, run_program
 from gossip.common.util.exhaustion import EXHAUSTION_RETRY_S
 from gossip.common.util.password_redaction import redact_passwords
+from gossip.common.util.stuck_run import StuckRun
 from gossip.core import events as ev
 from gossip.core.settings import LiveSettings
 from gossip.core.text import printable
@@ -84,6 +85,7 @@ class HookRunner:
         self._has_runs = Flag()
         self._next: QueuedRun | None = None  # taken from the queue, but not started
         self._last_queued: dict[Address, QueuedRun] = {}  # the newest queued run for each member
+        self._last_run = StuckRun()
         self._unsaved_starts = 0
         self.is_stopping = False  # if set, no further program starts
         self.is_removed = False  # if set, the greenlet ends after the running program
@@ -149,6 +151,11 @@ class HookRunner:
                 self._has_runs.clear()
                 self._has_runs.wait()
                 continue
+            if self._last_run.is_program_stuck or self._last_run.blocks_next_run:
+                if self.is_stopping:
+                    return
+                gevent.sleep(STUCK_POLL_S)  # an event is not repeated, so it waits instead of failing too
+                continue
             run = self._next = self._queue.popleft()
             if self._last_queued.get(run.address) is run:
                 del self._last_queued[run.address]
@@ -202,6 +209,7 @@ class HookRunner:
                 stdin=hook_event.stdin,
                 timeout_s=timeout_s,
                 output_max=MAX_ANSWER_BYTES,
+                last_run=self._last_run,
             )
         except GreenletExit:
             self._log_outcome(hook, hook_event, began, "killed because the node is stopping", b"")

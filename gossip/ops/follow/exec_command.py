@@ -6,13 +6,13 @@ the `PendingMarker` records it from before each write until the command has succ
 
 from __future__ import annotations
 
-import os
 import shlex
-import signal
 import subprocess
 from collections.abc import Sequence
+from contextlib import suppress
 from time import monotonic
 
+from gossip.common.util.stuck_run import KILL_WAIT_S, STUCK_REASON, find_last_run
 from gossip.core.backoff import next_backoff_s
 from gossip.core.text import printable
 from gossip.ops.follow import FollowError
@@ -80,6 +80,9 @@ class FollowCommand:
 
 def run_command(command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -> None:
     """Run a command without a shell. Raises ExecError if it fails, or if it times out and is killed."""
+    last_run = find_last_run(*command)
+    if last_run.blocks_next_run:
+        raise ExecError(command, f"was not started: {STUCK_REASON}")
     try:
         # Its output goes to stderr, to keep stdout clean. A separate session shields it from Ctrl-C.
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=2, start_new_session=True)
@@ -87,11 +90,13 @@ def run_command(command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -
         raise ExecError(command, f"could not be started ({error.strerror})") from None
     try:
         status = process.wait(timeout_s)
+        last_run.clear()
     except subprocess.TimeoutExpired:
         raise ExecError(command, f"was killed after {timeout_s:g} s") from None
     finally:
         if process.poll() is None:
-            os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
+            last_run.kill(process.pid, lambda: process.poll() is not None)
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(KILL_WAIT_S)
     if status:
         raise ExecError(command, f"exited with status {status}")

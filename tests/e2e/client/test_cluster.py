@@ -34,6 +34,7 @@ from gossip import (
 )
 from gossip.client import cluster as cluster_module
 from gossip.client import members as members_module
+from gossip.client import process as node_process
 from gossip.client.event_queue import Events
 from gossip.client.feed import Feed
 from gossip.common.config.secret_file import format_secrets, generate_secret
@@ -602,3 +603,15 @@ print(*sys.modules)
     at_first, imported = map(str.split, run.stdout.splitlines())
     assert at_first == ["gossip"]
     assert not {"gevent", "prompt_toolkit", "msgspec", "structlog", "asyncio"} & set(imported)
+
+
+def test_a_program_that_ends_does_not_wait_for_ever_for_a_node_that_hangs(monkeypatch):
+    with Cluster(listen=f"{HOST}:{free_ports(1)[0]}"), monkeypatch.context() as patch:
+        (node,) = node_process._running
+        patch.setattr(node_process, "_STOP_TIMEOUT_S", 0.2)
+        os.kill(node.pid, signal.SIGSTOP)
+        try:
+            node_process.stop_own_nodes()
+            assert node._popen.poll() is None
+        finally:
+            os.kill(node.pid, signal.SIGCONT)

@@ -1,0 +1,114 @@
+"""Checks, hooks and the commands of `follow` on a disk that really hangs."""
+
+import subprocess
+from contextlib import closing
+
+import gevent
+import pytest
+
+from gossip.client.subprocesses import wait_or_kill
+from gossip.common.config.checks import parse_check
+from gossip.common.util import stuck_run
+from gossip.common.util.stuck_run import STUCK_REASON, find_last_run
+from gossip.core import events as ev
+from gossip.features.checks.runner import run_check
+from gossip.ops.follow.exec_command import ExecError, run_command
+from tests.support.hooked_node import OWN, HookedNode
+from tests.support.hung_disks import freeze, hang_share, mount_image
+from tests.support.polling import wait_until
+from tests.support.processes import DEADLINE_S, Node, free_ports, settings
+
+pytestmark = pytest.mark.root
+TIMED_OUT = "took longer than 1 s"
+
+
+@pytest.fixture
+def storage(tmp_path):
+    with mount_image(tmp_path / "storage") as directory:
+        yield directory
+
+
+@pytest.fixture(params=["exec touch {}", "touch {} >/dev/null 2>&1; true", "timeout 60 touch {}; true"])
+def script(request, tmp_path, storage):
+    """A program that writes to `storage` itself, in a child, or in another process group."""
+    path = tmp_path / "script"
+    path.write_text(f"#!/bin/sh\necho >>{path}.starts\n{request.param.format(storage / 'probe')}\n")
+    path.chmod(0o755)
+    return path
+
+
+def count_starts(script):
+    return len(script.with_suffix(".starts").read_text())
+
+
+def test_a_check_fails_with_one_stuck_process_and_recovers_with_the_disk(script, storage):
+    check = parse_check(f"exec:{script}")
+    with freeze(storage):
+        assert [run_check(check, 1) for _ in range(3)] == [TIMED_OUT, STUCK_REASON, STUCK_REASON]
+        assert count_starts(script) == 1
+        assert run_check(parse_check("exec:true"), DEADLINE_S) is None
+        waiting = gevent.spawn(run_check, check, DEADLINE_S)
+        gevent.idle()
+    assert waiting.get() is None
+
+
+def test_a_stuck_check_is_retried_ever_more_rarely_and_recovers_on_another_disk(script, storage, monkeypatch):
+    check = parse_check(f"exec:{script}")
+
+    def run_at(minutes):
+        monkeypatch.setattr(stuck_run, "monotonic", lambda: 60 * minutes)
+        return run_check(check, 1)
+
+    with freeze(storage):
+        assert [*map(run_at, (0, 1, 2, 3, 6))] == [
+            TIMED_OUT,
+            TIMED_OUT,
+            STUCK_REASON,
+            TIMED_OUT,
+            STUCK_REASON,
+        ]
+        script.write_text("#!/bin/sh\n")
+        assert [run_at(7), run_at(7)] == [None, None]
+
+
+def test_a_stuck_hook_fails_and_its_further_events_wait_for_the_disk(script, storage, tmp_path):
+    node = HookedNode(tmp_path)
+    with closing(node.run(f"user={script}", timeout_s=1.0)):
+        with freeze(storage):
+            for name in "abc":
+                node.send(OWN, name, "")
+            assert node.wait(1)[0].reason == TIMED_OUT
+            assert run_check(parse_check("exec:sleep 2"), DEADLINE_S) is None  # long enough for a second run
+            assert count_starts(script) == 1
+        assert [*map(type, node.wait(3))] == [ev.HookFailed, ev.HookFinished, ev.HookFinished]
+
+
+def test_a_stuck_command_of_follow_fails_and_runs_again_after_the_disk_returns(script, storage):
+    with freeze(storage):
+        for outcome in ("was killed after 1 s", STUCK_REASON):
+            with pytest.raises(ExecError, match=outcome):
+                run_command([str(script)], 1)
+    wait_until(lambda: not find_last_run(str(script)).is_stuck, "the end of the stuck process")
+    run_command([str(script)])
+    assert count_starts(script) == 2
+
+
+def test_the_library_gives_up_on_a_process_that_cannot_be_killed(storage):
+    with freeze(storage):
+        process = subprocess.Popen(["touch", storage / "probe"])
+        assert wait_or_kill(process, 1) is None
+        assert process.poll() is None
+    process.wait()
+
+
+def test_a_script_on_a_hung_share_fails_only_its_check(spawn, tmp_path):
+    path = tmp_path / "share" / "check"
+    path.parent.mkdir()
+    path.write_text("#!/bin/sh\n")
+    path.chmod(0o755)
+    checks = settings(checks__backup=f"exec:{path}", health__every_s=1, health__timeout_s=1)
+    node = spawn(Node, *free_ports(1), *checks)
+    assert node.ask("checks") == ["backup  ok"]
+    with hang_share(path.parent):
+        wait_until(lambda: STUCK_REASON in "".join(node.ask("status")), "the failure")
+    wait_until(lambda: "1 healthy" in "".join(node.ask("status")), "the recovery")
