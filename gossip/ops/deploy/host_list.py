@@ -9,20 +9,25 @@ from __future__ import annotations
 
 import argparse
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable
+from functools import partial
+from itertools import pairwise
 from typing import Final, NamedTuple
 
-from gossip.common.config.loader import SETTINGS, ConfigError, find_setting_type, parse_setting
+from gossip.common.config.loader import ConfigError, parse_setting
+from gossip.common.config.variables import has_reference
+from gossip.common.usage.arguments import print_warnings
 from gossip.common.util.formatting import abbreviate
 from gossip.common.util.text_file import SETTINGS_MAX, UnreadableError, read_text
 from gossip.common.util.typos import find_quote_typo
 from gossip.core.text import normalize_text
+from gossip.ops.deploy.host_lint import find_word_warning
+from gossip.ops.deploy.host_words import SECTIONS, Word, is_setting, split_line
 
 _EXPECTED: Final = "expected HOST [NAME] [KEY=VALUE...], such as: root@10.0.0.7 web-7 role=web"
-_TOKEN: Final = re.compile(r"""(?:"[^"]*"|'[^']*'|[“”„][^“”„]*[“”„]|[^\s"'“”„])+\s*""")  # as in a shell
-_QUOTED: Final = re.compile(r""""([^"]*)"|'([^']*)'|[“”„]([^“”„]*)[“”„]""")
 _INVALID_HOST: Final = re.compile(r"-.*|.*[=,;|<>()].*|\W*")
-_SECTIONS: Final = {key.partition(".")[0] for key in SETTINGS}
+_HEADER: Final = re.compile(rf"\[+ *(?:{'|'.join(SECTIONS)})(?:\.[^\]]+)? *\]+")
+_NO_HEADERS: Final = "section headers do not work here; write SECTION.KEY=VALUE on each host's line"
 
 
 class HostSpec(NamedTuple):
@@ -33,30 +38,51 @@ class HostSpec(NamedTuple):
 
 
 def hosts_from_args(args: argparse.Namespace) -> list[HostSpec]:
-    """Return the hosts in the file `args.machines`, then the others in `args.host`. Raises ConfigError."""
-    try:
-        listed = parse_host_list(read_text(args.machines, SETTINGS_MAX).splitlines()) if args.machines else []
-        if args.machines and not listed:  # an empty list would mean the local host
-            raise ValueError("the file lists no hosts")
-    except (UnreadableError, ValueError) as error:
-        raise ConfigError(f"{abbreviate(args.machines)}: {error}") from None
+    """Return the hosts in the file `args.machines`, then the others in `args.host`.
+
+    Prints warnings about likely mistakes. Raises ConfigError.
+    """
+    listed = _read_host_list(args.machines) if args.machines else []
     known = {spec.destination for spec in listed}
+    lines = [host for host in dict.fromkeys(args.host) if host not in known]
     try:
-        others = [_parse_host_line(host) for host in dict.fromkeys(args.host) if host not in known]
+        others = [_parse_host_line(line, lambda warning: print_warnings([warning])) for line in lines]
         return [*listed, *filter(None, others)]
     except ValueError as error:
         raise ConfigError(str(error)) from None
 
 
-def parse_host_list(lines: Iterable[str]) -> list[HostSpec]:
-    """Parse the lines of a host list.
+def _read_host_list(file: str) -> list[HostSpec]:
+    """Return the hosts in a file, and print each warning once, with its lines. Raises ConfigError."""
+    numbers_by_warning: dict[str, list[str]] = {}
+
+    def warn(number: int, warning: str) -> None:
+        numbers_by_warning.setdefault(warning, []).append(str(number))
+
+    try:
+        hosts = parse_host_list(read_text(file, SETTINGS_MAX).splitlines(), warn)
+        if not hosts:  # an empty list would mean the local host
+            raise ValueError("the file lists no hosts")
+        return hosts
+    except (UnreadableError, ValueError) as error:
+        raise ConfigError(f"{abbreviate(file)}: {error}") from None
+    finally:  # a warning may explain the error, as for a list that goes on in the next line
+        for warning, numbers in numbers_by_warning.items():
+            noun = "lines" if numbers[1:] else "line"
+            print_warnings([f"{abbreviate(file)}: {noun} {', '.join(numbers)}: {warning}"])
+
+
+def parse_host_list(
+    lines: Iterable[str], warn: Callable[[int, str], None] = lambda number, warning: None
+) -> list[HostSpec]:
+    """Parse the lines of a host list. `warn` receives the line number and the text of each warning.
 
     Raises ValueError, with the line number, for an error or a duplicate.
     """
     hosts: dict[str, HostSpec] = {}
     for number, line in enumerate(lines, 1):
         try:
-            if host := _parse_host_line(line):
+            if host := _parse_host_line(line, partial(warn, number)):
                 if host.destination in hosts:
                     raise ValueError(f"{abbreviate(host.destination)} is listed twice")
                 hosts[host.destination] = host
@@ -65,40 +91,52 @@ def parse_host_list(lines: Iterable[str]) -> list[HostSpec]:
     return list(hosts.values())
 
 
-def _parse_host_line(line: str) -> HostSpec | None:
+def _parse_host_line(line: str, warn: Callable[[str], None]) -> HostSpec | None:
     """Parse one line; return None if it is blank or a comment. Raises ValueError or ConfigError."""
-    tokens = list(_tokenize(normalize_text(line)))
-    if not tokens:
+    line = normalize_text(line)
+    if _HEADER.fullmatch(line.partition("#")[0].strip()):
+        raise ValueError(_NO_HEADERS)
+    words: list[Word] = []
+    for word in split_line(line):
+        if words and word.text.startswith("="):
+            raise ValueError(f"remove the spaces around =; {_EXPECTED}")
+        if _HEADER.fullmatch(word.text):
+            warn(_NO_HEADERS)
+        elif words and "=" in word.text and (warning := find_word_warning(word, words[-1])):
+            warn(warning)
+        words.append(word)
+    if not words:
         return None
-    destination, *pairs = tokens
-    name_args = ["--name", pairs.pop(0)] if pairs and "=" not in pairs[0] else []
-    if _INVALID_HOST.fullmatch(destination) or not all("=" in pair for pair in pairs):
+    destination, *pairs = (word.text for word in words)
+    if "=" in destination:
+        raise ValueError(f"tags and settings belong on their host's line; {_EXPECTED}")
+    args = ["--name", pairs.pop(0)] if pairs and "=" not in pairs[0] else []
+    if _INVALID_HOST.fullmatch(destination) or (pairs and "=" not in pairs[0]):
         raise ValueError(_EXPECTED)
-    return HostSpec(destination, (*name_args, *_pairs_to_options(pairs)))
+    for pair, following in pairwise(pairs):
+        if "=" not in following:
+            key, _, value = pair.partition("=")
+            advice = "a value with spaces needs quotes" if value else "remove the space after ="
+            raise ValueError(f"{abbreviate(key)}: {advice}; {_EXPECTED}")
+    for pair in pairs:
+        args += [_choose_option(pair), pair]
+    return HostSpec(destination, tuple(args))
 
 
-def _tokenize(line: str) -> Iterator[str]:
-    """Yield the unquoted tokens of a line, up to its comment. Raises ValueError for an unclosed quote."""
-    position = 0
-    while position < len(line) and line[position] != "#":
-        token = _TOKEN.match(line, position)
-        if token is None:
-            raise ValueError(f"{abbreviate(line[position:])}: missing closing quote")
-        yield normalize_text(_QUOTED.sub(lambda quoted: "".join(quoted.groups("")), token[0]))
-        position = token.end()
-
-
-def _pairs_to_options(pairs: Iterable[str]) -> Iterator[str]:
-    """Yield `--set PAIR` for each KEY=VALUE that names a setting, and `--tag PAIR` for any other.
+def _choose_option(pair: str) -> str:
+    """Return `--set` for a KEY=VALUE that names a setting, and `--tag` for any other.
 
     Raises ValueError for a likely typo and ConfigError for an invalid setting.
     """
-    for pair in pairs:
-        key, _, value = pair.partition("=")
-        if typo := find_quote_typo(key) or find_quote_typo(value):
-            raise ValueError(f"{abbreviate(pair)}: {typo}")
-        section, dot, _ = key.partition(".")
-        is_setting = find_setting_type(key) is not None or bool(dot and section in _SECTIONS)
-        if is_setting:
-            parse_setting(pair)  # validate before any host is changed
-        yield from ("--set" if is_setting else "--tag", pair)
+    key, _, value = pair.partition("=")
+    if typo := find_quote_typo(key) or find_quote_typo(value):
+        raise ValueError(f"{abbreviate(pair)}: {typo}")
+    if not is_setting(key):
+        return "--tag"
+    try:
+        parse_setting(pair)  # validate before any host is changed
+    except ConfigError as error:
+        if has_reference(value):
+            raise ConfigError(f"{error} (variables are expanded only in the host's settings file)") from None
+        raise
+    return "--set"
