@@ -44,6 +44,7 @@ RETAINED_BYTES = 32 << 20  # of events; far more than ssh can have in flight
 UNSENT_EVENTS_MAX = 32  # beyond this, a slow client slows the command down, as it does under ssh
 FINAL_OUTPUT_S = 1.0  # background processes may hold the output open
 KILL_AFTER_S = 5.0  # from SIGTERM to SIGKILL
+SUDO_WAIT_S = 5.0  # sudo may hang on a name server or a user directory
 RESULT_RETENTION_S = 86_400.0
 TERMINAL_SIZE = (24, 250)  # rows and columns, so that programs don't cut their lines
 # Nobody can operate a pager, and sudo's prompt must be the one whose answer the client has cached.
@@ -119,9 +120,16 @@ def wait_for_group(group: int, signal_name: str, deadline: float) -> bool:
 
 
 def run_sudo(*args: str) -> bool:
-    """Run `sudo -n` with these arguments, and return whether it succeeded. Raises OSError without sudo."""
+    """Run `sudo -n` with these arguments, and return whether it succeeded within `SUDO_WAIT_S`.
+
+    A slower sudo keeps running, so that its `kill` still takes effect. Raises OSError without sudo.
+    """
     null = subprocess.DEVNULL
-    return not subprocess.call(["sudo", "-n", *args], stdin=null, stdout=null, stderr=null)
+    sudo = subprocess.Popen(["sudo", "-n", *args], stdin=null, stdout=null, stderr=null)
+    try:
+        return sudo.wait(SUDO_WAIT_S) == 0
+    except subprocess.TimeoutExpired:
+        return False
 
 
 class EventLog:

@@ -43,6 +43,7 @@ _PROMPT_PAUSE_S: Final = 0.1  # silence that makes an unterminated line a prompt
 _HEARTBEAT_INTERVAL_S: Final = 10.0
 _HUMAN_DELAY_S: Final = 1.0  # a slower answer was typed, not cached
 _FINAL_OUTPUT_S: Final = 1.0  # a ControlMaster process may hold the terminal open
+_KILL_WAIT_S: Final = 1.0  # a process that waits for a hung disk outlives SIGKILL
 _SUDO_MARKER = "gossipd-sudo"
 READY_MARKER: Final = "gossipd-ready"
 # These scripts must pass through any login shell. Each is joined into one line and avoids \ ' and !, which
@@ -181,7 +182,8 @@ class SshSession:
     def kill(self) -> None:
         """Kill the process. A thread that is reading from the session then sees the end of its output."""
         self._ended.set()
-        self._ssh.kill()
+        with suppress(PermissionError):  # a local sudo, which ends when `close` ends its input
+            self._ssh.kill()
 
     def abort(self) -> None:
         """End the session at the user's request. Does not block, and is safe to call from any thread."""
@@ -193,9 +195,19 @@ class SshSession:
         for pipe in filter(None, (self._ssh.stdin, self._ssh.stdout)):
             with suppress(BrokenPipeError):  # unsent data is discarded
                 pipe.close()
-        self._ssh.wait()
+        self._wait_for_exit()
         self._child_terminal.close()
         self._terminal_reader.join(_FINAL_OUTPUT_S)
+
+    def _wait_for_exit(self) -> int | None:
+        """Return the exit status of the process, or None if it outlives `kill` by `_KILL_WAIT_S`."""
+        while True:
+            was_killed = self._ended.is_set()
+            try:
+                return self._ssh.wait(_KILL_WAIT_S)
+            except subprocess.TimeoutExpired:
+                if was_killed:
+                    return None
 
     def _watch_terminal(self) -> None:
         """Read the pseudo-terminal until it closes: answer ssh's prompts, and record its other output."""
@@ -278,10 +290,12 @@ class SshSession:
 
     def _exit_error(self) -> DeployError:
         """Wait for the process, close the session, and return the error that best explains its exit."""
-        status = self._ssh.wait()
+        status = self._wait_for_exit()
         self.close()
         if self._unanswered is not None:
             return self._unanswered
+        if status is None:
+            return DeployError(f"ssh (pid {self._ssh.pid}) cannot be killed; look for a hung file system")
         for pattern, remedy in _REMEDIES.items():
             if found := re.search(pattern, "\n".join(self._transcript)):
                 return DeployError(remedy.format(*found.groups()))
@@ -383,7 +397,7 @@ class BootstrapSession(SshSession):
                 self.report |= json.loads(line.removeprefix(REPLY_PREFIX))
             else:
                 on_output(line)
-        if self._ssh.wait():
+        if self._wait_for_exit() != 0:
             raise self._exit_error()
 
     def _send_json(self, **message: object) -> None:

@@ -20,6 +20,7 @@ from gossip.core.settings import Settings
 from gossip.core.text import printable
 from gossip.core.wire.address import Address, split_host_port
 from gossip.ops.deploy import DeployError
+from gossip.ops.deploy.bootstrap import REPLY_TIMEOUT_S
 from gossip.ops.deploy.layout import CONFIG_DIR, USER
 from gossip.ops.deploy.target import run_tool
 
@@ -107,7 +108,9 @@ def wait_ready(
     while time.monotonic() < deadline:
         status, body = _http_get(settings.http.listen, "/readyz")
         if status == 200:
-            listed = json.loads(_http_get(settings.http.listen, "/members")[1])
+            status, body = _http_get(settings.http.listen, "/members")
+        if status == 200:
+            listed = json.loads(body)
             own, *others = [row for row in map(MemberRow, listed) if row.is_live]
             body = _why_not_accepted(others) if others else ""
             if not body:
@@ -130,7 +133,7 @@ def _why_not_accepted(members: list[MemberRow]) -> str:
         return "no member has answered yet"
     peer = random.choice(answered)
     try:
-        with closing(ControlClient(connect(SERVICE_SOCKET))) as node:
+        with closing(ControlClient(connect(SERVICE_SOCKET), REPLY_TIMEOUT_S)) as node:
             result = run_json_command(node, f"pull {peer} --json", DeployError)
     except SocketError as error:
         return str(error)
@@ -158,7 +161,7 @@ def _http_get(listen: str, path: str) -> tuple[int, str]:
 def find_live_peers() -> dict[Address, str]:
     """Return the live peers of the service's node, with their names; none if the node is not running."""
     try:
-        with closing(ControlClient(connect(SERVICE_SOCKET))) as node:
+        with closing(ControlClient(connect(SERVICE_SOCKET), REPLY_TIMEOUT_S)) as node:
             rows = run_json_command(node, "members --json", DeployError)
     except SocketError:
         return {}
@@ -188,11 +191,12 @@ def require_no_live_peers(*, was_unsecured: bool) -> None:
 def wait_for_tls_peers(on_progress: Callable[[str], None]) -> None:
     """Wait until no member uses plain text with the service's node, pulling from those that still do.
 
-    Returns at once if the node is not running. Raises DeployError after `_TLS_TIMEOUT_S`.
+    Returns at once if the node is not running. Raises DeployError after `_TLS_TIMEOUT_S`, or if the node
+    does not respond.
     """
     deadline = time.monotonic() + _TLS_TIMEOUT_S
     try:
-        with closing(ControlClient(connect(SERVICE_SOCKET))) as node:
+        with closing(ControlClient(connect(SERVICE_SOCKET), REPLY_TIMEOUT_S)) as node:
             while plain := run_json_command(node, "status --json", DeployError).get("in_plain_text"):
                 if time.monotonic() > deadline:
                     raise DeployError(
@@ -203,5 +207,9 @@ def wait_for_tls_peers(on_progress: Callable[[str], None]) -> None:
                 for address in plain:
                     node.request(do="run", line=f"pull {address}")
                 time.sleep(_TLS_POLL_INTERVAL_S)
-    except SocketError:  # the node is not running
-        return
+    except SocketError as error:
+        is_stopped = isinstance(error.__cause__, FileNotFoundError | ConnectionRefusedError)
+        if not is_stopped:
+            raise DeployError(
+                f"still accepts plain text, because its peers cannot be checked: {error}"
+            ) from None

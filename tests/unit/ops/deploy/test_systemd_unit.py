@@ -1,0 +1,25 @@
+"""A node that does not respond in time is neither ready nor stopped."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from gossip.common.config.loader import load_settings
+from gossip.common.control.sockets import SocketError
+from gossip.ops.deploy import DeployError, systemd_unit
+
+
+def test_a_hung_node_does_not_confirm_that_its_peers_use_tls(monkeypatch, tmp_path):
+    monkeypatch.setattr(systemd_unit, "SERVICE_SOCKET", tmp_path / "none")
+    systemd_unit.wait_for_tls_peers(Mock())  # a stopped node has no peers to lose
+    monkeypatch.setattr(systemd_unit, "connect", Mock())
+    monkeypatch.setattr(systemd_unit, "ControlClient", Mock(side_effect=SocketError("no response")))
+    with pytest.raises(DeployError, match=r"still accepts plain text.*no response"):
+        systemd_unit.wait_for_tls_peers(Mock())
+
+
+def test_a_node_that_stops_responding_after_readyz_has_failed(monkeypatch):
+    monkeypatch.setattr(systemd_unit, "_http_get", Mock(side_effect=[(200, "ready"), (0, "")]))
+    monkeypatch.setattr(systemd_unit, "run_tool", lambda *_: "")
+    with pytest.raises(DeployError, match="the service failed"):
+        systemd_unit.wait_ready(load_settings(sets=["http.listen=:5101"]), Mock(), lambda: "failed")
