@@ -10,9 +10,10 @@ import argparse
 import json
 import os
 import re
+import shlex
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import closing, nullcontext
 from functools import partial
 from pathlib import Path
@@ -25,6 +26,7 @@ from gossip.common.util.formatting import abbreviate
 from gossip.common.util.manifest import describe_omitted_modules
 from gossip.common.util.paths import expand_path
 from gossip.common.util.terminal import print_error, print_lines, print_note
+from gossip.core.text import printable
 from gossip.core.wire.address import DEFAULT_PORT, Address, normalize_ip_port, parse_port, try_parse_address
 from gossip.ops.deploy import DeployError, local_install
 from gossip.ops.deploy.bootstrap import REPLY_PREFIX, REPORT_VARIABLE
@@ -144,6 +146,7 @@ def _run_locally(
             fields = {
                 "has_begun": target.has_begun,
                 "has_old_package": target.has_old_package,
+                "kept": target.kept_keys,
                 "end": outcome,
             }
             print_lines([REPLY_PREFIX + json.dumps(fields)])
@@ -203,7 +206,14 @@ def _install_remotely(hosts: Sequence[HostSpec], args: argparse.Namespace, optio
     phase = both
     given = (*args.set, *(arg for host in hosts for arg in host.args))
     may_secure = bool(secret) and args.root == "/" and not any(arg.startswith("tls.mode") for arg in given)
-    installer = RemoteInstaller(hosts, build_args, choose_credential, package, is_dry_run=args.dry_run)
+    listed = {
+        host.destination
+        for host in hosts
+        if args.machines and (host.args or host.destination not in args.host)
+    }
+    installer = RemoteInstaller(
+        hosts, build_args, choose_credential, package, is_dry_run=args.dry_run, listed=listed
+    )
     failed = installer.run()
     if may_secure and installer.has_unsecured_node and not (failed or args.dry_run):
         print_lines(["All running nodes have the secret but still accept plain text. Now requiring TLS:"])
@@ -220,7 +230,9 @@ class RemoteInstaller:
 
     `build_args` returns a host's command line from its spec, its facts and seed addresses.
     `choose_credential` returns the secret or pass for a host, and `package` is a Debian package to install
-    instead of this program. A dry run prints each host's whole output, and a real run only its result.
+    instead of this program. A dry run prints each host's whole output, and a real run only its result,
+    followed by the warnings of all hosts. For the destinations that a machines file has `listed`, a note
+    names what the host keeps although its line lacks it.
     """
 
     def __init__(
@@ -231,6 +243,7 @@ class RemoteInstaller:
         package: Path | None = None,
         *,
         is_dry_run: bool = False,
+        listed: Collection[str] = (),
     ) -> None:
         self._hosts = hosts
         self._build_args = build_args
@@ -243,6 +256,9 @@ class RemoteInstaller:
         self._facts: dict[str, HostFacts] = {}
         self._failed: set[str] = set()
         self._first_connected_at = 0.0
+        self._listed = listed
+        self._notices: dict[str, list[str]] = {}  # warnings and notes, by destination
+        self._printed_notices: set[tuple[str, str]] = set()  # securing a cluster takes two runs
 
     @property
     def has_unsecured_node(self) -> bool:
@@ -253,21 +269,40 @@ class RemoteInstaller:
         """Process all hosts and print their results. Return exit status 0 if all succeeded, otherwise 1."""
         with tempfile.TemporaryDirectory(prefix="gossipd-") as archive_dir:
             self._fleet.board.add_hosts([host.destination for host in self._hosts])
-            self._fleet.run_parallel(partial(self._process_host, Path(archive_dir)), self._hosts)
+            try:
+                self._fleet.run_parallel(partial(self._process_host, Path(archive_dir)), self._hosts)
+            finally:
+                self._print_notices()
         if not self._failed:
             return _DONE
         failed = f"{len(self._failed)} of {len(self._hosts)} failed"
         print_lines([f"{failed}: fix the errors above, then run the same command again"])
         return _FAILED
 
+    def _print_notices(self) -> None:
+        """Print each new warning or note once, with its hosts. Standard output keeps one result per host."""
+        hosts_by_notice: dict[str, list[str]] = {}
+        for host in self._hosts:
+            for notice in self._notices.get(host.destination, ()):
+                if (host.destination, notice) not in self._printed_notices:
+                    self._printed_notices.add((host.destination, notice))
+                    hosts_by_notice.setdefault(notice, []).append(host.destination)
+        for notice, destinations in hosts_by_notice.items():
+            print_note(f"{notice} (on {', '.join(destinations)})")
+
     def _process_host(self, archive_dir: Path, host: HostSpec) -> None:
         """Connect to one host, provide the program, run it and print the result. Runs in a worker thread."""
         output: list[str] = []
         notes: list[str] = []
+        notices = self._notices.setdefault(host.destination, [])
 
         def on_output(line: str) -> None:
-            output.append(line)
-            self._fleet.board.update(host.destination, line)
+            text = line.removeprefix("gossipd: ")
+            if text.startswith(local_install.WARNING_PREFIX) and not self._is_dry_run:
+                notices.append(text)
+            else:
+                output.append(line)
+                self._fleet.board.update(host.destination, line)
 
         def work() -> None:
             """Do every step that can raise DeployError."""
@@ -278,7 +313,11 @@ class RemoteInstaller:
                 self._provide_program(
                     remote, archive_dir, partial(self._fleet.board.update, host.destination)
                 )
-                self._run_on_host(host, remote, credential.text, on_output)
+                try:
+                    self._run_on_host(host, remote, credential.text, on_output)
+                finally:
+                    if host.destination in self._listed:
+                        notices.extend(map(_describe_kept, remote.report.get("kept", ())))
                 if remote.report.get("has_old_package"):
                     notes.append(OLD_PACKAGE_WARNING)
                 notes.extend(filter(None, [credential.note]))
@@ -355,6 +394,14 @@ class RemoteInstaller:
         candidates = [self._facts[other] for other in connected if other not in {destination, *self._failed}]
         candidates.sort(key=lambda facts: not facts.is_running)
         return [_node_address(facts) for facts in candidates[:_SEEDS_MAX]]
+
+
+def _describe_kept(key: str) -> str:
+    """Return the note for a tag, check or service that a host has, but its line lacks."""
+    removal = shlex.quote(f"{key}=")
+    return printable(
+        f"note: {key} is not in the machines file, but stays; to remove it, add {removal} to the host's line"
+    )
 
 
 def _node_address(facts: HostFacts) -> str:

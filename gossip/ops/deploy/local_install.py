@@ -49,6 +49,7 @@ ALONE = "alone"
 NO_SYSTEMD = "no systemd"
 REMOVED = "removed"
 PACKAGE_STAYS = "package stays"
+WARNING_PREFIX: Final = "warning: "  # marks a line for that caller, also in the packages of older releases
 # What the unit's ProtectHome and PrivateTmp hide.
 _HIDDEN_DIRS: Final = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))
 _SYSTEM_BIN_DIRS: Final = ("/usr/bin", "/usr/local/bin")
@@ -77,6 +78,7 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     plan = prepare_settings(args, target, credential)
     check_installation(plan, credential, args.secret, target)
     settings = plan.settings
+    target.kept_keys = plan.kept_keys
     location = choose_location(target)
     if location.is_copy:
         print_lines(describe_omitted_modules())
@@ -136,10 +138,12 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
 
 def _warn_about_settings(settings: Settings, *, is_being_secured: bool) -> None:
     for warning in find_setting_warnings(settings):
-        _print_line(f"warning: {warning}")
+        _print_line(WARNING_PREFIX + warning)
     if not (is_being_secured or settings.tls.mode == "require" or settings.gossip.allow):
         option = "--set tls.mode=require" if settings.tls.secret else "--secret"
-        _print_line(f"warning: anyone who can reach this node can join; secure the cluster with {option}")
+        _print_line(
+            f"{WARNING_PREFIX}anyone who can reach this node can join; secure the cluster with {option}"
+        )
 
 
 def _choose_credential(args: argparse.Namespace, target: InstallTarget) -> str | None:

@@ -37,7 +37,7 @@ from gossip.common.util.formatting import abbreviate
 from gossip.common.util.manifest import ORIGINALS_DIR
 from gossip.common.util.text_file import SECRET_MAX, SETTINGS_MAX, UnreadableError, read_text
 from gossip.common.util.toml_file import parse_toml
-from gossip.core.settings import Settings
+from gossip.core.settings import OPEN_TABLES, Settings
 from gossip.core.text import split_key_value
 from gossip.ops.deploy import DeployError, layout, systemd_unit
 from gossip.ops.deploy.bootstrap import TRANSITION_COMMENT
@@ -67,6 +67,7 @@ class PlannedSettings(NamedTuple):
     changed_keys: list[str]
     unknown_keys: set[str]  # their values are not known until the service starts
     seeds: Seeds
+    kept_keys: list[str]  # the tags, checks and services in the file that no argument names
 
 
 def prepare_settings(
@@ -91,7 +92,8 @@ def prepare_settings(
             text = re.sub(r"(?m)^data_dir = .*", _DATA_DIR_COMMENT, text)
         before = _parse_flat(text)
         initial = _initial_values(args, target, has_name=bool(binding.name)) if is_new else {}
-        text = set_toml_values(text, {**initial, **_values_from_args(args, before)})
+        given = _values_from_args(args, before)
+        text = set_toml_values(text, {**initial, **given})
         if has_explicit_mode:  # the comment marks only a temporary `tls.mode`
             text = re.sub(f" *{re.escape(TRANSITION_COMMENT)}", "", text)
         if TLS_MODE_BY_PHASE.get(args.close) == "prefer":
@@ -134,7 +136,13 @@ def prepare_settings(
     if args.dry_run and target.is_live_system and not after.get("node.listen"):
         address = advertised_address(settings)
         changes.append(f"the node detects its address at every start (currently {address})")
-    return PlannedSettings(text, settings, changes, changed, unknown_keys, seeds)
+    return PlannedSettings(text, settings, changes, changed, unknown_keys, seeds, _list_kept(after, given))
+
+
+def _list_kept(values: Mapping[str, object], given: Mapping[str, object]) -> list[str]:
+    """Return the keys of the tags, checks and services that are neither `given` nor already removed."""
+    entries = (key for key in values if key.partition(".")[0] in OPEN_TABLES)
+    return [key for key in entries if key not in given and values[key] != ""]
 
 
 def _compare_seeds(named: Sequence[str], former: object) -> Seeds:

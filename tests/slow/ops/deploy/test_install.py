@@ -419,9 +419,9 @@ def test_hosts_get_the_program_and_seeds_although_one_is_down(
         "10.0.0.5": ("10.0.0.5", {"10.0.0.6:5001"}),
         "10.0.0.6": ("10.0.0.6", {"10.0.0.5:5001"}),
     }
-    said = capfd.readouterr().out
+    said, warnings = capfd.readouterr()
     assert "off       ssh: connect to host off port 22: No route to host\n" in said
-    assert len(re.findall(r"10\.0\.0\.\d  warning: anyone who can reach this node can join", said)) == 2
+    assert re.fullmatch(r"warning: anyone who .* \(on 10.0.0.5, 10.0.0.6\)\n", warnings)
     assert (
         main(["install", "--dry-run", "--listen", "10.0.0.5:5001", "--root", str(machine), "10.0.0.5"]) == 0
     )

@@ -1,0 +1,89 @@
+"""The warnings and notes of `install` over SSH. Each host is a directory that gets only a settings file."""
+
+import io
+import json
+import re
+import sys
+from contextlib import redirect_stdout
+from unittest.mock import Mock
+
+import pytest
+
+from gossip.cli.main import main
+from gossip.common.config.loader import load_settings
+from gossip.common.config.secret_file import format_secrets, generate_secret
+from gossip.ops.deploy import DeployError, install_command, layout
+from gossip.ops.deploy.bootstrap import REPLY_PREFIX, REPORT_VARIABLE
+from gossip.ops.deploy.fleet import Fleet
+from gossip.ops.deploy.secret_passes import HostCredential
+from gossip.ops.deploy.target import InstallTarget
+
+
+@pytest.fixture
+def install(tmp_path, monkeypatch, capsys):
+    """A function that installs a machines file, and returns the lines on standard error."""
+
+    def write_settings(target, resource):
+        if resource.path == layout.SETTINGS_FILE:
+            target.locate(layout.CONFIG_DIR).mkdir(parents=True, exist_ok=True)
+            target.locate(resource.path).write_text(resource.content)
+
+    def connect(fleet, name, destination):
+        def run_program(args, secret, on_output):
+            with redirect_stdout(io.StringIO()) as output:
+                assert main([*(arg for arg in args if "--close" not in arg), f"--root={root}"]) == 0
+            *lines, reply = output.getvalue().splitlines()
+            for line in lines:
+                on_output(line)
+            remote.report = json.loads(reply.removeprefix(REPLY_PREFIX))
+            if name == "broken":
+                raise DeployError("not ready")
+
+        root = tmp_path / name
+        (root / f"usr/bin/python3.{sys.version_info.minor}").mkdir(parents=True, exist_ok=True)
+        facts = Mock(programs={"/": "1"}, ip="192.0.2.7", node_address="")
+        remote = Mock(run_program=run_program, facts=facts)
+        return remote
+
+    def run(text, *options, status=0):
+        (tmp_path / "machines").write_text(text)
+        assert main(["install", "--machines", str(tmp_path / "machines"), *options]) == status
+        return capsys.readouterr().err.splitlines()
+
+    monkeypatch.setenv(REPORT_VARIABLE, "yes")
+    monkeypatch.setattr("os.umask", Mock())
+    monkeypatch.setattr(InstallTarget, "apply", write_settings)
+    monkeypatch.setattr(Fleet, "connect", connect)
+    monkeypatch.setattr(Fleet, "run_parallel", lambda fleet, work, items: [*map(work, items)])
+    monkeypatch.setattr(install_command, "_SEED_WAIT_S", 0)
+    monkeypatch.setattr(install_command, "program_fingerprint", lambda suffix: "1")
+    monkeypatch.setattr(install_command, "credential_for_remote_host", lambda *_: HostCredential(""))
+    return run
+
+
+def test_each_warning_is_shown_once_with_its_hosts(install):
+    is_open, comma = install("a role=web\nbroken role=web,", status=1)
+    assert re.fullmatch(r"warning: anyone .* \(on a, broken\)", is_open)
+    assert re.fullmatch(r"warning: tags.role .* \(on broken\)", comma)
+
+
+def test_the_second_phase_of_securing_repeats_no_warning(install, tmp_path):
+    (tmp_path / "secret").write_text(format_secrets([generate_secret()]))
+    assert str(install("a role=web,", "--secret", str(tmp_path / "secret"))).count("tags.role") == 1
+
+
+def test_what_a_line_no_longer_has_is_named_and_can_be_removed_as_advised(install, tmp_path):
+    file = tmp_path / "a" / layout.SETTINGS_FILE[1:]
+    line = "a role=web gossip.allow=192.0.2.0/24"
+    deleted = '"my tag=1" checks.a=exec:a checks.b.run=exec:b services.s.tags=role=web'
+    assert install(f"{line} {deleted}", "--tag=zone=eu") == []
+    before = file.read_text()
+    notes = install(line, "--tag=zone=eu")
+    assert len(notes) == 4 and file.read_text() == before
+    assert install(line, "--tag=zone=eu", "--dry-run") == notes
+    assert install("b gossip.allow=192.0.2.0/24", "a") == [], "a host without a line"
+    removals = re.findall(r"add (.*) to the host's line \(on a\)", "\n".join(notes))
+    assert install(" ".join([line, *removals]), "--tag=zone=eu") == []
+    assert install(line, "--tag=zone=eu") == []
+    settings = load_settings(file)
+    assert (settings.tags, settings.checks, settings.services) == ({"role": "web", "zone": "eu"}, {}, {})
