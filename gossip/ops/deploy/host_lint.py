@@ -95,7 +95,8 @@ def _find_value_warning(word: Word) -> str:
         if value == written and _differs_from_file(key, value, in_file):
             return "a number such as 1.10 loses its last zero here; put it in quotes"
     elif value.count("#") > str(in_file).count("#"):
-        return "the # is part of the value; put a space before a comment, or quote the whole value"
+        if isinstance(in_file, str) or not is_setting(key) or _differs_from_file(key, value, in_file):
+            return "the # is part of the value; put a space before a comment, or quote the whole value"
     elif isinstance(in_file, str):
         if normalize_text(in_file) != normalize_text(value):
             return "backslash escapes and triple quotes do not work here; put the plain text in single quotes"

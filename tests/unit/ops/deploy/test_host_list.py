@@ -47,7 +47,10 @@ def test_a_value_means_the_same_as_in_a_settings_file(read, tmp_path, assignment
     ("line", "words"),
     [
         ("app.tier=front service.name=shop https.port=443 code.name=x checkout.url=http://a", None),
-        ("tags.check.shop=x check.shop= ports=[80,443] color=#fff node.join=[::1]:5001,b", None),
+        (
+            "tags.check.shop=x check.shop= ports=[80,443] color=#fff node.state=1#a node.join=[::1]:5001,b",
+            None,
+        ),
         ("""node.join=['"a"','"b"']""", ['node.join=["a","b"]']),
         ("""node.join='["a", "b"]' tls.secret="/a,/b" """, ['node.join=["a", "b"]', "tls.secret=/a,/b"]),
         ('checks.shop= "room=2nd floor"', ["checks.shop=", "room=2nd floor"]),
