@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 
 from gossip.common.config.errors import ConfigError
+from gossip.common.config.sinks import needs_spool
+from gossip.common.util.disk import HUNG, DiskHungError, call_disk
 from gossip.core.settings import Settings
+from gossip.core.text import printable
 from gossip.server.log.logger import EventLog
-from gossip.server.log.router import LogRouter
+from gossip.server.log.router import LogRouter, spool_directory
 from gossip.server.log.writer import LogOpenError
 from gossip.server.reload import ConfigReloader
 from gossip.server.reload_steps import Participant, SettingsUpdate
@@ -25,6 +30,8 @@ def follow_settings(
             return
         with suppress(OSError):  # whatever needs the directory reports that
             create_own_directories(wanted)
+        if needs_spool([each for each in wanted.log.sinks if each not in config.current.log.sinks]):
+            _require_spool_disk(spool_directory(wanted))
         try:
             router.prepare(wanted)
         except LogOpenError as error:
@@ -42,3 +49,19 @@ def follow_settings(
     # logrotate may have moved the files, so they are reopened even if the reload is refused.
     config.join_reload(Participant(on_request=router.reopen, prepare=prepare, switch=switch, settle=settle))
     config.join_set(Participant(switch=switch))  # `set` cannot change the sinks
+
+
+def _require_spool_disk(directory: Path) -> None:
+    """Raise ConfigError if the spool's disk hangs, because a new collector opens its files in the hub."""
+
+    def try_writing() -> None:
+        with suppress(OSError, RuntimeError, ValueError):  # opening the spool reports these
+            path = directory.expanduser()
+            os.utime(path if path.exists() else path.parent)
+
+    try:
+        call_disk(directory, try_writing)
+    except DiskHungError:
+        raise ConfigError(
+            f"log.sinks: the spool {printable(str(directory))} cannot be used ({HUNG})"
+        ) from None

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 
 from gossip.common.config.sinks import is_local_sink, list_sinks
+from gossip.common.util.disk import HUNG
 from gossip.core.events import Event
 from gossip.core.settings import LogSettings
 from gossip.core.text import printable
@@ -69,6 +70,8 @@ class SinkStatus:
         if sink in self.failing:  # a delayed report may come after the recovery
             self._log.emit(event)
             consequence = "are lost" if is_local_sink(sink) else "wait in the spool"
+            if event.reason == HUNG and is_local_sink(sink):
+                consequence = "wait in memory"
             self.print_line(f"{sink} is not accepting events: {self.failing[sink]}; events {consequence}")
 
 
@@ -105,7 +108,9 @@ class LogLossWatch:
         self._was_failing = is_failing
         yield from (problem for problem, at in self._grew_at.items() if now - at < _QUIET_S)
         yield from (
-            describe_unsaved_offset(each.name) for each in self._router.shipper_views() if each.is_unsaved
+            describe_unsaved_offset(each.name, each.save_error)
+            for each in self._router.shipper_views()
+            if each.save_error
         )
 
     def _read_counts(self) -> Iterator[tuple[Problem, int]]:

@@ -19,6 +19,7 @@ import gevent
 
 from gossip.common.config.files import ConfigPaths
 from gossip.common.config.loader import ConfigSource, advertised_address, with_values
+from gossip.common.util.disk import limit_disk_waits
 from gossip.common.util.program import program_command
 from gossip.common.util.system import raise_open_files_limit
 from gossip.common.util.terminal import print_error, print_lines_to
@@ -135,14 +136,13 @@ def run_daemons(
     at_terminal = shell and has_terminal and sys.stdout.isatty()
     shell = shell and not _is_in_background()
     above_prompt = PromptLogSink() if at_terminal and shell else None
-    no_shell = not (shell or at_terminal)
     started: list[Daemon] = []
-    with ExitStack() as opened:
+    with ExitStack() as until_exit, ExitStack() as opened:
         stderr = opened.enter_context(queue_standard_error())
         try:
             router = open_log_router(
                 settings,
-                no_shell=no_shell,
+                no_shell=not (shell or at_terminal),
                 at_terminal=at_terminal,
                 above_prompt=above_prompt,
                 rotates_log_file=rotates_log_file,
@@ -166,6 +166,7 @@ def run_daemons(
         gc.freeze()  # later collections skip the objects created at start-up
         _warn_about_security(first, settings, log, file)
         sink_status = _start_log_shipping(first, log, router)
+        until_exit.enter_context(limit_disk_waits())
         _install_signal_handlers(
             daemons, router, on_stop_signal, has_terminal=has_terminal, is_embedded=is_embedded
         )

@@ -161,7 +161,7 @@ class NodeApi(Protocol):
         """Take this host out of service for the reason `why`, or put it back with None."""
 
     def save(self) -> str:
-        """Save the snapshot now, waiting a few seconds at most. Return `save_error`."""
+        """Save the snapshot now, waiting a few seconds at most. Return why it is not saved yet, or ""."""
 
     def run_health_checks(self) -> Mapping[str, str | None]:
         """Run all local health checks now. Map each name to its failure, or to None if it passes."""

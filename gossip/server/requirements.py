@@ -21,6 +21,7 @@ from gossip.common.config.hooks import parse_hook
 from gossip.common.config.loader import get_setting_value
 from gossip.common.config.receivers import parse_receiver
 from gossip.common.config.sinks import Sink, list_sinks, needs_spool, parse_sink
+from gossip.common.util.disk import call_disk
 from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.password_redaction import redact_passwords
 from gossip.common.util.paths import expand_path
@@ -108,13 +109,14 @@ def find_runtime_faults(settings: Settings) -> Iterator[str]:
 def create_own_directories(settings: Settings) -> None:
     """Create the directories that `find_start_faults` expects a start to create. Raises OSError."""
     for directory in _list_own_directories(settings):
-        make_private_directory(directory)
+        if not call_disk(directory, directory.is_dir):  # a frozen disk blocks even a needless mkdir
+            call_disk(directory, partial(make_private_directory, directory))
 
 
 def _check(setting: str, value: str, find_problem: Callable[[str], str], target: str = "") -> Iterator[str]:
     """Yield the line for the problem that `find_problem` finds with `target`, by default the `value`."""
     try:
-        problem = find_problem(target or value)
+        problem = call_disk(target or value, partial(find_problem, target or value))
     except (OSError, ValueError) as error:  # an inaccessible directory, or a NUL in the path
         problem = f"cannot be used ({describe_error(error)})"
     except RuntimeError as error:  # ~user doesn't exist
@@ -184,10 +186,19 @@ def _file_mode(path: Path) -> int:
         return 0
 
 
+def _explain_denial(path: Path, name: str) -> str:
+    """Return why the existing `path`, which the text calls `name`, is not writable. Raises OSError."""
+    if os.statvfs(path).f_flag & os.ST_RDONLY:
+        return f"{name} is on a read-only file system; make that writable, or choose another path"
+    return f"this user cannot write to {name}"
+
+
 def _why_unwritable(directory: Path, created: Sequence[Path]) -> str:
     """Return why the node could not create a file in a directory, or "" if it could."""
     if directory.is_dir():
-        return "" if _may_access(directory, os.W_OK | os.X_OK) else "this user cannot write to its directory"
+        return (
+            "" if _may_access(directory, os.W_OK | os.X_OK) else _explain_denial(directory, "its directory")
+        )
     return "" if _will_be_created(directory, created) else "its directory does not exist"
 
 
@@ -198,7 +209,7 @@ def _file_problem(text: str, created: Sequence[Path]) -> str:
     if stat.S_ISDIR(mode) or _will_be_created(path, created):
         return "is a directory; expected a file"
     if mode:
-        why = "" if _may_access(path, os.W_OK) else "this user cannot write to it"
+        why = "" if _may_access(path, os.W_OK) else _explain_denial(path, "it")
     else:
         why = _why_unwritable(path.parent, created)
     return why and f"cannot be opened ({why})"
@@ -213,7 +224,7 @@ def _directory_problem(text: str) -> str:
     if existing.is_dir() and _may_access(existing, os.W_OK | os.X_OK):
         return ""
     which = "it" if existing == path else format_setting(str(existing))
-    why = f"this user cannot write to {which}" if existing.is_dir() else f"{which} is not a directory"
+    why = _explain_denial(existing, which) if existing.is_dir() else f"{which} is not a directory"
     return f"cannot be used ({why})"
 
 

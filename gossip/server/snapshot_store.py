@@ -18,15 +18,18 @@ import gevent
 import msgspec
 from gevent import Greenlet
 from gevent.event import Event as Flag
+from gevent.threadpool import ThreadPool
 
 from gossip.common.config.data_dir import FileLock, quarantine_file, translate_directory_errors
 from gossip.common.util.atomic_file import replace_atomically
+from gossip.common.util.disk import DiskHungError
 from gossip.common.util.exhaustion import run_in_thread
 from gossip.core.snapshot import Snapshot
 from gossip.core.text import describe_error, format_size
 from gossip.core.wire.address import Address
 from gossip.server.log import daemon_events
 from gossip.server.log.cause_log import CauseLog
+from gossip.server.log.hang_watch import HangWatch
 from gossip.server.log.logger import NodeLog
 
 _FORMAT = "gossipd snapshot"
@@ -106,7 +109,7 @@ class SnapshotStore:
         with suppress(OSError):  # not synced: if a power cut undoes the rename, the next start repeats it
             other.path.with_suffix(".lock").unlink()
 
-    def save(self, snapshot: Snapshot) -> None:
+    def save(self, snapshot: Snapshot, on_progress: Callable[[], None] = lambda: None) -> None:
         """Write the snapshot atomically and durably, or raise OSError. This blocks; use a thread."""
         body = msgspec.json.encode(snapshot)
         header = msgspec.json.encode(_Header(_FORMAT, _VERSION, hashlib.sha256(body).hexdigest()))
@@ -115,6 +118,8 @@ class SnapshotStore:
         with replace_atomically(self.path, temporary, 0o600) as file:
             for part in (header, b"\n", body, b"\n"):  # joining them would copy megabytes
                 file.write(part)
+                on_progress()
+        on_progress()
         directory_fd = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             os.fsync(directory_fd)
@@ -163,7 +168,7 @@ class SnapshotWriter:
     """Save the result of `take_snapshot` a second after a change (debounced), and once more at shutdown.
 
     A thread does the writing, so a slow disk delays nothing else. A failed save is retried, and only the
-    changes of the cause are logged. `last_error` describes why the latest save failed, or is "".
+    changes of the cause are logged. `last_error` says why the latest save failed or that it hangs, or is "".
     """
 
     def __init__(self, store: SnapshotStore, take_snapshot: Callable[[], Snapshot], log: NodeLog) -> None:
@@ -173,8 +178,10 @@ class SnapshotWriter:
         self._is_due = False
         self._is_closing = False
         self._skip_delay = Flag()  # ends the delay before a save
-        self._waiting: list[Flag] = []  # each is set when the next save has finished
+        self._next_saved = Flag()  # set when the next save has finished
         self._saver: Greenlet | None = None
+        self._pool = ThreadPool(1)  # in the hub's pool, stuck name lookups would look like a hung disk
+        self._is_hung = False
         self.last_error = ""
         self._failures = CauseLog[daemon_events.SnapshotFailed](log.emit)
 
@@ -188,16 +195,25 @@ class SnapshotWriter:
             self._saver = gevent.spawn(self._save_while_due)
 
     def save(self, within_s: float = SAVE_WAIT_S) -> str:
-        """Save now, wait up to `within_s`, and return `last_error`.
+        """Save now, and wait up to `within_s`. Return why the state is not saved by then, or ""."""
+        if self._is_closing:
+            return self.last_error or "the node is stopping"
+        if self._save_and_wait(within_s):
+            return self.last_error
+        return self.last_error or f"{self._store.path}: still waiting for the disk after {within_s:g} s"
 
-        If the disk is slower than that, the result still describes the previous save.
-        """
-        if not self._is_closing:
-            self.schedule_save()
-            self._waiting.append(saved := Flag())
-            self._skip_delay.set()
-            saved.wait(within_s)
-        return self.last_error
+    def try_save(self, within_s: float) -> str:
+        """Like `save`, but return only an error that the disk has reported, however long a save takes."""
+        self._save_and_wait(within_s)
+        return "" if self._is_hung else self.last_error
+
+    def _save_and_wait(self, within_s: float) -> bool:
+        """Return whether a save that began after this call has ended in time."""
+        if self._is_closing:
+            return False
+        self.schedule_save()
+        self._skip_delay.set()
+        return bool(self._next_saved.wait(within_s))
 
     def close(self, within_s: float) -> None:
         """Save one last time and release the lock. After `within_s`, log a failure and keep the lock."""
@@ -209,6 +225,7 @@ class SnapshotWriter:
         assert self._saver is not None
         self._saver.join(within_s)
         if self._saver.ready():
+            self._pool.kill()
             self._store.close()
         else:  # Keep the lock until the process ends, because the write may still happen.
             self._saver.kill(block=False)
@@ -225,17 +242,17 @@ class SnapshotWriter:
             self._skip_delay.wait(_RETRY_S if self.last_error else _SAVE_DELAY_S)
             self._skip_delay.clear()
             is_last = self._is_closing
-            waiting = self._waiting
-            self._waiting = []
+            saved = self._next_saved
+            self._next_saved = Flag()
             self._is_due = False  # a change from here on needs another save
             problem = None
             try:
-                run_in_thread(gevent.get_hub().threadpool, self._store.save, self._take_snapshot())
+                with HangWatch(self._record_result) as watch:
+                    run_in_thread(self._pool, self._store.save, self._take_snapshot(), watch.note_progress)
             except OSError as error:
                 problem = error
             self._record_result(problem)
-            for saved in waiting:
-                saved.set()
+            saved.set()
             if is_last:
                 return
             self._is_due = self._is_due or bool(self.last_error)
@@ -244,6 +261,7 @@ class SnapshotWriter:
         """Update `last_error`, and log when saving fails for a new reason or recovers."""
         path = str(self._store.path)
         previous_error = self.last_error
+        self._is_hung = isinstance(error, DiskHungError)
         self.last_error = "" if error is None else f"{path}: {describe_error(error)}"
         if error is not None:
             self._failures.report(daemon_events.SnapshotFailed(path, describe_error(error)))

@@ -81,7 +81,10 @@ class HookedNode:
     def report_exhaustion(self, resource):
         self.lacking.append(resource)
 
-    def save(self, within_s=0):
+    def try_save(self, within_s):
+        return self.save()
+
+    def save(self):
         if not self.save_error:
             self.saves.append(msgspec.json.encode(self.hooks.snapshot()))
         return self.save_error

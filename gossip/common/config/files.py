@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import os
 import re
+import stat
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
+from gossip.common.util.disk import DiskHungError, call_disk
 from gossip.common.util.paths import expand_path
 from gossip.common.util.text_file import UnreadableError
 from gossip.core.text import describe_error, printable
@@ -27,7 +31,17 @@ def as_path_list(paths: ConfigPaths) -> list[str]:
 def is_special_file(path: str) -> bool:
     """Return whether `path` is a pipe, socket or device, whose reader may block. /dev/null is not."""
     path = expand_path(path)
-    return os.path.exists(path) and not os.path.isfile(path) and os.path.realpath(path) != os.devnull
+    with suppress(OSError, ValueError):  # reading the file reports this
+        return call_disk(
+            path, lambda: not stat.S_ISREG(os.stat(path).st_mode) and os.path.realpath(path) != os.devnull
+        )
+    return False
+
+
+def _is_directory(path: str) -> bool:
+    with suppress(DiskHungError):  # reading the file reports this
+        return call_disk(path, partial(os.path.isdir, expand_path(path)))
+    return False
 
 
 def list_config_files(paths: Sequence[str], warn: Warn) -> list[str]:
@@ -39,18 +53,18 @@ def list_config_files(paths: Sequence[str], warn: Warn) -> list[str]:
     """
     files = []
     for path in paths:
-        if not os.path.isdir(expand_path(path)):
+        if not _is_directory(path):
             files.append(path)
             continue
         try:
-            names = sorted(os.listdir(expand_path(path)))
+            names = sorted(call_disk(path, partial(os.listdir, expand_path(path))))
         except OSError as error:
             raise UnreadableError(f"{printable(path)}: cannot be read ({describe_error(error)})") from None
         for name in names:
             file = os.path.join(path, name)
             if name.startswith("."):
                 continue
-            if name.endswith(".toml") and not os.path.isdir(expand_path(file)):
+            if name.endswith(".toml") and not _is_directory(file):
                 if is_special_file(file):
                     raise UnreadableError(
                         f"{printable(file)}: expected a regular file, not a pipe, socket or device"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from gossip.common.config.checks import find_overflow_warning, find_scope_warnings, parse_check
@@ -13,6 +14,7 @@ from gossip.common.config.loader import SETTINGS, ConfigError, get_setting_value
 from gossip.common.config.receivers import parse_receiver
 from gossip.common.config.shell_operators import find_shell_operator_warning
 from gossip.common.config.sinks import find_misplaced_options
+from gossip.common.util.disk import DiskHungError, call_disk
 from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.manifest import omits_edits, omits_security
 from gossip.common.util.program import SHIPPED_DIR
@@ -60,7 +62,10 @@ def find_omitted_security(paths: Iterable[str]) -> str | None:
 
 
 def _select_shipped(paths: Iterable[str]) -> list[Path]:
-    files = (Path(os.path.realpath(path)) for path in paths)
+    files = []
+    for path in paths:
+        with suppress(DiskHungError):  # reading the file reports this
+            files.append(Path(call_disk(path, partial(os.path.realpath, path))))
     return [file for file in files if file.parent == SHIPPED_DIR]
 
 

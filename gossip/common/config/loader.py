@@ -50,6 +50,7 @@ from gossip.common.config.setting_types import (
 )
 from gossip.common.config.sinks import file_identity, has_file_sink, needs_spool, sink_identity
 from gossip.common.config.variables import ACCESS_LISTS, Expansion, find_unexpanded_in_option, hide_secrets
+from gossip.common.util.disk import DiskHungError, call_disk
 from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.paths import expand_path
 from gossip.common.util.program import FROM_PYTHON_OPTION, SHIPPED_DIR, format_python_argument
@@ -700,8 +701,11 @@ def _split_string(given: _RawValue) -> _RawValue:
         return given
     if not text.strip():  # possibly a template's mistake, which must not open the cluster
         return given if setting.key in ACCESS_LISTS else given._replace(value=[])
-    if setting.key not in _SPLIT_IN_FILES or os.path.exists(expand_path(text)):
+    if setting.key not in _SPLIT_IN_FILES:
         return given
+    with suppress(DiskHungError):  # using the file reports this
+        if call_disk(text, lambda: os.path.exists(expand_path(text))):
+            return given
     if setting.key in _URL_LISTS:  # any other comma is part of a URL or a file's name
         return given._replace(value=split_at_commas(text, has_urls=True))
     return given._replace(value=_split_list(setting.key, text) or text)

@@ -21,6 +21,7 @@ from urllib.parse import unquote, unquote_to_bytes
 from msgspec import Struct
 
 from gossip.common.config.urls import parse_url
+from gossip.common.util.disk import DiskHungError, call_disk
 from gossip.common.util.formatting import abbreviate, format_choices, format_value
 from gossip.core.redaction import redact_secrets
 from gossip.core.settings import LEVELS, LogSettings
@@ -278,7 +279,9 @@ def file_identity(path: str) -> object:
     """Return a value that is equal for two paths of the same file, which need not exist yet."""
     path = os.path.expanduser(path)
     try:
-        found = os.stat(path)
+        found = call_disk(path, lambda: os.stat(path))
+    except DiskHungError:
+        return path
     except OSError:
         return os.path.realpath(path)
     return found.st_dev, found.st_ino

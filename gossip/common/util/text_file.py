@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from gossip.common.util.compression import DamagedError, read_chunks, read_decompressed
+from gossip.common.util.disk import call_disk
 from gossip.common.util.paths import expand_path
 from gossip.core.text import describe_error, format_size
 
@@ -87,7 +88,7 @@ def explain_read_errors() -> Iterator[None]:
 def _read_bytes(path: str | Path, limit: int) -> bytes:
     """Return a file's contents, converted from UTF-16 if needed. Raises UnreadableError."""
     with explain_read_errors():
-        data = _read_raw(expand_path(str(path)), limit)
+        data = call_disk(path, lambda: _read_raw(expand_path(str(path)), limit))
         if not _is_utf8(data):
             data = b"".join(limit_size(read_decompressed(BufferedReader(BytesIO(data))), limit))
         data = b"".join(convert_to_utf8(iter([data])))

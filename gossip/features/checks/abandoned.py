@@ -21,6 +21,7 @@ import msgspec
 from gevent import Greenlet
 
 from gossip.common.util.atomic_file import replace_atomically
+from gossip.common.util.disk import call_disk
 from gossip.common.util.exhaustion import run_in_thread
 from gossip.core.views.fallback import Target
 from gossip.core.views.models import MemberView
@@ -44,7 +45,8 @@ class AbandonedChecks:
         self._saver: Greenlet | None = None
         if self._path is not None:
             with suppress(OSError, ValueError):
-                stored = msgspec.json.decode(self._path.read_bytes(), type=dict[str, set[str]])
+                data = call_disk(self._path, self._path.read_bytes, may_yield=False)
+                stored = msgspec.json.decode(data, type=dict[str, set[str]])
                 self._digests = {Address.parse(host): digests for host, digests in stored.items()}
 
     def list_hosts(self) -> list[Address]:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from gossip.common.config.data_dir import quarantine_file
+from gossip.common.util.disk import call_disk
 from gossip.core.wire.address import Address
 
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
@@ -54,8 +55,13 @@ class BootMarker:
 
     def set(self) -> None:
         """Record that all checks have passed. The file is not synced, because a reboot voids it anyway."""
-        if self._boot and not self.is_set():
-            with suppress(OSError):
-                if self._path.is_file() and self._path.stat().st_size > _MARKER_MAX_BYTES:
-                    quarantine_file(self._path)  # no node wrote this, so somebody may still need it
-                self._path.write_bytes(self._boot)
+        if self._boot:
+            with suppress(OSError):  # a slow write goes on in the background
+                call_disk(self._path, self._write, may_yield=False)
+
+    def _write(self) -> None:
+        if self.is_set():
+            return
+        if self._path.is_file() and self._path.stat().st_size > _MARKER_MAX_BYTES:
+            quarantine_file(self._path)  # no node wrote this, so somebody may still need it
+        self._path.write_bytes(self._boot)

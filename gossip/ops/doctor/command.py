@@ -12,7 +12,8 @@ import os
 import resource
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
+from functools import partial
 from itertools import starmap
 from math import inf
 from pathlib import Path
@@ -32,6 +33,7 @@ from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
 from gossip.common.presentation.phrases import format_duration
 from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.util.disk import HUNG, DiskHungError, call_disk, limit_disk_waits
 from gossip.common.util.paths import expand_path
 from gossip.common.util.program import adapt_references
 from gossip.common.util.terminal import print_lines
@@ -77,6 +79,7 @@ from gossip.server.problems.cluster_state import ClusterState
 from gossip.server.problems.listing import LOSS_KINDS, find_host_problems
 from gossip.server.problems.remedies import (
     HIDDEN_SOURCE_REMEDY,
+    HUNG_DISK_REMEDY,
     LISTEN_REMEDY,
     SET_CLOCK,
     find_join_remedy,
@@ -136,6 +139,11 @@ class RunningNodeStatus(NamedTuple):
     refused_by: Mapping[str, str] = {}  # the reason of each peer that has refused its stream
     files: FilesVerdict = FilesVerdict()  # empty for older versions
 
+    @property
+    def has_hung_disk(self) -> bool:
+        """Whether the node is waiting for a disk. A process that joins the wait may be unable to exit."""
+        return any(HUNG in why for why in (self.save_error, *self.failing_sinks.values(), *self.files.errors))
+
 
 class PeerReport(NamedTuple):
     """What the doctor learned by contacting one peer. If the peer did not reply, `problem` says why."""
@@ -169,8 +177,9 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
     if len(options) == 1 and not options[0].startswith("-"):
         args.socket = options[0]
         options = []
-    with progress_note(lambda: "contacting members and the seeds in node.join"):
+    with progress_note(lambda: "contacting members and the seeds in node.join"), ExitStack() as stack:
         planned, sources = (Settings(), _NO_SOURCES) if args.socket else load_planned(options)
+        stack.enter_context(limit_disk_waits())  # only now, because the settings may come from a slow pipe
         named_files = (
             [] if sources.is_default else [Path(expand_path(file)).absolute() for file in sources.files]
         )
@@ -208,7 +217,7 @@ def _find_node(
             settings, running = _read_running_node(node)
             stopped = [*find_stopped_nodes(target, has_answered=True)]
             with suppress(OSError):  # so that relative paths mean what they mean to the node
-                os.chdir(node.directory or ".")
+                call_disk(node.directory or ".", partial(os.chdir, node.directory or "."))
             return settings, running, stopped
     except SocketError as error:
         is_forbidden = not options and isinstance(error.__cause__, PermissionError)
@@ -235,7 +244,6 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
     rows = msgspec.convert(run_json_command(node, "members --json"), list[MemberView])
     strategy = status["strategy"]  # the shell switches lies on and off without a setting
     values |= {"adversary.on": strategy is not None} | ({"adversary.strategy": strategy} if strategy else {})
-    options = {key: ("the running node", value) for key, value in values.items()}
     live = [row for row in rows if row.status in LIVE_STATUSES]
     others = [row for row in live if not row.is_own]
     running = RunningNodeStatus(
@@ -259,8 +267,12 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         dead={Address.parse(row.address): row.blacklisted or "" for row in rows if row.status == "dead"},
         problems=msgspec.convert(status.get("problems"), list[Problem] | None),
         refused_by=status.get("refused_by", {}),
-        files=request_files_verdict(node),
     )
+    if not running.has_hung_disk:
+        running = running._replace(files=request_files_verdict(node))
+    if running.has_hung_disk:
+        values.pop("log.sinks", None)  # validating the sinks would examine their files
+    options = {key: ("the running node", value) for key, value in values.items()}
     # The environment of this process may name a secret, and that of the node another one, or none.
     tls = [("tls.secret", tuple(values.get("tls.secret", ()))), ("tls.mode", values.get("tls.mode", "off"))]
     return with_values(load_settings(options=options), tls), running
@@ -285,6 +297,15 @@ def examine(
     running node checks its own.
     """
     problems = [] if running is None else _list_problems(advertised_address(settings), running)
+    if running is not None and running.has_hung_disk:
+        yield from map(report_problem, problems)
+        yield from (
+            Finding("fail", "disk", why, HUNG_DISK_REMEDY) for why in running.files.errors if HUNG in why
+        )
+        yield Finding(
+            "note", "disk", "the other tests were skipped, because they could hang on that disk too"
+        )
+        return
     tested = [*_run_tests(settings, running, problems, sources)]
     retested = {_RETESTED_KINDS.get((each.topic, each.severity)) for each in tested}
     known = [report_problem(each) for each in problems if each.kind not in retested]
@@ -324,7 +345,8 @@ def _run_tests(
         if running is not None and running.is_other_user:
             yield Finding("note", "settings", str(error), "run doctor as root so that it can read all files")
         elif not any(str(error) in each.detail for each in problems):
-            yield Finding("fail", "settings", str(error), "correct the setting and run doctor again")
+            remedy = HUNG_DISK_REMEDY if HUNG in str(error) else "correct the setting and run doctor again"
+            yield Finding("fail", "settings", str(error), remedy)
         if running is None:
             return
     else:
@@ -687,18 +709,25 @@ def _check_disk(settings: Settings, *, is_service: bool = False) -> Iterator[Fin
         needed["the spool"] = spool_directory(settings), settings.log.spool_max_bytes
     for what, (directory, needed_bytes) in needed.items():
         directory = directory.expanduser().absolute()
-        for path in directory.glob("*.damaged-*"):
-            found = f"{path} was unreadable and has been quarantined"
-            yield Finding("fail", "disk", found, "inspect the contents, then remove it")
-        existing = next(path for path in (directory, *directory.parents) if path.exists())
-        used_bytes = sum(path.stat().st_size for path in directory.glob("*") if path.is_file())
-        free = shutil.disk_usage(existing).free
-        found = f"{what} has {free / 2**20:,.0f} MiB free in {directory}"
-        if used_bytes + free < needed_bytes:
-            do = f"free up space for {needed_bytes / 2**20:,.0f} MiB, or choose another disk"
-            yield Finding("fail", "disk", found, do)
-        else:
-            yield Finding("ok", "disk", found)
+        try:
+            yield from call_disk(directory, partial(list, _check_directory(what, directory, needed_bytes)))
+        except DiskHungError:
+            yield Finding("fail", "disk", f"{what} is in {directory}, where {HUNG}", HUNG_DISK_REMEDY)
+
+
+def _check_directory(what: str, directory: Path, needed_bytes: int) -> Iterator[Finding]:
+    for path in directory.glob("*.damaged-*"):
+        found = f"{path} was unreadable and has been quarantined"
+        yield Finding("fail", "disk", found, "inspect the contents, then remove it")
+    existing = next(path for path in (directory, *directory.parents) if path.exists())
+    used_bytes = sum(path.stat().st_size for path in directory.glob("*") if path.is_file())
+    free = shutil.disk_usage(existing).free
+    found = f"{what} has {free / 2**20:,.0f} MiB free in {directory}"
+    if used_bytes + free < needed_bytes:
+        do = f"free up space for {needed_bytes / 2**20:,.0f} MiB, or choose another disk"
+        yield Finding("fail", "disk", found, do)
+    else:
+        yield Finding("ok", "disk", found)
 
 
 def _check_descriptor_limit(settings: Settings, running: RunningNodeStatus | None) -> Iterator[Finding]:

@@ -33,7 +33,8 @@ from msgspec.structs import replace
 
 from gossip.common.control.credentials import has_write_access
 from gossip.common.control.sockets import LINE_MAX_BYTES, has_inode
-from gossip.common.presentation.phrases import escape_text
+from gossip.common.presentation.phrases import escape_cause, escape_text
+from gossip.common.util.disk import call_disk
 from gossip.common.util.python_settings import inline_settings
 from gossip.common.util.slices import enable_time_slicing, in_slices
 from gossip.core.events import Event, SettingChanged
@@ -164,14 +165,17 @@ class ControlServer:
         self._is_stopping = True
 
     def close(self) -> None:
-        """Flush and close all connections and remove the socket file. Blocks for at most a second."""
+        """Flush and close all connections and remove the socket file. Clients get at most a second."""
         self.begin_stop()
         self._closed.set()
         self._server.stop()
-        if has_inode(self.path, self._inode):
-            with suppress(OSError):
-                self.path.unlink()
+        with suppress(OSError):
+            call_disk(self.path, self._remove_file)
         gevent.joinall([gevent.spawn(client.finish) for client in self._clients], timeout=2 * _CLOSE_S)
+
+    def _remove_file(self) -> None:
+        if has_inode(self.path, self._inode):
+            self.path.unlink()
 
     def _serve(self, sock: socket.socket, _: object) -> None:
         """Serve one connection until it ends, or tell the client which limit refuses it."""
@@ -334,7 +338,9 @@ class ControlServer:
         result = run_command(client.node, line, show)
         if result.stop:
             self.begin_stop()
-            return CommandResult((f"{self._address} is shutting down",), stop=True)
+            error = self._node.save_error
+            warning = error and f"unsaved changes may be lost: {escape_cause(error)}"
+            return CommandResult((f"{self._address} is shutting down",), stop=True, warning=warning)
         return result
 
     def _wait_until_joined(self) -> str | None:

@@ -115,7 +115,7 @@ class LogFile(DescriptorDestination):
         self._now = now
         self._fd = -1
         self._is_stale = False
-        self._is_regular = True
+        self.is_regular = True
         self._open()
         self._directory = self._target.parent
         self._directory_mode = stat.S_IMODE(self._directory.stat().st_mode)
@@ -139,7 +139,7 @@ class LogFile(DescriptorDestination):
             return
         self._is_stale = False  # first, as the file may be moved again meanwhile
         try:
-            if self._is_regular and not self._path.exists():
+            if self.is_regular and not self._path.exists():
                 self._directory.mkdir(self._directory_mode, parents=True, exist_ok=True)
             self._open()
         except OSError:
@@ -156,10 +156,10 @@ class LogFile(DescriptorDestination):
         if self._fd >= 0:
             os.close(self._fd)
         self._fd = fd
-        self._is_regular = stat.S_ISREG(os.fstat(fd).st_mode)
+        self.is_regular = stat.S_ISREG(os.fstat(fd).st_mode)
         self._created_at = self._now()
         self._target: Path = self._path.resolve()  # the file, not a link to it
-        is_rotatable = self._is_regular and not names_descriptor(self._path)
+        is_rotatable = self.is_regular and not names_descriptor(self._path)
         self._limits = self._settings if is_rotatable else None
         if self._limits is not None:
             with suppress(OSError), self._path.open("rb") as file:  # so that its age survives a restart
@@ -172,14 +172,14 @@ class LogFile(DescriptorDestination):
         # With O_NONBLOCK, a named pipe without a reader is an error instead of a hang.
         flags = os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
         mode = 0o644 if self._fd < 0 else os.fstat(self._fd).st_mode & 0o777
-        if self._fd >= 0 and self._is_regular and os.path.realpath(self._path) == str(self._target):
+        if self._fd >= 0 and self.is_regular and os.path.realpath(self._path) == str(self._target):
             with suppress(OSError):  # without hard links, the file is created below
                 for _ in range(_CREATE_ATTEMPTS):
                     with suppress(FileNotFoundError):
                         return os.open(self._path, flags)
                     create_successor(self._target, self._fd)
         try:
-            return os.open(self._path, flags | (os.O_CREAT if self._is_regular else 0), mode)
+            return os.open(self._path, flags | (os.O_CREAT if self.is_regular else 0), mode)
         except OSError as error:
             if error.errno == errno.ENXIO and self._path.is_fifo():
                 raise OSError(errno.ENXIO, "the named pipe has no reader") from None

@@ -10,6 +10,7 @@ A start and a reload take the same three steps:
 from __future__ import annotations
 
 import os
+import stat
 import sys
 import time
 from collections.abc import Callable, Collection, Sequence
@@ -22,6 +23,7 @@ from gevent.lock import BoundedSemaphore
 
 from gossip.common.config.loader import advertised_address
 from gossip.common.config.sinks import Sink, list_sinks
+from gossip.common.util.disk import call_disk
 from gossip.core.settings import LogSettings, Settings
 from gossip.core.text import describe_error, printable
 from gossip.server.log.daemon_events import ShippingFailed, ShippingResumed
@@ -160,9 +162,15 @@ class LogRouter:
         if output not in self._local:
             line_format = choose_line_format(log_format, fd)
             try:
-                destination = LogFile(sink.target, log if rotates else None) if fd is None else os.dup(fd)
+                destination, is_on_disk = call_disk(
+                    sink.target, partial(_open_destination, sink, log if rotates else None)
+                )
                 writer = LogWriter(
-                    destination, log.buffer_max_events, name=sink.name, line_format=line_format
+                    destination,
+                    log.buffer_max_events,
+                    name=sink.name,
+                    line_format=line_format,
+                    is_on_disk=is_on_disk,
                 )
             except (OSError, RuntimeError) as error:  # RuntimeError: there is no such ~user
                 where = f'{key} = "{log.file}"' if key == "log.file" else f'{key}: "{sink.name}"'
@@ -236,6 +244,14 @@ class LogRouter:
         return self.render_dropped(count)
 
 
+def _open_destination(sink: Sink, limits: LogSettings | None) -> tuple[LogFile | int, bool]:
+    """Return a local sink's file or descriptor, and whether that is a regular file. Raises OSError."""
+    if (fd := sink.stream_fd) is not None:
+        return os.dup(fd), stat.S_ISREG(os.fstat(fd).st_mode)
+    file = LogFile(sink.target, limits)
+    return file, file.is_regular
+
+
 def _close_writers(writers: Sequence[LogWriter], timeout_s: float) -> None:
     gevent.joinall([gevent.spawn(writer.close, timeout_s) for writer in writers], raise_error=True)
 
@@ -301,6 +317,7 @@ def _is_on_terminal(sink: Sink) -> bool:
     if sink.kind == "stderr":
         return sys.stderr is not None and sys.stderr.isatty()
     try:
-        return os.path.samefile(os.path.expanduser(sink.target), sys.stdout.fileno())
+        path = os.path.expanduser(sink.target)
+        return call_disk(path, partial(os.path.samefile, path, sys.stdout.fileno()))
     except (OSError, ValueError):  # no such file yet
         return False

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from itertools import islice
 from typing import Protocol
 
@@ -19,6 +20,7 @@ from gevent import Greenlet
 from gevent.event import Event as Flag
 
 from gossip.server.log.destinations import DescriptorDestination, Destination
+from gossip.server.log.hang_watch import HangWatch
 from gossip.server.log.local_format import LineFormat, keep_json
 from gossip.server.log.worker_thread import WorkerThread
 
@@ -44,7 +46,8 @@ class LogWriter:
 
     At most `max_events` lines are queued. A line may wait `linger_s` so that several lines are written
     together. `on_written` is called after each batch. `name` is the destination's display name.
-    `line_format` is applied to each line when it is queued.
+    `line_format` is applied to each line when it is queued. With `is_on_disk`, a write that hangs counts as
+    a failure until it ends. A pipe or a terminal may be paused on purpose.
     """
 
     def __init__(
@@ -55,10 +58,12 @@ class LogWriter:
         on_written: Callable[[], object] = lambda: None,
         name: str = "",
         line_format: LineFormat = keep_json,
+        is_on_disk: bool = False,
     ) -> None:
+        self._is_on_disk = is_on_disk
         self.name = name
         self._line_format = line_format
-        self._failure: OSError | None = None  # why the last lines were lost
+        self._failure: OSError | None = None  # why the last lines were lost, or are stuck
         self._on_failure_change: Callable[[OSError | None], object] = lambda _: None
         self.render_dropped: Callable[[int], bytes] | None = None  # None: drops are counted, not reported
         self.dropped = 0  # since the start
@@ -141,7 +146,14 @@ class LogWriter:
         dropped.
         """
         batch = list(islice(self._queue, _BATCH_LINES))  # still in the queue, to count towards its limit
-        taken, error = self._put(batch, lambda: self._abandoned)
+        watch = HangWatch(self._record_result)
+
+        def is_stopped() -> bool:
+            watch.note_progress()  # a destination asks between its writes
+            return self._abandoned
+
+        with watch if self._is_on_disk else nullcontext():
+            taken, error = self._put(batch, is_stopped)
         for _ in range(taken):
             self._queue.popleft()
         if self._abandoned:
@@ -152,6 +164,9 @@ class LogWriter:
             self._discard(len(batch) - taken)
         else:
             self._report_drops()
+        self._record_result(error)
+
+    def _record_result(self, error: OSError | None) -> None:
         before = self._failure
         self._failure = error
         if (before and before.args) != (error and error.args):

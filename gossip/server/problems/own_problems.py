@@ -13,6 +13,7 @@ from gossip.common.config.loader import advertised_address, get_setting_value
 from gossip.common.config.sinks import is_local_sink
 from gossip.common.presentation.member_text import format_failure_cause
 from gossip.common.presentation.phrases import REJECTION_REASONS, escape_cause, escape_text, format_clock_skew
+from gossip.common.util.disk import HUNG
 from gossip.common.util.program import adapt_references, manual_page_reference
 from gossip.core.events import CLOCK_AHEAD, Event, PullFailed
 from gossip.core.redaction import format_setting
@@ -246,10 +247,11 @@ def describe_log_loss(destination: str, why: str, remedy: str) -> Problem:
     return Problem("log_loss", "error", destination, f"Events for {destination} are being lost", why, remedy)
 
 
-def describe_unsaved_offset(sink: str) -> Problem:
+def describe_unsaved_offset(sink: str, why: str) -> Problem:
     """Describe a collector whose position in the spool cannot be saved."""
     summary = f"This node cannot save its position in the spool, so a restart would send {sink} duplicates"
-    return Problem("unsaved", "error", sink, summary, "", "free disk space or fix the spool's permissions")
+    remedy = remedies.find_disk_remedy(why, "free disk space or fix the spool's permissions")
+    return Problem("unsaved", "error", sink, summary, escape_cause(why), remedy)
 
 
 def describe_missing_control_socket(why: str) -> Problem:
@@ -314,13 +316,16 @@ def describe_faults(
     """Describe the destinations that the node cannot write to. The arguments are as in `NodeApi`."""
     if save_error:
         summary = "This node cannot save its state, so a restart would undo changes"
-        remedy = "free disk space or fix the permissions; the node retries automatically"
+        action = remedies.find_disk_remedy(save_error, "free disk space or fix the permissions")
+        remedy = f"{action}; the node retries automatically"
         yield Problem("unsaved", "error", "node.data_dir", summary, escape_cause(save_error), remedy)
     for sink, why in failing_sinks.items():
         page = manual_page_reference("LOGGING.md")
         remedy = f"fix the collector or log.sinks; until then events wait in the spool: {page}"
         if is_local_sink(sink):
-            remedy = "free disk space or log elsewhere; until then events are lost"
+            action = remedies.find_disk_remedy(why, "free disk space or log elsewhere")
+            fate = "wait in memory, up to log.buffer_max_events" if why == HUNG else "are lost"
+            remedy = f"{action}; until then events {fate}"
         yield Problem("log_sink", "error", sink, f"{sink} is not accepting events", why, remedy)
     for name, why in failing_receivers.items():
         test = quote_command("notify --test --config FILE")

@@ -5,8 +5,11 @@ Every view takes the remedy from here, so that a known cause is never answered w
 
 from __future__ import annotations
 
+import errno
+import os
 from typing import Final
 
+from gossip.common.util.disk import HUNG
 from gossip.common.util.program import manual_page_reference, operator_command
 
 SET_CLOCK: Final = "with NTP; check `chronyc tracking` or `timedatectl`"
@@ -16,7 +19,17 @@ LISTEN_REMEDY: Final = "set --listen or node.listen to an IP that the other host
 SECURE_CLUSTER_REMEDY: Final = (
     "run `gossipd.py secret > cluster.secret` and start every node with --secret cluster.secret"
 )
+HUNG_DISK_REMEDY: Final = "check the disk or its file server, and look for errors in `dmesg`"
 NETWORK_REASONS: Final = ("refused", "timeout", "unreachable", "reset")  # no gossipd has replied
+
+
+def find_disk_remedy(error: str, otherwise: str) -> str:
+    """Return the remedy for a failed write. `error` ends with the `strerror`, as nodes report it."""
+    if error.endswith(HUNG):
+        return HUNG_DISK_REMEDY
+    if error.endswith(os.strerror(errno.EROFS)):
+        return "look for disk errors in `dmesg`, then remount the file system read-write"
+    return otherwise
 
 
 def quote_command(arguments: str) -> str:

@@ -7,13 +7,15 @@ import shlex
 import stat
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
-from gossip.common.config.files import ConfigPaths, as_path_list, list_config_files
+from gossip.common.config.files import ConfigPaths, as_path_list, is_special_file, list_config_files
 from gossip.common.config.loader import ConfigError, advertised_address, flatten_tables, validate_setting
 from gossip.common.config.setting_types import CHECKS_PREFIX, SERVICES_PREFIX
 from gossip.common.config.sinks import parse_sink
 from gossip.common.config.variables import has_reference
+from gossip.common.util.disk import DiskHungError, call_disk
 from gossip.common.util.paths import expand_path
 from gossip.common.util.text_file import UnreadableError
 from gossip.common.util.toml_file import read_toml
@@ -35,9 +37,17 @@ def find_security_problems(
     if is_open_to_all(settings):
         yield own_problems.describe_open_node(settings)
     for key in exposed:
-        with suppress(OSError):  # the file has been removed
-            if os.stat(key.path).st_mode & stat.S_IROTH:
-                yield own_problems.describe_exposed_key(key)
+        if _is_still_exposed(key.path):
+            yield own_problems.describe_exposed_key(key)
+
+
+def _is_still_exposed(path: str) -> bool:
+    try:
+        return bool(call_disk(path, partial(os.stat, path), may_yield=False).st_mode & stat.S_IROTH)
+    except DiskHungError:
+        return True
+    except OSError:  # the file has been removed
+        return False
 
 
 def is_open_to_all(settings: Settings) -> bool:
@@ -54,7 +64,8 @@ def find_exposed_keys(settings: Settings, file: ConfigPaths = None) -> Iterator[
     """
     for setting, name in (*_key_files(settings), *_settings_files_with_secrets(file)):
         with suppress(OSError, ValueError):  # unreadable files are reported where they are used
-            path = Path(os.path.realpath(expand_path(name)))  # a symlink's own directory protects nothing
+            # A symlink's own directory protects nothing.
+            path = Path(call_disk(name, partial(os.path.realpath, expand_path(name))))
             # A certificate's key gets copied elsewhere with its mode, so a private directory is no excuse.
             is_world_readable = path.stat().st_mode & stat.S_IROTH and not path.is_relative_to(
                 _CONTAINER_SECRETS_DIR
@@ -84,7 +95,7 @@ def _settings_files_with_secrets(paths: ConfigPaths) -> Iterator[tuple[str, str]
     """Yield `(setting, path)` once for each settings file that itself contains a credential."""
     with suppress(UnreadableError):  # a file has changed since it was loaded
         for file in list_config_files(as_path_list(paths), lambda _: None):
-            if os.path.isfile(expand_path(file)):  # a pipe cannot be read twice
+            if not is_special_file(file):  # a pipe cannot be read twice
                 values = flatten_tables(read_toml(file), file)
                 if key := next((key for key, (_, value) in values.items() if _holds_secret(key, value)), ""):
                     yield key, file

@@ -12,6 +12,7 @@ from typing import Any
 import gevent
 import pytest
 
+from gossip.common.util import disk
 from gossip.server import snapshot_store
 from gossip.server.snapshot_store import SnapshotWriter
 from tests.support.crashes import CRASHES
@@ -38,7 +39,7 @@ class FakeStore:
         self.gate = threading.Event()
         self.gate.set()
 
-    def save(self, snapshot: int) -> None:
+    def save(self, snapshot: int, on_progress: Callable[[], None]) -> None:
         self.begun += 1
         self.inside += 1
         self.most_inside = max(self.most_inside, self.inside)
@@ -228,6 +229,39 @@ def test_a_slow_save_holds_up_neither_the_hub_nor_more_than_one_thread(
     rig.store.gate.set()
     wait_until(lambda: rig.store.saved == [1, 2], "the one save of all those changes")
     assert rig.store.most_inside == 1
+
+
+def test_an_unfinished_save_is_no_success_but_no_failure_either(rig: WriterFixture) -> None:
+    rig.store.gate.clear()
+    assert rig.writer.save(0.01).endswith("still waiting for the disk after 0.01 s")
+    assert (rig.writer.try_save(0.01), rig.writer.last_error, rig.logged()) == ("", "", [])
+
+
+def test_a_hung_save_fails_until_it_ends_but_skips_no_hook(
+    rig: WriterFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(disk, "HUNG_S", 0.01)
+    rig.store.gate.clear()
+    rig.writer.save(0)
+    wait_until(rig.logged, "the failure")
+    assert rig.logged() == [("snapshot_failed", disk.HUNG)]
+    assert rig.writer.try_save(0) == ""
+    monkeypatch.undo()
+    rig.store.gate.set()
+    assert rig.writer.save(WAIT_TIMEOUT_S) == ""
+    assert rig.logged()[-1][0] != "snapshot_failed"
+
+
+def test_stuck_name_lookups_do_not_delay_a_save(rig: WriterFixture) -> None:
+    pool = gevent.get_hub().threadpool
+    answered = threading.Event()
+    try:
+        for _ in range(pool.maxsize):
+            pool.spawn(answered.wait)
+        assert rig.writer.save(WAIT_TIMEOUT_S) == ""
+        assert rig.store.saved == [1]
+    finally:
+        answered.set()
 
 
 # Closing.

@@ -54,6 +54,7 @@ class Collectors:
             linger_s=_LINGER_S,
             on_written=self._wake_shippers,
             name=f"file:{directory}",
+            is_on_disk=True,
         )
 
     def keep_backlogs(self, closed: Collectors) -> None:

@@ -36,6 +36,7 @@ from gossip.core.settings import LogSettings
 from gossip.core.text import describe_error
 from gossip.server.log import daemon_events
 from gossip.server.log.cause_log import CauseLog
+from gossip.server.log.hang_watch import HangWatch
 from gossip.server.log.ship.delivery import (
     REFUSAL_STATUSES,
     DatagramTooLongError,
@@ -99,7 +100,7 @@ class ShipperView(Struct, frozen=True):
     retries: int
     dropped: int  # the spool was full
     refused: int  # the collector rejected them
-    is_unsaved: bool = False  # the latest position in the spool could not be saved
+    save_error: str = ""  # why the latest position in the spool could not be saved
 
 
 class Shipper:
@@ -147,7 +148,8 @@ class Shipper:
         self._last_warning = ""
         self._failure_reason: str | None = None  # as last reported
         self._offset_failures = CauseLog[Event](lambda event: self._emit(event))
-        self._is_idle = self._closing = self._is_unsaved = False
+        self._is_idle = self._closing = False
+        self._save_error = ""
         self._confirm_by = 0.0
         self.is_confirming = False  # finishing: everything is sent, and only the confirmation is missing
         self._oldest_s = time.time()
@@ -208,7 +210,7 @@ class Shipper:
             retries=self._retries,
             dropped=self._dropped,
             refused=self._refused,
-            is_unsaved=self._is_unsaved,
+            save_error=self._save_error,
         )
 
     def _run(self) -> None:
@@ -480,13 +482,17 @@ class Shipper:
         self._lookahead_level = max(0, self._lookahead_level - 2)
         offset = SinkOffset(self._name, *position, dropped=self._dropped, refused=self._refused)
         try:
-            self._thread.call(lambda: save_offset(self._offset_path, offset))
-            self._is_unsaved = False
+            with HangWatch(self._report_unsaved):
+                self._thread.call(lambda: save_offset(self._offset_path, offset))
+            self._save_error = ""
             self._offset_failures.clear()
         except OSError as error:  # a full disk: after a crash, some events are sent again
-            self._is_unsaved = True
-            self._offset_failures.report(daemon_events.OffsetUnsaved(self._name, describe_error(error)))
+            self._report_unsaved(error)
         self.saved_position = position
+
+    def _report_unsaved(self, error: OSError) -> None:
+        self._save_error = describe_error(error)
+        self._offset_failures.report(daemon_events.OffsetUnsaved(self._name, self._save_error))
 
     def _on_success(self) -> None:
         """Reset the back-off, and log ShippingResumed if a failure was logged."""

@@ -9,9 +9,12 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import datetime
+from functools import partial
 from typing import Final
 
+from gossip.common.util.disk import DiskHungError, call_disk
 from gossip.common.util.paths import expand_path
 from gossip.core.settings import TlsSettings
 from gossip.server.net.tls.identity import TlsIdentity
@@ -56,12 +59,15 @@ class FileWatch:
 
     def __init__(self, settings: TlsSettings) -> None:
         self._paths = [path for path in (settings.cert, settings.key, settings.ca, settings.crl) if path]
-        self._polled = self._reported = self._read_versions()
+        self._polled: list[tuple[int, ...]] = []
+        self.poll()
+        self._reported = self._polled
 
     def poll(self) -> bool:
         """Return whether the files are as at the previous poll. If not, an issuer may still be writing."""
         previous = self._polled
-        self._polled = self._read_versions()
+        with suppress(DiskHungError):  # no change is known, so the loaded files stay in use
+            self._polled = self._read_versions()
         return self._polled == previous
 
     def take_change(self) -> bool:
@@ -71,7 +77,7 @@ class FileWatch:
         return is_changed
 
     def _read_versions(self) -> list[tuple[int, ...]]:
-        return [_file_version(path) for path in self._paths]
+        return [call_disk(path, partial(_file_version, path)) for path in self._paths]
 
 
 def _file_version(path: str) -> tuple[int, ...]:

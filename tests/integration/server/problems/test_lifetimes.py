@@ -131,12 +131,12 @@ def test_a_loss_of_events_is_listed_until_it_has_stopped(monkeypatch):
     assert not [*watch.list_problems()]
 
     router.dropped += 1
-    views[0] = replace(views[0], dropped=8, refused=1, is_unsaved=True)
+    views[0] = replace(views[0], dropped=8, refused=1, save_error="I/O error")
     details = [each.detail or each.kind for each in watch.list_problems()]
-    assert details == ["it is too slow", "the spool is full", "the collector rejects them", "unsaved"]
+    assert details == ["it is too slow", "the spool is full", "the collector rejects them", "I/O error"]
 
     clock.now += 60
-    views[0] = replace(views[0], is_unsaved=False)
+    views[0] = replace(views[0], save_error="")
     router.dropped += 1
     failing["file:/var/log/gossipd.log"] = "No space left"  # which is listed as `log_sink`
     assert not [*watch.list_problems()]
