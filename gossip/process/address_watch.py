@@ -1,12 +1,8 @@
 """Restart a node that chose its own IP, once that IP has become the wrong one.
 
 A node's address is its identity: its record, certificate, snapshot and control socket all depend on it. So
-the node does not change its address in place. It leaves gracefully and starts again, in one of two cases:
-
-- its IP has disappeared from the host, and another one fits `node.listen`;
-- it has no peers, and the route to its seeds now begins at another IP, as when a VPN comes up late.
-
-A node that has peers and still has its IP never moves.
+the node does not change its address in place. It leaves gracefully and starts again. `address_choice.py`
+decides when.
 """
 
 from __future__ import annotations
@@ -14,16 +10,18 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections.abc import Sequence
+from functools import partial
 
 import gevent
 
-from gossip.common.addressing import own_address
 from gossip.common.addressing.listen import ListenRule
 from gossip.common.config.loader import ConfigError, ConfigSource
 from gossip.common.util.python_settings import keep_settings_across_exec
 from gossip.common.util.terminal import flush_output, print_error
-from gossip.core.wire.address import Address, is_loopback
+from gossip.core.snapshot import Snapshot
+from gossip.core.views.models import filter_former_members
+from gossip.core.wire.address import Address
+from gossip.process.address_choice import AddressChoice
 from gossip.server.daemon import Daemon
 from gossip.server.log.daemon_events import AddressOutdated, ConfigWarning
 from gossip.server.log.queued_stream import queue_standard_error
@@ -32,21 +30,12 @@ from gossip.server.tls_setup import load_tls
 _POLL_S = 2.0
 _SIGNAL_DELIVERY_S = 0.05  # lets the event loop run the handlers of signals that have already arrived
 _CONFIRMATIONS = 3  # consecutive polls, so that a brief change, such as a VPN's restart, is ignored
+_FORMER_IP = "_GOSSIPD_FORMER_IP"  # passed to the next start, which may have no snapshot
 
 
-def find_better_ip(rule: ListenRule, ip: str, seeds: Sequence[str], *, is_alone: bool) -> str | None:
-    """Return the IP to which a node at `ip` should move, or None. May block to resolve `seeds`."""
-    if rule.selector:
-        return None if ip in rule.matching_ips() else rule.choose_ip(seeds)
-    if not own_address.is_own_ip(ip):
-        better = own_address.detect_own_ip(seeds)
-    elif not is_alone:
-        return None
-    elif seeds:  # a failed name lookup is no reason to fall back to the default route
-        better = own_address.find_source_ip_within(seeds) or ip
-    else:
-        better = own_address.detect_own_ip()
-    return None if better == ip or is_loopback(better) else better
+def _list_member_ips(daemon: Daemon) -> list[str]:
+    views = [*daemon.members(), *filter_former_members(daemon.blacklist())]
+    return [view.entry.address.host for view in views if not view.is_own]
 
 
 class AddressWatch:
@@ -55,23 +44,30 @@ class AddressWatch:
     def __init__(self, source: ConfigSource) -> None:
         self._source = source
         self._rule = source.listen_rule
+        self._former_ip = os.environ.pop(_FORMER_IP, None)
         self._environment = dict(os.environ)  # the node removes systemd's variables
         self.new_ip: str | None = None  # set once the node has been stopped in order to move
 
-    def start(self, daemon: Daemon) -> None:
+    def start(self, daemon: Daemon, snapshot: Snapshot | None) -> None:
         """Watch in the background until `daemon` stops. Does nothing if its IP is given in the settings."""
+        if self._former_ip is None and snapshot is not None:
+            self._former_ip = snapshot.address.host
         rule = self._rule
         if rule is not None and (rule.selector or not rule.advertise):
             gevent.spawn(self._watch, daemon, rule)
 
     def _watch(self, daemon: Daemon, rule: ListenRule) -> None:
         own = Address.parse(daemon.config.current.node.listen) if rule.selector else daemon.address
+        choice = AddressChoice(rule, own.host, self._former_ip, partial(_list_member_ips, daemon))
+        self._environment[_FORMER_IP] = own.host
         candidate = None
         polls = 0
         while not daemon.stopping.wait(_POLL_S):
             seeds = daemon.config.current.node.join
+            status = daemon.status()
+            has_peers = status.members - status.restored > 1 and status.is_reachable
             try:
-                better = find_better_ip(rule, own.host, seeds, is_alone=daemon.status().members <= 1)
+                better = choice.find_better_ip(seeds, has_peers=has_peers)
             except OSError:  # out of descriptors; the next poll tries again
                 continue
             polls = polls + 1 if better == candidate else 1

@@ -89,7 +89,7 @@ def run_node(
     def build(log: EventLog) -> Sequence[Daemon]:
         node_log = log.bind(settings.node.advertise or settings.node.listen)
         daemon = Daemon(settings, node_log, reread=reread, claim=claim)
-        address_watch.start(daemon)
+        address_watch.start(daemon, claim.snapshot)
         return [daemon]
 
     status = run_daemons(

@@ -37,6 +37,12 @@ def list_temporary_ips() -> set[str]:
     return {ip for ip, each in _read_table().items() if each.flags & _TEMPORARY}
 
 
+def find_interface(ip: str) -> str | None:
+    """Return the name of the interface that has `ip`, or None."""
+    properties = _read_table().get(ip)
+    return None if properties is None else properties.interface
+
+
 def has_alternatives(ip: str) -> bool:
     """Return whether `ip` is an IPv6 address, and this host has another stable one on the same subnet."""
     return ":" in ip and len(_list_subnet(ip)) > 1

@@ -6,8 +6,11 @@ destination, and sends nothing.
 
 from __future__ import annotations
 
+import fcntl
 import ipaddress
+import os
 import socket
+import sys
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -28,6 +31,9 @@ LOOPBACK = "127.0.0.1"
 _DEBIAN_HOSTNAME_IP = "127.0.1.1"  # where /etc/hosts maps the host's own name on Debian and Ubuntu
 _LOOPBACK_INTERFACES = ("lo", "lo0")
 _NEIGHBOURS = 7  # the other addresses of an IPv4 /29
+_SIOCGIFADDR = 0x8915  # see netdevice(7)
+_IFREQ_BYTES = 40
+_IFREQ_IP = slice(20, 24)
 RESOLVE_TIMEOUT_S = 6.0  # the system's resolver turns to its second name server after 5 s
 
 
@@ -42,10 +48,15 @@ def detect_own_ip(
 
     Without a route, the result is the best non-loopback IPv4 address of an interface, or else 127.0.0.1.
     """
-    if source := find_source_ip_within(peers, timeout_s, warn) or find_source_ip(_DOCUMENTATION_ADDRESSES):
+    if source := find_source_ip_within(peers, timeout_s, warn) or find_default_source_ip():
         return source
     candidates = [(name, ip) for name, ip in list_interface_ips() if ":" not in ip and not is_loopback(ip)]
     return next(iter(rank_ips(candidates)), LOOPBACK)
+
+
+def find_default_source_ip() -> str | None:
+    """Return the source IP of the default route, or None. IPv4 is preferred."""
+    return find_source_ip(_DOCUMENTATION_ADDRESSES)
 
 
 def find_source_ip_within(
@@ -105,7 +116,7 @@ def _choose_source(peers: Iterable[_ResolvedPeer]) -> str | None:
     for peer in peers:
         seen.append(peer)
         for ip in () if peer.is_whole_host else peer.ips:
-            source = _route_source(ip)
+            source = route_source(ip)
             if source is not None and is_loopback(source):
                 loopback_source = loopback_source or source
             elif source is not None:
@@ -114,7 +125,7 @@ def _choose_source(peers: Iterable[_ResolvedPeer]) -> str | None:
                     return source
     if seen and all(peer.is_whole_host for peer in seen):
         own = [(interface, ip) for interface, ip in list_interface_ips() if ip in seen[0].ips]
-        return find_source_ip(_DOCUMENTATION_ADDRESSES) or next(iter(rank_ips(own)), None)
+        return find_default_source_ip() or next(iter(rank_ips(own)), None)
     return loopback_source
 
 
@@ -141,7 +152,7 @@ def is_own_hostname(host: str) -> bool:
     return name != "localhost" and name == socket.gethostname().partition(".")[0].lower()
 
 
-def _route_source(destination: str) -> str | None:
+def route_source(destination: str) -> str | None:
     """Return the source IP for the IP `destination`, or None if there is no route or only a link-local IP."""
     family = socket.AF_INET6 if ":" in destination else socket.AF_INET
     with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as sock:
@@ -161,7 +172,7 @@ def _neighbourhood_source(ip: str) -> str | None:
     own = ipaddress.ip_address(ip)
     for bits in range(1, _NEIGHBOURS + 1):
         neighbour = str(type(own)(int(own) ^ bits))
-        source = _route_source(neighbour)
+        source = route_source(neighbour)
         if source not in (None, neighbour):  # a neighbour that is its own source is on this host
             return source
     return None
@@ -192,7 +203,30 @@ def rank_ips(candidates: Sequence[tuple[str, str]]) -> list[str]:
 
 def is_own_ip(ip: str) -> bool:
     """Return whether this host has `ip`. Only then is `ip` the source of the route to itself."""
-    return is_loopback(ip) or _route_source(ip) == ip
+    return is_loopback(ip) or route_source(ip) == ip
+
+
+def has_neighbours(ip: str) -> bool:
+    """Return whether this host uses its `ip` for the hosts next to it. It does not while the link is down."""
+    return _neighbourhood_source(ip) == ip
+
+
+def find_interface(ip: str) -> str | None:
+    """Return the name of the interface that has `ip`, or None."""
+    # Every node that chose its IP calls this, so the usual cases avoid the import in `list_interface_ips`.
+    name = ipv6_addresses.find_interface(ip) if ":" in ip else _find_interface_of_primary_ip(ip)
+    return name or next((name for name, each in list_interface_ips() if each == ip), None)
+
+
+def _find_interface_of_primary_ip(ip: str) -> str | None:
+    if sys.platform == "linux":
+        with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+            for _, name in socket.if_nameindex():
+                with suppress(OSError):  # the interface has no IPv4 address
+                    reply = fcntl.ioctl(sock, _SIOCGIFADDR, os.fsencode(name).ljust(_IFREQ_BYTES, b"\0"))
+                    if socket.inet_ntoa(reply[_IFREQ_IP]) == ip:
+                        return name
+    return None
 
 
 def is_offline() -> bool:

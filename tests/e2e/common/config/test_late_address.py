@@ -66,7 +66,7 @@ owner_name, _, name = step.rpartition(".")
 owner = pkgutil.resolve_name(owner_name)
 function = getattr(owner, name)
 setattr(owner, name, lambda *args: (os.kill(os.getpid(), signal.SIGTERM), function(*args))[1])
-address_watch.find_better_ip = lambda *_, **__: "127.0.0.2"
+address_watch.AddressChoice.find_better_ip = lambda *_, **__: "127.0.0.2"
 address_watch._POLL_S = 0.01
 sys.exit(gossipd.run())
 """

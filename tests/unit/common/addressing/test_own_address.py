@@ -35,7 +35,7 @@ def host(monkeypatch):
 
     monkeypatch.setattr(socket, "gethostname", lambda: "web-1")
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
-    monkeypatch.setattr(own_address, "_route_source", route_source)
+    monkeypatch.setattr(own_address, "route_source", route_source)
     yield
     finished.set()
 

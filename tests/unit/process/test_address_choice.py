@@ -6,7 +6,7 @@ import pytest
 
 from gossip.common.addressing import own_address
 from gossip.common.addressing.listen import ListenRule
-from gossip.process.address_watch import find_better_ip
+from gossip.process.address_choice import AddressChoice
 
 LAN = "192.168.1.20"
 VPN = "100.64.0.2"
@@ -27,10 +27,13 @@ VPN = "100.64.0.2"
 def test_a_detected_ip_follows_the_route_only_if_it_is_useless(
     has_ip: bool, is_alone: bool, route: str | None, expected: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(own_address, "find_source_ip", lambda peers: LAN)
+    choice = AddressChoice(ListenRule("", 5001), LAN, None, list)
+    assert choice.find_better_ip(["seed:5001"], has_peers=True) is None
     monkeypatch.setattr(own_address, "is_own_ip", lambda ip: has_ip)
     monkeypatch.setattr(own_address, "find_source_ip", lambda peers: route)
     monkeypatch.setattr(own_address, "list_interface_ips", list)
-    assert find_better_ip(ListenRule("", 5001), LAN, ["seed:5001"], is_alone=is_alone) == expected
+    assert choice.find_better_ip(["seed:5001"], has_peers=not is_alone) == expected
 
 
 @pytest.mark.parametrize(("ips", "expected"), [([VPN, LAN], None), ([], None), ([VPN], VPN)])
@@ -38,4 +41,5 @@ def test_a_node_on_an_interface_moves_only_when_its_ip_is_replaced(
     ips: list[str], expected: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(ListenRule, "matching_ips", lambda rule: ips)
-    assert find_better_ip(ListenRule("wg0", 5001), LAN, [], is_alone=True) == expected
+    choice = AddressChoice(ListenRule("wg0", 5001), LAN, None, list)
+    assert choice.find_better_ip([], has_peers=False) == expected

@@ -1,0 +1,95 @@
+"""Decide whether a running node that chose its own IP should move to another. `address_watch.py` moves it.
+
+The only candidate is the IP that a new start would choose. The node moves there in three cases:
+
+- its IP has disappeared from the host;
+- it has not settled among peers, as when a VPN comes up late;
+- the candidate is the IP that the node lost before this start, so the outage is over.
+
+A host that loses its lease often keeps other IPs: on Docker's bridge, on a VPN, or of the other IP version.
+So the candidate must have a route to the cluster, or else replace the node's IP on the same interface.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+
+from gossip.common.addressing import own_address
+from gossip.common.addressing.listen import ListenRule
+from gossip.core.wire.address import is_loopback, split_host_port, try_parse_address
+
+
+class AddressChoice:
+    """The choice for a node that has just started at `ip`, and that ran at `former_ip` before, if anywhere.
+
+    `list_member_ips` returns the IPs of the current and former members.
+    """
+
+    def __init__(
+        self, rule: ListenRule, ip: str, former_ip: str | None, list_member_ips: Callable[[], Iterable[str]]
+    ) -> None:
+        self._rule = rule
+        self._ip = ip
+        self._interface = own_address.find_interface(ip)
+        self._lost_ip = former_ip
+        if former_ip == ip or (former_ip and own_address.has_neighbours(former_ip)):
+            self._lost_ip = None
+        self._list_member_ips = list_member_ips
+        self._is_settled = False
+
+    def find_better_ip(self, seeds: Sequence[str], *, has_peers: bool) -> str | None:
+        """Return the IP to move to, or None. Call this regularly. May block to resolve `seeds`."""
+        has_ip = self._is_available(self._ip)
+        if has_ip and has_peers and self._is_settled:
+            if self._lost_ip is None or not self._is_available(self._lost_ip):
+                return None
+            return self._lost_ip if self._choose_ip(seeds, has_ip=True) == self._lost_ip else None
+        better = self._choose_ip(seeds, has_ip=has_ip)
+        if better == self._ip or (better and not self._may_move_to(better, seeds, has_ip=has_ip)):
+            better = None
+        # Peers that appear together with a better IP prove nothing. When the network returns, a node on
+        # Docker's bridge reads its peers through Docker's NAT, although no peer can connect to that node.
+        self._is_settled = has_peers and (self._is_settled or better is None)
+        return better
+
+    def _is_available(self, ip: str) -> bool:
+        return ip in self._rule.matching_ips() if self._rule.selector else own_address.is_own_ip(ip)
+
+    def _choose_ip(self, seeds: Sequence[str], *, has_ip: bool) -> str | None:
+        if self._rule.selector:
+            return self._rule.choose_ip(seeds)
+        if has_ip and seeds:  # a failed name lookup is no reason to fall back to the default route
+            ip = own_address.find_source_ip_within(seeds)
+        else:
+            ip = own_address.detect_own_ip(seeds)
+        return None if ip is None or is_loopback(ip) else ip
+
+    def _may_move_to(self, ip: str, seeds: Sequence[str], *, has_ip: bool) -> bool:
+        if ip == self._lost_ip:
+            return True
+        is_same_link = _is_same_version(ip, self._ip) and own_address.find_interface(ip) == self._interface
+        cluster = self._list_remote_ips(seeds)
+        if self._rule.selector and has_ip:  # a further address on the interface is no reason to move
+            return not is_same_link and self._has_route(ip, seeds, cluster)
+        return is_same_link or is_loopback(self._ip) or not cluster or self._has_route(ip, seeds, cluster)
+
+    def _list_remote_ips(self, seeds: Sequence[str]) -> list[str]:
+        """Return the known IPs of the cluster's other hosts."""
+        ips = {*self._list_member_ips(), *(seed.host for seed in map(try_parse_address, seeds) if seed)}
+        return [ip for ip in ips - {self._ip, self._lost_ip} if ip and not own_address.is_own_ip(ip)]
+
+    def _has_route(self, ip: str, seeds: Sequence[str], cluster: Sequence[str]) -> bool:
+        """Return whether this host's `ip` leads to the IPs of `cluster`, or to the seeds."""
+        sources = {own_address.route_source(other) for other in cluster if _is_same_version(ip, other)}
+        # A node without seeds follows the default route, even if its peers are on another network.
+        is_default = not self._rule.selector and ip == own_address.find_default_source_ip()
+        # A route to one member is not enough, because that may be a container on this host's bridge.
+        if sources and None not in sources and (ip in sources or is_default):
+            return True
+        # The host's own name may resolve to whichever IPs are left.
+        others = [seed for seed in seeds if not own_address.is_own_hostname(split_host_port(seed)[0])]
+        return own_address.find_source_ip_within(others) == ip
+
+
+def _is_same_version(ip: str, other: str) -> bool:
+    return (":" in ip) == (":" in other)
