@@ -3,34 +3,17 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from gossip.common.util.disk import HUNG
+from tests.support.hung_disks import hang_share
 from tests.support.polling import wait_until
 from tests.support.processes import Node, Process, Spawn, free_ports, settings
 
 pytestmark = pytest.mark.root
-
-
-@contextmanager
-def _hanging(directory: Path) -> Iterator[None]:
-    """Cover `directory` with a FUSE mount that nobody serves, like a share whose server has gone."""
-    if os.geteuid() or not os.path.exists("/dev/fuse"):
-        pytest.skip("the kernel cannot mount FUSE for this user")
-    with open("/dev/fuse", "r+b", buffering=0) as fuse:
-        options = f"fd={fuse.fileno()},rootmode=40000,user_id=0,group_id=0"
-        mount = ["mount", "-i", "-c", "-t", "fuse", "-o", options, "none", str(directory)]
-        subprocess.run(mount, pass_fds=[fuse.fileno()], check=True)
-        try:
-            yield
-        finally:
-            subprocess.run(["umount", "-c", "-l", directory], check=True)
 
 
 def _list_hung(node: Node) -> set[str]:
@@ -43,7 +26,7 @@ def test_hung_data_log_and_spool_are_named_until_they_recover(spawn: Spawn, disk
     sinks = json.dumps(["stderr", f"file:{disk}/log", f"syslog+udp://127.0.0.1:{collector}"])
     node = spawn(Node, port, *settings(node__data_dir=disk, log__spool_dir=disk / "spool", log__sinks=sinks))
     node.ask("state 1")
-    with _hanging(disk):
+    with hang_share(disk):
         assert "not saved yet" in node.ask("drain a-new-disk")[-1]
         expected = {"node.data_dir", f"file:{disk}/log", f"file:{disk}/spool"}
         wait_until(lambda: _list_hung(node) >= expected, "the problems")
@@ -68,7 +51,7 @@ def test_hung_settings_and_secret_only_refuse_a_reload(spawn: Spawn, disk: Path)
     ]
     for node in nodes:
         node.ask("state 1")
-    with _hanging(disk):
+    with hang_share(disk):
         for node in nodes:
             assert f"cannot be read ({HUNG})" in "".join(node.ask("reload"))
     wait_until(lambda: nodes[1].ask("reload") == ["nothing has changed"], "the recovery")
@@ -80,7 +63,7 @@ def test_a_host_enters_service_while_its_data_directory_hangs(
     check = f"exec:test -e {tmp_path}/up"
     node = spawn(Node, free_ports(1)[0], *settings(node__data_dir=disk, checks__web=check, health__every_s=1))
     node.ask("state 1")
-    with _hanging(disk):
+    with hang_share(disk):
         (tmp_path / "up").touch()
         wait_until(lambda: "healthy" in " ".join(node.ask("members")).split(), "the first success")
         node.popen.terminate()
@@ -90,7 +73,7 @@ def test_a_host_enters_service_while_its_data_directory_hangs(
 
 
 def test_doctor_names_the_hung_directory_of_a_planned_node(spawn: Spawn, disk: Path) -> None:
-    with _hanging(disk):
+    with hang_share(disk):
         doctor = spawn(
             Process, "doctor", f"--listen=127.0.0.1:{free_ports(1)[0]}", *settings(node__data_dir=disk)
         )
