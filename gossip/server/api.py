@@ -160,8 +160,8 @@ class NodeApi(Protocol):
     def drain(self, why: str | None) -> None:
         """Take this host out of service for the reason `why`, or put it back with None."""
 
-    def save(self) -> str:
-        """Save the snapshot now, waiting a few seconds at most. Return why it is not saved yet, or ""."""
+    def save(self, within_s: float = ...) -> str:
+        """Save the snapshot now, waiting a few seconds by default. Return why it is not saved yet, or ""."""
 
     def run_health_checks(self) -> Mapping[str, str | None]:
         """Run all local health checks now. Map each name to its failure, or to None if it passes."""

@@ -60,7 +60,7 @@ from gossip.server.reload import ConfigReloader
 from gossip.server.reload_steps import Participant
 from gossip.server.restore import Claim, claim_data_directory, read_origin
 from gossip.server.retire_query import handle_retire
-from gossip.server.snapshot_store import SnapshotStore, SnapshotWriter
+from gossip.server.snapshot_store import SAVE_WAIT_S, SnapshotStore, SnapshotWriter
 from gossip.server.tls_setup import (
     build_tls_reload,
     find_binding_conflict,
@@ -482,8 +482,8 @@ class Daemon:
         if self.fallback_results.store(host, passing):
             self.driver.has_changes.set()
 
-    def save(self) -> str:
-        return "" if self._snapshot_writer is None else self._snapshot_writer.save()
+    def save(self, within_s: float = SAVE_WAIT_S) -> str:
+        return "" if self._snapshot_writer is None else self._snapshot_writer.save(within_s)
 
     def try_save(self, within_s: float) -> str:
         return "" if self._snapshot_writer is None else self._snapshot_writer.try_save(within_s)

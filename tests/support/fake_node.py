@@ -204,7 +204,7 @@ class FakeNodeApi:
         self.own = self.own._replace(state=state)
         return self.own
 
-    def save(self) -> str:
+    def save(self, within_s: float = 0) -> str:
         return self.save_error
 
     def drain(self, why: str | None) -> None:

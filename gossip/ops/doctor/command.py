@@ -138,6 +138,7 @@ class RunningNodeStatus(NamedTuple):
     setting_warnings: Sequence[str] = ()  # as `--check-config` prints them; empty for older versions
     refused_by: Mapping[str, str] = {}  # the reason of each peer that has refused its stream
     files: FilesVerdict = FilesVerdict()  # empty for older versions
+    trial_save_error: str = ""  # why the save that the doctor asked for has not succeeded
 
     @property
     def has_hung_disk(self) -> bool:
@@ -240,6 +241,9 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
     }
     for key in _REDACTED_URL_SETTINGS & values.keys():  # redacted URLs would be invalid or duplicates
         values[key] = [url.replace("…", f"x{nth}") for nth, url in enumerate(values[key])]
+    trial_save_error = ""
+    with suppress(InvalidRequestError):  # an older version
+        trial_save_error = "".join(node.request(do="check_disk")["lines"])
     status = run_json_command(node, "status --json")
     rows = msgspec.convert(run_json_command(node, "members --json"), list[MemberView])
     strategy = status["strategy"]  # the shell switches lies on and off without a setting
@@ -267,6 +271,7 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         dead={Address.parse(row.address): row.blacklisted or "" for row in rows if row.status == "dead"},
         problems=msgspec.convert(status.get("problems"), list[Problem] | None),
         refused_by=status.get("refused_by", {}),
+        trial_save_error=trial_save_error,
     )
     if not running.has_hung_disk:
         running = running._replace(files=request_files_verdict(node))
@@ -353,6 +358,8 @@ def _run_tests(
         yield from _confirm_settings(settings, running, sources)
     if running is not None:
         yield from report_files(running.files, problems)
+        if running.trial_save_error and not running.save_error:  # slow, but not hung
+            yield Finding("note", "disk", running.trial_save_error, HUNG_DISK_REMEDY)
     reports = list[PeerReport]()
     could_contact = False
     with suppress(ConfigError):  # already reported above

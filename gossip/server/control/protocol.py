@@ -56,6 +56,10 @@ class CheckFilesRequest(_Request, frozen=True, tag="check_files"):
     """Ask whether the node's settings files would still load."""
 
 
+class CheckDiskRequest(_Request, frozen=True, tag="check_disk"):
+    """Ask the node to save its snapshot, because an idle node would not notice a fault of its disk."""
+
+
 class TraceRequest(_Request, frozen=True, tag="trace"):
     """Subscribe to the events about one address, replacing any earlier trace."""
 
@@ -205,6 +209,7 @@ ClientMessage = (
     | FollowRequest
     | OverviewRequest
     | CheckFilesRequest
+    | CheckDiskRequest
     | TraceRequest
     | UntraceRequest
     | RegisterQueryRequest

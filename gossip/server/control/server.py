@@ -34,7 +34,7 @@ from msgspec.structs import replace
 from gossip.common.control.credentials import has_write_access
 from gossip.common.control.sockets import LINE_MAX_BYTES, has_inode
 from gossip.common.presentation.phrases import escape_cause, escape_text
-from gossip.common.util.disk import call_disk
+from gossip.common.util.disk import HUNG_S, call_disk
 from gossip.common.util.python_settings import inline_settings
 from gossip.common.util.slices import enable_time_slicing, in_slices
 from gossip.core.events import Event, SettingChanged
@@ -76,6 +76,7 @@ _QUERY_NAMES_MAX = 256  # query names that one client may register
 _LONG_LINE = 65_536  # characters; longer lines are encoded in pieces
 _PIECE = 8192  # characters
 _CLOSE_S = 0.5  # time to flush the queue before disconnecting
+_CHECK_DISK_S = HUNG_S + 2  # by then, a hung save is among the node's problems
 _JOIN_WAIT_S = 5.0  # a node that can reach its seeds joins faster
 _JOIN_POLL_S = 0.1
 
@@ -281,6 +282,8 @@ class ControlServer:
                 return self._overview.encode_response(request_id)
             case protocol.CheckFilesRequest(request_id):
                 return protocol.FilesMessage(request_id, client.node.config.check_files())
+            case protocol.CheckDiskRequest():  # changes no state, so read-only clients may ask too
+                problem = escape_cause(self._node.save_error or self._node.save(_CHECK_DISK_S))
             case QueryReply():
                 client.accept_query_reply(request)
                 return None

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from gossip.common.util.disk import HUNG
-from tests.support.hung_disks import hang_share
+from tests.support.hung_disks import freeze, hang_share, mount_image
 from tests.support.polling import wait_until
 from tests.support.processes import Node, Process, Spawn, free_ports, settings
 
@@ -96,3 +96,14 @@ def test_a_read_only_file_system_is_called_by_its_name(spawn: Spawn, disk: Path)
         assert "unsaved changes may be lost" in stop.stderr
     finally:
         subprocess.run(["umount", "--lazy", disk], check=True)
+
+
+def test_doctor_finds_the_frozen_disk_of_an_idle_node(spawn: Spawn, tmp_path: Path) -> None:
+    with mount_image(tmp_path / "disk") as disk:
+        node = spawn(Node, free_ports(1)[0], *settings(node__data_dir=disk))
+        node.ask("state 1")
+        with freeze(disk):
+            doctor = spawn(Process, "doctor", node.address)
+            assert doctor.wait_exit() == 1
+            assert HUNG in doctor.stdout
+            assert _list_hung(node) == {"node.data_dir"}
