@@ -153,9 +153,7 @@ def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
                 cancel_progress()
                 return _stream_trace(client, outcome["lines"], opens.split()[1:])
             if outcome["stop"]:
-                with suppress(TimeoutError):
-                    while client.read(_STOP_S):  # the node closes the connection once it is down
-                        pass
+                outcome |= _wait_until_stopped(client)
     except SocketError as error:
         if not is_help:
             return report_socket_error(error)
@@ -180,6 +178,22 @@ def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
     if outcome["ok"]:
         return EXIT_OK
     return EXIT_USAGE if outcome["is_misuse"] else EXIT_REFUSED
+
+
+def _wait_until_stopped(client: ControlClient) -> dict[str, Any]:
+    """Wait until the node closes the connection. Return the fields of the outcome that have changed."""
+    changed: dict[str, Any] = {}
+    try:
+        while message := client.read(_STOP_S):
+            if message["is"] == "unsaved":
+                changed["warning"] = f"unsaved changes may be lost: {message['reason']}"
+                if message["is_unfinished"]:
+                    line = f"{client.address} has left, but its process may remain until the disk responds"
+                    changed |= {"ok": False, "lines": [line]}
+    except TimeoutError:
+        line = f"{client.address} has not stopped after {_STOP_S:g} s; check its disk and its log"
+        changed |= {"ok": False, "lines": [line]}
+    return changed
 
 
 def _hint_at_selection(name: str, arguments: Sequence[str]) -> list[str]:

@@ -90,6 +90,10 @@ class NodeApi(Protocol):
         """This host's health problems, including those that do not fit in its record, or None."""
 
     @property
+    def is_save_overdue(self) -> bool:
+        """Whether `save_error` is about a save that is still waiting for the disk."""
+
+    @property
     def save_error(self) -> str:
         """Why the latest snapshot could not be saved in `node.data_dir`, or ""."""
 

@@ -489,6 +489,10 @@ class Daemon:
         return "" if self._snapshot_writer is None else self._snapshot_writer.try_save(within_s)
 
     @property
+    def is_save_overdue(self) -> bool:
+        return self._snapshot_writer is not None and self._snapshot_writer.is_overdue
+
+    @property
     def save_error(self) -> str:
         return "" if self._snapshot_writer is None else self._snapshot_writer.last_error
 

@@ -181,7 +181,7 @@ class SnapshotWriter:
         self._next_saved = Flag()  # set when the next save has finished
         self._saver: Greenlet | None = None
         self._pool = ThreadPool(1)  # in the hub's pool, stuck name lookups would look like a hung disk
-        self._is_hung = False
+        self.is_overdue = False  # `last_error` is about a save that has not ended
         self.last_error = ""
         self._failures = CauseLog[daemon_events.SnapshotFailed](log.emit)
 
@@ -205,7 +205,7 @@ class SnapshotWriter:
     def try_save(self, within_s: float) -> str:
         """Like `save`, but return only an error that the disk has reported, however long a save takes."""
         self._save_and_wait(within_s)
-        return "" if self._is_hung else self.last_error
+        return "" if self.is_overdue else self.last_error
 
     def _save_and_wait(self, within_s: float) -> bool:
         """Return whether a save that began after this call has ended in time."""
@@ -230,6 +230,7 @@ class SnapshotWriter:
         else:  # Keep the lock until the process ends, because the write may still happen.
             self._saver.kill(block=False)
             self._record_result(OSError(f"timed out after {within_s:.1f} s"))
+            self.is_overdue = True
 
     def abandon(self) -> None:
         """Release the lock without a final save."""
@@ -261,7 +262,7 @@ class SnapshotWriter:
         """Update `last_error`, and log when saving fails for a new reason or recovers."""
         path = str(self._store.path)
         previous_error = self.last_error
-        self._is_hung = isinstance(error, DiskHungError)
+        self.is_overdue = isinstance(error, DiskHungError)
         self.last_error = "" if error is None else f"{path}: {describe_error(error)}"
         if error is not None:
             self._failures.report(daemon_events.SnapshotFailed(path, describe_error(error)))

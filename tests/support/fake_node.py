@@ -96,6 +96,7 @@ class FakeNodeApi:
         self.health_failure: HealthFailure | None = None
         self.secrets: list[str] = []
         self.save_error = ""
+        self.is_save_overdue = False
         self.plaintext_members = lambda: None
         self.strategy_summaries = {"rubbish": "send rubbish", "replay": "repeat the past"}
         self.adversary_refusal: str | None = None  # what would permit a strategy

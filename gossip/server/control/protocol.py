@@ -197,6 +197,13 @@ class QueryMessage(_ServerMessage, frozen=True, tag="question"):
     sender: str
 
 
+class UnsavedMessage(_ServerMessage, frozen=True, tag="unsaved"):
+    """The last message to a client that has stopped the node, if the final save has not succeeded."""
+
+    reason: str
+    is_unfinished: bool  # the process may keep its data directory locked until the disk responds
+
+
 class ErrorMessage(_ServerMessage, frozen=True, tag="problem"):
     """Why a request was malformed, or why the node is closing the connection. It has no id."""
 
@@ -226,6 +233,7 @@ ServerMessage = (
     | TraceMessage
     | EventMessage
     | QueryMessage
+    | UnsavedMessage
     | ErrorMessage
 )
 

@@ -115,6 +115,7 @@ class ControlServer:
         self._overview = SharedOverview(node, settings, why_incomplete, why_waiting, list_unverified)
         self._clients: set[_Connection] = set()
         self._is_stopping = False
+        self._stopped_by: _Connection | None = None
         self._closed = gevent.event.Event()
         self._server = StreamServer(sock, self._serve)
         self._server.max_accept = _ACCEPT_BATCH
@@ -168,6 +169,10 @@ class ControlServer:
     def close(self) -> None:
         """Flush and close all connections and remove the socket file. Clients get at most a second."""
         self.begin_stop()
+        if self._stopped_by is not None and (error := self._node.save_error):
+            self._stopped_by.try_send(
+                protocol.UnsavedMessage(escape_cause(error), self._node.is_save_overdue)
+            )
         self._closed.set()
         self._server.stop()
         with suppress(OSError):
@@ -341,6 +346,7 @@ class ControlServer:
         result = run_command(client.node, line, show)
         if result.stop:
             self.begin_stop()
+            self._stopped_by = client
             error = self._node.save_error
             warning = error and f"unsaved changes may be lost: {escape_cause(error)}"
             return CommandResult((f"{self._address} is shutting down",), stop=True, warning=warning)

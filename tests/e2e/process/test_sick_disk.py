@@ -107,3 +107,13 @@ def test_doctor_finds_the_frozen_disk_of_an_idle_node(spawn: Spawn, tmp_path: Pa
             assert doctor.wait_exit() == 1
             assert HUNG in doctor.stdout
             assert _list_hung(node) == {"node.data_dir"}
+
+
+def test_a_stop_that_cannot_finish_is_no_success(spawn: Spawn, tmp_path: Path) -> None:
+    with mount_image(tmp_path / "disk") as disk:
+        node = spawn(Node, free_ports(1)[0], *settings(node__data_dir=disk, node__shutdown_s=1))
+        node.ask("state 1")
+        with freeze(disk):
+            stop = spawn(Process, "leave", "--socket", node.address)
+            assert stop.wait_exit() == 1
+            assert "until the disk responds" in stop.stderr
