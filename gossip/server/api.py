@@ -262,6 +262,7 @@ class Problem(Struct, frozen=True):
         since: When the problem began, in Unix seconds, if that is known.
         readyz: For a critical problem, the reason that /readyz gives.
         reason: For a failed or refused connection, the cause as a code of `pull_failed` or `caller_refused`.
+            For a failed write, "disk_hung", "disk_read_only" or "".
     """
 
     kind: str

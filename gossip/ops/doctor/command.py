@@ -78,6 +78,7 @@ from gossip.server.problems import own_problems
 from gossip.server.problems.cluster_state import ClusterState
 from gossip.server.problems.listing import LOSS_KINDS, find_host_problems
 from gossip.server.problems.remedies import (
+    DISK_HUNG,
     HIDDEN_SOURCE_REMEDY,
     HUNG_DISK_REMEDY,
     LISTEN_REMEDY,
@@ -143,7 +144,8 @@ class RunningNodeStatus(NamedTuple):
     @property
     def has_hung_disk(self) -> bool:
         """Whether the node is waiting for a disk. A process that joins the wait may be unable to exit."""
-        return any(HUNG in why for why in (self.save_error, *self.failing_sinks.values(), *self.files.errors))
+        reasons = {each.reason for each in self.problems or ()}
+        return DISK_HUNG in reasons or any(HUNG in why for why in self.files.errors)
 
 
 class PeerReport(NamedTuple):

@@ -13,7 +13,6 @@ from gossip.common.config.loader import advertised_address, get_setting_value
 from gossip.common.config.sinks import is_local_sink
 from gossip.common.presentation.member_text import format_failure_cause
 from gossip.common.presentation.phrases import REJECTION_REASONS, escape_cause, escape_text, format_clock_skew
-from gossip.common.util.disk import HUNG
 from gossip.common.util.program import adapt_references, manual_page_reference
 from gossip.core.events import CLOCK_AHEAD, Event, PullFailed
 from gossip.core.redaction import format_setting
@@ -250,8 +249,9 @@ def describe_log_loss(destination: str, why: str, remedy: str) -> Problem:
 def describe_unsaved_offset(sink: str, why: str) -> Problem:
     """Describe a collector whose position in the spool cannot be saved."""
     summary = f"This node cannot save its position in the spool, so a restart would send {sink} duplicates"
-    remedy = remedies.find_disk_remedy(why, "free disk space or fix the spool's permissions")
-    return Problem("unsaved", "error", sink, summary, escape_cause(why), remedy)
+    reason = remedies.find_disk_reason(why)
+    remedy = remedies.DISK_REMEDIES.get(reason, "free disk space or fix the spool's permissions")
+    return Problem("unsaved", "error", sink, summary, escape_cause(why), remedy, reason=reason)
 
 
 def describe_missing_control_socket(why: str) -> Problem:
@@ -316,17 +316,25 @@ def describe_faults(
     """Describe the destinations that the node cannot write to. The arguments are as in `NodeApi`."""
     if save_error:
         summary = "This node cannot save its state, so a restart would undo changes"
-        action = remedies.find_disk_remedy(save_error, "free disk space or fix the permissions")
+        reason = remedies.find_disk_reason(save_error)
+        action = remedies.DISK_REMEDIES.get(reason, "free disk space or fix the permissions")
         remedy = f"{action}; the node retries automatically"
-        yield Problem("unsaved", "error", "node.data_dir", summary, escape_cause(save_error), remedy)
+        yield Problem(
+            "unsaved", "error", "node.data_dir", summary, escape_cause(save_error), remedy, reason=reason
+        )
     for sink, why in failing_sinks.items():
         page = manual_page_reference("LOGGING.md")
         remedy = f"fix the collector or log.sinks; until then events wait in the spool: {page}"
+        reason = remedies.find_disk_reason(why)
         if is_local_sink(sink):
-            action = remedies.find_disk_remedy(why, "free disk space or log elsewhere")
-            fate = "wait in memory, up to log.buffer_max_events" if why == HUNG else "are lost"
+            action = remedies.DISK_REMEDIES.get(reason, "free disk space or log elsewhere")
+            fate = (
+                "wait in memory, up to log.buffer_max_events" if reason == remedies.DISK_HUNG else "are lost"
+            )
             remedy = f"{action}; until then events {fate}"
-        yield Problem("log_sink", "error", sink, f"{sink} is not accepting events", why, remedy)
+        yield Problem(
+            "log_sink", "error", sink, f"{sink} is not accepting events", why, remedy, reason=reason
+        )
     for name, why in failing_receivers.items():
         test = quote_command("notify --test --config FILE")
         reload = quote_command("reload")

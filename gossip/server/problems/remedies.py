@@ -20,16 +20,20 @@ SECURE_CLUSTER_REMEDY: Final = (
     "run `gossipd.py secret > cluster.secret` and start every node with --secret cluster.secret"
 )
 HUNG_DISK_REMEDY: Final = "check the disk or its file server, and look for errors in `dmesg`"
+DISK_HUNG: Final = "disk_hung"
+_DISK_READ_ONLY: Final = "disk_read_only"
+DISK_REMEDIES: Final = {
+    DISK_HUNG: HUNG_DISK_REMEDY,
+    _DISK_READ_ONLY: "look for disk errors in `dmesg`, then remount the file system read-write",
+}
 NETWORK_REASONS: Final = ("refused", "timeout", "unreachable", "reset")  # no gossipd has replied
 
 
-def find_disk_remedy(error: str, otherwise: str) -> str:
-    """Return the remedy for a failed write. `error` ends with the `strerror`, as nodes report it."""
+def find_disk_reason(error: str) -> str:
+    """Return the `Problem.reason` of a failed write, or "". `error` ends with the `strerror`."""
     if error.endswith(HUNG):
-        return HUNG_DISK_REMEDY
-    if error.endswith(os.strerror(errno.EROFS)):
-        return "look for disk errors in `dmesg`, then remount the file system read-write"
-    return otherwise
+        return DISK_HUNG
+    return _DISK_READ_ONLY if error.endswith(os.strerror(errno.EROFS)) else ""
 
 
 def quote_command(arguments: str) -> str:

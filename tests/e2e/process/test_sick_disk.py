@@ -18,7 +18,7 @@ pytestmark = pytest.mark.root
 
 def _list_hung(node: Node) -> set[str]:
     problems = json.loads(node.ask("status --json")[0])["problems"]
-    return {each["subject"] for each in problems if HUNG in each["detail"]}
+    return {each["subject"] for each in problems if each["reason"] == "disk_hung"}
 
 
 def test_hung_data_log_and_spool_are_named_until_they_recover(spawn: Spawn, disk: Path) -> None:
