@@ -15,6 +15,7 @@ import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from queue import Full, Queue
+from select import select
 from threading import Thread
 from types import SimpleNamespace
 from typing import Any
@@ -187,13 +188,27 @@ def _wait_until_stopped(client: ControlClient) -> dict[str, Any]:
         while message := client.read(_STOP_S):
             if message["is"] == "unsaved":
                 changed["warning"] = f"unsaved changes may be lost: {message['reason']}"
-                if message["is_unfinished"]:
+                if message["is_unfinished"] and not _wait_for_exit(client.pid):
                     line = f"{client.address} has left, but its process may remain until the disk responds"
                     changed |= {"ok": False, "lines": [line]}
     except TimeoutError:
         line = f"{client.address} has not stopped after {_STOP_S:g} s; check its disk and its log"
         changed |= {"ok": False, "lines": [line]}
     return changed
+
+
+def _wait_for_exit(pid: int) -> bool:
+    """Return whether a process is seen to end soon, as it does if its disk is merely slow."""
+    from gossip.common.util.disk import HUNG_S
+
+    try:
+        fd = os.pidfd_open(pid)
+    except (OSError, AttributeError) as error:  # only Linux has this
+        return isinstance(error, ProcessLookupError)
+    try:
+        return bool(select([fd], [], [], HUNG_S)[0])
+    finally:
+        os.close(fd)
 
 
 def _hint_at_selection(name: str, arguments: Sequence[str]) -> list[str]:

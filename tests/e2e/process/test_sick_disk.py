@@ -117,3 +117,14 @@ def test_a_stop_that_cannot_finish_is_no_success(spawn: Spawn, tmp_path: Path) -
             stop = spawn(Process, "leave", "--socket", node.address)
             assert stop.wait_exit() == 1
             assert "until the disk responds" in stop.stderr
+
+
+def test_a_stop_on_a_slow_disk_only_warns(spawn: Spawn, tmp_path: Path) -> None:
+    with mount_image(tmp_path / "disk") as disk:
+        node = spawn(Node, free_ports(1)[0], *settings(node__data_dir=disk, node__shutdown_s=1))
+        node.ask("state 1")
+        with freeze(disk):
+            stop = spawn(Process, "stop", "--socket", node.address)
+            node.wait_event("node_stopped")
+        assert stop.wait_exit() == 0
+        assert "unsaved changes may be lost" in stop.stderr
