@@ -43,6 +43,6 @@ def hang_share(directory):
         mount = ["mount", "-i", "-c", "-t", "fuse", "-o", options, "none", str(directory)]
         subprocess.run(mount, pass_fds=[fuse.fileno()], check=True)
         try:
-            yield
+            yield fuse  # once this is closed, every access fails instead
         finally:
             subprocess.run(["umount", "-c", "-l", directory], check=True)

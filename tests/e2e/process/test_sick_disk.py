@@ -128,3 +128,17 @@ def test_a_stop_on_a_slow_disk_only_warns(spawn: Spawn, tmp_path: Path) -> None:
             node.wait_event("node_stopped")
         assert stop.wait_exit() == 0
         assert "unsaved changes may be lost" in stop.stderr
+
+
+def test_a_new_collector_on_a_broken_share_only_refuses_the_reload(
+    spawn: Spawn, disk: Path, tmp_path: Path
+) -> None:
+    port, collector = free_ports(2)
+    config = tmp_path / "node.toml"
+    config.write_text(f"node.data_dir = '{disk}'\n")
+    node = spawn(Node, port, f"--config={config}")
+    node.ask("state 1")
+    config.write_text(f"{config.read_text()}log.sinks = ['syslog+udp://127.0.0.1:{collector}']\n")
+    with hang_share(disk) as server:
+        server.close()
+        assert "not reloaded" in "".join(node.ask("reload"))

@@ -403,7 +403,9 @@ def adopt_former_spools(directory: Path, own: Address, max_bytes: int, sinks: Se
     crash in between loses nothing, but some events may then be sent twice, with the same id.
     """
     directory = Path(os.path.expanduser(directory))
-    for former in find_abandoned_spools(directory.parent, own):
+    with translate_directory_errors("node.data_dir", str(directory.parent), _IN_USE, LogOpenError):
+        abandoned = find_abandoned_spools(directory.parent, own)
+    for former in abandoned:
         try:
             former_spool = Spool(former, max_bytes)
         except LogOpenError:  # in use by a running node, or unusable
