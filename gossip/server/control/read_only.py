@@ -26,6 +26,7 @@ _READABLE = (
     "failing_sinks",
     "health_failure",
     "history",
+    "is_save_overdue",
     "members",
     "own_problems",
     "plaintext_members",
