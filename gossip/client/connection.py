@@ -74,7 +74,7 @@ def command_output(outcome: ControlMessage, early: Sequence[str] = ()) -> list[s
     but could not persist it.
     """
     if unsaved := outcome.get("unsaved"):
-        LOG.warning("a change can't be saved, so restarting the node will undo it: %s", unsaved)
+        LOG.warning("a change is not saved yet, so restarting the node would undo it: %s", unsaved)
     lines = [*early, *outcome["lines"]]
     if not outcome["ok"] and not early and "data" not in outcome["kinds"].values():
         raise Refused("; ".join(lines))
