@@ -11,7 +11,7 @@ import os
 import resource
 import shutil
 import signal
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, partial
 
@@ -20,19 +20,20 @@ from gevent import Timeout, get_hub
 from gevent.event import AsyncResult
 from gevent.monkey import get_original
 from gevent.os import nb_read
-from gevent.threadpool import ThreadPool
 
 from gossip.common.util.exhaustion import exhausted_resource
 from gossip.common.util.stuck_run import KILL_WAIT_S, STUCK_REASON, StuckRun, find_last_run
 from gossip.common.util.system import INITIAL_OPEN_FILES
 
 STUCK_POLL_S = 0.1
-_MAX_THREADS = 256  # only a stuck run keeps one
+_READ_POLL_S = 0.005
 _BAD_SCRIPT = "its interpreter is missing, or it has Windows line ends"
 _CHUNK_BYTES = 65_536
 _USUAL_DESCRIPTORS = 256
 _posix_spawnp = get_original("os", "posix_spawnp")  # gevent's version would also watch the child
 _close = get_original("os", "close")  # gevent defers closing, which would delay a program's EOF
+_allocate_lock = get_original("_thread", "allocate_lock")
+_start_new_thread = get_original("_thread", "start_new_thread")
 # Python ignores the first two, and a script's `&` the others. Children would inherit that.
 _RESET_SIGNALS = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGQUIT)
 
@@ -129,30 +130,35 @@ def _wait_for_file(name: str, last_run: StuckRun, timeout_s: float) -> bool:
 
     `posix_spawn` holds the GIL until the file is loaded, so on a hung share it would freeze the whole node,
     even from a thread. A plain read in a thread does not. Any error is left for `posix_spawn` to report.
+
+    The thread is not from a pool, whose idle threads would count against the limit on processes for ever.
     """
+    reading = _allocate_lock()
+    reading.acquire()
     try:
-        reading = _get_thread_pool().spawn(_read_first_byte, name)
+        _start_new_thread(_read_first_byte, (name, reading.release))
     except RuntimeError:  # no thread can be started
         return True
-    reading.wait(timeout_s)
-    if not reading.ready():
-        reading.wait(STUCK_POLL_S)  # the whole process may have been paused
-    if not reading.ready():
-        last_run.abandon(reading.ready)
-    return bool(reading.ready())
+    if reading.acquire(timeout=_READ_POLL_S):
+        return True
+    with Timeout(timeout_s, False):
+        while reading.locked():
+            gevent.sleep(_READ_POLL_S)
+    if reading.locked():
+        gevent.sleep(STUCK_POLL_S)  # the whole process may have been paused
+    if reading.locked():
+        last_run.abandon(lambda: not reading.locked())
+    return not reading.locked()
 
 
-@cache
-def _get_thread_pool() -> ThreadPool:
-    """Return a separate pool, so that stuck threads cannot keep name lookups waiting."""
-    return ThreadPool(_MAX_THREADS)
-
-
-def _read_first_byte(name: str) -> None:
-    with suppress(OSError, ValueError):
-        if path := shutil.which(name):
-            with open(path, "rb", buffering=0) as file:
-                file.read(1)
+def _read_first_byte(name: str, on_end: Callable[[], None]) -> None:
+    try:
+        with suppress(OSError, ValueError):
+            if path := shutil.which(name):
+                with open(path, "rb", buffering=0) as file:
+                    file.read(1)
+    finally:
+        on_end()
 
 
 @cache

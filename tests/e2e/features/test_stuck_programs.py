@@ -1,6 +1,8 @@
 """Checks, hooks and the commands of `follow` on a disk that really hangs."""
 
+import os
 import subprocess
+import sys
 from contextlib import closing
 
 import gevent
@@ -112,3 +114,22 @@ def test_a_script_on_a_hung_share_fails_only_its_check(spawn, tmp_path):
     with hang_share(path.parent):
         wait_until(lambda: STUCK_REASON in "".join(node.ask("status")), "the failure")
     wait_until(lambda: "1 healthy" in "".join(node.ask("status")), "the recovery")
+
+
+SHORTAGE = """
+import contextlib, os, resource, gevent
+from gossip.common.util.child_process import SpawnResourceError, run_program
+gevent.get_hub()
+os.setuid(61432)  # the limit does not apply to root
+resource.setrlimit(resource.RLIMIT_NPROC, (1, 5))
+for _ in range(60):
+    with contextlib.suppress(SpawnResourceError):
+        run_program(["true"], os.environ, b"", 60, 1)
+resource.setrlimit(resource.RLIMIT_NPROC, (5, 5))
+assert run_program(["true"], os.environ, b"", 60, 1) == ("", b"")
+"""
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_the_guard_against_a_hung_share_does_not_prolong_a_shortage_of_processes():
+    subprocess.run([sys.executable, "-c", SHORTAGE], check=True)
