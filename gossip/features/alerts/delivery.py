@@ -21,6 +21,7 @@ import gevent
 from gossip.common.config.receivers import ReceiverSpec
 from gossip.common.util.child_process import SpawnResourceError, run_program
 from gossip.common.util.password_redaction import redact_passwords
+from gossip.common.util.stuck_run import STUCK_REASON, find_last_run
 from gossip.core.redaction import redact_to_hosts
 from gossip.core.text import shorten_middle
 from gossip.features.alerts.formatting import AlertMessage
@@ -111,6 +112,10 @@ def send_alert(recipient: ReceiverSpec, compose: Callable[[], AlertMessage]) -> 
 
 def _run_receiver_program(program: Sequence[str], message: AlertMessage) -> None:
     """Pass an alert to a program, and wait for it to exit. Raises NotDelivered unless it succeeds."""
+    last_run = find_last_run(*program)
+    if last_run.is_program_stuck or last_run.blocks_next_run:
+        # A slow delivery counts as probably sent, so waiting here would keep the peers from sending it.
+        raise NotDelivered(STUCK_REASON)
     fields = {"text": message.text, **message.fields}
     payload = json.dumps(fields)
     if len(payload) > _VARIABLE_BYTES:  # names can be long

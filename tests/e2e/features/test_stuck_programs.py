@@ -1,4 +1,4 @@
-"""Checks, hooks and the commands of `follow` on a disk that really hangs."""
+"""Checks, hooks, receivers and the commands of `follow` on a disk that really hangs."""
 
 import os
 import subprocess
@@ -10,9 +10,13 @@ import pytest
 
 from gossip.client.subprocesses import wait_or_kill
 from gossip.common.config.checks import parse_check
+from gossip.common.config.receivers import parse_receiver
 from gossip.common.util import stuck_run
 from gossip.common.util.stuck_run import STUCK_REASON, find_last_run
 from gossip.core import events as ev
+from gossip.features.alerts import delivery
+from gossip.features.alerts.formatting import AlertMessage
+from gossip.features.alerts.scheduler import SEND_S
 from gossip.features.checks.runner import run_check
 from gossip.ops.follow.exec_command import ExecError, run_command
 from tests.support.hooked_node import OWN, HookedNode
@@ -83,6 +87,21 @@ def test_a_stuck_hook_fails_and_its_further_events_wait_for_the_disk(script, sto
             assert run_check(parse_check("exec:sleep 2"), DEADLINE_S) is None  # long enough for a second run
             assert count_starts(script) == 1
         assert [*map(type, node.wait(3))] == [ev.HookFailed, ev.HookFinished, ev.HookFinished]
+
+
+def test_a_stuck_receiver_fails_before_its_node_claims_the_alert(script, storage, monkeypatch):
+    def send(timeout_s):
+        monkeypatch.setattr(delivery, "DELIVERY_TIMEOUT_S", timeout_s)
+        delivery.send_alert(parse_receiver(f"exec:{script}"), lambda: AlertMessage("db-1 is down", {}))
+
+    with freeze(storage):
+        with pytest.raises(delivery.NotDelivered, match=TIMED_OUT):
+            send(1)
+        with gevent.Timeout(SEND_S, TimeoutError), pytest.raises(delivery.NotDelivered, match=STUCK_REASON):
+            send(DEADLINE_S)
+    wait_until(lambda: not find_last_run(str(script)).is_stuck, "the end of the stuck process")
+    send(DEADLINE_S)
+    assert count_starts(script) == 2
 
 
 def test_a_stuck_command_of_follow_fails_and_runs_again_after_the_disk_returns(script, storage):
