@@ -122,6 +122,7 @@ def _wait_for_turn(last_run: StuckRun, timeout_s: float) -> bool:
     with Timeout(timeout_s, False):
         while last_run.blocks_next_run:
             gevent.sleep(STUCK_POLL_S)
+        return True  # without a second look, because a process that is busy with a disk keeps changing state
     return not last_run.blocks_next_run
 
 

@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 from contextlib import closing
+from itertools import cycle
 
 import gevent
 import pytest
@@ -75,6 +76,12 @@ def test_a_stuck_check_is_retried_ever_more_rarely_and_recovers_on_another_disk(
         ]
         script.write_text("#!/bin/sh\n")
         assert [run_at(7), run_at(7)] == [None, None]
+
+
+def test_a_leftover_process_that_is_busy_with_a_working_disk_fails_no_run(monkeypatch):
+    is_waiting = cycle([False, True])
+    monkeypatch.setattr(stuck_run.StuckRun, "blocks_next_run", property(lambda _: next(is_waiting)))
+    assert run_check(parse_check("exec:true"), DEADLINE_S) is None
 
 
 def test_a_stuck_hook_fails_and_its_further_events_wait_for_the_disk(script, storage, tmp_path):
