@@ -129,6 +129,18 @@ def test_the_library_gives_up_on_a_process_that_cannot_be_killed(storage):
     process.wait()
 
 
+def test_a_stuck_issuer_of_certificates_fails_at_its_timeout(storage, tmp_path):
+    (tmp_path / "gossipd.py").write_text(f"open({str(storage / 'bytecode')!r}, 'w')")
+    node = (
+        "import gevent.monkey; gevent.monkey.patch_all(); import pathlib, sys;"
+        "from gossip.server.net.tls import issuer;"
+        "issuer.ROOT = pathlib.Path(sys.argv[1]); issuer._TIMEOUT_S = 1; issuer.run_issuer('', '127.0.0.1')"
+    )
+    command = [sys.executable, "-c", node, tmp_path]
+    with freeze(storage):
+        assert TIMED_OUT in subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S).stderr
+
+
 def test_a_script_on_a_hung_share_fails_only_its_check(spawn, tmp_path):
     path = tmp_path / "share" / "check"
     path.parent.mkdir()

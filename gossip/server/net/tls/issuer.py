@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from contextlib import suppress
 from functools import lru_cache
 from typing import Final
 
@@ -27,6 +28,7 @@ Reply = Pass | str  # a string says what is wrong with the text
 
 DELIMITER_VARIABLE: Final = "GOSSIPD_REPLY_DELIMITER"
 _TIMEOUT_S: Final = 120.0  # the child needs a fraction of a second, but the host may be saturated
+_KILL_WAIT_S: Final = 2.0
 _ERROR_MAX: Final = 300
 
 
@@ -49,15 +51,21 @@ def run_issuer(text: str, host: str) -> Pass:
     """
     delimiter = os.urandom(16).hex()
     try:
-        child = subprocess.run(
+        child = subprocess.Popen(
             [sys.executable, *_interpreter_options(), str(ROOT / "gossipd.py"), "--issue-certificate", host],
-            input=text.encode(errors="replace"),
-            capture_output=True,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
             env={**_build_environment(), DELIMITER_VARIABLE: delimiter},
-            timeout=_TIMEOUT_S,
             start_new_session=True,  # Ctrl-C in the node's shell is not meant for the child
-            check=False,
         )
+        try:
+            stdout, stderr = child.communicate(text.encode(errors="replace"), _TIMEOUT_S)
+        except BaseException:
+            child.kill()
+            with suppress(subprocess.TimeoutExpired):  # `subprocess.run` would wait as long as a disk hangs
+                child.communicate(timeout=_KILL_WAIT_S)
+            raise
     except subprocess.TimeoutExpired:
         raise IssuerError(f"took longer than {_TIMEOUT_S:g} s") from None
     except OSError as error:
@@ -65,11 +73,11 @@ def run_issuer(text: str, host: str) -> Pass:
     if child.returncode < 0:
         raise IssuerError(f"was ended by signal {-child.returncode}")
     if child.returncode > 0:
-        last_line = child.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        last_line = stderr.decode(errors="replace").strip().rpartition("\n")[2]
         why = printable(last_line, _ERROR_MAX) or "no message"
         raise IssuerError(f"ended with exit status {child.returncode} ({why})")
     try:
-        _, encoded, _ = child.stdout.split(delimiter.encode())
+        _, encoded, _ = stdout.split(delimiter.encode())
         reply: Reply = msgpack.decode(encoded, type=Reply)
     except (DecodeError, ValueError):
         raise IssuerError("sent a reply that this node cannot read") from None
