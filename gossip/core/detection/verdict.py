@@ -6,9 +6,9 @@
 1. *Wait.* An idle node probes at once, or after a short jitter if a peer's accusation is the only cause. On
    an overloaded node, a due probe waits for the congestion window, until `compute_probe_deadline`.
 2. *Timeout.* The first probe takes 0.15 s on a LAN, and longer with distance or local lag (`timeouts.py`).
-3. *Silence.* Probes repeat, each with the wait of step 1. `VerdictTerms` gives the length of this step: 5 s,
-   or 2 s of refusals, plus extensions. The terms are computed afresh at every failure, so the verdict moves
-   with this node's lag.
+3. *Silence.* Probes repeat, at least 0.5 s apart unless the verdict is due, and wait for the window only if
+   the host accepts connections. `VerdictTerms` gives the length of this step: 5 s, or 2 s of refusals, plus
+   extensions. The terms are computed afresh at every failure, so the verdict moves with this node's lag.
 4. *Last try.* If the host answers nothing, the deciding probe must be new (`compute_last_try_time`).
 5. *Verdict.* No timer declares a death. The first probe that fails at or after `compute_verdict_time` does,
    provided that one has failed before.
