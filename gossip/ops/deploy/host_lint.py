@@ -68,8 +68,11 @@ def _find_intended_setting(key: str, value: str) -> str:
     candidates = [each for each in SECTIONS if each[0] == typed[:1] or each[1:] == typed]
     if name and (table := find_similar(typed, candidates, cutoff=0.75)) in OPEN_TABLES:
         intended = f"{table}.{name}"
-        is_service = find_owning_key(intended) != intended or ".tags." in name or value.startswith("{")
-        return intended if table != "services" or is_service else ""
+        has_fields = find_owning_key(intended) != intended or ".tags." in name or value.startswith("{")
+        is_other_word = not set(typed) <= set(table)  # such as `checksum` or `checkmk`
+        if table == "checks" and is_other_word and not (has_fields or _PART_OF_VALUE.match(value)):
+            return ""
+        return intended if table != "services" or has_fields else ""
     prefix = f"{find_similar(typed, candidates)}."
     first, dot, rest = name.partition(".")
     names = (each.removeprefix(prefix) for each in SETTINGS if each.startswith(prefix))

@@ -46,6 +46,7 @@ def test_a_value_means_the_same_as_in_a_settings_file(read, tmp_path, assignment
 @pytest.mark.parametrize(
     ("line", "words"),
     [
+        ("checksum.app=sha256:1f checkmk.site=main", None),
         ("app.tier=front service.name=shop https.port=443 code.name=x checkout.url=http://a", None),
         (
             "tags.check.shop=x check.shop= ports=[80,443] color=#fff node.state=1#a node.join=[::1]:5001,b",
@@ -64,6 +65,7 @@ def test_ordinary_words_cause_no_warning(read, line, words):
 @pytest.mark.parametrize(
     ("line", "cause"),
     [
+        ("chacks.shop=tcp://a:1", "did you mean checks.shop?"),
         ("Checks.shop=x", "did you mean checks.shop?"),
         ("chekcs.shop.every_s=2", "did you mean checks.shop.every_s?"),
         ("service.shop.port_tag=http", "did you mean services.shop.port_tag?"),
