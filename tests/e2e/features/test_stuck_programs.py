@@ -168,6 +168,6 @@ assert run_program(["true"], os.environ, b"", 60, 1) == ("", b"")
 """
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.skipif(os.geteuid() != 0, reason="the kernel cannot change the UID for this user")
 def test_the_guard_against_a_hung_share_does_not_prolong_a_shortage_of_processes():
     subprocess.run([sys.executable, "-c", SHORTAGE], check=True)
