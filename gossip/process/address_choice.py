@@ -37,8 +37,12 @@ class AddressChoice:
         self._list_member_ips = list_member_ips
         self._is_settled = False
 
-    def find_better_ip(self, seeds: Sequence[str], *, has_peers: bool) -> str | None:
-        """Return the IP to move to, or None. Call this regularly. May block to resolve `seeds`."""
+    def find_better_ip(self, seeds: Sequence[str], *, has_peers: bool, is_alone: bool = True) -> str | None:
+        """Return the IP to move to, or None. Call this regularly. May block to resolve `seeds`.
+
+        `has_peers` means that members have answered, and can probably connect. Without such peers, `is_alone`
+        means that the node lists no member at all.
+        """
         has_ip = self._is_available(self._ip)
         if has_ip and has_peers and self._is_settled:
             if self._lost_ip is None or not self._is_available(self._lost_ip):
@@ -47,10 +51,17 @@ class AddressChoice:
         better = self._choose_ip(seeds, has_ip=has_ip)
         if better == self._ip or (better and not self._may_move_to(better, seeds, has_ip=has_ip)):
             better = None
+        # A firewall or a restart is no reason to follow a VPN's default route, away from the members.
+        has_members = has_peers or not is_alone
+        if has_ip and has_members and better not in (None, self._lost_ip) and self._is_source_for_members():
+            better = None
         # Peers that appear together with a better IP prove nothing. When the network returns, a node on
         # Docker's bridge reads its peers through Docker's NAT, although no peer can connect to that node.
         self._is_settled = has_peers and (self._is_settled or better is None)
         return better
+
+    def _is_source_for_members(self) -> bool:
+        return self._ip in map(own_address.route_source, self._list_remote_ips(()))
 
     def _is_available(self, ip: str) -> bool:
         return ip in self._rule.matching_ips() if self._rule.selector else own_address.is_own_ip(ip)

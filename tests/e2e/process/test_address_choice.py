@@ -35,7 +35,7 @@ ip = rule.choose_ip(seeds) if rule.selector else detect_own_ip(seeds)
 choice = AddressChoice(rule, ip, None, lambda: {members!r})
 assert choice.find_better_ip(seeds, has_peers={had_peers}) is None
 subprocess.run(["sh", "-ec", {change!r}], check=True)
-print(*(choice.find_better_ip(seeds, has_peers={has_peers}) for _ in range(3)))
+print(*(choice.find_better_ip(seeds, has_peers={has_peers}, is_alone={is_alone}) for _ in range(3)))
 """
 
 
@@ -48,6 +48,7 @@ class Case(NamedTuple):
     members: tuple[str, ...] = (PEER,)
     had_peers: bool = True
     has_peers: bool = False
+    is_alone: bool = True
 
 
 LATE_START = Case("", CONNECT, OWN, had_peers=False, has_peers=True)
@@ -66,6 +67,8 @@ CASES = {
     "new subnet": Case(CONNECT, f"{LOSE}; ip addr add 10.9.0.2/24 dev eth0", "10.9.0.2"),
     "new interface": Case(CONNECT, f"{LOSE}; ip addr add 172.20.0.3/24 dev eth1", "172.20.0.3"),
     "new default route": Case(CONNECT, f"{LOSE}; {SECOND_NIC}", "10.8.0.2"),
+    "VPN behind a firewall": Case(CONNECT, SECOND_NIC, None, is_alone=False),
+    "VPN just after the start": Case(CONNECT, SECOND_NIC, None, had_peers=False, has_peers=True),
     "lone node": Case(CONNECT, f"{LOSE}; ip addr add 10.9.0.2/24 dev eth1", "10.9.0.2", members=()),
     "stays with a cluster on the bridge": Case("", SECOND_NIC, None, members=("172.17.0.2",), has_peers=True),
     "moves to a cluster on the bridge": Case(CONNECT, LOSE, "172.17.0.1", members=("172.17.0.2",)),
