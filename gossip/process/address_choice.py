@@ -4,7 +4,7 @@ The only candidate is the IP that a new start would choose. The node moves there
 
 - its IP has disappeared from the host;
 - it has not settled among peers, as when a VPN comes up late;
-- the candidate is the IP that the node lost before this start, so the outage is over.
+- the candidate is the IP that the node lost before this start, and its present IP is not known to work.
 
 A host that loses its lease often keeps other IPs: on Docker's bridge, on a VPN, or of the other IP version.
 So the candidate must have a route to the cluster, or else replace the node's IP on the same interface.
@@ -36,6 +36,18 @@ class AddressChoice:
             self._lost_ip = None
         self._list_member_ips = list_member_ips
         self._is_settled = False
+        self._has_seen_inbound = False
+
+    def observe_inbound(self) -> None:
+        """Record that the node has peers, has accepted a connection, and has no better IP.
+
+        The node then works, as a laptop does on Wi-Fi, and need not return to the IP that it lost. But if a
+        member has no route, the connection may have come from a container on this host.
+        """
+        if self._lost_ip and not self._has_seen_inbound:
+            self._has_seen_inbound = True
+            if all(map(own_address.route_source, self._list_remote_ips(()))):
+                self._lost_ip = None
 
     def find_better_ip(self, seeds: Sequence[str], *, has_peers: bool, is_alone: bool = True) -> str | None:
         """Return the IP to move to, or None. Call this regularly. May block to resolve `seeds`.

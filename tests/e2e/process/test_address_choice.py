@@ -93,11 +93,34 @@ def test_a_node_moves_only_towards_its_cluster(case: Case, tmp_path: Path) -> No
     assert output.split() == 3 * [str(case.moves_to)]
 
 
-# The seed never answers, and only decides the route. The peer keeps the node from being alone.
+POLL_AFTER_RETURN = f"""
+import subprocess
+from gossip.common.addressing.listen import ListenRule
+from gossip.common.addressing.own_address import detect_own_ip
+from gossip.process.address_choice import AddressChoice
+seeds = ["{PEER}:5001"]
+choice = AddressChoice(ListenRule("", 5001), detect_own_ip(seeds), "{OWN}", lambda: ["{PEER}", "172.17.0.2"])
+assert choice.find_better_ip(seeds, has_peers=True) is None
+choice.observe_inbound()
+subprocess.run("{CONNECT}".split(), check=True)
+print(choice.find_better_ip(seeds, has_peers=True))
+"""
+
+
+@pytest.mark.parametrize(("setup", "moves_to"), [(SECOND_NIC, None), ("", OWN)], ids=["Wi-Fi", "bridge"])
+def test_a_node_that_works_at_its_new_ip_stays(setup: str, moves_to: str | None, tmp_path: Path) -> None:
+    output = run_on_host(f'{setup}\nexec "$@"', [sys.executable, "-c", POLL_AFTER_RETURN], tmp_path)
+    assert output.strip() == str(moves_to)
+
+
+# The seed never answers, and only decides the route. The peer keeps the node from being alone, but cannot
+# connect to the node's second IP.
 FAIL_OVER_AND_BACK = f"""
 log=$1; shift; touch $log
 await() {{ timeout 60 sh -c 'until [ $(grep -c "$1" $0) -ge $2 ]; do sleep 0.1; done' $log "$@"; }}
 {CONNECT}; {SECOND_NIC}
+ip rule add pref 2 table local; ip rule del pref 0
+ip rule add pref 1 to 10.8.0.2 ipproto tcp dport 5001 prohibit
 "$@" --listen 10.8.0.2:5002 >/dev/null & peer=$!
 "$@" --listen :5001 --join {PEER},10.8.0.2:5002 >$log &
 trap 'kill $! $peer; wait; cat $log' EXIT
@@ -109,6 +132,6 @@ await listener_started 3
 """
 
 
-def test_a_node_with_peers_returns_to_the_ip_that_it_lost(tmp_path: Path) -> None:
+def test_an_unreachable_node_returns_to_the_ip_that_it_lost(tmp_path: Path) -> None:
     log = run_on_host(FAIL_OVER_AND_BACK, [str(tmp_path / "log"), *GOSSIPD, "--no-shell"], tmp_path)
     assert re.findall(r'"listener_started".*?"node":"([\d.]+)', log) == [OWN, "10.8.0.2", OWN]
