@@ -7,16 +7,20 @@ The only candidate is the IP that a new start would choose. The node moves there
 - the candidate is the IP that the node lost before this start, and its present IP is not known to work.
 
 A host that loses its lease often keeps other IPs: on Docker's bridge, on a VPN, or of the other IP version.
-So the candidate must have a route to the cluster, or else replace the node's IP on the same interface.
+So the candidate must have a route to the cluster, or else replace the node's IP: on the same interface, or as
+an IP that the host has only just received.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 
 from gossip.common.addressing import own_address
 from gossip.common.addressing.listen import ListenRule
 from gossip.core.wire.address import is_loopback, split_host_port, try_parse_address
+
+_POLLS_PER_SAMPLE = 15  # an IP counts as new until two samples of the host's IPs contain it
 
 
 class AddressChoice:
@@ -37,6 +41,8 @@ class AddressChoice:
         self._list_member_ips = list_member_ips
         self._is_settled = False
         self._has_seen_inbound = False
+        self._ip_samples = deque([own_address.read_interfaces()], maxlen=2)
+        self._polls = 0
 
     def observe_inbound(self) -> None:
         """Record that the node has peers, has accepted a connection, and has no better IP.
@@ -56,6 +62,9 @@ class AddressChoice:
         means that the node lists no member at all.
         """
         has_ip = self._is_available(self._ip)
+        self._polls += 1
+        if has_ip and self._polls % _POLLS_PER_SAMPLE == 0:
+            self._ip_samples.append(own_address.read_interfaces())
         if has_ip and has_peers and self._is_settled:
             if self._lost_ip is None or not self._is_available(self._lost_ip):
                 return None
@@ -88,13 +97,17 @@ class AddressChoice:
         return None if ip is None or is_loopback(ip) else ip
 
     def _may_move_to(self, ip: str, seeds: Sequence[str], *, has_ip: bool) -> bool:
-        if ip == self._lost_ip:
+        if ip == self._lost_ip or (not has_ip and self._is_new(ip)):
             return True
         is_same_link = _is_same_version(ip, self._ip) and own_address.find_interface(ip) == self._interface
         cluster = self._list_remote_ips(seeds)
         if self._rule.selector and has_ip:  # a further address on the interface is no reason to move
             return not is_same_link and self._has_route(ip, seeds, cluster)
         return is_same_link or is_loopback(self._ip) or not cluster or self._has_route(ip, seeds, cluster)
+
+    def _is_new(self, ip: str) -> bool:
+        """Return whether `ip` has just appeared. A renumbered cluster has no route to its former IPs."""
+        return ip not in self._ip_samples[0] and ip in own_address.read_interfaces()
 
     def _list_remote_ips(self, seeds: Sequence[str]) -> list[str]:
         """Return the known IPs of the cluster's other hosts."""

@@ -37,10 +37,9 @@ def list_temporary_ips() -> set[str]:
     return {ip for ip, each in _read_table().items() if each.flags & _TEMPORARY}
 
 
-def find_interface(ip: str) -> str | None:
-    """Return the name of the interface that has `ip`, or None."""
-    properties = _read_table().get(ip)
-    return None if properties is None else properties.interface
+def read_interfaces() -> dict[str, str]:
+    """Return the name of the interface for each of this host's IPv6 addresses."""
+    return {ip: each.interface for ip, each in _read_table().items()}
 
 
 def has_alternatives(ip: str) -> bool:

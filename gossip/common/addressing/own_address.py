@@ -214,19 +214,20 @@ def has_neighbours(ip: str) -> bool:
 def find_interface(ip: str) -> str | None:
     """Return the name of the interface that has `ip`, or None."""
     # Every node that chose its IP calls this, so the usual cases avoid the import in `list_interface_ips`.
-    name = ipv6_addresses.find_interface(ip) if ":" in ip else _find_interface_of_primary_ip(ip)
+    name = read_interfaces().get(ip)
     return name or next((name for name, each in list_interface_ips() if each == ip), None)
 
 
-def _find_interface_of_primary_ip(ip: str) -> str | None:
+def read_interfaces() -> dict[str, str]:
+    """Return the name of the interface for each IPv6 address and primary IPv4 address. Linux only."""
+    interfaces = ipv6_addresses.read_interfaces()
     if sys.platform == "linux":
         with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
             for _, name in socket.if_nameindex():
                 with suppress(OSError):  # the interface has no IPv4 address
                     reply = fcntl.ioctl(sock, _SIOCGIFADDR, os.fsencode(name).ljust(_IFREQ_BYTES, b"\0"))
-                    if socket.inet_ntoa(reply[_IFREQ_IP]) == ip:
-                        return name
-    return None
+                    interfaces.setdefault(socket.inet_ntoa(reply[_IFREQ_IP]), name)
+    return interfaces
 
 
 def is_offline() -> bool:

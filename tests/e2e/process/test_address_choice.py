@@ -66,6 +66,7 @@ CASES = {
     "start in the outage with a network": LATE_START._replace(selector="172.16.0.0/12"),
     "new subnet": Case(CONNECT, f"{LOSE}; ip addr add 10.9.0.2/24 dev eth0", "10.9.0.2"),
     "new interface": Case(CONNECT, f"{LOSE}; ip addr add 172.20.0.3/24 dev eth1", "172.20.0.3"),
+    "new subnet on a bond": Case(CONNECT, f"{LOSE}; ip addr add 10.9.0.2/24 dev eth1", "10.9.0.2"),
     "new default route": Case(CONNECT, f"{LOSE}; {SECOND_NIC}", "10.8.0.2"),
     "VPN behind a firewall": Case(CONNECT, SECOND_NIC, None, is_alone=False),
     "VPN just after the start": Case(CONNECT, SECOND_NIC, None, had_peers=False, has_peers=True),
