@@ -129,30 +129,45 @@ def open_history(path: str, warn: Callable[[str], None]) -> tuple[ShellHistory, 
 
 
 class HistorySearch:
-    """The state of an incremental history search, which is active from `begin` until `accept` or `cancel`."""
+    """The state of an incremental history search, which is active from `begin` until `accept` or `cancel`.
+
+    The buffer holds the letters to search for, until the user chooses a match in the menu and edits it. From
+    then on `is_editing` is set, and the buffer holds the wanted line. Emptying it starts a new search.
+    """
 
     def __init__(self) -> None:
         self.is_on = False
+        self.is_editing = False
         self._before = Document()
+        self._menu = toolkit.TrackedMenu()
 
     def begin(self, buffer: Buffer) -> None:
         """Start searching for the buffer's text, remembering it for `cancel`."""
         self.is_on = True
+        self.is_editing = False
+        self._menu = toolkit.TrackedMenu()
         self._before = buffer.document
         buffer.cursor_position = len(buffer.text)
         self.refresh(buffer)
 
     def refresh(self, buffer: Buffer) -> None:
         """Update the menu of matches, synchronously, because an Enter could overtake a task."""
-        if self.is_on and buffer.completer is not None:
-            matches = list(buffer.completer.get_completions(buffer.document, CompleteEvent()))
-            toolkit.show_menu(buffer, matches)
+        if not self.is_on or self._menu.reopen_if_unedited(buffer):
+            return
+        if not buffer.text:
+            self.is_editing = False
+        elif self._menu.has_choice():
+            self.is_editing = True
+        self._menu.show(buffer, list(buffer.completer.get_completions(buffer.document, CompleteEvent())))
 
     def accept(self, buffer: Buffer) -> None:
-        """End the search and put the selected or first match into the buffer, without running it."""
+        """End the search with the edited line, or else the selected or first match, without running it."""
         self.is_on = False
-        if (text := toolkit.selected_completion(buffer)) is not None:
+        if (match := toolkit.selected_completion(buffer)) is not None:
+            text = buffer.text if self.is_editing else match
             buffer.document = Document(text, len(text))
+            if text != match:
+                toolkit.show_menu(buffer, [])
 
     def cancel(self, buffer: Buffer) -> None:
         """End the search and restore the text that the buffer had before it."""

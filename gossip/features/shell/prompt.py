@@ -62,6 +62,7 @@ from gossip.server.commands.registry import (
 from gossip.server.commands.stray_selection import explain_stray_selection
 
 _SEARCHING = "search> "
+_EDITING = "edit> "
 _NOTHING_FOUND = "no such line> "
 _NOTICES_EVERY_S = 0.1  # because each batch redraws the prompt
 _TOOLBAR_EVERY_S = 1.0
@@ -259,7 +260,9 @@ class Prompt:
     def _message(self) -> FormattedText:
         """Return the text before the cursor: the node's name, or the state of the history search."""
         text = f"{self._shell.name()}> "
-        if self._search.is_on:
+        if self._search.is_on and self._search.is_editing:
+            text = _EDITING
+        elif self._search.is_on:
             has_found = self._session.default_buffer.complete_state is not None
             text = _SEARCHING if has_found else _NOTHING_FOUND
         return FormattedText([("class:prompt", text)])

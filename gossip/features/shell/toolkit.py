@@ -124,6 +124,33 @@ def show_menu(buffer: Buffer, completions: list[Completion]) -> None:
     buffer.complete_state = CompletionState(buffer.document, completions) if completions else None
 
 
+class TrackedMenu:
+    """A completion menu whose choice is still known after the buffer has changed.
+
+    prompt_toolkit discards its menu before it reports a change, even if the change is a move in that menu.
+    """
+
+    def __init__(self) -> None:
+        self._state: CompletionState | None = None
+
+    def show(self, buffer: Buffer, completions: list[Completion]) -> None:
+        show_menu(buffer, completions)
+        self._state = buffer.complete_state
+
+    def has_choice(self) -> bool:
+        return self._state is not None and self._state.current_completion is not None
+
+    def reopen_if_unedited(self, buffer: Buffer) -> bool:
+        """Reopen the menu and return True if the text and the cursor are as the menu has set them."""
+        if self._state is None or self._state.new_text_and_position() != (
+            buffer.text,
+            buffer.cursor_position,
+        ):
+            return False
+        buffer.complete_state = self._state
+        return True
+
+
 def selected_completion(buffer: Buffer) -> str | None:
     """Return the text of the menu's selected or first entry, or None if the menu is closed."""
     state = buffer.complete_state

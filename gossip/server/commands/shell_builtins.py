@@ -42,9 +42,10 @@ def _help(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResul
     if json:
         return CommandResult((as_json.encode_line([_command_fields(spec) for spec in specs]),))
     if is_more or not args:
-        hint = "help COMMAND explains one; Tab completes"
+        hint = "help COMMAND explains one; Tab completes; Ctrl-R searches"
         lines = _format_command_list(is_more=is_more)
-        return CommandResult((*lines, hint if is_more else f"help {_MORE} lists the rest; {hint}"))
+        last = f"{hint} earlier commands" if is_more else f"see also help {_MORE}; {hint}"
+        return CommandResult((*lines, last))
     return CommandResult((f"{specs[0].usage}  {specs[0].summary}", *_format_command_details(node, specs[0])))
 
 

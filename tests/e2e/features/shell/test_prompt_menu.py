@@ -147,3 +147,20 @@ def test_a_pasted_command_runs_and_a_stray_selection_needs_two_dashes(terminal: 
     assert "sent deploy to all members" not in terminal.lines()
     terminal.type("event deploy -- role=web\r")
     terminal.wait_line("sent deploy to all members")
+
+
+@pytest.mark.parametrize(
+    ("keys", "line"),
+    [
+        ("e5\x1b[B\x7f\x7f", "state"),
+        ("e5\t\x01", "state 5"),  # Ctrl-A only moves the cursor
+        (f"e5{CTRL_R}\x01\x1b[3~", "tate 5"),
+        ("state 5\t\x7f\x7f", "state"),  # choosing this line does not change the text
+    ],
+)
+def test_enter_keeps_the_edit_of_a_line_chosen_with_ctrl_r(terminal, keys, line):
+    terminal.type(CTRL_R)
+    _search_line(terminal, "")
+    terminal.type(keys + "\r\rxyzzy\r")
+    terminal.wait_line("no such command: xyzzy.*")
+    assert terminal.lines()[1] == f"127.0.0.1:5001> {line}"

@@ -316,7 +316,7 @@ def test_help_lists_every_command_once_and_the_first_page_fits_a_small_terminal(
     fake_node: FakeNodeApi,
 ) -> None:
     first, second = run_command(fake_node, "help").lines, run_command(fake_node, "help more").lines
-    assert first[-1] == "help more lists the rest; help COMMAND explains one; Tab completes"
+    assert first[-1] == "see also help more; help COMMAND explains one; Tab completes; Ctrl-R searches"
     assert len(first) <= 24 - 3  # what was typed, the prompt, and the toolbar
     assert max(map(len, first + second)) < 80
     lines = [*first[:-1], *second[:-1]]
