@@ -102,35 +102,36 @@ def _begins_with_node(words: Sequence[str]) -> bool:
     return False
 
 
-def _read_stdin_commands() -> Iterator[tuple[int, str | None]]:
-    """Yield the line number and text of each command on standard input, unless that is a terminal.
+def _read_stdin_commands() -> Iterator[tuple[int, str, str]]:
+    """Yield the line number, text and fault of each command on standard input, unless that is a terminal.
 
-    Blank lines and comments are skipped. The text is None if the line is too long or not valid UTF-8.
+    Blank lines and comments are skipped. The fault says why the command must not run, or is "".
     """
     from gossip.common.util.text_file import UnreadableError
     from gossip.common.util.text_lines import split_lines
+    from gossip.server.commands.continuation import NOT_CONTINUED, ScriptFault, read_script
     from gossip.server.commands.registry import LINE_MAX, strip_comment
 
     if sys.stdin is None or sys.stdin.isatty():
         return
     try:
         source = sys.stdin.fileno()
-        for number, line in enumerate(split_lines(iter(lambda: os.read(source, LINE_MAX), b""), LINE_MAX), 1):
-            try:
-                text = None if line is None else strip_comment(line.decode())
-            except UnicodeDecodeError:
-                text = None
-            if text is None or text:
-                yield number, text
+        for number, line in read_script(split_lines(iter(lambda: os.read(source, LINE_MAX), b""), LINE_MAX)):
+            if line is ScriptFault.NOT_CONTINUED:
+                yield number, "", NOT_CONTINUED
+            elif isinstance(line, ScriptFault):
+                yield number, "", "it is too long or not valid UTF-8"
+            elif text := strip_comment(line):
+                yield number, text, ""
     except (OSError, UnreadableError) as error:
         print_error(f"standard input: {error}")
 
 
-def _run_script_line(number: int, line: str | None, target: str | None) -> int:
+def _run_script_line(number: int, line: str, fault: str, target: str | None) -> int:
     """Run one line from standard input and return its exit status. Print its number if it fails."""
-    status = EXIT_USAGE if line is None else _run_remote_command(line, target)
+    status = EXIT_USAGE if fault else _run_remote_command(line, target)
     if status != EXIT_OK:
-        print_error(f"line {number} failed" + (": it is too long or not valid UTF-8" if line is None else ""))
+        print_error(f"line {number} failed" + (f": {fault}" if fault else ""))
     return status
 
 

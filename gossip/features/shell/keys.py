@@ -159,9 +159,15 @@ _MARGIN = 4  # columns that the menu's padding takes
 
 
 class MenuCompleter(Completer):
-    """Fill the menu with the shell's completions or, during a history search, with matching lines."""
+    """Fill the menu with the shell's completions or, during a history search, with matching lines.
 
-    def __init__(self, shell: Shell, search: HistorySearch) -> None:
+    `to_command` turns the open line into the command so far, which may have begun on an earlier line.
+    """
+
+    def __init__(
+        self, shell: Shell, search: HistorySearch, to_command: Callable[[str], str] = strip_program
+    ) -> None:
+        self._to_command = to_command
         self._shell = shell
         self._search = search
 
@@ -172,7 +178,7 @@ class MenuCompleter(Completer):
             for line in fuzzy_search(document.text_before_cursor, lines):
                 yield Completion(line, start_position=-document.cursor_position)
             return
-        suggestions = self._suggest(strip_program(document.text_before_cursor))
+        suggestions = self._suggest(self._to_command(document.text_before_cursor))
         labels = menu_labels(suggestions, get_app().output.get_size().columns)
         for suggestion, display in zip(suggestions, labels, strict=True):
             description = (
@@ -180,7 +186,7 @@ class MenuCompleter(Completer):
             )  # otherwise `display` has it
             yield Completion(
                 suggestion.text,
-                start_position=-suggestion.replaces,
+                start_position=-min(suggestion.replaces, document.cursor_position),
                 display=display,
                 display_meta=description,
             )

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Iterator
-from typing import IO, Any
+from typing import IO, Any, assert_never
 
 from gevent.hub import get_hub
 from gevent.socket import wait_read, wait_write
@@ -17,6 +17,7 @@ from gossip.common.util.terminal import make_encodable
 from gossip.common.util.text_file import UnreadableError
 from gossip.common.util.text_lines import split_lines
 from gossip.server.api import NodeApi
+from gossip.server.commands.continuation import NOT_CONTINUED, ScriptFault, read_script
 from gossip.server.commands.registry import LINE_MAX, CommandResult, run_command, terminal_required_message
 
 _CHUNK_BYTES = 65_536
@@ -34,7 +35,7 @@ def run_piped_commands(node: NodeApi, input: IO[Any] | None, output: IO[Any] | N
         source = input.fileno()
         sink = output.fileno()
         encoding = getattr(output, "encoding", None)
-        for number, line in enumerate(split_lines(_read_chunks(source), LINE_MAX), 1):
+        for number, line in read_script(split_lines(_read_chunks(source), LINE_MAX)):
             result = _run_line(node, line, number)
             _write_lines(sink, result.lines, encoding)
             if result.stop:
@@ -45,15 +46,20 @@ def run_piped_commands(node: NodeApi, input: IO[Any] | None, output: IO[Any] | N
         return  # closed or broken: the node runs on without a shell
 
 
-def _run_line(node: NodeApi, raw: bytes | None, number: int) -> CommandResult:
-    """Run input line `number`, where None stands for an overlong line. Views such as `watch` are refused."""
-    if raw is None:
-        return CommandResult((f"the line is too long: at most {LINE_MAX} bytes",))
-    try:
-        result = run_command(node, raw.decode("utf-8"))
-    except UnicodeDecodeError:
-        return CommandResult((f"line {number} isn't valid UTF-8",))
-    return CommandResult((terminal_required_message(result.opens),)) if result.opens else result
+def _run_line(node: NodeApi, line: str | ScriptFault, number: int) -> CommandResult:
+    """Run the command that begins on input line `number`. Views such as `watch` are refused."""
+    match line:
+        case ScriptFault.TOO_LONG:
+            return CommandResult((f"the line is too long: at most {LINE_MAX} bytes",))
+        case ScriptFault.NOT_UTF8:
+            return CommandResult((f"line {number} isn't valid UTF-8",))
+        case ScriptFault.NOT_CONTINUED:
+            return CommandResult((f"line {number} was not run: {NOT_CONTINUED}",))
+        case str():
+            result = run_command(node, line)
+            return CommandResult((terminal_required_message(result.opens),)) if result.opens else result
+        case _:
+            assert_never(line)
 
 
 def _read_chunks(source: int) -> Iterator[bytes]:

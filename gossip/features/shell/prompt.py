@@ -42,13 +42,13 @@ from gossip.core.settings import Settings
 from gossip.core.text import is_encodable, isolate_rtl, printable
 from gossip.features.shell import output, redirection, terminal, toolkit
 from gossip.features.shell.blocking_io import TerminalWriter, open_wakeup_pipe
-from gossip.features.shell.history import HistorySearch, open_history
+from gossip.features.shell.history import CommandHistory, HistorySearch, open_history
 from gossip.features.shell.keys import MENU_ROWS, MenuCompleter, prompt_key_bindings, uses_vi_keys
 from gossip.features.shell.notice_queue import NoticeQueue, NoticeStream, add_timestamp
 from gossip.features.shell.pasting import strip_program
 from gossip.features.shell.remote import Shell
 from gossip.features.shell.watch import ESCAPE_TIMEOUT_S, WatchScreen
-from gossip.server.commands import as_text
+from gossip.server.commands import as_text, continuation
 from gossip.server.commands.line_completion import hint_arguments
 from gossip.server.commands.registry import (
     CommandResult,
@@ -61,6 +61,7 @@ from gossip.server.commands.registry import (
 )
 from gossip.server.commands.stray_selection import explain_stray_selection
 
+_CONTINUING = "...> "
 _SEARCHING = "search> "
 _EDITING = "edit> "
 _NOTHING_FOUND = "no such line> "
@@ -73,7 +74,7 @@ _SETTING_PREFIXES = tuple(f"{section}." for section in Settings.__struct_encode_
 
 
 class _LineCancelled(Exception):
-    """The user pressed Ctrl-C at the prompt."""
+    """The user pressed Ctrl-C at the prompt, or did not continue a command."""
 
 
 def _describe_bug(error: Exception) -> list[str]:
@@ -120,22 +121,23 @@ class Prompt:
         self._is_piping = False  # while another program has the terminal
         self._watch: WatchScreen | None = None  # while it is open
         self._running: str | None = None  # the command being run
+        self._command_start = ""  # the earlier lines of a command that is being continued
         self._main = gevent.getcurrent()
         self._wakeup_fd = -1
         self._search = HistorySearch()
         self._style = Style.from_dict(dict(output.STYLES))
         self._has_colours = output.has_colours(os.environ)
         self._terminal = TerminalWriter(sys.stdout, self._on_terminal_lost)
-        searching = Condition(lambda: self._search.is_on)
+        begins_command = Condition(lambda: not (self._search.is_on or self._command_start))
         self._session: PromptSession[str] = PromptSession(
             self._message,
             input=toolkit.open_keyboard(),
             output=create_output(self._terminal.as_text()),
-            completer=MenuCompleter(shell, self._search),
+            completer=MenuCompleter(shell, self._search, self._to_command),
             complete_while_typing=False,
             complete_style=CompleteStyle.MULTI_COLUMN,
             reserve_space_for_menu=MENU_ROWS,
-            auto_suggest=ConditionalAutoSuggest(AutoSuggestFromHistory(), ~searching),
+            auto_suggest=ConditionalAutoSuggest(AutoSuggestFromHistory(), begins_command),
             input_processors=[AfterInput(self._hint, style="class:auto-suggestion")],
             enable_history_search=True,  # Up and Down find lines that begin like the typed text
             style=self._style,
@@ -200,7 +202,8 @@ class Prompt:
             stack.enter_context(redirect_stderr(stray_output))
             # Not in the constructor: the node runs while these files are read, and its notices would be lost.
             history, warning = open_history(self._history_file, self.notify)
-            self._session.default_buffer.history = history
+            commands = CommandHistory(history)
+            self._session.default_buffer.history = commands
             if uses_vi_keys(self._keys):
                 self._session.editing_mode = EditingMode.VI
             with history.saving():
@@ -211,7 +214,7 @@ class Prompt:
                     self._run_command(only)
                     self._shell.leave()
                 else:
-                    self._run_commands()
+                    self._run_commands(commands)
             self._is_closing = True
             self._terminal.abandon_after(_CLOSE_GRACE_S)
             self._print_notices()
@@ -259,7 +262,7 @@ class Prompt:
 
     def _message(self) -> FormattedText:
         """Return the text before the cursor: the node's name, or the state of the history search."""
-        text = f"{self._shell.name()}> "
+        text = _CONTINUING if self._command_start else f"{self._shell.name()}> "
         if self._search.is_on and self._search.is_editing:
             text = _EDITING
         elif self._search.is_on:
@@ -271,13 +274,22 @@ class Prompt:
         """Return the arguments to show after the open line, unless the history is proposing a line."""
         buffer = self._session.default_buffer
         is_recalling = self._search.is_on or (buffer.suggestion is not None and buffer.suggestion.text)
-        return "" if is_recalling or self._session.app.is_done else hint_arguments(strip_program(buffer.text))
+        if is_recalling or self._session.app.is_done:
+            return ""
+        return hint_arguments(self._to_command(buffer.text))
 
-    def _run_commands(self) -> None:
+    def _to_command(self, line: str) -> str:
+        """Return the command so far, given the text of the open line."""
+        return strip_program(continuation.join_line(self._command_start, line))
+
+    def _run_commands(self, history: CommandHistory) -> None:
         """Read, confirm and run lines until end of input, a command that ends the shell, or `close`."""
         while not self._is_closing:
             try:
-                text = strip_program(self._read_input(self._session))
+                typed = self._read_command()
+                if not toolkit.is_dumb_terminal():
+                    history.add(typed)
+                text = strip_program(typed)
                 if not is_encodable(text):
                     self._print(
                         ["not run: the input is not valid UTF-8; set the terminal's encoding to UTF-8"],
@@ -302,6 +314,22 @@ class Prompt:
                 self._print(_describe_bug(error), as_text.BAD)
             if toolkit.consume_interrupt(self._session.input):
                 self._print(["interrupted"])
+
+    def _read_command(self) -> str:
+        """Read a line and those that continue it, and return them joined. Raises as `_read_input` does."""
+        text = self._read_input(self._session)
+        while continuation.is_continued(strip_program(text)):
+            start = self._command_start = continuation.strip_backslash(text)
+            try:
+                text = continuation.join_line(start, self._read_input(self._session))
+            except EOFError:  # Ctrl-D here abandons the command, and must not stop the node
+                text = start
+            finally:
+                self._command_start = ""
+            if continuation.is_abandoned(strip_program(start), strip_program(text)):
+                self._print([f"not run: {continuation.NOT_CONTINUED}"], as_text.BAD)
+                raise _LineCancelled
+        return text
 
     def _confirm(self, line: str) -> bool:
         """Return whether to run a line, asking the user first if it would stop or endanger the node."""

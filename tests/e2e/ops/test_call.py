@@ -384,6 +384,14 @@ def test_script_allows_comments_and_reports_the_failed_line(spawn: Spawn, tmp_pa
     assert _call(tmp_path, "--socket", node.address)[2].startswith("gossipd: expected a command")
 
 
+def test_script_joins_continued_lines_and_does_not_run_an_unfinished_one(spawn, tmp_path):
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0]))
+    lines = "state \\\n  4\nevent deploy \\\n"
+    ended = launch.run([*GOSSIPD, "call", "--socket", node.address], lines, env=environment(tmp_path))
+    assert (ended.returncode, ended.stdout) == (2, f"{node.address} --> 4\n")
+    assert "line 3 failed: the command ends with a backslash" in ended.stderr
+
+
 # `attach`.
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import signal
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -164,3 +165,32 @@ def test_enter_keeps_the_edit_of_a_line_chosen_with_ctrl_r(terminal, keys, line)
     terminal.type(keys + "\r\rxyzzy\r")
     terminal.wait_line("no such command: xyzzy.*")
     assert terminal.lines()[1] == f"127.0.0.1:5001> {line}"
+
+
+@pytest.mark.parametrize("form", ["{}", "\x1b[200~{}\x1b[201~"], ids=["typed", "pasted"])
+def test_a_continued_command_runs_and_is_saved_as_one(terminal, tmp_path, form):
+    terminal.type(form.format("gossipd state \\\r   4\rset notify.urls \\\r  hunter2\rquit\r"))
+    terminal.wait_last_line()
+    assert "127.0.0.1:5001 --> 4" in terminal.lines()
+    assert re.findall(r"\+(.*)", (tmp_path / "history").read_text())[3:] == ["gossipd state 4"]
+
+
+def test_tab_knows_the_earlier_lines_of_a_command(terminal):
+    terminal.type("members \\\r  --so" + TAB)
+    terminal.wait_line(r"\.\.\.>   --sort .*")
+
+
+@pytest.mark.parametrize("term", ["xterm", "dumb"])
+def test_a_command_that_is_not_continued_does_not_run(tmp_path, term):
+    with closing(PromptTerminal(tmp_path / "history", TERM=term)) as terminal:
+        for key in "\r", "\x04", CTRL_C:
+            terminal.type("event deploy \\\r")
+            terminal.wait(lambda: _open_prompt(terminal) == "...>")
+            terminal.type(key)
+            terminal.wait(lambda: _open_prompt(terminal) == "127.0.0.1:5001>")
+        assert sum(line.startswith("not run: ") for line in terminal.lines()) == 2
+        assert b"sent deploy" not in terminal.raw
+
+
+def _open_prompt(terminal: PromptTerminal) -> str:
+    return re.findall(r"(?m)^\S+>", "\n".join(terminal.lines()))[-1]

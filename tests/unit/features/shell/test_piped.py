@@ -118,3 +118,36 @@ def test_a_broken_output_ends_the_lines_quietly(
         run_piped_commands(fake_node, input, write_end)
     assert fake_node.own.state == 1
     assert capfd.readouterr() == ("", "")
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"),
+    [
+        (b"drain new \\\n   disk", "new disk"),
+        (b"drain \\ \r\n\\\r\n\tnew\t\\\r\ndisk\r\n", "new disk"),
+        (b"drain 'new # \\\ndisk'", "new # disk"),
+        (b"drain #41 \\\n#42", "#41 #42"),
+        (b"drain C:\\\ndisk", "C:\\"),
+        (b"drain a '\\'\ndisk", "a \\"),
+        (b"drain a \\\\\ndisk", "a \\\\"),
+        (b"# not this \\\ndrain a # nor this \\\ndisk", "a"),
+    ],
+)
+def test_only_a_lone_backslash_continues_a_line(tmp_path, script, reason):
+    assert _feed(tmp_path, script)[1].drained == reason
+
+
+@pytest.mark.parametrize(
+    ("rest", "message"),
+    [
+        (b"", "line 1 was not run"),
+        (b"\n\n", "line 1 was not run"),
+        (b"\n  # --tag role=web\n", "line 1 was not run"),
+        (b"\n\xff \\\n4\n", "line 1 isn't valid UTF-8"),
+        pytest.param(b"\n" + b"x" * 5000, "the line is too long", id="long"),
+        pytest.param(b"\n" + (b"x" * 2000 + b" \\\n") * 5 + b"4\n", "the line is too long", id="many"),
+    ],
+)
+def test_no_part_of_a_broken_command_runs(tmp_path, rest, message):
+    (line,), _ = _feed(tmp_path, b"event deploy \\" + rest)
+    assert line.startswith(message)
