@@ -168,10 +168,11 @@ class ExplainSettings(Struct, frozen=True):
 
 
 class ShellSettings(Struct, frozen=True):
-    """[shell]: the interactive shell's history file and key bindings."""
+    """[shell]: the interactive shell's history file, key bindings and completion."""
 
     history: Annotated[str, Restart()] = "~/.gossipd_history"
     keys: Annotated[Literal["inputrc", "emacs", "vi"], Restart()] = "inputrc"
+    complete_while_typing: Annotated[bool, Restart()] = True
 
 
 class ControlSettings(Struct, frozen=True):

@@ -13,6 +13,8 @@ import signal
 import sys
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from gossip.common.config.loader import default_file_path, load_settings
 from gossip.common.control.client import ControlClient, open_client
 from gossip.common.control.progress import progress_note
@@ -53,8 +55,8 @@ def run_watch(argv: Sequence[str]) -> int:
     return _open_shell(args.socket, shlex.join(["watch", "--", *args.wanted]))
 
 
-def _adopt_shell_settings(client: ControlClient, defaults: ShellSettings) -> tuple[str, str]:
-    """Return the history file, "" for none, and the key bindings: the node's, or else the `defaults`.
+def _adopt_shell_settings(client: ControlClient, defaults: ShellSettings) -> ShellSettings:
+    """Return the [shell] settings that the node has changed, and the `defaults` for the others.
 
     The shell rewrites the history file, so another user's node must not choose it. Raises SocketError.
     """
@@ -66,7 +68,11 @@ def _adopt_shell_settings(client: ControlClient, defaults: ShellSettings) -> tup
         history_file = ""
     elif "shell.history" in chosen and client.is_same_user():
         history_file = os.path.join(client.directory, os.path.expanduser(chosen["shell.history"]))
-    return history_file, chosen.get("shell.keys", defaults.keys)
+    return ShellSettings(
+        history=history_file,
+        keys=chosen.get("shell.keys", defaults.keys),
+        complete_while_typing=chosen.get("shell.complete_while_typing", defaults.complete_while_typing),
+    )
 
 
 def _open_shell(target: str | None, only: str = "") -> int:
@@ -80,12 +86,12 @@ def _open_shell(target: str | None, only: str = "") -> int:
     try:
         with progress_note(lambda: f"waiting for {target or 'the node'} to respond"):
             client = open_client(target)
-            history_file, keys = _adopt_shell_settings(client, defaults)
+            settings = _adopt_shell_settings(client, defaults)
     except SocketError as error:
         return report_socket_error(error)
     shell = RemoteShell(client)
     try:
-        prompt = Prompt(shell, history_file="" if only else history_file, keys=keys)
+        prompt = Prompt(shell, replace(settings, history="") if only else settings)
         sigterm_handler = gevent.signal_handler(signal.SIGTERM, prompt.close)
         try:
             shell.follow(prompt.notify)

@@ -27,7 +27,6 @@ from gossip.core.events import Event
 from gossip.core.settings import Settings, parse_log_levels
 from gossip.core.text import printable
 from gossip.features.shell.local import LocalShell, PromptLogSink
-from gossip.features.shell.piped import run_piped_commands
 from gossip.process import wiring
 from gossip.process.address_watch import AddressWatch
 from gossip.process.banner import startup_banner
@@ -329,7 +328,7 @@ def _run_prompt(
     # This import costs 100 ms and 7 MiB, which a node without a terminal avoids.
     from gossip.features.shell.prompt import Prompt
 
-    prompt = Prompt(LocalShell(first), history_file=settings.shell.history, keys=settings.shell.keys)
+    prompt = Prompt(LocalShell(first), settings.shell)
     log.attach(prompt.notify)
 
     def show_sink_status(line: str) -> None:
@@ -369,6 +368,8 @@ def _run_until_stopped(
 
 def _run_stdin_commands(first: Daemon) -> None:
     """Run commands from stdin until it ends. The node keeps running afterwards unless stdin is a terminal."""
+    from gossip.features.shell.piped import run_piped_commands  # a service has no use for it
+
     run_piped_commands(first, sys.stdin, sys.stdout)
     if sys.stdin.isatty():  # Ctrl-D at a terminal stops the node, even if stdout is redirected
         first.stop()

@@ -14,7 +14,7 @@ _NEEDS_RESTART = {
     "listener": "backlog",
     "tls": "secret mode cert key ca crl handshake_timeout_s hello_wait_s plain_again_s",
     "adversary": "on",
-    "shell": "history keys",
+    "shell": "history keys complete_while_typing",
     "control": "socket",
     "http": "listen max_callers timeout_s",
     "dns": "listen domain",

@@ -92,6 +92,8 @@ class LocalShell:
         """Return the completions for the last word of `text`."""
         return complete_line(self._node, text)
 
+    preview = complete  # only an attached shell treats the two differently
+
     def name(self) -> str:
         """Return the node's escaped name, or its address if it has none."""
         return overview.local_display_name(self._node)

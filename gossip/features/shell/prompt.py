@@ -38,7 +38,7 @@ from gossip.common.util.folding import fold_departed
 from gossip.common.util.slices import in_slices
 from gossip.common.util.terminal import print_error
 from gossip.core.redaction import redact_secrets
-from gossip.core.settings import Settings
+from gossip.core.settings import Settings, ShellSettings
 from gossip.core.text import is_encodable, isolate_rtl, printable
 from gossip.features.shell import output, redirection, terminal, toolkit
 from gossip.features.shell.blocking_io import TerminalWriter, open_wakeup_pipe
@@ -46,6 +46,7 @@ from gossip.features.shell.history import CommandHistory, HistorySearch, open_hi
 from gossip.features.shell.keys import MENU_ROWS, MenuCompleter, prompt_key_bindings, uses_vi_keys
 from gossip.features.shell.notice_queue import NoticeQueue, NoticeStream, add_timestamp
 from gossip.features.shell.pasting import strip_program
+from gossip.features.shell.preview import CompletionPreview
 from gossip.features.shell.remote import Shell
 from gossip.features.shell.watch import ESCAPE_TIMEOUT_S, WatchScreen
 from gossip.server.commands import as_text, continuation
@@ -101,14 +102,14 @@ def is_reported_by_command(notice: str, command_line: str, local_name: str) -> b
 class Prompt:
     """A read-eval-print loop on a `LocalShell` or `RemoteShell`. Create and run it in the main greenlet.
 
-    `history_file` is "" for no persistent history, and `keys` is the setting `shell.keys`. The constructor
-    never yields, so the caller can connect `notify` and `close` before the node emits another event.
+    The constructor never yields, so the caller can connect `notify` and `close` before the node emits another
+    event.
     """
 
-    def __init__(self, shell: Shell, *, history_file: str = "", keys: str = "emacs") -> None:
+    def __init__(self, shell: Shell, settings: ShellSettings) -> None:
         self._shell = shell
-        self._history_file = history_file
-        self._keys = keys
+        self._history_file = settings.history
+        self._keys = settings.keys
         self._notices = NoticeQueue()
         self._live_output: list[str] = []  # of the running command, not yet printed
         self._has_started = False  # whether the banner is printed
@@ -162,6 +163,9 @@ class Prompt:
         toolkit.keep_toolbar_visible(self._session)
         self._session.default_buffer.on_text_changed += self._search.refresh
         self._session.default_buffer.on_cursor_position_changed += self._search.refresh
+        self._preview = CompletionPreview(self._session, shell, self._search, self._to_command)
+        if settings.complete_while_typing:
+            self._preview.enable()
 
     def run(self, banner: Sequence[str] = (), only: str = "") -> None:
         """Print the banner, then run commands until the user leaves or another greenlet calls `close`.
@@ -375,6 +379,7 @@ class Prompt:
             self._input_task = None
             self._is_flush_scheduled = False
             self._search.is_on = False
+            self._preview.close()
 
     async def _read_line(self) -> str:
         """Read one line with prompt_toolkit or, on a dumb terminal, directly."""

@@ -27,6 +27,7 @@ from gossip.common.control.client import (
 from gossip.common.control.finder import NodeFinder, OtherClusterError
 from gossip.common.control.sockets import SocketError
 from gossip.common.presentation.phrases import escape_text
+from gossip.common.util.slices import in_slices
 from gossip.core.text import printable
 from gossip.features.shell.local import LineQueue, LocalShell
 from gossip.server.commands import as_text
@@ -55,6 +56,7 @@ class RemoteShell:
         self._notify: NoticeCallback = lambda line, at=None: None
         self._trace_lines: LineQueue | None = None
         self._overview_request: PendingRequest | None = None
+        self._preview_due_at = 0.0  # in monotonic seconds, while a preview is pending
         self._toolbar = client.address
         self._status_requested_at: float | None = None  # while a status request is pending
         self._finder = NodeFinder(client.target, open_client)
@@ -129,13 +131,26 @@ class RemoteShell:
 
     def complete(self, text: str) -> Sequence[Suggestion]:
         """Return the node's completions for `text`, or none if it does not respond within a second."""
+        # The node answers in order, and a preview that is ahead of this request must not use up its second.
+        queued_s = max(0.0, self._preview_due_at - time.monotonic())
+        return self._request_completions(text, queued_s + _COMPLETE_TIMEOUT_S)
+
+    def preview(self, text: str) -> Sequence[Suggestion]:
+        """Return the completions without a timeout, so that no requests pile up at a frozen node."""
+        self._preview_due_at = time.monotonic() + _COMPLETE_TIMEOUT_S
         try:
-            items = self._client.start_request(do="complete", text=text).wait(_COMPLETE_TIMEOUT_S)["offers"]
+            return self._request_completions(text, None)
+        finally:
+            self._preview_due_at = 0.0
+
+    def _request_completions(self, text: str, timeout_s: float | None) -> Sequence[Suggestion]:
+        try:
+            items = self._client.start_request(do="complete", text=text).wait(timeout_s)["offers"]
         except (TimeoutError, SocketError):
             return []
         return [
             Suggestion(printable(each["text"]), printable(each["meaning"]), min(each["replaces"], len(text)))
-            for each in items
+            for each in in_slices(items)
         ]
 
     def name(self) -> str:

@@ -16,7 +16,7 @@ from typing import TextIO
 from prompt_toolkit import PromptSession, renderer, utils
 from prompt_toolkit.buffer import Buffer, CompletionState
 from prompt_toolkit.completion import Completion
-from prompt_toolkit.filters import Condition, is_done
+from prompt_toolkit.filters import Condition, Filter, is_done
 from prompt_toolkit.formatted_text import FormattedText
 from prompt_toolkit.input import Input, create_input
 from prompt_toolkit.input.posix_utils import PosixStdinReader
@@ -24,7 +24,8 @@ from prompt_toolkit.input.typeahead import clear_typeahead, get_typeahead, store
 from prompt_toolkit.input.vt100 import Vt100Input
 from prompt_toolkit.key_binding import KeyPress, KeyPressEvent
 from prompt_toolkit.keys import Keys
-from prompt_toolkit.layout import ConditionalContainer, Window
+from prompt_toolkit.layout import ConditionalContainer, Dimension, Float, FloatContainer, Window
+from prompt_toolkit.layout.dimension import AnyDimension
 from prompt_toolkit.layout.menus import MultiColumnCompletionMenuControl
 from prompt_toolkit.output import Output
 from prompt_toolkit.styles import BaseStyle
@@ -114,6 +115,35 @@ def rendered_width(text: str) -> int:
 def type_keys(event: KeyPressEvent, keys: Sequence[tuple[Keys | str, str]]) -> None:
     """Handle (key, data) pairs before all other pending input. A binding cannot call other bindings."""
     event.app.key_processor.feed_multiple([KeyPress(key, data) for key, data in keys], first=True)
+
+
+def current_key(session: PromptSession[str]) -> str:
+    """Return the key being handled, as a character or one of `Keys`, or "". A buffer's events omit it."""
+    keys = session.app.key_processor.key_buffer
+    return keys[0].key if keys else ""
+
+
+def add_menu(session: PromptSession[str], menu: Window, is_open: Filter) -> None:
+    """Show `menu` under the cursor while it `is_open`. PromptSession has no option to extend its layout.
+
+    It reserves as many rows as the completion menu. More would change that menu's columns, and thereby the
+    entries that Left and Right select.
+    """
+    line = session.layout.current_window
+    usual_height = line.height
+
+    def height() -> AnyDimension:
+        if not is_open():
+            return usual_height
+        return Dimension(min=min(session.reserve_space_for_menu, session.output.get_size().rows - 1))
+
+    line.height = height
+    content = ConditionalContainer(menu, is_open)
+    for container in set(session.layout.walk()):
+        if isinstance(container, FloatContainer):
+            container.floats.append(
+                Float(content, xcursor=True, ycursor=True, hide_when_covering_content=True)
+            )
 
 
 def show_menu(buffer: Buffer, completions: list[Completion]) -> None:

@@ -106,7 +106,7 @@ def _suggest_nodes(
     tombstones = filter_former_members(node.blacklist())
     by_name = hosts_by_name(members, tombstones) if prefer_tombstone else hosts_by_name(tombstones, members)
     suggestions = []
-    for view in views:
+    for view in in_slices(views):
         name = view.name or ""
         description = _describe_node(view)
         text = view.address
@@ -114,7 +114,7 @@ def _suggest_nodes(
         is_typable = (
             name.isprintable() and ":" not in name and not name.isdigit() and name[:1] not in ("", "-", "+")
         )
-        if is_typable and by_name[name] == [view.host_id]:
+        if is_typable and by_name.get(name) == [view.host_id]:
             suggestions.append(Suggestion(name, f"{text}, {description}", address=text))
         else:
             suggestions.append(
@@ -161,10 +161,10 @@ def complete_local_tag(node: NodeApi, before: Sequence[str]) -> list[Suggestion]
 
 def _suggest_tags(hosts: Iterable[MemberView]) -> list[Suggestion]:
     """Suggest every `KEY=VALUE` that one of the hosts has, with the number of those that have it."""
-    counts = Counter(f"{name}={value}" for host in hosts for name, value in host.tags.items())
+    counts = Counter(f"{name}={value}" for host in in_slices(hosts) for name, value in host.tags.items())
     return [
         Suggestion(tag, format_count(number, "member", "members"), is_tag_term=True)
-        for tag, number in sorted(counts.items())
+        for tag, number in in_slices(sorted(counts.items()))
     ]
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from gossip.common.util.slices import in_slices
 from gossip.server.api import NodeApi
 from gossip.server.commands.completion import Suggestion
 from gossip.server.commands.registry import (
@@ -50,7 +51,7 @@ def complete_line(node: NodeApi, text: str) -> list[Suggestion]:
         _complete_word(node, words, last) if words else _keep_matching(suggest_command_names(), last)
     )
     quotes = "" if words and words[0] in _UNQUOTED else "'\""
-    quoted = (_quote_suggestion(suggestion, quotes) for suggestion in suggestions)
+    quoted = (_quote_suggestion(suggestion, quotes) for suggestion in in_slices(suggestions))
     replaces = len(text) - parsed.last_word_start if is_in_word else 0
     return [replace(suggestion, replaces=replaces) for suggestion in quoted if suggestion.text]
 
@@ -154,7 +155,7 @@ def _keep_matching(suggestions: Iterable[Suggestion], word: str) -> list[Suggest
         operator = f"{typed[1][0]}="
         terms = [each for each in suggestions if each.is_tag_term]
         suggestions += [replace(each, text=each.text.replace("=", operator, 1)) for each in terms]
-    addresses = [replace(each, text=each.address) for each in suggestions if word and each.address]
+    addresses = [replace(each, text=each.address) for each in in_slices(suggestions) if word and each.address]
     matches = [each for each in (*suggestions, *addresses) if each.text.startswith(word)]
     if not matches and word.isdigit():
         addresses = [replace(each, text=each.address or each.text) for each in suggestions]

@@ -16,6 +16,7 @@ gossipd.patch()
 import gevent
 
 from gossip.core.events import StateChanged
+from gossip.core.settings import ShellSettings
 from gossip.core.wire.address import Address
 from gossip.features.shell.local import LocalShell
 from gossip.features.shell.prompt import Prompt
@@ -69,7 +70,7 @@ def _break_prompt(fake_node, args):
 
 def _main() -> int:
     fake_node = FakeNodeApi()
-    prompt = Prompt(LocalShell(fake_node), history_file=sys.argv[1])
+    prompt = Prompt(LocalShell(fake_node), ShellSettings(history=sys.argv[1], keys="emacs"))
     fake_node.on_join = lambda address: prompt.notify(f"{address} --> 7")
     gevent.spawn(gevent.sleep, 3600)  # a node always waits for its next round
     gevent.signal_handler(signal.SIGUSR1, _emit_state_change, prompt, fake_node)
