@@ -56,7 +56,7 @@ def _type_sequence(screen: Terminal, typed: str, entry: str, keys: str, mark: st
     screen.wait(lambda: (screen.prompt() or "").startswith(typed))
     if entry:
         screen.wait(lambda: any(re.match(rf" +{entry}  ", line) for line in screen.lines()))
-    screen.type(f"{keys}\r\r{mark}\r")
+    screen.type(f"{keys}\r\r\r{mark}\r")
     screen.wait_line(f"no such command: {mark};.*")
 
 
