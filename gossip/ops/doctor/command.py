@@ -54,6 +54,7 @@ from gossip.ops.doctor.checks_and_alerts import (
     check_redirects,
     confirm_checks_pass,
 )
+from gossip.ops.doctor.collectors import check_collectors
 from gossip.ops.doctor.findings import Finding, report_problem
 from gossip.ops.doctor.neighbour_table import check_neighbour_tables
 from gossip.ops.doctor.settings_files import (
@@ -398,6 +399,7 @@ def _run_tests(
         yield from check_neighbour_tables([*running.members, *running.dead])
     else:
         yield from check_receivers(settings.notify.urls, {})
+        yield from check_collectors(settings.log)
     yield from _check_disk(settings, is_service=layout.SETTINGS_FILE in sources.files)
     yield from _check_descriptor_limit(settings, running)
 
@@ -773,6 +775,8 @@ def _format_report(own: str, running: RunningNodeStatus | None, findings: Sequen
         yield f"the node runs, but a restart may fail; see the notes on {', '.join(notes)}"
     elif running is not None and running.files.warnings:
         yield f"the node runs, but an edit looks wrong; see the notes on {', '.join(notes)}"
+    elif running is None and any(finding.topic == "log" and finding.remedy for finding in findings):
+        yield f"the node can start, but cannot reach a log collector; see the notes on {', '.join(notes)}"
     elif listed:
         see = f"; see the notes on {', '.join(notes)}" if notes else ""
         count = format_count(listed, "problem", "problems")

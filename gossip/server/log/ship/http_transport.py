@@ -20,6 +20,7 @@ from gossip.core.text import describe_error, printable
 from gossip.server.log.ship import otlp
 from gossip.server.log.ship.delivery import DeliveryError, DeliveryTimeoutError, Receipt, tls_options
 from gossip.server.log.ship.formats import describe_http_api
+from gossip.server.log.ship.tcp import wait_for_refusal
 from gossip.server.net.outbound.bounded_response import RESPONSE_BYTES_MAX
 from gossip.server.net.outbound.http_client import BODY_BYTES_MAX, HttpClient
 from gossip.server.net.outbound.http_messages import (
@@ -43,6 +44,10 @@ _GRPC_PORT: Final = 4317
 _HEADER: Final = re.compile(r"""(?:-H\s*)?(["']?)(?:authorization\s*:\s*)?(.+)\1""", re.IGNORECASE)
 _USER_AND_PASSWORD: Final = re.compile(r"(?:Basic +)?([^\s:]*:.*)", re.IGNORECASE)
 _SECRETS: Final = re.compile(r"[^\s=&]{8,}")
+
+
+class _Connected(Exception):
+    """Cancels a request once its connection is established."""
 
 
 class HttpTransport:
@@ -78,6 +83,20 @@ class HttpTransport:
         if _is_otlp_receiver(self._sink, response):
             raise OSError(errno.EPROTO, f"the collector ignores this format; {_otlp_hint(self._sink)}")
         return Receipt()
+
+    def test_connection(self, timeout_s: float) -> None:
+        """Connect as `deliver` does, including the proxy and TLS, but send no request. Raises OSError."""
+
+        def cancel() -> Content:
+            wait_for_refusal(self._client.connection)
+            raise _Connected
+
+        try:
+            with suppress(_Connected):
+                tls = tls_options(self._sink)
+                self._client.request("POST", self._url, cancel, timeout_s=timeout_s, tls=tls)
+        except RequestError as error:
+            raise _transport_error(error, timeout_s, "") from error.__cause__
 
     def close(self) -> None:
         self._client.close()

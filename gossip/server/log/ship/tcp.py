@@ -91,6 +91,12 @@ def stays_open(sock: Any, seconds: float = 0.0) -> bool:
     return False
 
 
+def wait_for_refusal(sock: Any) -> None:
+    """Raise OSError if the collector promptly ends a new connection, as when it refuses a certificate."""
+    if not stays_open(sock, PROMPT_S):
+        raise closed_error(sock)
+
+
 def _is_open(sock: Any) -> bool:
     """Read once without blocking. Unlike `dial.is_open`, raise a TLS alert."""
     try:

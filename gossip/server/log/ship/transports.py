@@ -35,7 +35,7 @@ _TLS_REFUSAL_S: Final = 2.0  # how long a collector may take to refuse the clien
 
 
 def create_transport(sink: Sink) -> SinkTransport:
-    """Return the transport for a remote sink, other than one that needs a `ConfirmedStream`."""
+    """Return the transport for a remote sink. A TCP sink is treated as if it had `confirm=sent`."""
     transport = sink.scheme.transport
     assert transport != "local"
     match transport:
@@ -95,11 +95,14 @@ class StreamTransport(_SocketTransport):
     connection therefore counts only if the connection stays open afterwards.
     """
 
+    refusal_due_at = 0.0  # monotonic; the end of that wait
+
     def deliver(self, payload: Sequence[bytes], timeout_s: float | None = None) -> Receipt:
         """Send an encoded batch within `timeout_s`, and wait for a possible refusal. Raises OSError."""
         known = self._sock
         receipt = super().deliver(payload, timeout_s)
         if self._sink.is_tls and self._sock is not known:
+            self.refusal_due_at = monotonic() + _TLS_REFUSAL_S
             self._require_open(_TLS_REFUSAL_S)
         return receipt
 
@@ -170,16 +173,21 @@ class UnixTransport(_SocketTransport):
     def _send(self, payload: Sequence[bytes]) -> None:
         """Connect for each batch, because a restarted daemon has a new socket at the same path."""
         try:
-            if self._connect(socket.SOCK_DGRAM):
+            if self.connect() == socket.SOCK_DGRAM:
                 self._send_each(payload)
-            elif self._connect(socket.SOCK_STREAM):  # as in syslog-ng's unix-stream()
+            else:  # as in syslog-ng's unix-stream()
                 self._sock.sendall(b"".join(message + b"\n" for message in payload))
-            else:
-                raise OSError(errno.EPROTOTYPE, "not a syslog socket")
         finally:
             self.close()
 
-    def _connect(self, kind: int) -> bool:
+    def connect(self) -> int:
+        """Connect to the daemon, and return the type of its socket. Raises OSError."""
+        for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
+            if self._try_type(kind):
+                return int(kind)
+        raise OSError(errno.EPROTOTYPE, "not a syslog socket")
+
+    def _try_type(self, kind: int) -> bool:
         """Connect a socket of the type `kind`; return False if the daemon's socket has another type."""
         self.close()
         self._sock = socket.socket(socket.AF_UNIX, kind)

@@ -95,6 +95,11 @@ class HttpClient:
         self._proxy_failure = ""  # set while connecting directly after the proxy has failed
         self._proxy_timeout_s: float | None = None
 
+    @property
+    def connection(self) -> Any:
+        """The open socket, or None."""
+        return self._sock
+
     def request(
         self,
         method: str,
