@@ -223,7 +223,6 @@ def run_node(args: argparse.Namespace) -> int:
         from gossip.server.log.catalogue import find_shadowed_fields
 
     settings, source = _load_node_settings(args, may_wait=not args.check_config)
-    _refuse_unsecured_start(settings, args.config or ())
     warnings = [
         *args.warnings,
         *find_omitted_edits(args.config or ()),
@@ -234,6 +233,7 @@ def run_node(args: argparse.Namespace) -> int:
     if args.check_config:
         from gossip.server.check_config import check_settings
 
+        _refuse_unsecured_start(settings, args.config or ())
         headline, *details = check_settings(settings, args.config, source.loaded)
         report = [headline, *_find_sources(args, source).format_lines("--check-config"), *details]
         print_lines(map(printable, [*report, *(f"warning: {each}" for each in warnings)]))
@@ -246,6 +246,8 @@ def run_node(args: argparse.Namespace) -> int:
     if offline := find_offline_warning(source.listen_rule):
         warnings.append(offline)
     shell = not (args.no_shell or args.until_eof)
+    with run.logging_early_failure(settings, shell=shell):
+        _refuse_unsecured_start(settings, args.config or ())
     try:
         return run.run_node(
             settings,

@@ -10,15 +10,16 @@ import gc
 import os
 import signal
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
 import gevent
 
 from gossip.common.config.files import ConfigPaths
-from gossip.common.config.loader import ConfigSource, advertised_address, with_values
+from gossip.common.config.loader import ConfigError, ConfigSource, advertised_address, with_values
+from gossip.common.config.sinks import needs_spool
 from gossip.common.util.disk import limit_disk_waits
 from gossip.common.util.program import program_command
 from gossip.common.util.system import raise_open_files_limit
@@ -43,6 +44,7 @@ from gossip.server.log.logger import EventLog, NodeLog, create_event_log
 from gossip.server.log.queued_stream import QueuedStream, queue_standard_error
 from gossip.server.log.router import CLOSE_S, CONFIRM_LAST_S, LogRouter, find_terminal_levels, open_log_router
 from gossip.server.log.writer import LogOpenError
+from gossip.server.net.server import parse_listen_address, try_binding
 from gossip.server.problems.own_problems import describe_exposed_key, describe_open_node
 from gossip.server.problems.security import find_exposed_keys, find_security_problems, is_open_to_all
 from gossip.server.reload_steps import Participant, SettingsUpdate
@@ -55,6 +57,7 @@ if TYPE_CHECKING:
     from gossip.features.web.site import WebSite
 
 PrintLine = Callable[[str], None]
+_START_ERRORS = (ConfigError, LogOpenError, OSError, SnapshotStoreError, StartError)
 
 
 def run_node(
@@ -72,7 +75,8 @@ def run_node(
     `reread` loads the settings for a reload. If the node stops because its IP is outdated, the program starts
     again in this process, and the call does not return. Raises the errors of `prepare_start`.
     """
-    warnings = [printable(text) for text in (*warnings, *prepare_start(settings))]
+    with logging_early_failure(settings, shell=shell):
+        warnings = [printable(text) for text in (*warnings, *prepare_start(settings))]
     if is_embedded and has_program_ended():
         return 0
     address_watch = AddressWatch(reread)
@@ -80,7 +84,8 @@ def run_node(
         load_tls, settings.tls, advertised_address(settings), lambda _: None, allow_invalid_dates=True
     )
     try:
-        claim = claim_data_directory(settings, get_tls)  # before the log opens the spool
+        with logging_early_failure(settings, shell=shell):
+            claim = claim_data_directory(settings, get_tls)  # before the log opens the spool
     except SnapshotStoreError as error:
         print_error(error)
         return 1
@@ -105,6 +110,18 @@ def run_node(
     )
     address_watch.restart_if_moved()
     return status
+
+
+@contextmanager
+def logging_early_failure(settings: Settings, *, shell: bool) -> Iterator[None]:
+    """Log an error of a step that precedes the opening of the log as `start_failed`, and raise it again."""
+    try:
+        yield
+    except _START_ERRORS as error:
+        from gossip.process.failed_start import log_early_failure
+
+        log_early_failure(error, settings, shell=shell)
+        raise
 
 
 def run_daemons(
@@ -135,18 +152,27 @@ def run_daemons(
     at_terminal = shell and has_terminal and sys.stdout.isatty()
     shell = shell and not _is_in_background()
     above_prompt = PromptLogSink() if at_terminal and shell else None
+    no_shell = not (shell or at_terminal)
     started: list[Daemon] = []
     with ExitStack() as until_exit, ExitStack() as opened:
         stderr = opened.enter_context(queue_standard_error())
         try:
-            router = open_log_router(
-                settings,
-                no_shell=not (shell or at_terminal),
-                at_terminal=at_terminal,
-                above_prompt=above_prompt,
-                rotates_log_file=rotates_log_file,
-            )
-            log = _open_event_log(opened, router, settings)
+            with logging_early_failure(settings, shell=not no_shell):
+                router = open_log_router(
+                    settings,
+                    no_shell=no_shell,
+                    at_terminal=at_terminal,
+                    above_prompt=above_prompt,
+                    rotates_log_file=rotates_log_file,
+                    lock_wait_s=_choose_spool_wait_s(settings),
+                )
+        except LogOpenError as error:
+            opened.close()
+            print_error(error)
+            return 1
+        router.may_rotate = False  # only the port shows that this is no second copy of a running node
+        log = _open_event_log(opened, router, settings, started)
+        try:
             _warn(log, settings, {text: ConfigWarning(text) for text in warnings})
             daemons = build(log)
             first = daemons[0]
@@ -156,10 +182,15 @@ def run_daemons(
                 opened.callback(daemon.features.close)
                 wiring.open_checks(daemon, daemon.config.current)
             _start_daemons(daemons, started)
+            router.may_rotate = True
             first_log = log.bind(str(first.address))
             settings = _open_features(first, settings, first_log, router, open_site, until_eof=until_eof)
-        except (LogOpenError, SnapshotStoreError, StartError) as error:
-            return _abort_start(error, started, opened)
+        except _START_ERRORS as error:
+            _abort_start(error, settings, log, router, started, opened, shell=not no_shell)
+            if not isinstance(error, SnapshotStoreError | StartError):
+                raise
+            print_error(error)  # no node runs any more, so this may wait for the terminal
+            return 1
         # The nodes shut down first, so that the servers can answer "it is stopping" until the end.
         opened.callback(_shut_down, started)
         gc.freeze()  # later collections skip the objects created at start-up
@@ -179,9 +210,25 @@ def run_daemons(
     return max(daemon.exit_status for daemon in daemons)
 
 
-def _open_event_log(opened: ExitStack, router: LogRouter, settings: Settings) -> EventLog:
-    """Return a log that writes to `router`. Both are closed with `opened`."""
-    opened.callback(router.close, CLOSE_S, CONFIRM_LAST_S)
+def _choose_spool_wait_s(settings: Settings) -> float:
+    """Return how long to wait for a locked spool. A node that stops frees its port first, and then ships."""
+    if needs_spool(settings.log.sinks):
+        with suppress(OSError):
+            try_binding(*parse_listen_address(settings.node.listen))
+            return settings.node.shutdown_s
+    return 0.0
+
+
+def _open_event_log(
+    opened: ExitStack, router: LogRouter, settings: Settings, started: Sequence[Daemon]
+) -> EventLog:
+    """Return a log that writes to `router`. Both are closed with `opened`, after the `started` nodes."""
+
+    def close_router() -> None:
+        ship_by = started[0].shutdown_deadline if started else None
+        router.close(CLOSE_S, CONFIRM_LAST_S, ship_by)
+
+    opened.callback(close_router)
     log = create_event_log(router, settings.log, has_destination=router.has_destination)
     opened.callback(log.close)
     return log
@@ -206,13 +253,24 @@ def _open_features(
     return settings
 
 
-def _abort_start(error: Exception, started: Sequence[Daemon], opened: ExitStack) -> int:
-    """Stop what has been started, print `error` and return the exit status."""
+def _abort_start(
+    error: Exception,
+    settings: Settings,
+    log: EventLog,
+    router: LogRouter,
+    started: Sequence[Daemon],
+    opened: ExitStack,
+    *,
+    shell: bool,
+) -> None:
+    """Log `error`, and stop what has been started."""
+    from gossip.process.failed_start import log_failure, send_to_collectors
+
+    lines = log_failure(error, settings, log, router, shell=shell)
     for daemon in started:  # `node_stopped` reports the exit status
         daemon.supervisor.exit_status = 1
     opened.close()
-    print_error(error)  # no node runs any more, so this may wait for the terminal
-    return 1
+    send_to_collectors(settings, lines)
 
 
 def _warn(log: EventLog, settings: Settings, warnings: Mapping[str, Event | None]) -> None:

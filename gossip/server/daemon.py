@@ -149,6 +149,7 @@ class Daemon:
         ]
         self._host_watchers: list[Callable[[Event], None]] = []
         self._is_down = False
+        self.shutdown_deadline: float | None = None  # monotonic; set by `shut_down`
         self._announces_leave = True
         self.allows_final_leave = False  # for the node of a program; a host is always expected back
 
@@ -265,7 +266,7 @@ class Daemon:
         self._is_down = True
         self.stopping.set()
         shutdown_s = self._settings.current.node.shutdown_s
-        deadline = time.monotonic() + shutdown_s
+        deadline = self.shutdown_deadline = time.monotonic() + shutdown_s
         save_s = min(1.0, shutdown_s / 4) if self._snapshot_writer is not None else 0.0
         if self.notifier is not None:
             self.notifier.finish(shutdown_s / 2)

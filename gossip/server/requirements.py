@@ -113,6 +113,11 @@ def create_own_directories(settings: Settings) -> None:
             call_disk(directory, partial(make_private_directory, directory))
 
 
+def is_own_directory(settings: Settings, path: str) -> bool:
+    """Return whether a start needs a directory at `path`."""
+    return any(each.is_relative_to(_absolute(path)) for each in _list_own_directories(settings))
+
+
 def _check(setting: str, value: str, find_problem: Callable[[str], str], target: str = "") -> Iterator[str]:
     """Yield the line for the problem that `find_problem` finds with `target`, by default the `value`."""
     try:

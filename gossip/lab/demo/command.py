@@ -37,7 +37,7 @@ from gossip.lab.demo.lie_monitor import LieMonitor, report_lies_forever
 from gossip.lab.demo.node import DemoNode
 from gossip.lab.demo.site import DemoSite, register_demo_commands
 from gossip.process.banner import join_command, web_ui_url
-from gossip.process.run import PrintLine, run_daemons
+from gossip.process.run import PrintLine, logging_early_failure, run_daemons
 from gossip.server.check_config import StartFaultsError, prepare_start
 from gossip.server.daemon import Daemon
 from gossip.server.log.logger import EventLog
@@ -68,13 +68,15 @@ def run_demo(
     if refused:
         raise ConfigError(f"demo --liars {liars}: expected {refused}")
     demo = _Demo(settings, reread, nodes, liars, change_every_s)
+    with logging_early_failure(demo.node_settings[0], shell=True):
+        warnings = prepare_start(demo.node_settings[0])
     return run_daemons(
         demo.node_settings[0],
         demo.build,
         demo.format_banner,
         shell=True,
         rotates_log_file=reread.loaded.rotates_log_file,
-        warnings=prepare_start(demo.node_settings[0]),
+        warnings=warnings,
         narrate=demo.narrate,
         open_site=demo.open_site,
     )

@@ -296,6 +296,12 @@ class ParentProgramExited(Event, name="program_gone", module="process", level="w
     """
 
 
+class StartFailed(Event, name="start_failed", module="process", level="error"):
+    """The process could not start, and exits. A node that already runs at this address is not affected."""
+
+    reason: str
+
+
 class NodeStopped(Event, name="node_stopped", module="process"):
     """The node has shut down."""
 

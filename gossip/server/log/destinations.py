@@ -109,10 +109,12 @@ class LogFile(DescriptorDestination):
         path: str | os.PathLike[str],
         settings: LogSettings | None = None,
         now: Callable[[], float] = time.time,
+        may_rotate: Callable[[], bool] = lambda: True,
     ) -> None:
         self._path = Path(path).expanduser()
         self._settings = settings
         self._now = now
+        self._may_rotate = may_rotate
         self._fd = -1
         self._is_stale = False
         self.is_regular = True
@@ -187,7 +189,7 @@ class LogFile(DescriptorDestination):
 
     def _prepare_write(self, size: int) -> None:
         """Rotate the file if it is too old, or if `size` more bytes would not fit."""
-        if self._limits is None:
+        if self._limits is None or not self._may_rotate():
             return
         now = self._now()
         written = os.fstat(self._fd).st_size

@@ -13,7 +13,8 @@ import os
 import stat
 import sys
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
@@ -66,6 +67,7 @@ class LogRouter:
         self, default: Sink | None, above_prompt: LineSink | None, *, rotates_log_file: bool
     ) -> None:
         self.render_dropped: Callable[[int], bytes] | None = None
+        self.may_rotate = True  # false while the files may be those of another process with this address
         self._default = default
         self._above_prompt = above_prompt
         self._rotates_log_file = rotates_log_file
@@ -106,12 +108,37 @@ class LogRouter:
                     destination.write(line if keeps_marks else line.removeprefix(VERBOSE_MARK))
                     break
 
-    def prepare(self, settings: Settings) -> None:
-        """Open the destinations in `settings` that are not open yet. Raises LogOpenError."""
-        log = settings.log
+    @contextmanager
+    def recording(self) -> Iterator[Sequence[bytes]]:
+        """Yield a list that gets a copy of each line written within the block, which must not yield."""
+        recorder = _RecordingSink()
+        routes = self._routes
+        self._routes = [*routes, _Route(recorder, {"debug"}, keeps_marks=True)]
+        try:
+            yield recorder.lines
+        finally:
+            self._routes = routes
+
+    def _list_sinks(self, log: LogSettings) -> list[tuple[str, Sink]]:
         sinks = list_sinks(log)
         if not sinks and self._default is not None:
-            sinks = [("log.file", self._default)]
+            return [("log.file", self._default)]
+        return sinks
+
+    def open_remaining(self, log: LogSettings, skip: Callable[[str], bool]) -> None:
+        """After a failed start, route to the streams and files that can be opened, except paths to `skip`."""
+        for key, sink in self._list_sinks(log):
+            if sink.is_local and not (sink.kind == "file" and skip(sink.target)):
+                with suppress(LogOpenError, ValueError):  # ValueError: a NUL in the path
+                    self._routes = [*self._routes, _Route(self._open_local(key, sink, log), {sink.level})]
+
+    def prepare(self, settings: Settings, lock_wait_s: float = 0.0) -> None:
+        """Open the destinations in `settings` that are not open yet. Raises LogOpenError.
+
+        If another process holds the spool, wait at least `lock_wait_s` for it.
+        """
+        log = settings.log
+        sinks = self._list_sinks(log)
         routes = []
         if self._above_prompt is not None and (levels := find_terminal_levels(log)):
             routes.append(
@@ -122,7 +149,7 @@ class LogRouter:
                 routes.append(_Route(self._open_local(key, sink, log), {sink.level}))
         remote = [sink for _, sink in sinks if not sink.is_local]
         if remote:
-            collectors = self._open_collectors(settings, remote)
+            collectors = self._open_collectors(settings, remote, lock_wait_s)
             collectors.prepare(remote)
             routes.append(_Route(collectors.writer, {sink.level for sink in remote}, keeps_marks=True))
         self._prepared = routes, remote
@@ -163,7 +190,8 @@ class LogRouter:
             line_format = choose_line_format(log_format, fd)
             try:
                 destination, is_on_disk = call_disk(
-                    sink.target, partial(_open_destination, sink, log if rotates else None)
+                    sink.target,
+                    partial(_open_destination, sink, log if rotates else None, lambda: self.may_rotate),
                 )
                 writer = LogWriter(
                     destination,
@@ -181,13 +209,14 @@ class LogRouter:
             self._local[output] = writer
         return self._local[output]
 
-    def _open_collectors(self, settings: Settings, sinks: Sequence[Sink]) -> Collectors:
+    def _open_collectors(self, settings: Settings, sinks: Sequence[Sink], lock_wait_s: float) -> Collectors:
         """Open the spool, unless it is open. Raises LogOpenError."""
         if self._collectors is None:
             from gossip.server.log.ship.collectors import Collectors
 
             # A node that has just been stopped may still hold the spool, while it waits for a confirmation.
-            lock_wait_s = CLOSE_S + CONFIRM_LAST_S if any(each.is_confirmed_stream for each in sinks) else 0.0
+            if any(each.is_confirmed_stream for each in sinks):
+                lock_wait_s = max(lock_wait_s, CLOSE_S + CONFIRM_LAST_S)
             self._collectors = Collectors(spool_directory(settings), settings, sinks, lock_wait_s)
             if self._closed_collectors is not None:
                 self._collectors.keep_backlogs(self._closed_collectors)
@@ -228,32 +257,46 @@ class LogRouter:
         """Return the current progress of each remote sink."""
         return [shipper.view() for shipper in self._shippers]
 
-    def close(self, timeout_s: float, confirm_s: float = 0.0) -> None:
+    def close(self, timeout_s: float, confirm_s: float = 0.0, ship_by: float | None = None) -> None:
         """Write and ship pending lines for up to `timeout_s`, then stop. The next start ships the rest.
 
-        A TCP sink that has sent everything gets up to `confirm_s` more for the confirmation.
+        A TCP sink that has sent everything gets up to `confirm_s` more for the confirmation. A sink that
+        makes progress with a backlog may continue until the monotonic time `ship_by`.
         """
         with self._lock:
             deadline = time.monotonic() + timeout_s
             _close_writers(self._writers, timeout_s)
             if self._collectors is not None:
-                self._collectors.close(deadline, confirm_s)
+                self._collectors.close(deadline, confirm_s, ship_by)
 
     def _render_drop_report(self, count: int) -> bytes:
         assert self.render_dropped is not None, "the log that writes to it sets this"
         return self.render_dropped(count)
 
 
-def _open_destination(sink: Sink, limits: LogSettings | None) -> tuple[LogFile | int, bool]:
+def _open_destination(
+    sink: Sink, limits: LogSettings | None, may_rotate: Callable[[], bool]
+) -> tuple[LogFile | int, bool]:
     """Return a local sink's file or descriptor, and whether that is a regular file. Raises OSError."""
     if (fd := sink.stream_fd) is not None:
         return os.dup(fd), stat.S_ISREG(os.fstat(fd).st_mode)
-    file = LogFile(sink.target, limits)
+    file = LogFile(sink.target, limits, may_rotate=may_rotate)
     return file, file.is_regular
 
 
 def _close_writers(writers: Sequence[LogWriter], timeout_s: float) -> None:
     gevent.joinall([gevent.spawn(writer.close, timeout_s) for writer in writers], raise_error=True)
+
+
+class _RecordingSink:
+    """A LineSink that keeps its lines."""
+
+    def __init__(self) -> None:
+        self.render_dropped: Callable[[int], bytes] | None = None  # unused: `write` accepts every line
+        self.lines: list[bytes] = []
+
+    def write(self, line: bytes) -> None:
+        self.lines.append(line)
 
 
 class _ReformattingSink:
@@ -276,6 +319,7 @@ def open_log_router(
     at_terminal: bool,
     above_prompt: LineSink | None,
     rotates_log_file: bool = False,
+    lock_wait_s: float = 0.0,
 ) -> LogRouter:
     """Open the destinations in `log.file` and `log.sinks`. Raises LogOpenError.
 
@@ -291,7 +335,7 @@ def open_log_router(
         default = Sink("stdout" if no_shell else "stderr")
     router = LogRouter(default, above_prompt, rotates_log_file=rotates_log_file)
     try:
-        router.prepare(settings)
+        router.prepare(settings, lock_wait_s)
         router.switch()
     finally:
         router.settle()

@@ -71,5 +71,6 @@ MOMENTARY_EVENTS: Final[Mapping[str, str]] = {
     "hook_state_damaged": "the next snapshot replaces it",
     "snapshot_damaged": "the node writes a new snapshot, and `doctor` lists the damaged file",
     "spool_damaged": "the node ships the other files, and `doctor` lists the damaged file",
+    "start_failed": "the process exits",
     "tls_names_unanswered": "only this host's own lookup failed; each peer resolves the names itself",
 }

@@ -24,7 +24,7 @@ function withDeaths(lines) {
     const { ts, event, node, member } = line;
     all.push(line);
     if (event === "listener_started") lives.delete(node);
-    else lives.add(node);
+    else if (event !== "start_failed") lives.add(node);
     if (isDeath(line) && here.has(member) && !lives.has(member)) all.push({ ts, event: "node_stopped", node: member, exit_status: 1 });
   }
   return all.reverse();

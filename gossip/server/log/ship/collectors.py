@@ -17,12 +17,13 @@ import gevent
 from gossip.common.config.loader import advertised_address
 from gossip.common.config.sinks import Sink, sink_display_name
 from gossip.core.settings import Settings
-from gossip.server.log.ship.shipper import Shipper
+from gossip.server.log.ship.shipper import Deadlines, Shipper
 from gossip.server.log.ship.spool import Spool, SpoolPosition, adopt_former_spools, remove_stale_offsets
 from gossip.server.log.ship.stream_shipper import create_shipper
 from gossip.server.log.writer import LogWriter
 
 _LINGER_S: Final = 0.02  # batches writes to the spool; `kill -9` loses at most this much of the log
+_LAST_ATTEMPT_MIN_S: Final = 0.25  # even if the leave has used up `node.shutdown_s`
 
 
 class _RemovedSink(NamedTuple):
@@ -103,7 +104,9 @@ class Collectors:
         if working := [each for each in removed if not each.is_retrying]:
             deadline = time.monotonic() + timeout_s
             self.writer.wait_until_written(timeout_s)
-            _finish(working, deadline)
+            for shipper in working:
+                shipper.finish(Deadlines(deadline, deadline, deadline))
+            _wait_until_finished(working)
         for shipper in (*unused, *removed):
             shipper.close()
         self.shippers = [each for each in self.shippers if each not in removed]
@@ -116,9 +119,19 @@ class Collectors:
         self._readers = [*self.shippers, *(_RemovedSink(each.sink, each.saved_position) for each in stopped)]
         return [each.view().name for each in removed]
 
-    def close(self, deadline: float, confirm_s: float = 0.0) -> None:
-        """Ship until the monotonic `deadline`, then stop and unlock the spool. Close `writer` first."""
-        _finish(self.shippers, deadline, confirm_s)
+    def close(self, deadline: float, confirm_s: float = 0.0, ship_by: float | None = None) -> None:
+        """Ship the backlog, then stop and unlock the spool. Close `writer` first. Times are monotonic.
+
+        Sinks may make progress until `ship_by`. A sink that was working has until `deadline` in any case, and
+        `confirm_s` more for a TCP confirmation, or a low `node.shutdown_s` would cause duplicates.
+        """
+        ship_by = deadline if ship_by is None else max(ship_by, time.monotonic() + _LAST_ATTEMPT_MIN_S)
+        for shipper in self.shippers:
+            if shipper.is_retrying:
+                shipper.finish(Deadlines(0.0, ship_by, ship_by))
+            else:
+                shipper.finish(Deadlines(deadline, ship_by, deadline + confirm_s))
+        _wait_until_finished(self.shippers)
         for shipper in (*self.shippers, *self._prepared):
             shipper.close()
         self.spool.release()
@@ -132,10 +145,5 @@ class Collectors:
             shipper.on_spool_grown()
 
 
-def _finish(shippers: Collection[Shipper], deadline: float, confirm_s: float = 0.0) -> None:
-    """Wait until all is shipped. A TCP sink that has sent all by `deadline` gets `confirm_s` more."""
-    for shipper in shippers:
-        shipper.finish(deadline + confirm_s)
-    greenlets = [shipper.greenlet for shipper in shippers if shipper.greenlet is not None]
-    gevent.joinall(greenlets, timeout=max(0.0, deadline - time.monotonic()))
-    gevent.joinall([each.greenlet for each in shippers if each.is_confirming], timeout=confirm_s)
+def _wait_until_finished(shippers: Collection[Shipper]) -> None:
+    gevent.joinall([gevent.spawn(each.wait_until_finished) for each in shippers])

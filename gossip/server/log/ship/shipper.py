@@ -9,6 +9,7 @@
 - Every refused or lost event is counted and logged.
 - The batch size is halved after a timeout and grows slowly after a fast success, so that a slow collector
   finishes a batch before it is sent again.
+- A stop skips one retry delay. Shipping then continues until it fails or stalls, or the time is up.
 - A native thread reads the files and encodes the batches; the gevent hub only sends.
 """
 
@@ -57,11 +58,13 @@ from gossip.server.log.ship.spool import (
     offset_path,
     save_offset,
 )
+from gossip.server.log.ship.transports import StreamTransport
 from gossip.server.log.sink_levels import is_wanted, select_lines
 from gossip.server.log.worker_thread import WorkerThread
 
 _LOOKAHEAD_LINES: Final = 10_000
 _KILL_S: Final = 0.1
+_STALL_S: Final = 0.8  # a node that stops gives up on a collector after this time without progress
 _SHIPPING_EVENTS: Final = frozenset(
     {"shipping_failed", "shipping_resumed", "event_refused", "batch_partly_refused", "collector_warned"}
 )
@@ -87,6 +90,14 @@ class Batch(NamedTuple):
     def oldest_s(self) -> float:
         """The Unix time of the first event, or 0 if it has none."""
         return parse_timestamp_ns(parse_event_header(self.events[0]).ts) / 1e9
+
+
+class Deadlines(NamedTuple):
+    """The monotonic times that limit a shipper's last deliveries."""
+
+    wait_until: float  # even without progress
+    ship_by: float  # while the collector accepts batches
+    confirm_by: float  # for the confirmation of a TCP sink that has sent everything
 
 
 class ShipperView(Struct, frozen=True):
@@ -148,10 +159,12 @@ class Shipper:
         self._last_warning = ""
         self._failure_reason: str | None = None  # as last reported
         self._offset_failures = CauseLog[Event](lambda event: self._emit(event))
-        self._is_idle = self._closing = False
+        self._is_idle = False
         self._save_error = ""
-        self._confirm_by = 0.0
-        self.is_confirming = False  # finishing: everything is sent, and only the confirmation is missing
+        self._closing = Flag()
+        self._deadlines = Deadlines(0.0, 0.0, 0.0)
+        self._progress_at = 0.0  # monotonic
+        self._last_attempts = 2  # once closing: the current attempt, and one more
         self._oldest_s = time.time()
         self._rng = Random()
         self._wake = Flag()
@@ -179,14 +192,24 @@ class Shipper:
             self._is_idle = False
             self._wake.set()
 
-    def finish(self, confirm_by: float) -> None:
-        """Make the greenlet exit once it has shipped the whole spool. Does not wait.
-
-        The greenlet waits for no confirmation that is due after the monotonic time `confirm_by`.
-        """
-        self._confirm_by = confirm_by
-        self._closing = True
+    def finish(self, deadlines: Deadlines) -> None:
+        """Make the greenlet exit once it has shipped the whole spool, or has failed to. Does not wait."""
+        self._deadlines = deadlines
+        self._progress_at = time.monotonic()
+        self._closing.set()
         self._wake.set()
+
+    def wait_until_finished(self) -> None:
+        """After `finish`, block until the greenlet has exited, has stalled or is out of time."""
+        while self.greenlet and (left_s := self._give_up_at - time.monotonic()) > 0:
+            self.greenlet.join(left_s)
+
+    @property
+    def _give_up_at(self) -> float:
+        busy_until = self._progress_at
+        if isinstance(self._transport, StreamTransport):
+            busy_until = max(busy_until, self._transport.refusal_due_at)
+        return max(self._deadlines.wait_until, min(busy_until + _STALL_S, self._deadlines.ship_by))
 
     def close(self) -> None:
         """Stop immediately. Events that were not accepted stay in the spool."""
@@ -215,12 +238,12 @@ class Shipper:
 
     def _run(self) -> None:
         """Ship batches until finished, waiting up to `log.batch_wait_s` for each batch to fill."""
-        while True:
+        while self._last_attempts:
             self._wake.clear()
             if self.position.byte < self._spool.end.byte:
                 self._wait_for_batch()
                 self._ship_batch()
-            elif self._closing:
+            elif self._closing.is_set():
                 return
             else:
                 self._is_idle = True
@@ -232,7 +255,7 @@ class Shipper:
         return self.position
 
     def _wait_for_batch(self) -> None:
-        if not self._closing and not self._failures and not self._has_full_batch():
+        if not self._closing.is_set() and not self._failures and not self._has_full_batch():
             self._wake.wait(self._settings.batch_wait_s)
 
     def _has_full_batch(self) -> bool:
@@ -478,6 +501,7 @@ class Shipper:
     def _advance_to(self, position: SpoolPosition) -> None:
         """Move and save the sink's position. A failure to save is logged; shipping continues."""
         self.position = position
+        self._progress_at = time.monotonic()
         self._tries = 0
         self._lookahead_level = max(0, self._lookahead_level - 2)
         offset = SinkOffset(self._name, *position, dropped=self._dropped, refused=self._refused)
@@ -504,7 +528,8 @@ class Shipper:
     def _back_off(self, failure: OSError, *, should_log: bool = True) -> None:
         """Count a failure and sleep before the retry, at least as long as the collector's Retry-After.
 
-        A failure is reported only if its reason has changed, because the log itself is shipped.
+        A failure is reported only if its reason has changed, because the log itself is shipped. `finish`
+        ends the sleep.
         """
         self._failures += 1
         self._retries += 1
@@ -515,7 +540,9 @@ class Shipper:
             self._emit(daemon_events.ShippingFailed(self._name, reason))
         after_s = failure.retry_after_s if isinstance(failure, DeliveryError) else 0.0
         wait_s = backoff_s(self._settings.retry_base_s, self._failures - 1, self._settings.retry_max_s)
-        gevent.sleep(max(full_jitter(wait_s, self._rng), after_s))
+        is_closing = self._closing.wait(max(full_jitter(wait_s, self._rng), after_s))
+        if is_closing and should_log:  # the few tries that single out a rejected event do not count
+            self._last_attempts -= 1
 
 
 def _release_frames(error: BaseException | None) -> None:

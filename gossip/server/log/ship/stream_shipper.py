@@ -16,12 +16,15 @@ import time
 from contextlib import suppress
 from typing import NamedTuple
 
+import gevent
+from gevent.util import wrap_errors
+
 from gossip.common.config.sinks import Sink
 from gossip.core.settings import LogSettings
 from gossip.server.log.ship.confirmed_stream import ConfirmedStream
 from gossip.server.log.ship.delivery import DeliveryTimeoutError
 from gossip.server.log.ship.reset_survey import ResetSurvey
-from gossip.server.log.ship.shipper import Batch, Shipper
+from gossip.server.log.ship.shipper import Batch, Deadlines, Shipper
 from gossip.server.log.ship.spool import Spool, SpoolPosition
 from gossip.server.log.ship.tcp import PROMPT_S
 from gossip.server.log.ship.transports import create_transport
@@ -58,10 +61,17 @@ class StreamShipper(Shipper):
         self._window = sys.maxsize  # events per connection
         self._lifted_for = self.position  # the end of the backlog when the limit was last lifted
         self._was_closed_early = False  # the last failure may come from a load balancer without a collector
+        self._is_confirming = False  # closing: everything is sent, and only the confirmation is missing
 
-    def finish(self, confirm_by: float) -> None:
+    def finish(self, deadlines: Deadlines) -> None:
         self._resets.cut_short()
-        super().finish(confirm_by)
+        if self.is_retrying:
+            self._window = sys.maxsize  # there is time for only one connection
+        super().finish(deadlines)
+
+    @property
+    def _give_up_at(self) -> float:
+        return self._deadlines.confirm_by if self._is_confirming else super()._give_up_at
 
     @property
     def _unsent(self) -> SpoolPosition:
@@ -70,12 +80,12 @@ class StreamShipper(Shipper):
 
     def _run(self) -> None:
         """Send and confirm batches until finished. What is then unconfirmed is resent at the next start."""
-        while True:
+        while self._last_attempts:
             self._wake.clear()
             is_waiting = bool(self._current or self._previous)
             due_in_s = self._stream.due_at - time.monotonic() if is_waiting else None
             try:
-                if self._closing and self._unsent.byte >= self._spool.end.byte:
+                if self._closing.is_set() and self._unsent.byte >= self._spool.end.byte:
                     self._confirm_last()
                     return
                 if due_in_s is not None and due_in_s <= 0:
@@ -99,9 +109,8 @@ class StreamShipper(Shipper):
 
     def _send_batch(self) -> None:
         """Read the next batch and write it to the connection. Raises OSError."""
-        if self._was_closed_early:
-            self._stream.probe(self._settings.ship_timeout_s)
-            self._was_closed_early = False
+        if self._was_closed_early and not self._closing.is_set():
+            self._probe()
         start = self._unsent
         size = min(self._batch_size, self._room())
         batch = self._thread.call(lambda: self._read_batch(start, size))
@@ -119,6 +128,20 @@ class StreamShipper(Shipper):
             self._oldest_s = batch.oldest_s or self._oldest_s
         self._add_unconfirmed(batch)
         self._stream.deliver(batch.payload, self._settings.ship_timeout_s)
+        self._progress_at = time.monotonic()
+
+    def _probe(self) -> None:
+        """Try an empty connection, but abandon it if the node stops and needs the time. Raises OSError."""
+        probe = gevent.spawn(wrap_errors(OSError, self._stream.probe), self._settings.ship_timeout_s)
+        try:
+            gevent.wait([probe, self._closing], count=1)
+        finally:
+            if not probe.ready():
+                probe.kill()
+                self._stream.close()
+        if isinstance(outcome := probe.get(), OSError):
+            raise outcome
+        self._was_closed_early = isinstance(outcome, gevent.GreenletExit)
 
     def _pass_over(self, end: SpoolPosition) -> None:
         """Skip lines that the sink's level excludes. They are settled with the events before them."""
@@ -167,10 +190,11 @@ class StreamShipper(Shipper):
         """Confirm all events before the node stops, unless that would take too long or fails."""
         if not (self._previous or self._current):
             return
-        if self._stream.due_at > self._confirm_by:
+        # A load balancer that still has no collector would take seconds to show that.
+        if self._was_closed_early or self._stream.due_at > self._deadlines.confirm_by:
             self._stream.flush(self._settings.ship_timeout_s)
             return
-        self.is_confirming = True
+        self._is_confirming = True
         with suppress(OSError):
             if self._stream.finish(self._settings.ship_timeout_s):
                 for confirmed in filter(None, (self._previous, self._current)):

@@ -1,0 +1,69 @@
+"""Log why a start has failed, to every destination that still works.
+
+The process may be a second copy of a running node, and may not have a spool. So it rotates no file here, and
+sends the event straight to the collectors. Starting the shippers instead would delay the exit by the seconds
+that a TCP confirmation takes.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from typing import Final
+
+import gevent
+
+from gossip.common.config.sinks import Sink, list_sinks
+from gossip.common.util.program import adapt_commands
+from gossip.core.settings import Settings
+from gossip.server.log.daemon_events import StartFailed
+from gossip.server.log.logger import EventLog, create_event_log
+from gossip.server.log.router import CLOSE_S, LogRouter
+from gossip.server.log.sink_levels import select_lines
+from gossip.server.requirements import is_own_directory
+
+_SEND_S: Final = 0.8
+
+
+def log_failure(
+    error: Exception, settings: Settings, log: EventLog, router: LogRouter, *, shell: bool
+) -> Sequence[bytes]:
+    """Log `start_failed`, and return the lines for `send_to_collectors`. Never blocks."""
+    if shell and not list_sinks(settings.log):
+        return ()  # the default log is then standard error, which gets the cause as a sentence
+    reason = adapt_commands(str(error))
+    with router.recording() as lines:
+        log.bind(settings.node.advertise or settings.node.listen).emit(StartFailed(reason))
+    return lines
+
+
+def log_early_failure(error: Exception, settings: Settings, *, shell: bool) -> None:
+    """Log `start_failed` for a process that has no open log."""
+    router = LogRouter(Sink("stdout"), None, rotates_log_file=False)
+    router.may_rotate = False
+    # A log file in place of the data directory would also keep the corrected settings from starting.
+    router.open_remaining(settings.log, skip=lambda path: is_own_directory(settings, path))
+    lines = log_failure(error, settings, create_event_log(router, settings.log), router, shell=shell)
+    send_to_collectors(settings, lines)
+    router.close(CLOSE_S)
+
+
+def send_to_collectors(settings: Settings, lines: Sequence[bytes]) -> None:
+    """Try once, for less than a second, to send `lines` to each collector whose level admits them."""
+    attempts = [
+        gevent.spawn(_send, sink, events)
+        for _, sink in list_sinks(settings.log)
+        if not sink.is_local and (events := select_lines(lines, sink.level))
+    ]
+    gevent.joinall(attempts)
+
+
+def _send(sink: Sink, events: Sequence[bytes]) -> None:
+    from gossip.server.log.ship.formats import encode_batch
+    from gossip.server.log.ship.transports import create_transport
+
+    # `is_early`, or Loki would reject an old backlog for being too far behind these events.
+    payload = encode_batch(sink, socket.gethostname(), events, is_early=True)
+    with suppress(OSError), closing(create_transport(sink)) as transport, gevent.Timeout(_SEND_S, False):
+        transport.deliver(payload, _SEND_S)

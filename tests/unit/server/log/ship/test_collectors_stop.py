@@ -1,0 +1,124 @@
+"""A node that stops ships its backlog once more, but does not wait for a collector that is down."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+from time import monotonic
+from unittest.mock import Mock
+
+import gevent
+import pytest
+
+from gossip.server.log.ship import confirmed_stream, shipper
+from tests.support.log.collectors import ShippingLog, event_numbers
+from tests.support.log.tcp_collector import Collector, server_context, view
+from tests.support.log.web_collector import Reply, web_collectors
+from tests.support.polling import wait_until
+from tests.support.processes import HOST
+
+LONG_S = 60.0
+
+
+@pytest.fixture(autouse=True)
+def retries_only_at_the_stop(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shipper, "full_jitter", lambda *_: 3600.0)
+
+
+@pytest.fixture
+def tolerates_a_busy_host(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shipper, "_STALL_S", LONG_S)
+    monkeypatch.setattr(confirmed_stream, "_INSTANT_CLOSE_S", LONG_S)
+
+
+@pytest.fixture
+def frozen_address() -> Iterator[str]:
+    with socket.create_server((HOST, 0)) as server:
+        yield f"{HOST}:{server.getsockname()[1]}"
+
+
+def build_backlog(directory: Path, url: str) -> ShippingLog:
+    log = ShippingLog(directory, url, batch_max_events=2)
+    log.emit_numbered(6)
+    wait_until(lambda: view(log).retries and view(log).lag_events == 6, "a failure")
+    return log
+
+
+def stop(log: ShippingLog) -> None:
+    began = monotonic()
+    log.router.close(1.0, LONG_S, began + LONG_S)
+    assert monotonic() - began < LONG_S / 3
+
+
+@pytest.mark.usefixtures("tolerates_a_busy_host")
+def test_a_backlog_is_shipped_despite_the_retry_delay_and_for_over_a_second(tmp_path: Path) -> None:
+    with web_collectors() as start:
+        collector = start(Reply(503))
+        log = build_backlog(tmp_path, f"http://{collector.address}/")
+        collector.reply = lambda _: gevent.sleep(0.4) or Reply()
+        stop(log)
+    assert event_numbers(b"".join(each.body for each in collector.requests[1:]).splitlines()) == [*range(6)]
+    assert view(log).lag_events == 0
+
+
+@pytest.mark.usefixtures("tolerates_a_busy_host")
+def test_a_collector_that_still_fails_gets_one_attempt(tmp_path: Path) -> None:
+    with web_collectors() as start:
+        collector = start(Reply(503))
+        stop(log := build_backlog(tmp_path, f"http://{collector.address}/"))
+    assert (len(collector.requests), view(log).lag_events) == (2, 6)
+
+
+def test_the_time_limit_cuts_a_backlog_short(tmp_path: Path) -> None:
+    with web_collectors() as start:
+        collector = start(Reply(503))
+        log = build_backlog(tmp_path, f"http://{collector.address}/")
+        collector.reply = lambda _: gevent.sleep(0.4) or Reply()
+        log.router.close(1.0, LONG_S, monotonic())
+    assert view(log).lag_events > 0
+
+
+@pytest.mark.usefixtures("tolerates_a_busy_host")
+@pytest.mark.parametrize("connections_max", [None, 1])
+def test_a_tcp_collector_that_is_back_confirms_the_backlog(
+    tmp_path: Path, connections_max: int | None
+) -> None:
+    collector = Collector(connections_max)
+    with pytest.MonkeyPatch.context() as outage:
+        outage.setattr(confirmed_stream, "connect", Mock(side_effect=ConnectionRefusedError))
+        log = build_backlog(tmp_path, collector.url(confirm_s=1))
+    stop(log)
+    collector.server.stop(0)
+    assert (collector.numbers(), view(log).lag_events) == ([*range(6)], 0)
+
+
+@pytest.mark.usefixtures("tolerates_a_busy_host")
+def test_after_an_early_close_the_backlog_is_sent_but_not_awaited(tmp_path: Path) -> None:
+    balancer = Collector()
+    balancer.handle = lambda _: None
+    log = ShippingLog(tmp_path, balancer.url(confirm_s=50))
+    wait_until(lambda: log.emit_numbered(1) or view(log).retries, "a failure")
+    balancer.handle = balancer.store
+    stop(log)
+    balancer.server.stop(0)
+    assert (set(balancer.numbers()), view(log).sent) == (set(range(log.emitted)), 0)
+
+
+def test_the_wait_for_a_tls_refusal_is_no_stall(tmp_path: Path) -> None:
+    collector = Collector(ssl_context=server_context(tmp_path))
+    url = f"syslog+tls://{HOST}:{collector.server.server_port}?confirm=sent&framing=newline"
+    log = ShippingLog(tmp_path / "spool", f"{url}&ca={tmp_path}/ca.pem", batch_max_events=2)
+    log.emit_numbered(6)
+    wait_until(lambda: collector.lines, "the first batch")
+    stop(log)
+    collector.server.stop(0)
+    assert view(log).lag_events == 0
+
+
+@pytest.mark.parametrize("url", ["http://{}/", "tcp://{}?confirm_s=50", "tcp://{}?confirm_s=0"])
+def test_a_frozen_collector_does_not_hold_up_the_exit(tmp_path: Path, frozen_address: str, url: str) -> None:
+    log = ShippingLog(tmp_path, url.format(frozen_address))
+    log.emit_numbered(6)
+    stop(log)
+    assert view(log).sent == 0
