@@ -173,7 +173,7 @@ class _Claimant:
         if self._settings.log.spool_dir:
             _set_spool_aside(Path(self._settings.log.spool_dir).expanduser())
         spools = find_abandoned_spools(original.directory, self._store.address)
-        beside = [original.path.with_suffix(suffix) for suffix in (".spool", ".boot", ".tmp")]
+        beside = [original.path.with_suffix(suffix) for suffix in (".spool", ".boot", ".starting", ".tmp")]
         moved_to = set_files_aside(original.directory, [*spools, *beside, original.path])
         if original is not self._store:
             original.path.with_suffix(".lock").unlink(missing_ok=True)

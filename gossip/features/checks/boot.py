@@ -2,11 +2,13 @@
 
 A reboot also restarts the services, so their earlier health says nothing. A restart of gossipd alone leaves
 them running. The node therefore records, in a file beside its snapshot, the boot in which all of its health
-checks have passed.
+checks have passed. A second file names the checks that have become starting again since then, so that a
+further restart does not put a broken service back into discovery.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
@@ -17,6 +19,7 @@ from gossip.core.wire.address import Address
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _INIT_STAT = Path("/proc/1/stat")
 _MARKER_MAX_BYTES = 1024
+_NAMES_MAX_BYTES = 65_536
 _START_TIME_FIELD = 19  # counted from the field after the program's name; see proc_pid_stat(5)
 
 
@@ -42,6 +45,27 @@ class BootMarker:
     def __init__(self, data_dir: str, address: Address) -> None:
         self._boot = identify_boot().encode() if data_dir else b""
         self._path = Path(data_dir).expanduser() / f"{address.file_name}.boot"
+        self._starting_path = self._path.with_suffix(".starting")
+        self.starting = self._read_starting()  # as last passed to `save_starting`, by any process
+
+    def _read_starting(self) -> frozenset[str]:
+        if self._boot:
+            with suppress(OSError), self._starting_path.open("rb") as file:
+                return frozenset(file.read(_NAMES_MAX_BYTES).decode(errors="replace").splitlines())
+        return frozenset()
+
+    def save_starting(self, names: Collection[str]) -> None:
+        """Record which checks are starting although the marker is set. Only a change is written."""
+        if self._boot and frozenset(names) != self.starting:
+            self.starting = frozenset(names)
+            with suppress(OSError):
+                self._write_starting()
+
+    def _write_starting(self) -> None:
+        if self.starting:
+            self._starting_path.write_text("\n".join(sorted(self.starting)), "utf-8")
+        else:
+            self._starting_path.unlink()
 
     def is_set(self) -> bool:
         """Return whether `set` was called since the host booted, by this process or an earlier one."""

@@ -9,7 +9,8 @@ host out of service discovery. Like a Kubernetes startup probe, a starting check
 failures are not reported for `health.startup_s`. An advisory check is never starting. Two more cases differ,
 because the host is already in service:
 
-- After a restart of gossipd without a reboot, a check counts as starting only once it has failed.
+- After a restart of gossipd without a reboot, a check counts as starting only once it has failed. It then
+  stays starting across further restarts.
 - A check that a reload adds is never starting, so that a bad reload cannot empty service discovery. Its first
   failure is confirmed quickly. But if the same reload removes a starting check, the new one takes its place.
 
@@ -72,6 +73,7 @@ class HealthChecker:
         self._startup_s = 0.0
         self._successes_needed: dict[str, int] = {}  # for each failing check, until it counts as healthy
         self._unproven: dict[str, str] = {}  # no success since `start`; the latest failure reason, or ""
+        self._presumed: set[str] = set()  # the unproven checks that count as passing until their first result
         self._all_proven = Flag()
         self._was_in_service = False
         self._marker: BootMarker | None = None  # None until `start` has finished
@@ -93,6 +95,8 @@ class HealthChecker:
         still_failing = resolved.keys() & failing if self._was_in_service else set()
         self._successes_needed = {name: resolved[name].successes for name in still_failing}
         self._unproven = {name: "" for name in _list_required(resolved) if name not in still_failing}
+        if self._was_in_service:
+            self._presumed = self._unproven.keys() - marker.starting
         # Any report may make the node contact its peers, so results are held back during the wait.
         on_result = self._on_result
         held: dict[str, str | None] = {}
@@ -109,17 +113,18 @@ class HealthChecker:
     @property
     def is_health_presumed(self) -> bool:
         """Whether a check without any result counts as passing, because only gossipd has restarted."""
-        return self._was_in_service and "" in self._unproven.values()
+        return bool(self._presumed)
 
     def _report_starting(self) -> None:
         """Pass the starting checks to `on_starting`, and set the boot marker once all checks have passed."""
+        self._presumed = {name for name in self._presumed if self._unproven.get(name) == ""}
         if not self._unproven:
             self._all_proven.set()
         if self._marker is None:
             return
-        self._on_starting(
-            {name: reason for name, reason in self._unproven.items() if reason or not self._was_in_service}
-        )
+        starting = {name: reason for name, reason in self._unproven.items() if name not in self._presumed}
+        self._on_starting(starting)
+        self._marker.save_starting(starting if self._was_in_service else ())
         if not self._unproven:
             self._marker.set()
 
@@ -159,8 +164,11 @@ class HealthChecker:
         resolved = resolve_checks(checks, settings)
         required = _list_required(resolved)
         self._startup_s = settings.startup_s
-        if self._unproven.keys() - checks.keys():  # a starting check may have been renamed
-            self._unproven |= {name: "" for name in required if name not in self._running}
+        if removed := self._unproven.keys() - checks.keys():  # a starting check may have been renamed
+            added = [name for name in required if name not in self._running]
+            self._unproven |= dict.fromkeys(added, "")
+            if removed <= self._presumed:
+                self._presumed.update(added)
         for name, running in list(self._running.items()):
             if resolved.get(name) != running.definition:
                 running.greenlet.kill()

@@ -104,6 +104,28 @@ def test_a_restart_causes_no_gap_but_a_reboot_does(
     assert start({"web": SLOW}, PATIENT, "web").reports == [{"web": ""}]
 
 
+def test_a_second_restart_keeps_only_the_failed_check_starting(start: Callable[..., Host]) -> None:
+    start({"web": "exec:true", "db": "exec:true"}).wait_starting()
+    failed = start({"web": "exec:false", "db": SLOW})
+    failed.wait_starting(web="exit status 1")
+    failed.checker.close()
+    for _ in range(2):
+        assert start({"web": SLOW, "db": SLOW}).reports == [{"web": ""}]
+    start({"web": "exec:true", "db": SLOW}).wait_starting()
+    assert start({"web": SLOW, "db": SLOW}).reports == [{}]
+
+
+def test_a_check_that_is_renamed_after_a_restart_keeps_its_state(start: Callable[..., Host]) -> None:
+    start({"web": "exec:true"}).wait_starting()
+    host = start({"web": SLOW})
+    host.checker.configure({"shop": SLOW}, PATIENT)
+    assert not any(host.reports)
+    host.checker.configure({"shop": "exec:false"}, PATIENT)
+    host.wait_starting(shop="exit status 1")
+    host.checker.configure({"web": SLOW}, PATIENT)
+    assert host.reports[-1] == {"web": ""}
+
+
 def test_a_reload_neither_ends_nor_begins_the_state(start: Callable[..., Host]) -> None:
     host = start({"web": SLOW})
     rarely = msgspec.structs.replace(PATIENT, every_s=3600.0)
