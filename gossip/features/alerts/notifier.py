@@ -256,7 +256,8 @@ class Notifier:
         """Presume that peers that stayed up have reported what happened while this node was down.
 
         A peer that has restarted may have forgotten a dead host. So may any peer, if the death dates from an
-        earlier start of this node. Only a claim shows that such a death was reported.
+        earlier start of this node. Only a claim shows that such a death was reported. The same goes for a
+        host that has answered since the start: its alert may not be due yet, and the peers may stop first.
         """
         was_long_away = self._started.wall > self._saved.at + CLAIM_REPLAY_S
         since = -inf if was_long_away else self._started.mono
@@ -266,7 +267,10 @@ class Notifier:
             unseen = {each for each in incidents if not each.check}
             if witnesses.items() & self._saved_starts.items():
                 unseen = {
-                    each for each in unseen if each.detected_at < self._started.mono and each.is_at_startup
+                    each
+                    for each in unseen
+                    if (each.detected_at < self._started.mono and each.is_at_startup)
+                    or each.host in self._recorder.alive_at_startup
                 }
             incidents.presume_reported(witnesses, since, _now(), unseen)
             outbox.wakeup.set()

@@ -51,6 +51,7 @@ class IncidentRecorder:
         self._node = node
         self._list_trackers = list_trackers
         self._startup_ends = startup_ends
+        self.alive_at_startup: set[HostId] = set()  # these did not die while the node was down
         members = node.members()
         self._known_before = {view.entry.address for view in members}
         self._failing: dict[HostId, Mapping[str, int]] = {
@@ -103,6 +104,8 @@ class IncidentRecorder:
             case Cause.UPDATED | Cause.RESTARTED:
                 return False
             case Cause.JOINED | Cause.RETURNED | Cause.ANSWERED:
+                if now.wall < self._startup_ends:
+                    self.alive_at_startup.add(host)
                 self._update(lambda incidents: incidents.record_recovery(host, now))
             case Cause.SUSPECTED:
                 self._update(lambda incidents: incidents.record_suspicion(host, now))

@@ -51,6 +51,22 @@ def test_a_node_that_was_off_asks_a_witness(monkeypatch, is_retired, is_address_
     assert len(site.chat()) == 1
 
 
+@pytest.mark.parametrize("peer_stops", [False, True])
+def test_a_death_just_after_a_senders_restart_is_reported_once(monkeypatch, peer_stops):
+    site = AlertingCluster(monkeypatch, 3)
+    site.stop(1)
+    site.revive(1)
+    site.wait(12)
+    site.kill(3, silent=False)
+    site.wait(9)
+    assert not site.chat()
+    if peer_stops:
+        site.stop(2)
+    site.wait(210)
+    (alert,) = site.chat()
+    assert "m3" in alert
+
+
 @pytest.mark.parametrize("size", [3, 14])
 def test_restarts_of_a_namesake_and_of_the_sender_close_no_alert(monkeypatch, size):
     site = AlertingCluster(monkeypatch, size, **{f"m{number}": "ubuntu" for number in range(2, size + 1)})
