@@ -1,5 +1,7 @@
 """The search among hosts finds no violation in the real code, and does find those that are planted."""
 
+from random import Random
+
 import pytest
 
 from gossip.core.dissemination.completeness import Awaited, Completeness
@@ -13,11 +15,13 @@ from gossip.core.states import Evidence
 from gossip.core.views.history import History
 from gossip.features.alerts.incidents import IncidentTracker
 from gossip.features.hooks.reporter import HookReporter
+from gossip.lab.sim.invariants import InvariantViolation
 from tools.search import command as search
 from tools.search import hosts as search_hosts
 from tools.search.host_checks import Process
 
 STEPS = range(1, 29)
+THREE_HOSTS = 30  # a seed whose hosts all have a data directory
 
 
 def admit_as_newest(hosts, member, _):
@@ -55,6 +59,43 @@ def test_a_seed_that_crashes_before_its_first_answer_is_no_violation():
 
 def test_a_displaced_hosts_leave_that_only_one_neighbour_knows_may_be_missed():
     assert search_hosts.play_steps(809983777, (1, *range(4, 11), 12, 14, *range(22, 27))) is None
+
+
+def move_to_the_address_of_a_host_that_left(fleet):
+    """The only neighbour has the leave record. It has restarted, so it is no witness."""
+    peer, observer, leaver = fleet._running.values()
+    for process in (observer, leaver, peer):
+        fleet.run_for(5)
+        fleet._stop(process, Random(0), "leave")
+    fleet._start(peer.host, peer.address, peer.disk)
+    fleet.run_for(5)
+    fleet._start(observer.host, leaver.address, observer.disk)
+    fleet.run_for(fleet.quiet_s)
+
+
+def strand_a_node_at_the_address_of_a_dead_host(fleet):
+    """The remaining peer must find the node by a retry, so the search must not run `join`."""
+    seed, _, victim = fleet._running.values()
+    fleet.run_for(5)
+    fleet._stop(victim, Random(0), "crash")
+    fleet.run_for(10)
+    fleet._start(victim.host, victim.address, None)
+    fleet._stop(seed, Random(0), "crash")
+    fleet.run_for(fleet.quiet_s)
+
+
+@pytest.mark.parametrize(
+    ("play", "method", "violation"),
+    [
+        (move_to_the_address_of_a_host_that_left, (Hosts, "latest_leave_records"), "not a death: the death"),
+        (strand_a_node_at_the_address_of_a_dead_host, (Membership, "queue_due_retries"), "answers without"),
+    ],
+)
+def test_a_planted_flaw_is_found_beside_an_excused_case(monkeypatch, play, method, violation):
+    play(search_hosts._Fleet(THREE_HOSTS))
+    monkeypatch.setattr(*method, lambda *_: [])
+    with pytest.raises(InvariantViolation, match=violation):
+        play(search_hosts._Fleet(THREE_HOSTS))
 
 
 @pytest.mark.parametrize(
