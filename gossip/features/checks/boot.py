@@ -58,14 +58,17 @@ class BootMarker:
         """Record which checks are starting although the marker is set. Only a change is written."""
         if self._boot and frozenset(names) != self.starting:
             self.starting = frozenset(names)
-            with suppress(OSError):
-                self._write_starting()
+            with suppress(OSError):  # a slow write goes on in the background
+                call_disk(self._starting_path, self._write_starting, may_yield=False)
 
     def _write_starting(self) -> None:
-        if self.starting:
-            self._starting_path.write_text("\n".join(sorted(self.starting)), "utf-8")
-        else:
-            self._starting_path.unlink()
+        written = None
+        while written != self.starting:  # the names may change during a slow write
+            written = self.starting
+            if written:
+                self._starting_path.write_text("\n".join(sorted(written)), "utf-8")
+            else:
+                self._starting_path.unlink(missing_ok=True)
 
     def is_set(self) -> bool:
         """Return whether `set` was called since the host booted, by this process or an earlier one."""
