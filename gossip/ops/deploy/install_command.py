@@ -146,7 +146,7 @@ def _run_locally(
             fields = {
                 "has_begun": target.has_begun,
                 "has_old_package": target.has_old_package,
-                "kept": target.kept_keys,
+                "unlisted": target.unlisted_keys,
                 "end": outcome,
             }
             print_lines([REPLY_PREFIX + json.dumps(fields)])
@@ -317,7 +317,7 @@ class RemoteInstaller:
                     self._run_on_host(host, remote, credential.text, on_output)
                 finally:
                     if host.destination in self._listed:
-                        notices.extend(map(_describe_kept, remote.report.get("kept", ())))
+                        notices.extend(map(_describe_unlisted, remote.report.get("unlisted", ())))
                 if remote.report.get("has_old_package"):
                     notes.append(OLD_PACKAGE_WARNING)
                 notes.extend(filter(None, [credential.note]))
@@ -396,7 +396,7 @@ class RemoteInstaller:
         return [_node_address(facts) for facts in candidates[:_SEEDS_MAX]]
 
 
-def _describe_kept(key: str) -> str:
+def _describe_unlisted(key: str) -> str:
     """Return the note for a tag, check or service that a host has, but its line lacks."""
     removal = shlex.quote(f"{key}=")
     return printable(

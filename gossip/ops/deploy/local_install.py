@@ -78,7 +78,7 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     plan = prepare_settings(args, target, credential)
     check_installation(plan, credential, args.secret, target)
     settings = plan.settings
-    target.kept_keys = plan.kept_keys
+    target.unlisted_keys = plan.unlisted_keys
     location = choose_location(target)
     if location.is_copy:
         print_lines(describe_omitted_modules())

@@ -67,7 +67,7 @@ class PlannedSettings(NamedTuple):
     changed_keys: list[str]
     unknown_keys: set[str]  # their values are not known until the service starts
     seeds: Seeds
-    kept_keys: list[str]  # the tags, checks and services in the file that no argument names
+    unlisted_keys: list[str]  # the tags, checks and services in the file that no argument names
 
 
 def prepare_settings(
@@ -136,10 +136,12 @@ def prepare_settings(
     if args.dry_run and target.is_live_system and not after.get("node.listen"):
         address = advertised_address(settings)
         changes.append(f"the node detects its address at every start (currently {address})")
-    return PlannedSettings(text, settings, changes, changed, unknown_keys, seeds, _list_kept(after, given))
+    return PlannedSettings(
+        text, settings, changes, changed, unknown_keys, seeds, _find_unlisted(after, given)
+    )
 
 
-def _list_kept(values: Mapping[str, object], given: Mapping[str, object]) -> list[str]:
+def _find_unlisted(values: Mapping[str, object], given: Mapping[str, object]) -> list[str]:
     """Return the keys of the tags, checks and services that are neither `given` nor already removed."""
     entries = (key for key in values if key.partition(".")[0] in OPEN_TABLES)
     return [key for key in entries if key not in given and values[key] != ""]

@@ -40,7 +40,7 @@ class InstallTarget:
         self.is_superuser = os.geteuid() == 0
         self.has_begun = False  # set by the caller before the first change
         self.has_old_package = False  # set by `install`, for its report
-        self.kept_keys: list[str] = []  # likewise; see `PlannedSettings`
+        self.unlisted_keys: list[str] = []  # likewise; see `PlannedSettings`
 
     def locate(self, path: str) -> Path:
         """Map an absolute path of the installation to its location under `root`."""

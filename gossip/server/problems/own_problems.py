@@ -328,10 +328,10 @@ def describe_faults(
         reason = remedies.find_disk_reason(why)
         if is_local_sink(sink):
             action = remedies.DISK_REMEDIES.get(reason, "free disk space or log elsewhere")
-            fate = (
+            consequence = (
                 "wait in memory, up to log.buffer_max_events" if reason == remedies.DISK_HUNG else "are lost"
             )
-            remedy = f"{action}; until then events {fate}"
+            remedy = f"{action}; until then events {consequence}"
         yield Problem(
             "log_sink", "error", sink, f"{sink} is not accepting events", why, remedy, reason=reason
         )
