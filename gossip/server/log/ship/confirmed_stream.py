@@ -150,6 +150,8 @@ class ConfirmedStream:
             if is_due:
                 return True
             self.close()
+            if not self._end_witness():  # a load balancer happened to give up, and has lost the batches
+                return False
             self._open(timeout_s)
         if self._may_reset:
             self._resets.catch_up(self.due_at - monotonic())

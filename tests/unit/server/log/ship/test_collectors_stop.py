@@ -6,6 +6,7 @@ import socket
 from collections.abc import Iterator
 from pathlib import Path
 from time import monotonic
+from typing import Any
 from unittest.mock import Mock
 
 import gevent
@@ -122,3 +123,26 @@ def test_a_frozen_collector_does_not_hold_up_the_exit(tmp_path: Path, frozen_add
     log.emit_numbered(6)
     stop(log)
     assert view(log).sent == 0
+
+
+def test_a_balancer_that_gives_up_during_the_stop_confirms_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(confirmed_stream, "_INSTANT_CLOSE_S", LONG_S)
+    balancer = Collector()
+
+    def discard(sock: Any) -> None:
+        balancer.handle = hold
+        while sock.recv(65_536):
+            pass
+
+    def hold(sock: Any) -> None:
+        gevent.sleep(4)  # until its collector is back
+        balancer.store(sock)
+
+    balancer.handle = discard
+    log = ShippingLog(tmp_path, balancer.url(confirm_s=5))
+    log.emit_numbered(6)
+    stop(log)
+    balancer.server.stop(0)
+    assert (balancer.numbers(), view(log).sent) == ([], 0)
