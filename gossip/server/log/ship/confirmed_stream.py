@@ -135,13 +135,15 @@ class ConfirmedStream:
         self.due_at = monotonic() + (self._confirm_s and self._confirm_s + 2 * close_s)
         return close_s
 
-    def finish(self, timeout_s: float) -> bool:
+    def finish(self, timeout_s: float, *, was_working: bool) -> bool:
         """Take the last connection through steps 1 and 2; return whether that confirms all batches.
 
         A node that stops does not wait for step 3, so only a prompt close counts. Nor does it wait for
-        a collector that shows no sign of life. Raises OSError.
+        a collector that shows no sign of life. If the collector `was_working`, its host's TCP acknowledgement
+        is enough, because it may only be busy or behind a slow tunnel. Raises OSError.
         """
-        if not self._end_witness():
+        is_alive = self._end_witness() or (was_working and not unacknowledged_bytes(self._sock))
+        if not is_alive:
             # The collector hangs, and this half-close times out too. Or else the collector serves one
             # connection at a time, and a new connection must make up for step 1.
             self.check()

@@ -195,8 +195,9 @@ class StreamShipper(Shipper):
             self._stream.flush(self._settings.ship_timeout_s)
             return
         self._is_confirming = True
+        was_working = self._previous is not None or (self._sent > 0 and not self.is_retrying)
         with suppress(OSError):
-            if self._stream.finish(self._settings.ship_timeout_s):
+            if self._stream.finish(self._settings.ship_timeout_s, was_working=was_working):
                 for confirmed in filter(None, (self._previous, self._current)):
                     self._settle(confirmed)
 

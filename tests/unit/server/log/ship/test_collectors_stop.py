@@ -146,3 +146,15 @@ def test_a_balancer_that_gives_up_during_the_stop_confirms_nothing(
     stop(log)
     balancer.server.stop(0)
     assert (balancer.numbers(), view(log).sent) == ([], 0)
+
+
+def test_a_working_collector_that_is_slow_at_the_stop_gets_no_duplicates(tmp_path: Path) -> None:
+    collector = Collector()
+    log = ShippingLog(tmp_path, collector.url(confirm_s=0))
+    log.emit_numbered(1)
+    wait_until(lambda: view(log).sent, "the confirmation")
+    collector.handle = lambda sock: gevent.sleep(1.2) or collector.store(sock)
+    log.emit_numbered(1)
+    stop(log)
+    collector.server.stop(0)
+    assert view(log).sent == 2
