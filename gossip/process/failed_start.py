@@ -7,6 +7,7 @@ that a TCP confirmation takes.
 
 from __future__ import annotations
 
+import os
 import socket
 from collections.abc import Sequence
 from contextlib import closing, suppress
@@ -42,11 +43,24 @@ def log_early_failure(error: Exception, settings: Settings, *, shell: bool) -> N
     """Log `start_failed` for a process that has no open log."""
     router = LogRouter(Sink("stdout"), None, rotates_log_file=False)
     router.may_rotate = False
-    # A log file in place of the data directory would also keep the corrected settings from starting.
-    router.open_remaining(settings.log, skip=lambda path: is_own_directory(settings, path))
+    router.open_remaining(settings.log, skip=lambda path: _would_block_next_start(settings, path))
     lines = log_failure(error, settings, create_event_log(router, settings.log), router, shell=shell)
     send_to_collectors(settings, lines)
     router.close(CLOSE_S)
+
+
+def _would_block_next_start(settings: Settings, path: str) -> bool:
+    """Return whether creating this log file could keep the corrected settings from starting.
+
+    The file might take the place of the data directory. Or, after a trial with `sudo`, it would belong to
+    root, and the service that owns its directory could not open it.
+    """
+    if is_own_directory(settings, path):
+        return True
+    with suppress(OSError, ValueError):  # the file cannot be created anyway
+        file = os.path.realpath(os.path.expanduser(path))
+        return os.geteuid() == 0 and not os.path.exists(file) and os.stat(os.path.dirname(file)).st_uid != 0
+    return False
 
 
 def send_to_collectors(settings: Settings, lines: Sequence[bytes]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import socket
 from pathlib import Path
 
@@ -91,3 +92,16 @@ def test_a_start_waits_for_the_spool_of_a_node_that_is_stopping(spawn: Spawn, tm
     lock.release()
     node.wait_event("listener_started")
     assert read_reasons(file) == []
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+def test_root_leaves_no_log_file_that_the_service_cannot_open(spawn: Spawn, tmp_path: Path) -> None:
+    file = tmp_path / "service" / "events.jsonl"
+    file.parent.mkdir()
+    os.chown(file.parent, 1, 1)
+    options = settings(log__file=file, log__leave_out="no_such_event")
+    assert spawn(HeadlessNode, *free_ports(1), *options).wait_exit() == 2
+    assert not file.exists()
+    file.touch()
+    assert spawn(HeadlessNode, *free_ports(1), *options).wait_exit() == 2
+    assert len(read_reasons(file)) == 1
