@@ -157,31 +157,19 @@ def run_daemons(
     with ExitStack() as until_exit, ExitStack() as opened:
         stderr = opened.enter_context(queue_standard_error())
         try:
-            with logging_early_failure(settings, shell=not no_shell):
-                router = open_log_router(
-                    settings,
-                    no_shell=no_shell,
-                    at_terminal=at_terminal,
-                    above_prompt=above_prompt,
-                    rotates_log_file=rotates_log_file,
-                    lock_wait_s=_choose_spool_wait_s(settings),
-                )
+            router = _open_router(
+                settings, above_prompt, no_shell=no_shell, at_terminal=at_terminal, rotates=rotates_log_file
+            )
         except LogOpenError as error:
             opened.close()
             print_error(error)
             return 1
-        router.may_rotate = False  # only the port shows that this is no second copy of a running node
         log = _open_event_log(opened, router, settings, started)
         try:
             _warn(log, settings, {text: ConfigWarning(text) for text in warnings})
             daemons = build(log)
             first = daemons[0]
-            opened.enter_context(first.supervisor.reporting_crashes())
-            opened.callback(_shut_down, started)  # in case a later step fails
-            for daemon in daemons:
-                opened.callback(daemon.features.close)
-                wiring.open_checks(daemon, daemon.config.current)
-            _start_daemons(daemons, started)
+            _start_daemons(opened, daemons, started)
             router.may_rotate = True
             first_log = log.bind(str(first.address))
             settings = _open_features(first, settings, first_log, router, open_site, until_eof=until_eof)
@@ -208,6 +196,28 @@ def run_daemons(
                 _print_attach_hint(opened, first, banner(first, settings)[0])
             _run_until_stopped(first, first_log, shell=shell, until_eof=until_eof, is_embedded=is_embedded)
     return max(daemon.exit_status for daemon in daemons)
+
+
+def _open_router(
+    settings: Settings,
+    above_prompt: PromptLogSink | None,
+    *,
+    no_shell: bool,
+    at_terminal: bool,
+    rotates: bool,
+) -> LogRouter:
+    """Open the log's destinations, with rotation suspended. Logs and raises LogOpenError."""
+    with logging_early_failure(settings, shell=not no_shell):
+        router = open_log_router(
+            settings,
+            no_shell=no_shell,
+            at_terminal=at_terminal,
+            above_prompt=above_prompt,
+            rotates_log_file=rotates,
+            lock_wait_s=_choose_spool_wait_s(settings),
+        )
+    router.may_rotate = False  # only the port shows that this is no second copy of a running node
+    return router
 
 
 def _choose_spool_wait_s(settings: Settings) -> float:
@@ -346,11 +356,16 @@ def _warn_about_security(first: Daemon, settings: Settings, log: EventLog, file:
     )
 
 
-def _start_daemons(daemons: Sequence[Daemon], started: list[Daemon]) -> None:
+def _start_daemons(opened: ExitStack, daemons: Sequence[Daemon], started: list[Daemon]) -> None:
     """Start the nodes in order, and link them so that the first stops when any other does.
 
-    Each started node is appended to `started`, for the caller to clean up after a StartError.
+    Each started node is appended to `started`, and is shut down with `opened`, even after a StartError.
     """
+    opened.enter_context(daemons[0].supervisor.reporting_crashes())
+    opened.callback(_shut_down, started)  # in case a later step fails
+    for daemon in daemons:
+        opened.callback(daemon.features.close)
+        wiring.open_checks(daemon, daemon.config.current)
     for daemon in daemons:
         try:
             daemon.start()
