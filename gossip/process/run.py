@@ -175,9 +175,6 @@ def run_daemons(
             settings = _open_features(first, settings, first_log, router, open_site, until_eof=until_eof)
         except _START_ERRORS as error:
             _abort_start(error, settings, log, router, started, opened, shell=not no_shell)
-            if not isinstance(error, SnapshotStoreError | StartError):
-                raise
-            print_error(error)  # no node runs any more, so this may wait for the terminal
             return 1
         # The nodes shut down first, so that the servers can answer "it is stopping" until the end.
         opened.callback(_shut_down, started)
@@ -273,7 +270,7 @@ def _abort_start(
     *,
     shell: bool,
 ) -> None:
-    """Log `error`, and stop what has been started."""
+    """Log `error`, stop what has been started, and print it. Raise those that the command line reports."""
     from gossip.process.failed_start import log_failure, send_to_collectors
 
     lines = log_failure(error, settings, log, router, shell=shell)
@@ -281,6 +278,9 @@ def _abort_start(
         daemon.supervisor.exit_status = 1
     opened.close()
     send_to_collectors(settings, lines)
+    if not isinstance(error, SnapshotStoreError | StartError):
+        raise error
+    print_error(error)  # no node runs any more, so this may wait for the terminal
 
 
 def _warn(log: EventLog, settings: Settings, warnings: Mapping[str, Event | None]) -> None:
