@@ -139,7 +139,7 @@ class ConfirmedStream:
         """Take the last connection through steps 1 and 2; return whether that confirms all batches.
 
         A node that stops does not wait for step 3, so only a prompt close counts. Nor does it wait for
-        a collector that shows no sign of life. If the collector `was_working`, its host's TCP acknowledgement
+        a collector that does not react at all. If the collector `was_working`, its host's TCP acknowledgement
         is enough, because it may only be busy or behind a slow tunnel. Raises OSError.
         """
         is_alive = self._end_witness() or (was_working and not unacknowledged_bytes(self._sock))
