@@ -27,6 +27,7 @@ from gossip.common.util.system import INITIAL_OPEN_FILES
 
 STUCK_POLL_S = 0.1
 _READ_POLL_S = 0.005
+_START_RETRIES_S = (0.001, 0.01, 0.05)
 _BAD_SCRIPT = "its interpreter is missing, or it has Windows line ends"
 _CHUNK_BYTES = 65_536
 _USUAL_DESCRIPTORS = 256
@@ -85,8 +86,7 @@ def run_program(
     try:
         with Timeout(timeout_s):
             get_hub().loop.install_sigchld()  # before the end of a quick program
-            with _open_files_limit(INITIAL_OPEN_FILES):
-                pid = _spawn(program, environment, stdin, write_fd)
+            pid = _start_with_retries(partial(_spawn, program, environment, stdin, write_fd))
             ended = _watch_exit(pid)
             code = ended.get()
         last_run.clear()
@@ -196,6 +196,16 @@ def _open_files_limit(open_files: int) -> Iterator[None]:
         yield
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
+def _start_with_retries(start: Callable[[], int]) -> int:
+    """Return the PID from `start`. The thread of `_wait_for_file` may briefly hold the last process slot."""
+    for delay_s in _START_RETRIES_S:
+        with suppress(BlockingIOError), _open_files_limit(INITIAL_OPEN_FILES):
+            return start()
+        gevent.sleep(delay_s)
+    with _open_files_limit(INITIAL_OPEN_FILES):
+        return start()
 
 
 def _spawn(program: Sequence[str], environment: Mapping[str, str], stdin: bytes, output_fd: int) -> int:

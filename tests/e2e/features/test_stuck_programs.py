@@ -160,11 +160,12 @@ from gossip.common.util.child_process import SpawnResourceError, run_program
 gevent.get_hub()
 os.setuid(61432)  # the limit does not apply to root
 resource.setrlimit(resource.RLIMIT_NPROC, (1, 5))
-for _ in range(60):
+for _ in range(20):
     with contextlib.suppress(SpawnResourceError):
         run_program(["true"], os.environ, b"", 60, 1)
-resource.setrlimit(resource.RLIMIT_NPROC, (5, 5))
-assert run_program(["true"], os.environ, b"", 60, 1) == ("", b"")
+resource.setrlimit(resource.RLIMIT_NPROC, (2, 2))  # room for one thread or one program
+for _ in range(30):
+    assert run_program(["true"], os.environ, b"", 60, 1) == ("", b"")
 """
 
 
