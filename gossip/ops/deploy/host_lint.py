@@ -30,6 +30,8 @@ from gossip.ops.deploy.host_words import (
 
 _COLLECTION_START: Final = re.compile(r"\{|\[(?![^\]]*:[^\]]*:[0-9a-fA-F.]*\])")  # but no IPv6 address
 _PART_OF_VALUE: Final = re.compile(r"[-\[{]|exec:|[\w+]+://")
+_HEALTH_CHECK: Final = re.compile(r"health[-_]?checks?")
+_NO_TYPO: Final = re.compile(r"task|node..+")  # such as `nodejs` or `nodepool`
 _SPLIT_IN_FILES_TOO: Final = ("tls.secret", "log.sinks")
 
 
@@ -64,6 +66,10 @@ def _find_intended_setting(key: str, value: str) -> str:
     """
     typed, _, name = key.partition(".")
     typed = typed.lower()
+    if _NO_TYPO.fullmatch(typed):
+        return ""
+    if name and _HEALTH_CHECK.fullmatch(typed) and _PART_OF_VALUE.match(value):
+        return f"checks.{name}"
     # With another first letter it is another word, such as `code` or `devices`.
     candidates = [each for each in SECTIONS if each[0] == typed[:1] or each[1:] == typed]
     if name and (table := find_similar(typed, candidates, cutoff=0.75)) in OPEN_TABLES:

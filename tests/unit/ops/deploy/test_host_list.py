@@ -46,6 +46,7 @@ def test_a_value_means_the_same_as_in_a_settings_file(read, tmp_path, assignment
 @pytest.mark.parametrize(
     ("line", "words"),
     [
+        ("task.id=7 nodejs.name=x nodepool.name=a healthcheck.path=/up", None),
         ("checksum.app=sha256:1f checkmk.site=main", None),
         ("app.tier=front service.name=shop https.port=443 code.name=x checkout.url=http://a", None),
         (
@@ -65,6 +66,10 @@ def test_ordinary_words_cause_no_warning(read, line, words):
 @pytest.mark.parametrize(
     ("line", "cause"),
     [
+        ("healthcheck.shop=http://a/up", "did you mean checks.shop?"),
+        ("health_checks.shop=exec:true", "did you mean checks.shop?"),
+        ("healthcheck.every_s=2", "did you mean health.every_s?"),
+        ("nodes.name=a", "did you mean node.name?"),
         ("chacks.shop=tcp://a:1", "did you mean checks.shop?"),
         ("Checks.shop=x", "did you mean checks.shop?"),
         ("chekcs.shop.every_s=2", "did you mean checks.shop.every_s?"),
