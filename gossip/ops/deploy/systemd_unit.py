@@ -159,12 +159,22 @@ def _http_get(listen: str, path: str) -> tuple[int, str]:
 
 
 def find_live_peers() -> dict[Address, str]:
-    """Return the live peers of the service's node, with their names; none if the node is not running."""
+    """Return the live peers of the service's node, with their names; none if the node is not running.
+
+    Raises DeployError if the node sends its greeting, but no members.
+    """
     try:
-        with closing(ControlClient(connect(SERVICE_SOCKET), REPLY_TIMEOUT_S)) as node:
-            rows = run_json_command(node, "members --json", DeployError)
+        node = ControlClient(connect(SERVICE_SOCKET), REPLY_TIMEOUT_S)
     except SocketError:
         return {}
+    try:
+        with closing(node):
+            rows = run_json_command(node, "members --json", DeployError)
+    except SocketError as error:
+        raise DeployError(
+            f"cannot check whether this change would disconnect the node from its peers: {error}. "
+            "Try again, or skip the check by running `systemctl stop gossipd` first"
+        ) from None
     live = [row for row in map(MemberRow, rows) if not row.is_own and row.is_live]
     return {Address.parse(row.address): row.name or row.address for row in live}
 

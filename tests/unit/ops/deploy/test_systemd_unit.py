@@ -23,3 +23,13 @@ def test_a_node_that_stops_responding_after_readyz_has_failed(monkeypatch):
     monkeypatch.setattr(systemd_unit, "run_tool", lambda *_: "")
     with pytest.raises(DeployError, match="the service failed"):
         systemd_unit.wait_ready(load_settings(sets=["http.listen=:5101"]), Mock(), lambda: "failed")
+
+
+def test_a_node_that_does_not_list_its_members_may_have_peers(monkeypatch, tmp_path):
+    monkeypatch.setattr(systemd_unit, "SERVICE_SOCKET", tmp_path / "none")
+    systemd_unit.require_no_live_peers(was_unsecured=True)
+    node = Mock(request=Mock(side_effect=SocketError("lost the connection")))
+    monkeypatch.setattr(systemd_unit, "connect", Mock())
+    monkeypatch.setattr(systemd_unit, "ControlClient", Mock(return_value=node))
+    with pytest.raises(DeployError, match=r"cannot check.*lost the connection"):
+        systemd_unit.require_no_live_peers(was_unsecured=True)
