@@ -18,7 +18,7 @@ from contextlib import suppress
 from itertools import count
 from typing import Any
 
-from gossip.common.control.credentials import can_identify_peers, peer_uid
+from gossip.common.control.credentials import can_identify_peers, peer_pid, peer_uid
 from gossip.common.control.sockets import LINE_MAX_BYTES, SocketError, claim_reserved_slot, locate_node
 from gossip.core.text import printable
 
@@ -159,6 +159,10 @@ class ControlClient:
         if can_identify_peers():
             return peer_uid(self._sock) == os.geteuid()
         return os.geteuid() != 0  # the socket is then open only to its owner and to root
+
+    def find_local_pid(self) -> int:
+        """Return the node's PID as `peer_pid` does. For a node in a container, it differs from `pid`."""
+        return peer_pid(self._sock)
 
     @staticmethod
     def make_event() -> Any:

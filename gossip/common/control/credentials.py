@@ -75,6 +75,12 @@ def peer_uid(sock: socket.socket) -> int:
     return int(_CREDENTIALS.unpack(credentials)[0 if sys.platform.startswith("openbsd") else 1])
 
 
+def peer_pid(sock: socket.socket) -> int:
+    """Return the other end's PID in this process's PID namespace, or 0 if it has none there. Linux only."""
+    credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    return int(_CREDENTIALS.unpack(credentials)[0])
+
+
 def user_name(uid: int) -> str:
     """Return the login name for a user id, or `user N` if it has none."""
     try:

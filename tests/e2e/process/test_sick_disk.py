@@ -120,9 +120,11 @@ def test_a_stop_that_cannot_finish_is_no_success(spawn: Spawn, tmp_path: Path) -
             assert "until the disk responds" in stop.stderr
 
 
-def test_a_stop_on_a_slow_disk_only_warns(spawn: Spawn, tmp_path: Path) -> None:
+@pytest.mark.parametrize("prefix", [(), ("unshare", "--pid", "--kill-child")], ids=["host", "container"])
+def test_a_stop_on_a_slow_disk_only_warns(spawn: Spawn, tmp_path: Path, prefix: tuple[str, ...]) -> None:
     with mount_image(tmp_path / "disk") as disk:
-        node = spawn(Node, free_ports(1)[0], *settings(node__data_dir=disk, node__shutdown_s=1))
+        options = settings(node__data_dir=disk, node__shutdown_s=1)
+        node = spawn(Node, free_ports(1)[0], *options, prefix=prefix)
         node.ask("state 1")
         with freeze(disk):
             stop = spawn(Process, "stop", "--socket", node.address)
