@@ -45,7 +45,7 @@ class AddressChoice:
         self._polls = 0
 
     def observe_inbound(self) -> None:
-        """Record that the node has peers, has accepted a connection, and has no better IP.
+        """Record that the node has peers, has received a request from another IP, and has no better IP.
 
         The node then works, as a laptop does on Wi-Fi, and need not return to the IP that it lost. But if a
         member has no route, the connection may have come from a container on this host.

@@ -68,7 +68,7 @@ class AddressWatch:
             has_peers = status.members - status.restored > 1 and status.is_reachable
             try:
                 better = choice.find_better_ip(seeds, has_peers=has_peers, is_alone=status.members <= 1)
-                if better is None and has_peers and daemon.stats().accepted:
+                if better is None and has_peers and daemon.stats().has_remote_request:
                     choice.observe_inbound()
             except OSError:  # out of descriptors; the next poll tries again
                 continue

@@ -62,6 +62,7 @@ class SelfCheck:
         self._membership = membership
         self._settings = settings
         self._saw_inbound = False  # from a peer, since the last round began
+        self.has_remote_request = False  # from another IP, since the start; a port monitor sends none
         self._inbound_rounds_left = _NO_INBOUND_ROUNDS if is_known else _NO_INBOUND_ROUNDS_NEW
         self._last_traffic_at = -inf
         self._partitioned_at: float | None = None
@@ -101,6 +102,8 @@ class SelfCheck:
 
     def observe_inbound(self, client_host: str, *, is_native: bool) -> None:
         """Record an inbound connection. It counts if the client is native or on a member's network."""
+        if is_native and not self.has_remote_request:
+            self.has_remote_request = client_host != self._local_address.host
         if not self._saw_inbound:
             self._saw_inbound = is_native or self._membership.has_member_near(client_host)
 

@@ -181,6 +181,7 @@ class NodeStats(Struct, frozen=True):
     accepted: int  # connections since the start
     unreachable: int = 0  # members that are alive but not directly reachable
     flapping: int = 0  # members and tombstones that are flapping
+    has_remote_request: bool = False  # another IP has sent a request since the start
 
 
 class OutOfService(Struct, frozen=True):

@@ -137,6 +137,7 @@ class NodeViews:
             accepted=accepted,
             unreachable=membership.detector.unreachable_count,
             flapping=membership.flapping.flapping_count,
+            has_remote_request=self._self_check.has_remote_request,
         )
 
     def follow_changes(self) -> set[HostId]:

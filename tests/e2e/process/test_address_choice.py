@@ -115,7 +115,7 @@ def test_a_node_that_works_at_its_new_ip_stays(setup: str, moves_to: str | None,
 
 
 # The seed never answers, and only decides the route. The peer keeps the node from being alone, but cannot
-# connect to the node's second IP.
+# connect to the node's second IP. A port monitor can, which proves nothing.
 FAIL_OVER_AND_BACK = f"""
 log=$1; shift; touch $log
 await() {{ timeout 60 sh -c 'until [ $(grep -c "$1" $0) -ge $2 ]; do sleep 0.1; done' $log "$@"; }}
@@ -123,10 +123,13 @@ await() {{ timeout 60 sh -c 'until [ $(grep -c "$1" $0) -ge $2 ]; do sleep 0.1; 
 ip rule add pref 2 table local; ip rule del pref 0
 ip rule add pref 1 to 10.8.0.2 ipproto tcp dport 5001 prohibit
 "$@" --listen 10.8.0.2:5002 >/dev/null & peer=$!
-"$@" --listen :5001 --join {PEER},10.8.0.2:5002 >$log &
+"$@" --listen :5001 --join {PEER},10.8.0.2:5002 --set node.data_dir=$log.data >$log &
 trap 'kill $! $peer; wait; cat $log' EXIT
 await member_added 1
 {LOSE}
+await listener_started 2
+ip rule add pref 0 from 127.0.0.9 table local
+{sys.executable} -c 'import socket; socket.create_connection(("10.8.0.2", 5001), 60, ("127.0.0.9", 0))'
 await 'pull_finished.*"node":"10.8.0.2:5001".*"round"' 3
 {CONNECT}
 await listener_started 3
@@ -136,3 +139,4 @@ await listener_started 3
 def test_an_unreachable_node_returns_to_the_ip_that_it_lost(tmp_path: Path) -> None:
     log = run_on_host(FAIL_OVER_AND_BACK, [str(tmp_path / "log"), *GOSSIPD, "--no-shell"], tmp_path)
     assert re.findall(r'"listener_started".*?"node":"([\d.]+)', log) == [OWN, "10.8.0.2", OWN]
+    assert "not_called" not in log  # it did not wait until its peers were overdue
