@@ -48,6 +48,8 @@ MODULE_DOCS: Final[Mapping[Module, str]] = {
 }
 FIELD_DOCS: Final[Mapping[str, str]] = {
     "after_s": "how long the node was not a member",
+    "allowance_s": "how much of `suspected_s` was the extra time that this node allowed "
+    "because it was short of CPU",
     "against": "why the peer is not a member, or why its table was ignored: `cluster_mismatch`, "
     "`address_reused`, `contradicts_certificate`, `no_own_entry`, `rejected_lines`, `table_full`, "
     "`too_many_on_ip` or `not_allowed` (`gossip.allow`)",
@@ -106,6 +108,7 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "retry_in_s": "the time until the next attempt",
     "round": "how many rounds the node had started",
     "sender": "the node that sent the message",
+    "suspected_s": "for a death by this node's own probes, how long the suspicion lasted",
     "text": "the payload that the user supplied",
     "sample": "the first rejected line, escaped and shortened",
     "seen_state": "the state that the peer had for this node",
@@ -181,9 +184,6 @@ _EVENT_FIELD_DOCS: Final[Mapping[str, str]] = {
     "candidate_refused.reason": "`no_own_entry`, `rejected_lines`, `cluster_mismatch`, `table_full`, "
     "`too_many_on_ip`, `not_allowed` (`gossip.allow`), or why the pull failed",
     "member_blacklisted.reason": "`misbehaving`, `left`, `address_taken`, or why the pull failed",
-    "member_blacklisted.suspected_s": "for a death by this node's own probes, how long the suspicion lasted",
-    "member_blacklisted.allowance_s": "how much of `suspected_s` was the extra time that this node allowed "
-    "because it was short of CPU",
     "member_missing.reason": "why the last probe failed",
     "caller_refused.reason": "`bad_hello`: the first line is malformed or names this node as the client; "
     "`not_allowed`: the client's address is not in `gossip.allow`; `blacklisted`: the client is banned; "
