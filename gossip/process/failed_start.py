@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import socket
+import stat
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from typing import Final
@@ -53,13 +54,16 @@ def _would_block_next_start(settings: Settings, path: str) -> bool:
     """Return whether creating this log file could keep the corrected settings from starting.
 
     The file might take the place of the data directory. Or, after a trial with `sudo`, it would belong to
-    root, and the service that owns its directory could not open it.
+    root, and the service that writes to its directory could not open it.
     """
     if is_own_directory(settings, path):
         return True
     with suppress(OSError, ValueError):  # the file cannot be created anyway
         file = os.path.realpath(os.path.expanduser(path))
-        return os.geteuid() == 0 and not os.path.exists(file) and os.stat(os.path.dirname(file)).st_uid != 0
+        if os.geteuid() == 0 and not os.path.exists(file):
+            directory = os.stat(os.path.dirname(file))
+            others_write = stat.S_IWOTH | (stat.S_IWGRP if directory.st_gid != 0 else 0)
+            return directory.st_uid != 0 or bool(directory.st_mode & others_write)
     return False
 
 
