@@ -189,7 +189,7 @@ def _wait_until_stopped(client: ControlClient) -> dict[str, Any]:
         while message := client.read(_STOP_S):
             if message["is"] == "unsaved":
                 changed["warning"] = f"unsaved changes may be lost: {message['reason']}"
-                if message["is_unfinished"] and not _wait_for_exit(client):
+                if message["is_unfinished"] and _is_stuck(client):
                     line = f"{client.address} has left, but its process may remain until the disk responds"
                     changed |= {"ok": False, "lines": [line]}
     except TimeoutError:
@@ -198,16 +198,16 @@ def _wait_until_stopped(client: ControlClient) -> dict[str, Any]:
     return changed
 
 
-def _wait_for_exit(client: ControlClient) -> bool:
-    """Return whether the node's process is seen to end soon, as it does if its disk is merely slow."""
+def _is_stuck(client: ControlClient) -> bool:
+    """Wait for the node's process to end, as it does on a slow disk; return whether it is seen to remain."""
     from gossip.common.util.disk import HUNG_S
 
     try:
         fd = os.pidfd_open(client.find_local_pid())
-    except (OSError, AttributeError) as error:  # only Linux has this
-        return isinstance(error, ProcessLookupError)
+    except (OSError, AttributeError):  # it has ended, it is in another container, or this is not Linux
+        return False
     try:
-        return bool(select([fd], [], [], HUNG_S)[0])
+        return not select([fd], [], [], HUNG_S)[0]
     finally:
         os.close(fd)
 

@@ -120,14 +120,15 @@ def test_a_stop_that_cannot_finish_is_no_success(spawn: Spawn, tmp_path: Path) -
             assert "until the disk responds" in stop.stderr
 
 
-@pytest.mark.parametrize("prefix", [(), ("unshare", "--pid", "--kill-child")], ids=["host", "container"])
-def test_a_stop_on_a_slow_disk_only_warns(spawn: Spawn, tmp_path: Path, prefix: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("in_container", ["neither", "node", "client"])
+def test_a_stop_on_a_slow_disk_only_warns(spawn: Spawn, tmp_path: Path, in_container: str) -> None:
+    prefixes = {in_container: ("unshare", "--pid", "--kill-child")}
     with mount_image(tmp_path / "disk") as disk:
         options = settings(node__data_dir=disk, node__shutdown_s=1)
-        node = spawn(Node, free_ports(1)[0], *options, prefix=prefix)
+        node = spawn(Node, free_ports(1)[0], *options, prefix=prefixes.get("node", ()))
         node.ask("state 1")
         with freeze(disk):
-            stop = spawn(Process, "stop", "--socket", node.address)
+            stop = spawn(Process, "stop", "--socket", node.address, prefix=prefixes.get("client", ()))
             node.wait_event("node_stopped")
         assert stop.wait_exit() == 0
         assert "unsaved changes may be lost" in stop.stderr
