@@ -606,6 +606,7 @@ print(*sys.modules)
 
 
 def test_a_program_that_ends_does_not_wait_for_ever_for_a_node_that_hangs(monkeypatch):
+    monkeypatch.setattr(node_process, "_running", set())  # without the nodes of this module's fixtures
     with Cluster(listen=f"{HOST}:{free_ports(1)[0]}"), monkeypatch.context() as patch:
         (node,) = node_process._running
         patch.setattr(node_process, "_STOP_TIMEOUT_S", 0.2)

@@ -12,6 +12,7 @@ import gevent.event
 import pytest
 
 from gossip.common.control import sockets
+from gossip.core.settings import ShellSettings
 from gossip.core.views.models import NodeStatus
 from gossip.features.shell import remote
 from gossip.features.shell.local import LocalShell
@@ -156,7 +157,7 @@ def test_a_bug_ends_only_the_view_and_restores_the_terminal(
 def test_dumb_terminal_and_unknown_view_are_reported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    prompt = Prompt(LocalShell(FakeNodeApi()))
+    prompt = Prompt(LocalShell(FakeNodeApi()), ShellSettings(history="", keys="emacs"))
     assert prompt._open_view("dance\x1b 3") == [r"this gossipd can't show dance\x1b; the node may be newer"]
     monkeypatch.setenv("TERM", "dumb")
     assert prompt._open_view("watch") == ["watch needs a terminal that can move its cursor, but TERM is dumb"]
