@@ -14,7 +14,7 @@ from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.host import HostId
 from gossip.core.snapshot import Snapshot
-from gossip.core.views.models import MemberView
+from gossip.core.views.models import MemberView, filter_former_members
 from gossip.core.views.selection import Policy, Query, select
 from gossip.features.alerts.incidents import Incident
 from gossip.lab.sim.node import SimNode
@@ -214,7 +214,7 @@ class Process(Run):
         """Check after a quiet period that a host which left is not dead, and is expected back."""
         views = self.node.views
         absent = {row.host_id for row in views.iter_absent(self.now)}
-        for row in views.tombstones(self.now):
+        for row in filter_former_members(views.tombstones(self.now)):
             last = self._processes[int(row.tags[RUN_TAG])]
             is_latest = last is last.host.process and last.address == row.entry.address
             if not last.has_left or not is_latest or row.unconfirmed:
@@ -267,7 +267,7 @@ class Process(Run):
         """Check after a quiet period that each host's last arrival or departure in the history is true."""
         departures = ("dead", "left")
         _, *others = self.members()
-        for row in (*others, *self.node.views.tombstones(self.now)):
+        for row in (*others, *filter_former_members(self.node.views.tombstones(self.now))):
             entries = self._outputs.history.entries_for(row.host_id)
             kinds = [
                 each.kind for each in entries if each.kind in ("joined", "back", "restarted", *departures)
