@@ -20,11 +20,13 @@ _ITEMS_PER_CLOCK_CHECK: Final = 32  # a shorter sequence never yields
 
 
 _slice_deadline: ContextVar[float | None] = ContextVar("ends_at", default=None)  # per greenlet
+_pause_s: ContextVar[float] = ContextVar("pause_s", default=_PAUSE_S)
 
 
-def enable_time_slicing() -> None:
+def enable_time_slicing(pause_s: float = _PAUSE_S) -> None:
     """Make `in_slices` and `yield_if_due` yield to the event loop in the current greenlet from now on."""
     _slice_deadline.set(0.0)
+    _pause_s.set(pause_s)
 
 
 def in_slices(items: Iterable[T]) -> Iterable[T]:
@@ -44,7 +46,7 @@ def yield_if_due() -> None:
     if ends_at is not None and monotonic() > ends_at:
         from gevent import sleep  # saves 25 ms and 4 MiB in programs that only format tables
 
-        sleep(_PAUSE_S)
+        sleep(_pause_s.get())
         _slice_deadline.set(monotonic() + _SLICE_S)
 
 

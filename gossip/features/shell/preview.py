@@ -31,6 +31,7 @@ from gossip.server.commands.completion import Suggestion
 from gossip.server.commands.registry import command_in_line, parse_line
 
 _FETCH_DELAY_S = 0.02  # lets the prompt echo the key first
+_SLICE_PAUSE_S = 0.001  # with less, the thread that writes the echo gets the GIL only after the last slice
 _ROWS = MENU_ROWS - 1  # the prompt takes one
 _is_inserting = emacs_insert_mode | vi_insert_mode
 
@@ -130,7 +131,7 @@ class CompletionPreview:
 
     def _fetch(self) -> None:
         """Ask for completions until those of the current word are known."""
-        enable_time_slicing()
+        enable_time_slicing(_SLICE_PAUSE_S)
         while (word := self._narrow()) is not None:
             self._answer = word, _drop_unwanted_options(word, self._shell.preview(word.before + word.text))
             self._session.app.invalidate()
