@@ -62,8 +62,7 @@ def _would_block_next_start(settings: Settings, path: str) -> bool:
         file = os.path.realpath(os.path.expanduser(path))
         if os.geteuid() == 0 and not os.path.exists(file):
             directory = os.stat(os.path.dirname(file))
-            others_write = stat.S_IWOTH | (stat.S_IWGRP if directory.st_gid != 0 else 0)
-            return directory.st_uid != 0 or bool(directory.st_mode & others_write)
+            return directory.st_uid != 0 or bool(directory.st_mode & (stat.S_IWGRP | stat.S_IWOTH))
     return False
 
 

@@ -95,7 +95,9 @@ def test_a_start_waits_for_the_spool_of_a_node_that_is_stopping(spawn: Spawn, tm
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
-@pytest.mark.parametrize(("uid", "gid", "mode"), [(1, 1, 0o755), (0, 1, 0o775), (0, 0, 0o1777)])
+@pytest.mark.parametrize(
+    ("uid", "gid", "mode"), [(1, 1, 0o755), (0, 1, 0o775), (0, 0, 0o775), (0, 0, 0o1777)]
+)
 def test_root_leaves_no_log_file_that_the_service_cannot_open(
     spawn: Spawn, tmp_path: Path, uid: int, gid: int, mode: int
 ) -> None:
