@@ -94,6 +94,7 @@ def test_a_start_waits_for_the_spool_of_a_node_that_is_stopping(spawn: Spawn, tm
     assert read_reasons(file) == []
 
 
+@pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
 @pytest.mark.parametrize(
     ("uid", "gid", "mode"), [(1, 1, 0o755), (0, 1, 0o775), (0, 0, 0o775), (0, 0, 0o1777)]
