@@ -24,7 +24,7 @@
 # make figures  check the protocol's performance targets in full-size simulations (over an hour; ARGS="--scale 0.1" is faster)
 # make churn  simulate a week of autoscaling; fails unless memory, requests and the log level off (long; ARGS="--days 3 --per-day 200")
 # make scorecard  simulate every attack with several shares of liars; writes the worst results to docs/internals/ATTACKS.md (long; ARGS="--nodes 20")
-# make race   compare gossipd with kinship and Serf: real processes, default settings (45 minutes; ARGS="--nodes 20 --start 0" or "--only-mass-start")
+# make race   compare gossipd with kinship and Serf: real processes, default settings (an hour; ARGS="--nodes 20 --start 0" or "--only-mass-start")
 # make deb    build a Debian package in dist/ for this host's release and architecture; it installs without a package index
 # make outside  test against real systemd, ssh, alert receivers, collectors and web servers (as root; ARGS="-m 'not long'" omits the slowest)
 # make hosts-install  install a cluster on twelve empty hosts over ssh (as root, some minutes; downloads Debian once)

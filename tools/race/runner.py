@@ -63,6 +63,7 @@ _WAIT_S = 90.0
 _POLL_S = 0.05  # also the timing error for logs without exact timestamps
 _SETTLE_S = 10.0
 _STARTS = 3  # with a secret, one cluster may take three times as long to form as the next
+_MASS_FAILURES = 3  # of each kind; the time for frozen nodes varies widely
 _MASS_START_S = 50.0
 _MASS_START_POLL_S = 0.5
 _MASS_START_TIMEOUT_S = 1200.0
@@ -186,9 +187,11 @@ def _run_all_scenarios(system: SystemUnderTest, size: int, args: argparse.Namesp
     measurements = dict(_run_lifecycle(system, size, args))
     for key, signum in (("half_killed", signal.SIGKILL), ("half_stopped", signal.SIGSTOP)):
         terminal.print_note(f"race: {system.name}, {signum.name} to half of {size} nodes ...")
-        dead_s, mistakes = measure_mass_failure(system, size, signum, args.rest_s, Random())
-        measurements[key] = [dead_s]
-        measurements["mistakes"] = [sum(measurements["mistakes"]) + mistakes]
+        trials = [
+            measure_mass_failure(system, size, signum, args.rest_s, Random()) for _ in range(_MASS_FAILURES)
+        ]
+        measurements[key] = [dead_s for dead_s, _ in trials]
+        measurements["mistakes"] = [sum(measurements["mistakes"]) + sum(mistakes for _, mistakes in trials)]
     if system.shell_command is not None:
         measurements["shell_rss_mib"] = [measure_shell_memory(system.shell_command) / 2**20]
     if args.start:

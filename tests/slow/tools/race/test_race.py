@@ -239,15 +239,18 @@ def test_a_mass_failure_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     assert 0 < dead_s < inf and mistakes == 0
 
 
-def test_each_published_system_gets_the_rows_of_mass_failures(monkeypatch: pytest.MonkeyPatch) -> None:
-    figures = {signal.SIGKILL: (3.0, 1), signal.SIGSTOP: (9.0, 2)}
+def test_mass_failures_are_the_median_of_three_trials(monkeypatch: pytest.MonkeyPatch) -> None:
+    trials = {signal.SIGKILL: [(2, 1), (3, 0), (7, 0)], signal.SIGSTOP: [(8, 0), (9, 2), (16, 1)]}
     monkeypatch.setattr(runner, "measure_lifecycle", lambda *_: LIFECYCLE)
-    monkeypatch.setattr(runner, "measure_mass_failure", lambda _system, _size, signum, *_: figures[signum])
+    monkeypatch.setattr(runner, "measure_mass_failure", lambda _system, _size, kind, *_: trials[kind].pop())
     result = runner._run_all_scenarios(system("Serf"), 20, runner._parse_arguments(["--start", "0"]))
     rows = format_manual_tables([result], 0).splitlines()
-    assert "| half of the nodes killed at once: all declared dead | 3 s |" in rows
-    assert "| half of the nodes frozen at once: all declared dead | 9 s |" in rows
-    assert "| live nodes wrongly declared dead | 3 |" in rows
+    assert "| half of the nodes killed at once: all declared dead | 3 s (7 s) |" in rows
+    assert "| half of the nodes frozen at once: all declared dead | 9 s (16 s) |" in rows
+    assert "| live nodes wrongly declared dead | 4 |" in rows
+    assert "| half of the nodes frozen at once: all declared dead | 9 s |" in race_table.format_summary(
+        [result]
+    )
 
 
 def test_a_mass_start_is_measured(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
