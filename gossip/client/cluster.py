@@ -89,9 +89,9 @@ class Members:
     def instances(self, service: str) -> list[Instance]:
         """Return the instances of a named service that should get traffic, by the same rule as `discover`.
 
-        The node defines its services under `[services]`. Raise NoService if it has none of this name, which
-        is always the case for a node older than 0.9.0. If the service has a `fallback_check`, an instance's
-        member may be `dead` or `left`.
+        The node defines its services under `[services]`. Raise NoService if it has none of this name, or is
+        too old to have services. If the service has a `fallback_check`, an instance's member may be `dead` or
+        `left`.
 
         >>> settings = {"services": {"shop": {"port_tag": "http"}}}
         >>> with Cluster(tags={"http": "8080"}, settings=settings) as shop:
