@@ -13,6 +13,7 @@ from gossip.core.merge import RecordMerger
 from gossip.core.peers import Member, Tenure, Tombstone
 from gossip.core.states import Evidence
 from gossip.core.views.history import History
+from gossip.core.views.node_views import NodeViews
 from gossip.features.alerts.incidents import IncidentTracker
 from gossip.features.hooks.reporter import HookReporter
 from gossip.lab.sim.invariants import InvariantViolation
@@ -84,11 +85,27 @@ def strand_a_node_at_the_address_of_a_dead_host(fleet):
     fleet.run_for(fleet.quiet_s)
 
 
+def leave_beside_a_failed_join(fleet):
+    """The failed join leaves a tombstone of no host, as in seed 132138. The other one is still checked."""
+    observer, _, leaver = fleet._running.values()
+    fleet.run_for(5)
+    nobody = fleet._draw_free_address(Random(0))
+    fleet._world.apply_output(observer.sim_node, observer.node.connect(nobody, observer.now))
+    fleet._stop(leaver, Random(0), "leave")
+    fleet.run_for(fleet.quiet_s)
+    assert {row.entry.address for row in observer.node.views.tombstones(observer.now)} == {
+        nobody,
+        leaver.address,
+    }
+
+
 @pytest.mark.parametrize(
     ("play", "method", "violation"),
     [
         (move_to_the_address_of_a_host_that_left, (Hosts, "latest_leave_records"), "not a death: the death"),
         (strand_a_node_at_the_address_of_a_dead_host, (Membership, "queue_due_retries"), "answers without"),
+        (leave_beside_a_failed_join, (NodeViews, "iter_absent"), "is not absent on host-0"),
+        (leave_beside_a_failed_join, (History, "_handle_change"), "the history on host-0"),
     ],
 )
 def test_a_planted_flaw_is_found_beside_an_excused_case(monkeypatch, play, method, violation):
