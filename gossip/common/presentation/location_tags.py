@@ -1,7 +1,7 @@
 """Decide whether a tag may say where a host is, as `rack=7` does, or says what it runs, as `http=8080` does.
 
-The definitions of services cannot decide this: often only the load balancer has them, any node may send the
-alert, and DNS can use any tag as a port. So the tag's name decides, and for an unfamiliar name its number.
+A number alone is no evidence of a port: `node=1204` is a place. A service's `port_tag` is evidence, but often
+only the load balancer defines services, and any node may send the alert. So the tag's name counts too.
 """
 
 from __future__ import annotations
@@ -13,30 +13,17 @@ from typing import Final
 from gossip.core.wire.address import parse_port
 
 _WORKLOAD_TAGS: Final = ("role", "version")
-_WORD: Final = re.compile(r"[a-z]+")
-_PORT_WORD: Final = re.compile(r"port|https?|web|api|app|admin|grpc|metrics|tcp|udp|ssh|ftp|smtp|dns")
-_LOCATION_WORD: Final = re.compile(
-    r"rack|row|aisle|cage|cabinet|shelf|chassis|room|hall|floor|building|site|location|dc|datacent(er|re)"
-    r"|zone|az|region|cell|pod|host|hypervisor|switch|vlan|pdu|store|branch|office|cluster|pool|asn"
+# Apart from `http_alt` and the like, the last word decides: `site_port` is a port, and `web_rack` a rack.
+_PORT_NAME: Final = re.compile(
+    r"^http|(?<![a-z])(port|https?|web|api|app|admin|g?rpc|metrics|exporter|tcp|udp|tls|ssh|ftp|smtp|dns"
+    r"|db|postgres(ql)?|mysql|mongo(db)?|redis|memcached|amqp|mqtt)(port)?[^a-z]*$"
 )
-# Ports below 80 are left out, because many numbered things count that far.
-_WELL_KNOWN_PORTS: Final = frozenset(
-    {80, 110, 123, 143, 161, 389, 443, 445, 465, 514, 587, 636, 873, 993, 995}
-)
-_FIRST_USER_PORT: Final = 1024
 
 
 @lru_cache(maxsize=4096)
-def may_be_location(name: str, value: str) -> bool:
-    """Return whether hosts that share this tag may share a failure domain."""
+def may_be_location(name: str, value: str, port_tags: frozenset[str]) -> bool:
+    """Return whether hosts with this tag may share a failure domain. `port_tags` are those of services."""
     if name in _WORKLOAD_TAGS:
         return False
-    number = parse_port(value)
-    if number is None:
-        return True
-    for word in reversed(_WORD.findall(name.lower())):  # `site_port` is a port, and `web_rack` a rack
-        if _LOCATION_WORD.fullmatch(word.removesuffix("id")):
-            return True
-        if _PORT_WORD.fullmatch(word):
-            return False
-    return number < _FIRST_USER_PORT and number not in _WELL_KNOWN_PORTS
+    names_port = name in port_tags or _PORT_NAME.search(name.lower())
+    return not names_port or parse_port(value) is None

@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from enum import StrEnum
 from functools import lru_cache
 from ipaddress import ip_network
+from itertools import chain
 from typing import Final, NamedTuple
 
 from gossip.common.presentation import member_text
@@ -23,7 +24,7 @@ from gossip.common.presentation.location_tags import may_be_location
 from gossip.common.presentation.member_text import Condition, Label
 from gossip.core.detection.flapping import STABLE_S, find_flapping_start
 from gossip.core.host import HostId
-from gossip.core.views.models import HistoryEntry, MemberView
+from gossip.core.views.models import HistoryEntry, MemberView, find_policy
 
 NO_RESPONSE_REASONS = ("timeout", "unreachable")  # failure reasons when the host sent nothing back
 _REFUSED: Final = "refused"  # the host is up, but no process listens
@@ -302,18 +303,22 @@ def find_failure_domains(
     """
     if len(affected) < 2 or not unaffected:
         return {}
-    counts = Counter(domain for view in affected for domain in _candidate_domains(view))
+    services = find_policy(chain(affected, unaffected)).services
+    port_tags = frozenset(tag for service in services for tag in service.port_tags)
+    counts = Counter(domain for view in affected for domain in _candidate_domains(view, port_tags))
     counts = Counter({domain: number for domain, number in counts.items() if number > 1})
     for view in unaffected:
         if not counts:  # usually after the first few hosts
             break
-        for domain in _candidate_domains(view):
+        for domain in _candidate_domains(view, port_tags):
             counts.pop(domain, None)
     found: dict[str, list[MemberView]] = {}
     placed: set[HostId] = set()
     for domain, _ in sorted(counts.items(), key=lambda share: -share[1]):
         in_domain = [
-            view for view in affected if domain in _candidate_domains(view) and view.host_id not in placed
+            view
+            for view in affected
+            if domain in _candidate_domains(view, port_tags) and view.host_id not in placed
         ]
         if len(in_domain) > 1:
             found[domain] = in_domain
@@ -326,10 +331,10 @@ def find_covering_domain(domains: Mapping[str, HostViews], hosts: HostViews) -> 
     return next((domain for domain, in_domain in domains.items() if len(in_domain) == len(hosts)), "")
 
 
-def _candidate_domains(view: MemberView) -> Iterator[str]:
+def _candidate_domains(view: MemberView, port_tags: frozenset[str]) -> Iterator[str]:
     """Yield a host's possible failure domains: the tags that may be a location, and its subnet."""
     for tag, value in view.tags.items():
-        if may_be_location(tag, value):
+        if may_be_location(tag, value, port_tags):
             yield f"{tag} {value}"
     host = view.entry.address.host
     yield _format_network(host, 64) if ":" in host else _format_network(f"{host.rpartition('.')[0]}.0", 24)

@@ -281,7 +281,9 @@ def alert_for_hosts_tagged(**tags: str) -> str:
     return alert_for([replace(view(number, "refused"), tags=tags) for number in (1, 2)])
 
 
-@pytest.mark.parametrize("tag", ["http=8080", "http2=81", "shop=443", "redis=6379", "ssh=22", "site_port=90"])
+@pytest.mark.parametrize(
+    "tag", ["http=8080", "http2=81", "http_alt=443", "redis=6379", "ssh=22", "site_port=90"]
+)
 def test_a_port_tag_is_no_place(tag: str) -> None:
     tags = dict([tag.split("=")])
     assert alert_for_hosts_tagged(**tags).startswith("gossipd on 2 of 12 hosts has been dead")
@@ -289,7 +291,26 @@ def test_a_port_tag_is_no_place(tag: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "place", ["rack 80", "room 2101", "rack_id 8080", "enclosure 22", "lab 204", "store 4711", "rackid 1101"]
+    "place",
+    [
+        "rack 80",
+        "room 2101",
+        "rack_id 8080",
+        "enclosure 22",
+        "lab 204",
+        "node 1204",
+        "cab 1101",
+        "web_rack 7",
+    ],
 )
 def test_a_place_may_have_a_number(place: str) -> None:
     assert alert_for_hosts_tagged(**dict([place.split()])).startswith(f"gossipd in {place} has been dead")
+
+
+def test_the_port_tag_of_a_service_is_no_place() -> None:
+    dead = [replace(view(number, "refused"), tags={"shop": "9000", "cab": "1101"}) for number in (1, 2)]
+    own = replace(view(3), is_own=True, services={"shop": {"port_tag": ["shop"]}})
+    incidents = [Incident(each.entry.address, "", False, 280.0, NOW.wall - 720, 280.0) for each in dead]
+    alert = compose_alert(PendingAlert("lost", incidents), AlertContext([own, *dead], NOW.wall, dead))
+    assert alert.text.startswith("gossipd in cab 1101 has been dead")
+    assert alert.fields["place"] == "cab 1101"
