@@ -31,7 +31,9 @@ from gossip.ops.deploy.host_words import (
 _COLLECTION_START: Final = re.compile(r"\{|\[(?![^\]]*:[^\]]*:[0-9a-fA-F.]*\])")  # but no IPv6 address
 _PART_OF_VALUE: Final = re.compile(r"[-\[{]|exec:|[\w+]+://")
 _HEALTH_CHECK: Final = re.compile(r"health[-_]?checks?")
-_NO_TYPO: Final = re.compile(r"task|node..+")  # such as `nodejs` or `nodepool`
+_CHECK_START: Final = re.compile(r"(?i)\{|exec:|(?:https?|tcp)://")
+_LINK_NAMES: Final = ("url", "uri", "endpoint")
+_NO_TYPO: Final = re.compile(r"task|note|ddns|http[sd\d]")
 _SPLIT_IN_FILES_TOO: Final = ("tls.secret", "log.sinks")
 
 
@@ -62,28 +64,44 @@ def _continues_value(word: Word, previous: Word) -> bool:
 def _find_intended_setting(key: str, value: str) -> str:
     """Return the setting that a tag's key would be without a typo in the section's name, or "".
 
-    The rest of the key must suit that section too, because `https.port` and `service.name` are ordinary tags.
+    The rest of the key must suit that section too, because `logs.team` and `service.name` are ordinary tags.
     """
     typed, _, name = key.partition(".")
     typed = typed.lower()
-    if _NO_TYPO.fullmatch(typed):
+    if not name or _NO_TYPO.fullmatch(typed):
         return ""
-    if name and _HEALTH_CHECK.fullmatch(typed) and _PART_OF_VALUE.match(value):
-        return f"checks.{name}"
+    # `healthcheck.shop=URL` names a check, whereas `healthcheck.url=URL` is a link for another program.
+    is_check = bool(_CHECK_START.match(value)) and not name.lower().endswith(_LINK_NAMES)
+    if _HEALTH_CHECK.fullmatch(typed):
+        if f"health.{name}" in SETTINGS:
+            return f"health.{name}"
+        return f"checks.{name}" if is_check else ""
     # With another first letter it is another word, such as `code` or `devices`.
     candidates = [each for each in SECTIONS if each[0] == typed[:1] or each[1:] == typed]
-    if name and (table := find_similar(typed, candidates, cutoff=0.75)) in OPEN_TABLES:
+    if (table := find_similar(typed, candidates, cutoff=0.75)) in OPEN_TABLES:
         intended = f"{table}.{name}"
         has_fields = find_owning_key(intended) != intended or ".tags." in name or value.startswith("{")
         is_other_word = not set(typed) <= set(table)  # such as `checksum` or `checkmk`
-        if table == "checks" and is_other_word and not (has_fields or _PART_OF_VALUE.match(value)):
+        if table == "checks" and is_other_word and not (has_fields or is_check):
             return ""
         return intended if table != "services" or has_fields else ""
-    prefix = f"{find_similar(typed, candidates)}."
+    section = find_similar(typed, candidates)
+    if typed != "logging" and not _differs_by_one_letter(typed, section):  # `nomad` is no typo for `node`
+        return ""
+    prefix = f"{section}."
     first, dot, rest = name.partition(".")
     names = (each.removeprefix(prefix) for each in SETTINGS if each.startswith(prefix))
     similar = find_similar(first.lower(), names, cutoff=0.85)
     return similar and f"{prefix}{similar}{dot}{rest}"
+
+
+def _differs_by_one_letter(typed: str, section: str) -> bool:
+    """Return whether the words are equal once at most one letter is removed from each."""
+
+    def shorten(word: str) -> set[str]:
+        return {word[:at] + word[at + 1 :] for at in range(len(section) + 1)}
+
+    return not shorten(typed).isdisjoint(shorten(section))
 
 
 def _find_value_warning(word: Word) -> str:

@@ -48,6 +48,9 @@ def test_a_value_means_the_same_as_in_a_settings_file(read, tmp_path, assignment
     [
         ("task.id=7 nodejs.name=x nodepool.name=a healthcheck.path=/up", None),
         ("checksum.app=sha256:1f checkmk.site=main", None),
+        ("healthcheck.url=http://a/up healthcheck.timeout=5s healthcheck.args=-v checkmk.url=http://a", None),
+        ("https.listen=0.0.0.0:443 httpd.listen=80 ddns.domain=a dnsmasq.domain=a", None),
+        ("nomad.cluster=a consul.socket=/a host.timeout=3 ntfy.url=http://a", None),
         ("app.tier=front service.name=shop https.port=443 code.name=x checkout.url=http://a", None),
         (
             "tags.check.shop=x check.shop= ports=[80,443] color=#fff node.state=1#a node.join=[::1]:5001,b",
@@ -70,6 +73,8 @@ def test_ordinary_words_cause_no_warning(read, line, words):
         ("health_checks.shop=exec:true", "did you mean checks.shop?"),
         ("healthcheck.every_s=2", "did you mean health.every_s?"),
         ("nodes.name=a", "did you mean node.name?"),
+        ("tsl.mode=require", "did you mean tls.mode?"),
+        ("htp.listen=8080", "did you mean http.listen?"),
         ("chacks.shop=tcp://a:1", "did you mean checks.shop?"),
         ("Checks.shop=x", "did you mean checks.shop?"),
         ("chekcs.shop.every_s=2", "did you mean checks.shop.every_s?"),
