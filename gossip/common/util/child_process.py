@@ -106,7 +106,7 @@ def run_program(
         problem = f"{program[0]}: {_BAD_SCRIPT if is_bad_script else error.strerror}"
     finally:
         if pid and not ended.ready():
-            last_run.kill(pid, ended.ready)
+            last_run.kill(program[0], pid, ended.ready)
         _close(write_fd)
         reader.kill()
         with suppress(BlockingIOError):

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from time import monotonic
 
+from gossip.common.util.disk import limit_disk_waits
 from gossip.common.util.stuck_run import KILL_WAIT_S, STUCK_REASON, find_last_run
 from gossip.core.backoff import next_backoff_s
 from gossip.core.text import printable
@@ -78,6 +79,7 @@ class FollowCommand:
         self._marker.set_command_owed(False)
 
 
+@limit_disk_waits()  # `StuckRun` examines the program's file
 def run_command(command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -> None:
     """Run a command without a shell. Raises ExecError if it fails, or if it times out and is killed."""
     last_run = find_last_run(*command)
@@ -95,7 +97,7 @@ def run_command(command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -
         raise ExecError(command, f"was killed after {timeout_s:g} s") from None
     finally:
         if process.poll() is None:
-            last_run.kill(process.pid, lambda: process.poll() is not None)
+            last_run.kill(command[0], process.pid, lambda: process.poll() is not None)
             with suppress(subprocess.TimeoutExpired):
                 process.wait(KILL_WAIT_S)
     if status:

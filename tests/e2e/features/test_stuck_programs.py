@@ -48,18 +48,24 @@ def count_starts(script):
     return len(script.with_suffix(".starts").read_text())
 
 
-def test_a_check_fails_with_one_stuck_process_and_recovers_with_the_disk(script, storage):
+def count_allowed(script):
+    """Return how many runs get stuck before the next one has to wait."""
+    return 1 if "exec touch" in script.read_text() else 2
+
+
+def test_a_check_fails_without_piling_up_processes_and_recovers_with_the_disk(script, storage):
     check = parse_check(f"exec:{script}")
     with freeze(storage):
-        assert [run_check(check, 1) for _ in range(3)] == [TIMED_OUT, STUCK_REASON, STUCK_REASON]
-        assert count_starts(script) == 1
+        expected = count_allowed(script) * [TIMED_OUT] + 2 * [STUCK_REASON]
+        assert [run_check(check, 1) for _ in expected] == expected
+        assert count_starts(script) == count_allowed(script)
         assert run_check(parse_check("exec:true"), DEADLINE_S) is None
         waiting = gevent.spawn(run_check, check, DEADLINE_S)
         gevent.idle()
     assert waiting.get() is None
 
 
-def test_a_stuck_check_is_retried_ever_more_rarely_and_recovers_on_another_disk(script, storage, monkeypatch):
+def test_a_stuck_check_is_retried_ever_more_rarely_and_at_once_after_an_edit(script, storage, monkeypatch):
     check = parse_check(f"exec:{script}")
 
     def run_at(minutes):
@@ -67,15 +73,28 @@ def test_a_stuck_check_is_retried_ever_more_rarely_and_recovers_on_another_disk(
         return run_check(check, 1)
 
     with freeze(storage):
-        assert [*map(run_at, (0, 1, 2, 3, 6))] == [
-            TIMED_OUT,
+        for _ in range(count_allowed(script)):
+            assert run_at(0) == TIMED_OUT
+        assert [*map(run_at, (1, 2, 3, 6))] == [
             TIMED_OUT,
             STUCK_REASON,
             TIMED_OUT,
             STUCK_REASON,
         ]
         script.write_text("#!/bin/sh\n")
-        assert [run_at(7), run_at(7)] == [None, None]
+        assert [run_at(6), run_at(6)] == [None, None]
+
+
+def test_a_stuck_check_recovers_as_soon_as_its_disk_is_replaced(script, storage, tmp_path):
+    check = parse_check(f"exec:{script}")
+    with mount_image(tmp_path / "spare") as spare, freeze(storage):
+        assert [run_check(check, 1) for _ in range(3)][-1] == STUCK_REASON
+        subprocess.run(["mount", "--bind", spare, storage], check=True)
+        try:
+            assert not find_last_run(str(script)).blocks_next_run
+            assert run_check(check, DEADLINE_S) is None
+        finally:
+            subprocess.run(["umount", "-l", storage], check=True)
 
 
 def test_a_leftover_process_that_is_busy_with_a_working_disk_fails_no_run(monkeypatch):
@@ -90,10 +109,11 @@ def test_a_stuck_hook_fails_and_its_further_events_wait_for_the_disk(script, sto
         with freeze(storage):
             for name in "abc":
                 node.send(OWN, name, "")
-            assert node.wait(1)[0].reason == TIMED_OUT
-            assert run_check(parse_check("exec:sleep 2"), DEADLINE_S) is None  # long enough for a second run
-            assert count_starts(script) == 1
-        assert [*map(type, node.wait(3))] == [ev.HookFailed, ev.HookFinished, ev.HookFinished]
+            stuck = count_allowed(script)
+            assert node.wait(stuck)[-1].reason == TIMED_OUT
+            assert run_check(parse_check("exec:sleep 2"), DEADLINE_S) is None  # long enough for another run
+            assert count_starts(script) == stuck
+        assert [*map(type, node.wait(3))] == stuck * [ev.HookFailed] + (3 - stuck) * [ev.HookFinished]
 
 
 def test_a_stuck_receiver_fails_before_its_node_claims_the_alert(script, storage, monkeypatch):
@@ -102,23 +122,24 @@ def test_a_stuck_receiver_fails_before_its_node_claims_the_alert(script, storage
         delivery.send_alert(parse_receiver(f"exec:{script}"), lambda: AlertMessage("db-1 is down", {}))
 
     with freeze(storage):
-        with pytest.raises(delivery.NotDelivered, match=TIMED_OUT):
-            send(1)
+        for _ in range(count_allowed(script)):
+            with pytest.raises(delivery.NotDelivered, match=TIMED_OUT):
+                send(1)
         with gevent.Timeout(SEND_S, TimeoutError), pytest.raises(delivery.NotDelivered, match=STUCK_REASON):
             send(DEADLINE_S)
     wait_until(lambda: not find_last_run(str(script)).is_stuck, "the end of the stuck process")
     send(DEADLINE_S)
-    assert count_starts(script) == 2
+    assert count_starts(script) == count_allowed(script) + 1
 
 
 def test_a_stuck_command_of_follow_fails_and_runs_again_after_the_disk_returns(script, storage):
     with freeze(storage):
-        for outcome in ("was killed after 1 s", STUCK_REASON):
+        for outcome in count_allowed(script) * ["was killed after 1 s"] + [STUCK_REASON]:
             with pytest.raises(ExecError, match=outcome):
                 run_command([str(script)], 1)
     wait_until(lambda: not find_last_run(str(script)).is_stuck, "the end of the stuck process")
     run_command([str(script)])
-    assert count_starts(script) == 2
+    assert count_starts(script) == count_allowed(script) + 1
 
 
 def test_the_library_gives_up_on_a_process_that_cannot_be_killed(storage):
