@@ -270,7 +270,9 @@ def open_checks(daemon: Daemon, settings: Settings) -> None:
         from gossip.features.checks.boot import BootMarker
 
         failing = [] if daemon.health_failure is None else daemon.health_failure.failing
-        marker = BootMarker(settings.node.data_dir, daemon.address)
+        history = daemon.history.entries_for(daemon.address)
+        starts = [entry.at for entry in history if entry.kind in ("started", "restarted")]
+        marker = BootMarker(settings.node.data_dir, daemon.address, starts)
         checks = _register_checker(daemon)
         checks.start(settings.checks, settings.health, marker, [check.name for check in failing])
 
