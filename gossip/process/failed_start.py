@@ -1,8 +1,8 @@
 """Log why a start has failed, to every destination that still works.
 
-The process may be a second copy of a running node, and may not have a spool. So it rotates no file here, and
-sends the event straight to the collectors. Starting the shippers instead would delay the exit by the seconds
-that a TCP confirmation takes.
+The process may be a second copy of a running node, and may not have a spool. So it rotates no file that
+another process writes to, and sends the event straight to the collectors. Starting the shippers instead
+would delay the exit by the seconds that a TCP confirmation takes.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ def log_failure(
     return lines
 
 
-def log_early_failure(error: Exception, settings: Settings, *, shell: bool) -> None:
+def log_early_failure(error: Exception, settings: Settings, *, shell: bool, rotates_log_file: bool) -> None:
     """Log `start_failed` for a process that has no open log."""
-    router = LogRouter(Sink("stdout"), None, rotates_log_file=False)
-    router.may_rotate = False
+    router = LogRouter(Sink("stdout"), None, rotates_log_file=rotates_log_file)
+    router.may_rotate_shared = False
     router.open_remaining(settings.log, skip=lambda path: _would_block_next_start(settings, path))
     lines = log_failure(error, settings, create_event_log(router, settings.log), router, shell=shell)
     send_to_collectors(settings, lines)

@@ -75,7 +75,7 @@ def run_node(
     `reread` loads the settings for a reload. If the node stops because its IP is outdated, the program starts
     again in this process, and the call does not return. Raises the errors of `prepare_start`.
     """
-    with logging_early_failure(settings, shell=shell):
+    with logging_early_failure(settings, shell=shell, rotates=reread.loaded.rotates_log_file):
         warnings = [printable(text) for text in (*warnings, *prepare_start(settings))]
     if is_embedded and has_program_ended():
         return 0
@@ -84,7 +84,7 @@ def run_node(
         load_tls, settings.tls, advertised_address(settings), lambda _: None, allow_invalid_dates=True
     )
     try:
-        with logging_early_failure(settings, shell=shell):
+        with logging_early_failure(settings, shell=shell, rotates=reread.loaded.rotates_log_file):
             claim = claim_data_directory(settings, get_tls)  # before the log opens the spool
     except SnapshotStoreError as error:
         print_error(error)
@@ -113,14 +113,14 @@ def run_node(
 
 
 @contextmanager
-def logging_early_failure(settings: Settings, *, shell: bool) -> Iterator[None]:
+def logging_early_failure(settings: Settings, *, shell: bool, rotates: bool = False) -> Iterator[None]:
     """Log an error of a step that precedes the opening of the log as `start_failed`, and raise it again."""
     try:
         yield
     except _START_ERRORS as error:
         from gossip.process.failed_start import log_early_failure
 
-        log_early_failure(error, settings, shell=shell)
+        log_early_failure(error, settings, shell=shell, rotates_log_file=rotates)
         raise
 
 
@@ -170,7 +170,7 @@ def run_daemons(
             daemons = build(log)
             first = daemons[0]
             _start_daemons(opened, daemons, started)
-            router.may_rotate = True
+            router.may_rotate_shared = True
             first_log = log.bind(str(first.address))
             settings = _open_features(first, settings, first_log, router, open_site, until_eof=until_eof)
         except _START_ERRORS as error:
@@ -203,8 +203,8 @@ def _open_router(
     at_terminal: bool,
     rotates: bool,
 ) -> LogRouter:
-    """Open the log's destinations, with rotation suspended. Logs and raises LogOpenError."""
-    with logging_early_failure(settings, shell=not no_shell):
+    """Open the log's destinations, without rotating shared files yet. Logs and raises LogOpenError."""
+    with logging_early_failure(settings, shell=not no_shell, rotates=rotates):
         router = open_log_router(
             settings,
             no_shell=no_shell,
@@ -213,7 +213,7 @@ def _open_router(
             rotates_log_file=rotates,
             lock_wait_s=_choose_spool_wait_s(settings),
         )
-    router.may_rotate = False  # only the port shows that this is no second copy of a running node
+    router.may_rotate_shared = False  # only the port shows that this is no second copy of a running node
     return router
 
 

@@ -15,7 +15,13 @@ from typing import Protocol
 from gevent.monkey import get_original
 
 from gossip.core.settings import LogSettings
-from gossip.server.log.rotation import create_successor, lock_rotation, names_descriptor, shift_files
+from gossip.server.log.rotation import (
+    create_successor,
+    has_other_writer,
+    lock_rotation,
+    names_descriptor,
+    shift_files,
+)
 from gossip.server.log.ship.event_header import parse_event_header, parse_timestamp_ns
 
 
@@ -109,12 +115,12 @@ class LogFile(DescriptorDestination):
         path: str | os.PathLike[str],
         settings: LogSettings | None = None,
         now: Callable[[], float] = time.time,
-        may_rotate: Callable[[], bool] = lambda: True,
+        may_rotate_shared: Callable[[], bool] = lambda: True,
     ) -> None:
         self._path = Path(path).expanduser()
         self._settings = settings
         self._now = now
-        self._may_rotate = may_rotate
+        self._may_rotate_shared = may_rotate_shared
         self._fd = -1
         self._is_stale = False
         self.is_regular = True
@@ -189,15 +195,25 @@ class LogFile(DescriptorDestination):
 
     def _prepare_write(self, size: int) -> None:
         """Rotate the file if it is too old, or if `size` more bytes would not fit."""
-        if self._limits is None or not self._may_rotate():
+        if self._limits is None:
             return
         now = self._now()
         written = os.fstat(self._fd).st_size
         if not written or now < self._created_at:  # the first line, or the clock was set back
             self._created_at = now
         is_old = 0 < self._limits.rotate_max_age_s <= now - self._created_at
-        if is_old or (written and written + size > self._limits.rotate_max_bytes):
+        is_full = written > 0 and written + size > self._limits.rotate_max_bytes
+        if (is_old or is_full) and not self._belongs_to_running_node(self._limits):
             self._rotate(self._limits.rotate_keep)
+
+    def _belongs_to_running_node(self, limits: LogSettings) -> bool:
+        """Tell a second copy of a node from a restart loop, whose file no other process would rotate."""
+        if self._may_rotate_shared():
+            return False
+        is_shared = has_other_writer(self._target)
+        if is_shared is None:  # a running node would not let its file grow so far
+            return os.fstat(self._fd).st_size < 2 * limits.rotate_max_bytes
+        return is_shared
 
     def _rotate(self, keep: int) -> None:
         """Continue in a new file. If that fails, the open file grows: events matter more than its size."""

@@ -25,6 +25,19 @@ def names_descriptor(path: Path) -> bool:
     return path.is_symlink() and names_descriptor(path.parent / path.readlink())
 
 
+def has_other_writer(path: Path) -> bool | None:
+    """Return whether another visible process has a resolved path open for writing, or None without /proc."""
+    if not os.path.isdir("/proc/self/fd"):
+        return None
+    for pid in set(filter(str.isdigit, os.listdir("/proc"))) - {os.readlink("/proc/self")}:
+        with suppress(OSError):  # the process has ended, or is another user's
+            for link in Path("/proc", pid, "fd").iterdir():
+                with suppress(OSError):  # the link is not followed, because its disk may hang
+                    if link.readlink() == path and link.lstat().st_mode & stat.S_IWUSR:
+                        return True
+    return False
+
+
 @contextmanager
 def lock_rotation(fd: int) -> Iterator[None]:
     """Hold the right to rotate an open file, or raise BlockingIOError: a frozen node must stall no other."""

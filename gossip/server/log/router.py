@@ -67,7 +67,7 @@ class LogRouter:
         self, default: Sink | None, above_prompt: LineSink | None, *, rotates_log_file: bool
     ) -> None:
         self.render_dropped: Callable[[int], bytes] | None = None
-        self.may_rotate = True  # false while the files may be those of another process with this address
+        self.may_rotate_shared = True  # false while this process may be a second copy of a running node
         self._default = default
         self._above_prompt = above_prompt
         self._rotates_log_file = rotates_log_file
@@ -191,7 +191,9 @@ class LogRouter:
             try:
                 destination, is_on_disk = call_disk(
                     sink.target,
-                    partial(_open_destination, sink, log if rotates else None, lambda: self.may_rotate),
+                    partial(
+                        _open_destination, sink, log if rotates else None, lambda: self.may_rotate_shared
+                    ),
                 )
                 writer = LogWriter(
                     destination,
@@ -275,12 +277,12 @@ class LogRouter:
 
 
 def _open_destination(
-    sink: Sink, limits: LogSettings | None, may_rotate: Callable[[], bool]
+    sink: Sink, limits: LogSettings | None, may_rotate_shared: Callable[[], bool]
 ) -> tuple[LogFile | int, bool]:
     """Return a local sink's file or descriptor, and whether that is a regular file. Raises OSError."""
     if (fd := sink.stream_fd) is not None:
         return os.dup(fd), stat.S_ISREG(os.fstat(fd).st_mode)
-    file = LogFile(sink.target, limits, may_rotate=may_rotate)
+    file = LogFile(sink.target, limits, may_rotate_shared=may_rotate_shared)
     return file, file.is_regular
 
 

@@ -72,6 +72,18 @@ def test_a_second_copy_neither_rotates_nor_spools(spawn: Spawn, tmp_path: Path, 
     assert not any(path.read_bytes() for path in tmp_path.rglob("events-*"))
 
 
+@pytest.mark.parametrize("fault", [[], settings(tls__secret="missing.secret")])
+def test_a_restart_loop_rotates_its_log(spawn: Spawn, tmp_path: Path, fault: list[str]) -> None:
+    (port,) = free_ports(1)
+    file = tmp_path / "events.jsonl"
+    file.write_text('{"event":"old"}\n' * 10_000)
+    options = settings(log__file=file, log__rotate_max_bytes=65_536)
+    with socket.create_server((HOST, port)), file.open():  # a log agent reads the file
+        assert spawn(HeadlessNode, port, *options, *fault).wait_exit() != 0
+    assert len(read_reasons(file)) == 1
+    assert (tmp_path / "events.jsonl.1").exists()
+
+
 def test_no_log_file_takes_the_place_of_the_data_directory(spawn: Spawn, tmp_path: Path) -> None:
     path = tmp_path / "data"
     node = spawn(HeadlessNode, *free_ports(1), *settings(log__file=path, node__data_dir=path))
