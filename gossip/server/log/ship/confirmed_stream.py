@@ -171,6 +171,7 @@ class ConfirmedStream:
             disconnect(self._sock)
             self._sock = None
         self._close_witness()
+        self._resets.close()
 
     def _open(self, timeout_s: float | None) -> None:
         if self._may_reset:
@@ -189,12 +190,13 @@ class ConfirmedStream:
         certificate = read_certificate(self._sock)
         with delivery_deadline(timeout_s, _NEVER_CLOSES_HINT):
             ending = shutdown_and_drain(self._sock, may_reset=self._may_reset)
+        close_s = monotonic() - began
         self._resets.record_ending(certificate, ending)
         if ending is Ending.RESET and self._has_batches and not self._resets.always_resets(certificate):
             raise closed_error(self._sock, hint=RESET_HINT)
         if unacknowledged_bytes(self._sock):
             raise closed_error(self._sock, "the collector closed the connection before it had everything")
-        return monotonic() - began
+        return close_s
 
     def _open_witness(self) -> None:
         """Start to connect the witness, unless there is one or none is wanted."""

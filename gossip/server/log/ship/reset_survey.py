@@ -7,6 +7,9 @@ Fluentd resets it too, whereas rsyslog closes it cleanly.
 One address may lead to several collectors, so a survey takes several empty connections, and its result is
 kept per certificate. Collectors that share a certificate count as one: a single clean close, of any
 connection, shows that their resets may mean a loss.
+
+If the first empty connection ends as Fluentd's do, the others run alongside the events, and only the
+confirmation waits for them. After a reset has failed a delivery, the events wait for the whole survey.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from time import monotonic
 from typing import Any, Final
 
 import gevent
+from gevent import Greenlet
 from gevent.event import Event as Flag
 from gevent.util import wrap_errors
 
@@ -35,7 +39,7 @@ from gossip.server.net.outbound.https import disconnect
 
 # The number varies, or round robin could send every retry to the same collector, whose resets do not count.
 _SURVEY_CONNECTIONS: Final = range(8, 13)
-_SURVEY_S: Final = 2.0  # the events wait meanwhile
+_SURVEY_S: Final = 2.0
 # Until this host has acknowledged the session tickets, Nagle's algorithm holds back the collector's
 # close_notify, and its reset would discard it.
 _DELAYED_ACK_S: Final = 0.1
@@ -57,6 +61,8 @@ class ResetSurvey:
         self._always_resetting: set[bytes] = set()  # certificates
         self._due = _Due.SPOT_CHECK
         self._stopping = Flag()
+        self._closed_cleanly: set[bytes] = set()  # certificates, since the latest survey began
+        self._rest: Greenlet | None = None  # a survey's connections after the first
 
     def cut_short(self) -> None:
         """Abandon any survey: a node that stops needs the time to send."""
@@ -74,13 +80,24 @@ class ResetSurvey:
         return certificate in self._always_resetting
 
     def record_ending(self, certificate: bytes, ending: Ending) -> None:
-        """Note how a connection outside a survey has ended. This never makes a reset harmless."""
+        """Note how a connection outside a survey has ended. After a reset, wait for a survey in progress."""
         if ending is Ending.CLEAN:
-            self._always_resetting.discard(certificate)
-        elif not self.always_resets(certificate):
+            self._learn(certificate, ending)
+            return
+        if self._rest is not None:
+            gevent.wait([self._rest, self._stopping], timeout=2 * _SURVEY_S, count=1)
+        if not self.always_resets(certificate):
             self._due = _Due.SURVEY
         elif self._due is _Due.NOTHING:
             self._due = _Due.SPOT_CHECK  # the collector may be replaced while no connection is open
+
+    def close(self) -> None:
+        """Abandon a survey in progress. It may have missed a collector, so its results do not count."""
+        if self._rest is not None and not self._rest.ready():
+            self._rest.kill()
+            self._always_resetting.clear()
+            if self._due is _Due.NOTHING:
+                self._due = _Due.SPOT_CHECK
 
     def run_if_due(self, timeout_s: float | None) -> None:
         """Open and end empty connections, one at a time. Raises OSError if the first cannot be opened.
@@ -107,21 +124,30 @@ class ResetSurvey:
         certificate, ending = self._try_empty_connection(timeout_s)
         expected = Ending.RESET if self.always_resets(certificate) else Ending.CLEAN
         if self._due is _Due.SURVEY or ending is not expected:
-            endings = {(certificate, ending), *self._try_more_connections(timeout_s)}
-            self._always_resetting |= {collector for collector, end in endings if end is Ending.RESET}
-            self._always_resetting -= {collector for collector, end in endings if end is Ending.CLEAN}
+            self.close()
+            self._closed_cleanly.clear()
+            self._learn(certificate, ending)
+            self._rest = gevent.spawn(self._try_more_connections, timeout_s)
+            # A stalled collector that restarts would reset an empty connection together with the events'.
+            if self._due is _Due.SURVEY or ending is not Ending.RESET:
+                self._rest.join()
         self._due = _Due.NOTHING
 
-    def _try_more_connections(self, timeout_s: float | None) -> list[tuple[bytes, Ending | None]]:
-        """Return the other results of a survey. No connection is opened after `_SURVEY_S`."""
+    def _learn(self, certificate: bytes, ending: Ending | None) -> None:
+        if ending is Ending.CLEAN:
+            self._closed_cleanly.add(certificate)
+            self._always_resetting.discard(certificate)
+        elif ending is Ending.RESET and certificate not in self._closed_cleanly:
+            self._always_resetting.add(certificate)
+
+    def _try_more_connections(self, timeout_s: float | None) -> None:
+        """Complete a survey. No connection is opened after `_SURVEY_S`."""
         began = monotonic()
-        endings = []
         for _ in range(random.choice(_SURVEY_CONNECTIONS) - 1):
             if self._stopping.is_set() or monotonic() - began >= _SURVEY_S:
                 break
             with suppress(OSError):  # one broken collector must not keep events from the others
-                endings.append(self._try_empty_connection(timeout_s))
-        return endings
+                self._learn(*self._try_empty_connection(timeout_s))
 
     def _try_empty_connection(self, timeout_s: float | None) -> tuple[bytes, Ending | None]:
         """Return a collector's certificate and its ending. Raises OSError if it cannot be reached."""

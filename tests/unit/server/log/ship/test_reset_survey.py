@@ -132,6 +132,16 @@ def test_a_clean_stop_does_not_confirm_abandoned_events(site: Site, context: ssl
     assert view(site.log).sent == len(site.address.numbers())
 
 
+def test_only_the_confirmation_waits_for_the_whole_survey(
+    site: Site, context: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gossip.server.log.ship.reset_survey._SURVEY_CONNECTIONS", [1_000_000])
+    site.route_to(Backend(context, always_resets=True))
+    site.log.emit_numbered(1)
+    wait_until(lambda: site.address.numbers() == [0], "the event")
+    assert view(site.log).sent == 0
+
+
 def test_a_node_that_stops_at_once_does_not_wait_for_a_survey(
     site: Site, context: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
