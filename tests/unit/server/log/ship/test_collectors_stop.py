@@ -183,9 +183,7 @@ def test_a_balancer_that_gives_up_during_the_stop_confirms_nothing(
     assert (balancer.numbers(), view(log).sent) == ([], 0)
 
 
-def test_a_working_collector_that_is_slow_at_the_stop_gets_no_duplicates(
-    tmp_path: Path
-) -> None:
+def test_a_working_collector_that_is_slow_at_the_stop_gets_no_duplicates(tmp_path: Path) -> None:
     collector = Collector()
     log = ShippingLog(tmp_path, collector.url(confirm_s=0))
     log.emit_numbered(1)
