@@ -10,11 +10,13 @@ from __future__ import annotations
 import os
 import socket
 import stat
+import sys
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from typing import Final
 
 import gevent
+from msgspec.structs import replace
 
 from gossip.common.config.sinks import Sink, list_sinks
 from gossip.common.util.program import adapt_commands
@@ -44,7 +46,11 @@ def log_early_failure(error: Exception, settings: Settings, *, shell: bool, rota
     """Log `start_failed` for a process that has no open log."""
     router = LogRouter(Sink("stdout"), None, rotates_log_file=rotates_log_file)
     router.may_rotate_shared = False
-    router.open_remaining(settings.log, skip=lambda path: _would_block_next_start(settings, path))
+    log_settings = settings.log
+    # A locked data directory or spool shows a running node even if /proc does not, as in another container.
+    if isinstance(error.__context__, BlockingIOError):
+        log_settings = replace(log_settings, rotate_max_bytes=sys.maxsize, rotate_max_age_s=0)
+    router.open_remaining(log_settings, skip=lambda path: _would_block_next_start(settings, path))
     lines = log_failure(error, settings, create_event_log(router, settings.log), router, shell=shell)
     send_to_collectors(settings, lines)
     router.close(CLOSE_S)

@@ -72,6 +72,22 @@ def test_a_second_copy_neither_rotates_nor_spools(spawn: Spawn, tmp_path: Path, 
     assert not any(path.read_bytes() for path in tmp_path.rglob("events-*"))
 
 
+@pytest.mark.parametrize("directory_key", ["node__data_dir", "log__spool_dir"])
+def test_a_second_copy_does_not_rotate_for_a_node_that_it_cannot_see(
+    spawn: Spawn, tmp_path: Path, directory_key: str
+) -> None:
+    port, closed = free_ports(2)
+    sinks = json.dumps(["stdout", f"http://{HOST}:{closed}/"])
+    options = settings(log__sinks=sinks, **{directory_key: tmp_path / "data"})
+    spawn(HeadlessNode, port, *options).wait_event("control_opened")
+    file = tmp_path / "events.jsonl"  # no visible process writes to it, as if the node were in a container
+    file.write_text('{"ts":"2020-01-01T00:00:00.000000Z","level":"error","event":"old"}\n' * 2000)
+    options += settings(log__file=file, log__rotate_max_bytes=65_536, log__rotate_max_age_s=3600)
+    assert spawn(HeadlessNode, port, *options).wait_exit() == 1
+    assert len(read_reasons(file)) == 1
+    assert [*tmp_path.glob("events.jsonl*")] == [file]
+
+
 @pytest.mark.parametrize("fault", [[], settings(tls__secret="missing.secret")])
 def test_a_restart_loop_rotates_its_log(spawn: Spawn, tmp_path: Path, fault: list[str]) -> None:
     (port,) = free_ports(1)
