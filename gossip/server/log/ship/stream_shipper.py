@@ -62,13 +62,15 @@ class StreamShipper(Shipper):
         self._lifted_for = self.position  # the end of the backlog when the limit was last lifted
         self._was_closed_early = False  # the last failure may come from a load balancer without a collector
         self._fails_promptly = False  # the last probe did, so a stop can tell at once if the outage lasts
-        self._has_timed_out = False  # the last failure may come from a frozen collector
+        self._may_be_frozen = False  # so a TCP acknowledgement is no reason for a stop to wait
         self._is_confirming = False  # closing: everything is sent, and only the confirmation is missing
 
     def finish(self, deadlines: Deadlines) -> None:
         self._resets.cut_short()
         if self.is_retrying:
             self._window = sys.maxsize  # there is time for only one connection
+            if self._current is None:  # nothing suggests that the outage is over
+                self._may_be_frozen = True
         super().finish(deadlines)
 
     @property
@@ -202,7 +204,7 @@ class StreamShipper(Shipper):
             self._stream.flush(self._settings.ship_timeout_s)
             return
         self._is_confirming = True
-        was_working = self._previous is not None or not self._has_timed_out
+        was_working = self._previous is not None or not self._may_be_frozen
         with suppress(OSError):
             if self._stream.finish(self._settings.ship_timeout_s, was_working=was_working):
                 for confirmed in filter(None, (self._previous, self._current)):
@@ -211,7 +213,7 @@ class StreamShipper(Shipper):
     def _settle(self, confirmed: _Unconfirmed) -> None:
         """Count a connection's events as delivered."""
         self._sent += confirmed.events  # first: `_advance_to` yields, and the lag is then already gone
-        self._fails_promptly = self._has_timed_out = False
+        self._fails_promptly = self._may_be_frozen = False
         self._on_success()
         self._advance_to(confirmed.end)
 
@@ -221,7 +223,7 @@ class StreamShipper(Shipper):
         is_slow = isinstance(failure, DeliveryTimeoutError) and self._stream.is_connected
         if is_slow and self._current is not None:
             self._window = max(1, self._current.events // 2)
-        self._has_timed_out = is_slow
+        self._may_be_frozen = is_slow
         self._was_closed_early = self._stream.is_connected and not is_slow
         self._stream.close()
         self._current = self._previous = None

@@ -161,6 +161,16 @@ def test_a_frozen_collector_does_not_hold_up_the_exit(tmp_path: Path, frozen_add
     assert view(log).sent == 0
 
 
+def test_a_collector_that_hangs_after_an_outage_does_not_hold_up_the_exit(
+    tmp_path: Path, frozen_address: str
+) -> None:
+    with pytest.MonkeyPatch.context() as outage:
+        outage.setattr(confirmed_stream, "connect", Mock(side_effect=ConnectionRefusedError))
+        log = build_backlog(tmp_path, f"tcp://{frozen_address}?confirm_s=50")
+    stop(log)
+    assert view(log).sent == 0
+
+
 def test_a_balancer_that_gives_up_during_the_stop_confirms_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
