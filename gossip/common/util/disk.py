@@ -3,12 +3,14 @@
 Such a system call cannot be interrupted, and in the event loop it would stop the whole node. So `call_disk`
 makes the call in a thread, which it can leave behind. Each path has at most one such thread.
 
-Only a running node and `doctor` set the limit. A start waits, because a share may take long to mount.
+Only a running node, `doctor` and `follow` set the limit. A start waits, because a share may be slow to mount.
 """
 
 from __future__ import annotations
 
+import _thread
 import errno
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -62,6 +64,13 @@ def call_disk(path: str | Path, function: Callable[[], T], *, may_yield: bool = 
     return call.result
 
 
+def _get_unpatched(name: str) -> Any:
+    """Return a native function of `_thread`. This does not import gevent, which `follow` runs without."""
+    if monkey := sys.modules.get("gevent.monkey"):
+        return monkey.get_original("_thread", name)
+    return getattr(_thread, name)
+
+
 class _Call(Generic[T]):
     """One call in a native thread. It is listed in `_running` until it has a `result` or an `error`."""
 
@@ -76,25 +85,27 @@ class _Call(Generic[T]):
 
     def start(self) -> None:
         """Start the thread, and block all greenlets until it ends, for at most `_BLOCK_S`."""
-        from gevent.monkey import get_original  # most commands run without gevent
-
-        unfinished = get_original("_thread", "allocate_lock")()
+        unfinished = _get_unpatched("allocate_lock")()
         unfinished.acquire()
         _running[self._path] = self
         try:
-            get_original("_thread", "start_new_thread")(self._run, (unfinished.release,))
+            _get_unpatched("start_new_thread")(self._run, (unfinished.release,))
         except RuntimeError:  # a host without threads to spare probably still has a working disk
             self._run(unfinished.release)
         unfinished.acquire(timeout=_BLOCK_S)
 
     def wait(self, *, may_yield: bool) -> None:
         """Return once the call has ended, or raise DiskHungError."""
+        if not may_yield:
+            if _running.get(self._path) is self:
+                raise DiskHungError
+            return
         from gevent import sleep
 
-        if self.is_hung and may_yield:
+        if self.is_hung:
             sleep(_BLOCK_S)  # the disk may have returned just now
         while _running.get(self._path) is self:
-            if self.is_hung or not may_yield:
+            if self.is_hung:
                 raise DiskHungError
             limit_s = _NEXT_HUNG_S if any(each.is_hung for each in _running.copy().values()) else HUNG_S
             self.is_hung = time.monotonic() - self._began_at >= limit_s

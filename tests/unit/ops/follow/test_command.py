@@ -281,6 +281,15 @@ def test_a_command_that_hangs_is_killed_with_what_it_started(tmp_path: Path) -> 
     wait_until(lambda: not child.exists() or child.read_text().split()[2] == "Z", "the end of its child")
 
 
+def test_a_command_times_out_without_gevent() -> None:
+    program = (
+        "import sys; sys.modules['gevent'] = None;"
+        "from gossip.ops.follow.exec_command import run_command; run_command(['sleep', '60'], 0.01)"
+    )
+    result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert "was killed after" in result.stderr.splitlines()[-1]
+
+
 @pytest.mark.root
 def test_a_file_keeps_its_mode_and_nothing_is_left_beside_it(tmp_path: Path) -> None:
     path = tmp_path / "a"
