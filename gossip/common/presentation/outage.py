@@ -305,7 +305,8 @@ def find_failure_domains(
         return {}
     services = find_policy(chain(affected, unaffected)).services
     port_tags = frozenset(tag for service in services for tag in service.port_tags)
-    counts = Counter(domain for view in affected for domain in _candidate_domains(view, port_tags))
+    candidates = [(view, list(_candidate_domains(view, port_tags))) for view in affected]
+    counts = Counter(domain for _, domains in candidates for domain in domains)
     counts = Counter({domain: number for domain, number in counts.items() if number > 1})
     for view in unaffected:
         if not counts:  # usually after the first few hosts
@@ -315,11 +316,7 @@ def find_failure_domains(
     found: dict[str, list[MemberView]] = {}
     placed: set[HostId] = set()
     for domain, _ in sorted(counts.items(), key=lambda share: -share[1]):
-        in_domain = [
-            view
-            for view in affected
-            if domain in _candidate_domains(view, port_tags) and view.host_id not in placed
-        ]
+        in_domain = [view for view, domains in candidates if domain in domains and view.host_id not in placed]
         if len(in_domain) > 1:
             found[domain] = in_domain
             placed |= {view.host_id for view in in_domain}

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from gossip.common.presentation import member_text
+from gossip.common.presentation import member_text, outage
 from gossip.core.effects import Instant
 from gossip.core.views.models import HistoryEntry, MemberView
 from gossip.core.wire.health_tags import FailingCheck
@@ -314,3 +315,10 @@ def test_the_port_tag_of_a_service_is_no_place() -> None:
     alert = compose_alert(PendingAlert("lost", incidents), AlertContext([own, *dead], NOW.wall, dead))
     assert alert.text.startswith("gossipd in cab 1101 has been dead")
     assert alert.fields["place"] == "cab 1101"
+
+
+def test_the_search_for_places_examines_each_tag_once() -> None:
+    dead = [replace(view(number, "refused"), tags={"rack": str(number // 2)}) for number in range(2, 12)]
+    with patch.object(outage, "may_be_location", wraps=outage.may_be_location) as examine:
+        assert len(outage.find_failure_domains(dead, [replace(view(1), tags={})])) == 5
+    assert examine.call_count == len(dead)
