@@ -122,13 +122,13 @@ class Collectors:
     def close(self, deadline: float, confirm_s: float = 0.0, ship_by: float | None = None) -> None:
         """Ship the backlog, then stop and unlock the spool. Close `writer` first. Times are monotonic.
 
-        Sinks may make progress until `ship_by`. A sink that was working has until `deadline` in any case. A
-        TCP confirmation may take `confirm_s` more, or a low `node.shutdown_s` would cause duplicates.
+        Sinks may make progress until `ship_by`. A sink that was working has until `deadline` in any case, and
+        `confirm_s` more for a TCP confirmation, or a low `node.shutdown_s` would cause duplicates.
         """
         ship_by = deadline if ship_by is None else max(ship_by, time.monotonic() + _LAST_ATTEMPT_MIN_S)
         for shipper in self.shippers:
             if shipper.is_retrying:
-                shipper.finish(Deadlines(0.0, ship_by, max(ship_by, deadline + confirm_s)))
+                shipper.finish(Deadlines(0.0, ship_by, ship_by))
             else:
                 shipper.finish(Deadlines(deadline, ship_by, deadline + confirm_s))
         _wait_until_finished(self.shippers)

@@ -61,16 +61,12 @@ class StreamShipper(Shipper):
         self._window = sys.maxsize  # events per connection
         self._lifted_for = self.position  # the end of the backlog when the limit was last lifted
         self._was_closed_early = False  # the last failure may come from a load balancer without a collector
-        self._fails_promptly = False  # the last probe did, so a stop can tell at once if the outage lasts
-        self._may_be_frozen = False  # so a TCP acknowledgement is no reason for a stop to wait
         self._is_confirming = False  # closing: everything is sent, and only the confirmation is missing
 
     def finish(self, deadlines: Deadlines) -> None:
         self._resets.cut_short()
         if self.is_retrying:
             self._window = sys.maxsize  # there is time for only one connection
-            if self._current is None:  # nothing suggests that the outage is over
-                self._may_be_frozen = True
         super().finish(deadlines)
 
     @property
@@ -113,7 +109,7 @@ class StreamShipper(Shipper):
 
     def _send_batch(self) -> None:
         """Read the next batch and write it to the connection. Raises OSError."""
-        if self._was_closed_early and not (self._fails_promptly and self._closing.is_set()):
+        if self._was_closed_early and not self._closing.is_set():
             self._probe()
         start = self._unsent
         size = min(self._batch_size, self._room())
@@ -135,23 +131,17 @@ class StreamShipper(Shipper):
         self._progress_at = time.monotonic()
 
     def _probe(self) -> None:
-        """Try an empty connection. Raises OSError.
-
-        A stop abandons it only if the last one failed promptly. A load balancer may take seconds to show that
-        it has no collector. The node cannot wait for that, so the next start would repeat what it sent now.
-        """
-        began = time.monotonic()
+        """Try an empty connection, but abandon it if the node stops and needs the time. Raises OSError."""
         probe = gevent.spawn(wrap_errors(OSError, self._stream.probe), self._settings.ship_timeout_s)
         try:
-            gevent.wait([probe, self._closing] if self._fails_promptly else [probe], count=1)
+            gevent.wait([probe, self._closing], count=1)
         finally:
             if not probe.ready():
                 probe.kill()
                 self._stream.close()
         if isinstance(outcome := probe.get(), OSError):
-            self._fails_promptly = time.monotonic() - began <= PROMPT_S
             raise outcome
-        self._was_closed_early = False
+        self._was_closed_early = isinstance(outcome, gevent.GreenletExit)
 
     def _pass_over(self, end: SpoolPosition) -> None:
         """Skip lines that the sink's level excludes. They are settled with the events before them."""
@@ -200,11 +190,12 @@ class StreamShipper(Shipper):
         """Confirm all events before the node stops, unless that would take too long or fails."""
         if not (self._previous or self._current):
             return
-        if self._stream.due_at > self._deadlines.confirm_by:
+        # A load balancer that still has no collector would take seconds to show that.
+        if self._was_closed_early or self._stream.due_at > self._deadlines.confirm_by:
             self._stream.flush(self._settings.ship_timeout_s)
             return
         self._is_confirming = True
-        was_working = self._previous is not None or not self._may_be_frozen
+        was_working = self._previous is not None or (self._sent > 0 and not self.is_retrying)
         with suppress(OSError):
             if self._stream.finish(self._settings.ship_timeout_s, was_working=was_working):
                 for confirmed in filter(None, (self._previous, self._current)):
@@ -213,7 +204,6 @@ class StreamShipper(Shipper):
     def _settle(self, confirmed: _Unconfirmed) -> None:
         """Count a connection's events as delivered."""
         self._sent += confirmed.events  # first: `_advance_to` yields, and the lag is then already gone
-        self._fails_promptly = self._may_be_frozen = False
         self._on_success()
         self._advance_to(confirmed.end)
 
@@ -223,7 +213,6 @@ class StreamShipper(Shipper):
         is_slow = isinstance(failure, DeliveryTimeoutError) and self._stream.is_connected
         if is_slow and self._current is not None:
             self._window = max(1, self._current.events // 2)
-        self._may_be_frozen = is_slow
         self._was_closed_early = self._stream.is_connected and not is_slow
         self._stream.close()
         self._current = self._previous = None

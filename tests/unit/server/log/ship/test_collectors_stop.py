@@ -12,8 +12,7 @@ from unittest.mock import Mock
 import gevent
 import pytest
 
-from gossip.server.log.ship import confirmed_stream, shipper, stream_shipper
-from gossip.server.log.ship.delivery import DeliveryTimeoutError
+from gossip.server.log.ship import confirmed_stream, shipper
 from tests.support.log.collectors import ShippingLog, event_numbers
 from tests.support.log.tcp_collector import Collector, server_context, view
 from tests.support.log.web_collector import Reply, web_collectors
@@ -45,13 +44,6 @@ def build_backlog(directory: Path, url: str) -> ShippingLog:
     log.emit_numbered(6)
     wait_until(lambda: view(log).retries and view(log).lag_events == 6, "a failure")
     return log
-
-
-def build_backlog_after_timeout(directory: Path, url: str) -> ShippingLog:
-    with pytest.MonkeyPatch.context() as outage:
-        outage.setattr(confirmed_stream.ConfirmedStream, "is_connected", True)
-        outage.setattr(confirmed_stream, "connect", Mock(side_effect=DeliveryTimeoutError(1.0)))
-        return build_backlog(directory, url)
 
 
 def stop(log: ShippingLog) -> None:
@@ -102,7 +94,8 @@ def test_a_tcp_collector_that_is_back_confirms_the_backlog(
     assert (collector.numbers(), view(log).lag_events) == ([*range(6)], 0)
 
 
-def test_after_an_early_close_nothing_is_sent_that_the_next_start_would_repeat(tmp_path: Path) -> None:
+@pytest.mark.usefixtures("tolerates_a_busy_host")
+def test_after_an_early_close_the_backlog_is_sent_but_not_awaited(tmp_path: Path) -> None:
     balancer = Collector()
     balancer.handle = lambda _: None
     log = ShippingLog(tmp_path, balancer.url(confirm_s=50))
@@ -110,33 +103,7 @@ def test_after_an_early_close_nothing_is_sent_that_the_next_start_would_repeat(t
     balancer.handle = balancer.store
     stop(log)
     balancer.server.stop(0)
-    assert (balancer.numbers(), view(log).sent) == ([], 0)
-
-
-@pytest.mark.usefixtures("tolerates_a_busy_host")
-def test_a_collector_that_is_back_behind_a_proxy_confirms_the_backlog(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(shipper, "full_jitter", Mock(side_effect=[0.0, 3600.0]))
-    monkeypatch.setattr(stream_shipper, "PROMPT_S", LONG_S)
-    proxy = Collector()
-    proxy.handle = lambda _: None
-    log = ShippingLog(tmp_path, proxy.url(confirm_s=0.5))
-    log.emit_numbered(6)
-    wait_until(lambda: view(log).retries == 2, "a failed probe")
-    proxy.handle = proxy.store
-    stop(log)
-    proxy.server.stop(0)
-    assert (proxy.numbers(), view(log).lag_events) == ([*range(6)], 0)
-
-
-@pytest.mark.usefixtures("tolerates_a_busy_host")
-def test_a_low_time_limit_does_not_cost_a_returned_collector_its_confirmation(tmp_path: Path) -> None:
-    collector = Collector()
-    log = build_backlog_after_timeout(tmp_path, collector.url(confirm_s=2))
-    log.router.close(1.0, LONG_S, monotonic() + 1.9)
-    collector.server.stop(0)
-    assert (collector.numbers(), view(log).lag_events) == ([*range(6)], 0)
+    assert (set(balancer.numbers()), view(log).sent) == (set(range(log.emitted)), 0)
 
 
 def test_the_wait_for_a_tls_refusal_is_no_stall(tmp_path: Path) -> None:
@@ -152,21 +119,8 @@ def test_the_wait_for_a_tls_refusal_is_no_stall(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("url", ["http://{}/", "tcp://{}?confirm_s=50", "tcp://{}?confirm_s=0"])
 def test_a_frozen_collector_does_not_hold_up_the_exit(tmp_path: Path, frozen_address: str, url: str) -> None:
-    if url.startswith("tcp"):  # until it has timed out, it may only be slow
-        log = build_backlog_after_timeout(tmp_path, url.format(frozen_address))
-    else:
-        log = ShippingLog(tmp_path, url.format(frozen_address))
-        log.emit_numbered(6)
-    stop(log)
-    assert view(log).sent == 0
-
-
-def test_a_collector_that_hangs_after_an_outage_does_not_hold_up_the_exit(
-    tmp_path: Path, frozen_address: str
-) -> None:
-    with pytest.MonkeyPatch.context() as outage:
-        outage.setattr(confirmed_stream, "connect", Mock(side_effect=ConnectionRefusedError))
-        log = build_backlog(tmp_path, f"tcp://{frozen_address}?confirm_s=50")
+    log = ShippingLog(tmp_path, url.format(frozen_address))
+    log.emit_numbered(6)
     stop(log)
     assert view(log).sent == 0
 
@@ -187,7 +141,8 @@ def test_a_balancer_that_gives_up_during_the_stop_confirms_nothing(
         balancer.store(sock)
 
     balancer.handle = discard
-    log = build_backlog_after_timeout(tmp_path, balancer.url(confirm_s=5))
+    log = ShippingLog(tmp_path, balancer.url(confirm_s=5))
+    log.emit_numbered(6)
     stop(log)
     balancer.server.stop(0)
     assert (balancer.numbers(), view(log).sent) == ([], 0)
@@ -203,18 +158,3 @@ def test_a_working_collector_that_is_slow_at_the_stop_gets_no_duplicates(tmp_pat
     stop(log)
     collector.server.stop(0)
     assert view(log).sent == 2
-
-
-@pytest.mark.usefixtures("tolerates_a_busy_host")
-def test_a_slow_collector_need_not_have_confirmed_anything_yet(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(confirmed_stream, "_INSTANT_CLOSE_S", 0.0)
-    monkeypatch.setattr(confirmed_stream, "PROMPT_S", LONG_S)
-    collector = Collector()
-    collector.handle = lambda sock: gevent.sleep(1.2) or collector.store(sock)
-    log = ShippingLog(tmp_path, collector.url(confirm_s=1.5))
-    log.emit_numbered(1)
-    stop(log)
-    collector.server.stop(0)
-    assert view(log).sent == 1
