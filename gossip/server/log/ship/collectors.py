@@ -122,12 +122,12 @@ class Collectors:
     def close(self, deadline: float, confirm_s: float = 0.0, ship_by: float | None = None) -> None:
         """Ship the backlog, then stop and unlock the spool. Close `writer` first. Times are monotonic.
 
-        Sinks may make progress until `ship_by`. A sink that was working has until `deadline` in any case, and
-        `confirm_s` more for a TCP confirmation, or a low `node.shutdown_s` would cause duplicates.
+        A TCP sink with confirmation has until `deadline`, and `confirm_s` more once it has sent everything.
+        Other sinks may make progress until `ship_by`; one that was working has until `deadline` in any case.
         """
         ship_by = deadline if ship_by is None else max(ship_by, time.monotonic() + _LAST_ATTEMPT_MIN_S)
         for shipper in self.shippers:
-            if shipper.is_retrying:
+            if shipper.is_retrying and not shipper.sink.is_confirmed_stream:
                 shipper.finish(Deadlines(0.0, ship_by, ship_by))
             else:
                 shipper.finish(Deadlines(deadline, ship_by, deadline + confirm_s))

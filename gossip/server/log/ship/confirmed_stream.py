@@ -52,9 +52,6 @@ from gossip.server.net.outbound.https import disconnect
 # the common idle timeout of 10 s.
 _DEFAULT_CONFIRM_S: Final = "4"
 _WITHOUT_WITNESS_S: Final = 3600.0  # after the collector has had no room for one
-# A node that stops allows these times, plus round trips, for the answer to a half-close.
-_WITNESS_CLOSE_S: Final = 0.6
-_INSTANT_CLOSE_S: Final = 0.1
 _CLOSED_EARLY_HINT: Final = (
     "if it is full, raise its connection limit; if it closes early by design, lower the option confirm_s"
 )
@@ -80,7 +77,6 @@ class ConfirmedStream:
         # It connects in the background: a collector that serves one connection at a time delays TLS.
         self._witness: Greenlet | None = None
         self._no_witness_until = 0.0
-        self._connect_s = 0.0  # how long the latest connect took, as a measure of the round-trip time
         self.due_at = 0.0  # monotonic
 
     @property
@@ -135,27 +131,13 @@ class ConfirmedStream:
         self.due_at = monotonic() + (self._confirm_s and self._confirm_s + 2 * close_s)
         return close_s
 
-    def finish(self, timeout_s: float, *, was_working: bool) -> bool:
+    def finish(self, timeout_s: float) -> bool:
         """Take the last connection through steps 1 and 2; return whether that confirms all batches.
 
-        A node that stops does not wait for step 3, so only a prompt close counts. Nor does it wait for
-        a collector that does not react at all. If the collector `was_working`, its host's TCP acknowledgement
-        is enough, because it may only be busy or behind a slow tunnel. Raises OSError.
+        A node that stops does not wait for step 3, so only a prompt close counts. Raises OSError.
         """
-        is_alive = self._end_witness() or (was_working and not unacknowledged_bytes(self._sock))
-        if not is_alive:
-            # The collector hangs, and this half-close times out too. Or else the collector serves one
-            # connection at a time, and a new connection must make up for step 1.
-            self.check()
-            is_due = monotonic() >= self.due_at
-            self._half_close(_INSTANT_CLOSE_S + self._connect_s)
-            if is_due:
-                return True
-            self.close()
-            if not self._end_witness():  # a load balancer happened to give up, and has lost the batches
-                return False
-            self._open(timeout_s)
         if self._may_reset:
+            self._close_witness()  # the collector may have no room for a third connection
             self._resets.catch_up(self.due_at - monotonic())
         self.check(self.due_at - monotonic())
         return self._half_close(timeout_s) <= PROMPT_S or not self._confirm_s
@@ -176,10 +158,8 @@ class ConfirmedStream:
     def _open(self, timeout_s: float | None) -> None:
         if self._may_reset:
             self._resets.run_if_due(timeout_s)
-        began = monotonic()
         with delivery_deadline(timeout_s):
             self._sock = connect(self._sink)
-        self._connect_s = min(monotonic() - began, PROMPT_S)
         self._has_batches = False
         self.due_at = monotonic() + self._confirm_s
         self._open_witness()
@@ -214,19 +194,6 @@ class ConfirmedStream:
         if isinstance(self._witness.value, OSError):  # a TLS handshake fails if the collector closes
             return isinstance(self._witness.value, ConnectionResetError | BrokenPipeError | ssl.SSLError)
         return not stays_open(self._witness.value, min(self._confirm_s, PROMPT_S) / 2)
-
-    def _end_witness(self) -> bool:
-        """Half-close the witness, or a new empty connection; return whether the other side reacts at all."""
-        if self._witness is None:
-            self._witness = gevent.spawn(wrap_errors(OSError, connect), self._sink)
-        has_reacted = False
-        with gevent.Timeout(_WITNESS_CLOSE_S + 2 * self._connect_s, False):
-            if not isinstance(sock := self._witness.get(), OSError):
-                with suppress(OSError):
-                    shutdown_and_drain(sock)
-            has_reacted = True
-        self._close_witness()
-        return has_reacted
 
     def _close_witness(self) -> None:
         if self._witness is not None:

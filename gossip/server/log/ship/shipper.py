@@ -528,8 +528,7 @@ class Shipper:
     def _back_off(self, failure: OSError, *, should_log: bool = True) -> None:
         """Count a failure and sleep before the retry, at least as long as the collector's Retry-After.
 
-        A failure is reported only if its reason has changed, because the log itself is shipped. `finish`
-        ends the sleep.
+        A failure is reported only if its reason has changed, because the log itself is shipped.
         """
         self._failures += 1
         self._retries += 1
@@ -540,9 +539,13 @@ class Shipper:
             self._emit(daemon_events.ShippingFailed(self._name, reason))
         after_s = failure.retry_after_s if isinstance(failure, DeliveryError) else 0.0
         wait_s = backoff_s(self._settings.retry_base_s, self._failures - 1, self._settings.retry_max_s)
-        is_closing = self._closing.wait(max(full_jitter(wait_s, self._rng), after_s))
-        if is_closing and should_log:  # the few tries that single out a rejected event do not count
+        self._wait_to_retry(max(full_jitter(wait_s, self._rng), after_s))
+        if self._closing.is_set() and should_log:  # the tries that single out a rejected event do not count
             self._last_attempts -= 1
+
+    def _wait_to_retry(self, wait_s: float) -> None:
+        """Sleep for `wait_s`, or until `finish` is called."""
+        self._closing.wait(wait_s)
 
 
 def _release_frames(error: BaseException | None) -> None:

@@ -17,7 +17,6 @@ from contextlib import suppress
 from typing import NamedTuple
 
 import gevent
-from gevent.util import wrap_errors
 
 from gossip.common.config.sinks import Sink
 from gossip.core.settings import LogSettings
@@ -65,13 +64,11 @@ class StreamShipper(Shipper):
 
     def finish(self, deadlines: Deadlines) -> None:
         self._resets.cut_short()
-        if self.is_retrying:
-            self._window = sys.maxsize  # there is time for only one connection
         super().finish(deadlines)
 
     @property
     def _give_up_at(self) -> float:
-        return self._deadlines.confirm_by if self._is_confirming else super()._give_up_at
+        return self._deadlines.confirm_by if self._is_confirming else self._deadlines.wait_until
 
     @property
     def _unsent(self) -> SpoolPosition:
@@ -80,7 +77,7 @@ class StreamShipper(Shipper):
 
     def _run(self) -> None:
         """Send and confirm batches until finished. What is then unconfirmed is resent at the next start."""
-        while self._last_attempts:
+        while True:
             self._wake.clear()
             is_waiting = bool(self._current or self._previous)
             due_in_s = self._stream.due_at - time.monotonic() if is_waiting else None
@@ -109,8 +106,9 @@ class StreamShipper(Shipper):
 
     def _send_batch(self) -> None:
         """Read the next batch and write it to the connection. Raises OSError."""
-        if self._was_closed_early and not self._closing.is_set():
-            self._probe()
+        if self._was_closed_early:
+            self._stream.probe(self._settings.ship_timeout_s)
+            self._was_closed_early = False
         start = self._unsent
         size = min(self._batch_size, self._room())
         batch = self._thread.call(lambda: self._read_batch(start, size))
@@ -128,20 +126,6 @@ class StreamShipper(Shipper):
             self._oldest_s = batch.oldest_s or self._oldest_s
         self._add_unconfirmed(batch)
         self._stream.deliver(batch.payload, self._settings.ship_timeout_s)
-        self._progress_at = time.monotonic()
-
-    def _probe(self) -> None:
-        """Try an empty connection, but abandon it if the node stops and needs the time. Raises OSError."""
-        probe = gevent.spawn(wrap_errors(OSError, self._stream.probe), self._settings.ship_timeout_s)
-        try:
-            gevent.wait([probe, self._closing], count=1)
-        finally:
-            if not probe.ready():
-                probe.kill()
-                self._stream.close()
-        if isinstance(outcome := probe.get(), OSError):
-            raise outcome
-        self._was_closed_early = isinstance(outcome, gevent.GreenletExit)
 
     def _pass_over(self, end: SpoolPosition) -> None:
         """Skip lines that the sink's level excludes. They are settled with the events before them."""
@@ -190,14 +174,12 @@ class StreamShipper(Shipper):
         """Confirm all events before the node stops, unless that would take too long or fails."""
         if not (self._previous or self._current):
             return
-        # A load balancer that still has no collector would take seconds to show that.
-        if self._was_closed_early or self._stream.due_at > self._deadlines.confirm_by:
+        if self._stream.due_at > self._deadlines.confirm_by:
             self._stream.flush(self._settings.ship_timeout_s)
             return
         self._is_confirming = True
-        was_working = self._previous is not None or (self._sent > 0 and not self.is_retrying)
         with suppress(OSError):
-            if self._stream.finish(self._settings.ship_timeout_s, was_working=was_working):
+            if self._stream.finish(self._settings.ship_timeout_s):
                 for confirmed in filter(None, (self._previous, self._current)):
                     self._settle(confirmed)
 
@@ -217,3 +199,7 @@ class StreamShipper(Shipper):
         self._stream.close()
         self._current = self._previous = None
         self._back_off(failure)
+
+    def _wait_to_retry(self, wait_s: float) -> None:
+        """Sleep even during a stop, which is too short to tell a returned collector from a load balancer."""
+        gevent.sleep(wait_s)

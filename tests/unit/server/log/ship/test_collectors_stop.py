@@ -1,4 +1,4 @@
-"""A node that stops ships its backlog once more, but does not wait for a collector that is down."""
+"""What a node ships while it stops, and how long it waits for its collectors."""
 
 from __future__ import annotations
 
@@ -30,7 +30,6 @@ def retries_only_at_the_stop(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def tolerates_a_busy_host(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shipper, "_STALL_S", LONG_S)
-    monkeypatch.setattr(confirmed_stream, "_INSTANT_CLOSE_S", LONG_S)
 
 
 @pytest.fixture
@@ -80,22 +79,22 @@ def test_the_time_limit_cuts_a_backlog_short(tmp_path: Path) -> None:
     assert view(log).lag_events > 0
 
 
-@pytest.mark.usefixtures("tolerates_a_busy_host")
-@pytest.mark.parametrize("connections_max", [None, 1])
-def test_a_tcp_collector_that_is_back_confirms_the_backlog(
-    tmp_path: Path, connections_max: int | None
-) -> None:
-    collector = Collector(connections_max)
+def test_a_balancer_that_returns_without_its_collector_costs_no_events(tmp_path: Path) -> None:
+    def discard(sock: Any) -> None:
+        while sock.recv(65_536):
+            pass
+
+    balancer = Collector()
+    balancer.handle = discard
     with pytest.MonkeyPatch.context() as outage:
         outage.setattr(confirmed_stream, "connect", Mock(side_effect=ConnectionRefusedError))
-        log = build_backlog(tmp_path, collector.url(confirm_s=1))
+        log = build_backlog(tmp_path, balancer.url(confirm_s=1))
     stop(log)
-    collector.server.stop(0)
-    assert (collector.numbers(), view(log).lag_events) == ([*range(6)], 0)
+    balancer.server.stop(0)
+    assert (view(log).sent, view(log).lag_events) == (0, 6)
 
 
-@pytest.mark.usefixtures("tolerates_a_busy_host")
-def test_after_an_early_close_the_backlog_is_sent_but_not_awaited(tmp_path: Path) -> None:
+def test_after_an_early_close_nothing_is_sent_that_the_next_start_would_repeat(tmp_path: Path) -> None:
     balancer = Collector()
     balancer.handle = lambda _: None
     log = ShippingLog(tmp_path, balancer.url(confirm_s=50))
@@ -103,7 +102,7 @@ def test_after_an_early_close_the_backlog_is_sent_but_not_awaited(tmp_path: Path
     balancer.handle = balancer.store
     stop(log)
     balancer.server.stop(0)
-    assert (set(balancer.numbers()), view(log).sent) == (set(range(log.emitted)), 0)
+    assert (balancer.numbers(), view(log).sent) == ([], 0)
 
 
 def test_the_wait_for_a_tls_refusal_is_no_stall(tmp_path: Path) -> None:
@@ -117,44 +116,21 @@ def test_the_wait_for_a_tls_refusal_is_no_stall(tmp_path: Path) -> None:
     assert view(log).lag_events == 0
 
 
-@pytest.mark.parametrize("url", ["http://{}/", "tcp://{}?confirm_s=50", "tcp://{}?confirm_s=0"])
-def test_a_frozen_collector_does_not_hold_up_the_exit(tmp_path: Path, frozen_address: str, url: str) -> None:
-    log = ShippingLog(tmp_path, url.format(frozen_address))
+def test_a_frozen_http_collector_does_not_hold_up_the_exit(tmp_path: Path, frozen_address: str) -> None:
+    log = ShippingLog(tmp_path, f"http://{frozen_address}/")
     log.emit_numbered(6)
     stop(log)
     assert view(log).sent == 0
 
 
-def test_a_balancer_that_gives_up_during_the_stop_confirms_nothing(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(confirmed_stream, "_INSTANT_CLOSE_S", LONG_S)
-    balancer = Collector()
-
-    def discard(sock: Any) -> None:
-        balancer.handle = hold
-        while sock.recv(65_536):
-            pass
-
-    def hold(sock: Any) -> None:
-        gevent.sleep(4)  # until its collector is back
-        balancer.store(sock)
-
-    balancer.handle = discard
-    log = ShippingLog(tmp_path, balancer.url(confirm_s=5))
-    log.emit_numbered(6)
-    stop(log)
-    balancer.server.stop(0)
-    assert (balancer.numbers(), view(log).sent) == ([], 0)
-
-
-def test_a_working_collector_that_is_slow_at_the_stop_gets_no_duplicates(tmp_path: Path) -> None:
+@pytest.mark.parametrize("confirmed", [0, 2])
+def test_a_tcp_collector_that_is_slow_at_the_stop_gets_no_duplicates(tmp_path: Path, confirmed: int) -> None:
     collector = Collector()
-    log = ShippingLog(tmp_path, collector.url(confirm_s=0))
-    log.emit_numbered(1)
-    wait_until(lambda: view(log).sent, "the confirmation")
+    log = ShippingLog(tmp_path, collector.url(confirm_s=0), batch_max_events=2, batch_wait_s=LONG_S)
+    log.emit_numbered(confirmed)
+    wait_until(lambda: view(log).sent == confirmed, "the confirmation")
     collector.handle = lambda sock: gevent.sleep(1.2) or collector.store(sock)
-    log.emit_numbered(1)
+    log.emit_numbered(1)  # half a batch, so it is sent during the stop, like a node's last event
     stop(log)
     collector.server.stop(0)
-    assert view(log).sent == 2
+    assert view(log).sent == confirmed + 1
