@@ -429,7 +429,9 @@ class SearchCluster:
 
         def capture() -> None:
             if victim.alive:
-                withheld.append(self._sign_refutation(victim))
+                line = self._sign_refutation(victim)
+                self._invariants.scripted_refutations[line] = self.world.now
+                withheld.append(line)
 
         def release() -> None:
             if victim.alive and len(self._invariants.honest) > _MIN_HONEST:

@@ -9,12 +9,14 @@
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
+from math import inf
 from typing import Any
 
 from gossip.core import events as ev
+from gossip.core.detection.local_lag import MAX_ALLOWANCE_S
 from gossip.core.effects import Output, SendLines, SendRequest
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import REFUTE
@@ -32,6 +34,7 @@ EVENTS_MAX = 6000
 REQUESTS_TO_MEMBER_MAX = 60  # to one honest node that is running
 REFUTATIONS_MAX = 15  # of one honest member, on one stream
 LIAR_REFUTATIONS_MAX = 135  # a liar signs as many as it likes, and two per second are forwarded
+_REFUTATION_FRESH_S = 5.0  # the age up to which a node without lag accepts a refutation
 OBJECTS_MAX = 60_000  # per node
 MessageReceived = ev.UserEventReceived | ev.AlertNoticeReceived | ev.QueryReceived
 
@@ -67,6 +70,7 @@ class SearchInvariants:
 
     The driver maintains the ground truth: `down` maps stopped nodes to their time of death, `left` holds
     those that left gracefully, and `sent` holds (sender, name, text) of each genuine message.
+    `scripted_refutations` maps each line that the driver signed with an honest key to its signing time.
     """
 
     def __init__(self, world: ObservedWorld, liars: set[Address]) -> None:
@@ -76,11 +80,13 @@ class SearchInvariants:
         self.down: dict[Address, float] = {}
         self.left: set[Address] = set()
         self.sent: set[tuple[Address, str, str]] = set()
+        self.scripted_refutations: dict[bytes, float] = {}
         self._delivered: set[tuple[Address, int, Address, str, str]] = set()
         self._requests: Counter[Address] = Counter()
         self._events: Counter[Address] = Counter()
         self._requests_by_link: Counter[tuple[Address, Address]] = Counter()
         self._refutations: Counter[tuple[Address, int, Address]] = Counter()  # by sender, stream and subject
+        self._scripted_forwards: defaultdict[tuple[Address, int, Address], set[bytes]] = defaultdict(set)
         self._counted_until = _MINUTE_S
         world.observe(self._on_blacklisted, ev.MemberBlacklisted)
         world.observe(self._on_strike, ev.StrikeGiven)
@@ -119,6 +125,7 @@ class SearchInvariants:
                 counted.clear()
             self._requests_by_link.clear()
             self._refutations.clear()
+            self._scripted_forwards.clear()
 
     def expect_admission(self, observer: SimNode, newcomer: SimNode) -> None:
         """Require `observer` to list a new node in time, if both keep running and others list it."""
@@ -170,11 +177,26 @@ class SearchInvariants:
 
     def _count_refutation(self, sender: Address, effect: SendLines) -> None:
         subject = Address.parse(effect.data.split(b" ")[1].decode("ascii"))
-        self._refutations[sender, effect.stream_id, subject] += 1
+        key = (sender, effect.stream_id, subject)
+        self._refutations[key] += 1
+        # REFUTATIONS_MAX follows from the signer's budget, which the `withhold` step bypasses. If a liar
+        # leaks those lines early, the member looks like a slow one, and observers must forward each line.
+        # So each raises the limit by one. A repeated or expired line does not.
+        if self._is_scripted_and_fresh(sender, effect.data):
+            self._scripted_forwards[key].add(effect.data)
         is_slow = subject in self._world.lag_s  # it refutes every accusation
-        most = LIAR_REFUTATIONS_MAX if subject in self._liars or is_slow else REFUTATIONS_MAX
-        if self._refutations[sender, effect.stream_id, subject] > most:
+        most = LIAR_REFUTATIONS_MAX
+        if subject not in self._liars and not is_slow:
+            most = min(most, REFUTATIONS_MAX + len(self._scripted_forwards[key]))
+        if self._refutations[key] > most:
             raise InvariantViolation(f"{sender} floods a stream with refutations of {subject}")
+
+    def _is_scripted_and_fresh(self, observer: Address, line: bytes) -> bool:
+        """Return whether the driver signed this refutation so recently that `observer` may accept it."""
+        max_age_s = _REFUTATION_FRESH_S
+        if observer in self._world.lag_s:
+            max_age_s += MAX_ALLOWANCE_S
+        return self._world.now - self.scripted_refutations.get(line, -inf) < max_age_s
 
     def _on_blacklisted(self, sim_node: SimNode, event: ev.Event, now: float) -> None:
         """Raise if a live honest member is blacklisted, unless either node just started."""

@@ -12,6 +12,7 @@ from gossip.core import merge, snapshot
 from gossip.core.detection import indirect_probe, refutation
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.detection.refutation import Refutations
+from gossip.core.dissemination.broadcast import Broadcaster
 from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.effects import Output
 from gossip.core.events import MemberBlacklisted, QueryReceived, UserEventReceived
@@ -21,6 +22,7 @@ from gossip.core.settings import Settings
 from gossip.core.snapshot import PersistedMember
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
+from gossip.core.wire.messages import REFUTE
 from gossip.core.wire.record import sign_record
 from gossip.lab.sim.invariants import InvariantViolation
 from gossip.lab.sim.world import SimulatedWorld
@@ -74,6 +76,39 @@ def test_floods_and_withheld_refutations_are_caught(monkeypatch, kind, flaw, vio
     steps = [SearchStep(1, 10.0, kind, STEP_SEEDS[kind]), SearchStep(2, 45.0, "change", 1)]
     monkeypatch.setattr(*flaw)
     assert re.search(violation, search.find_violation(CLUSTER_SEED, steps).violation)
+
+
+LEAK_SEED = 874559462
+LEAK_STEPS = [  # liars replay the withheld refutations while they are fresh
+    SearchStep(1, 5.23, "say", 1682491408),
+    SearchStep(4, 5.63, "withhold", 4020945616),
+    SearchStep(5, 9.77, "say", 2428834634),
+]
+
+
+def test_forwarding_each_leaked_refutation_once_is_no_flood(monkeypatch):
+    assert search.find_violation(LEAK_SEED, LEAK_STEPS) is None
+    monkeypatch.setattr(search_invariants, "_REFUTATION_FRESH_S", 0.0)
+    found = search.find_violation(LEAK_SEED, LEAK_STEPS)
+    assert found is not None and "floods a stream" in found.violation, "the steps must leak enough lines"
+
+
+def broadcast_refutations_twice(broadcaster, out, *lines, broadcast=Broadcaster.broadcast, **kwargs):
+    if lines and lines[0].startswith(REFUTE):
+        broadcast(broadcaster, out, *lines, **kwargs)
+    return broadcast(broadcaster, out, *lines, **kwargs)
+
+
+@pytest.mark.parametrize(
+    "flaw",
+    [
+        (refutation, "_MIN_ACCEPTED_INTERVAL_S", 0.0),  # neighbours echo one line until it expires
+        (Broadcaster, "broadcast", broadcast_refutations_twice),  # far below the limit for a liar's lines
+    ],
+)
+def test_a_flood_of_leaked_refutations_is_caught(monkeypatch, flaw):
+    monkeypatch.setattr(*flaw)
+    assert "floods a stream" in search.find_violation(LEAK_SEED, LEAK_STEPS).violation
 
 
 def test_a_lagging_node_whose_probes_starve_is_caught(monkeypatch):
