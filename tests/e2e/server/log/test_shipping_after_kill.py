@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from contextlib import suppress
 from pathlib import Path
 
@@ -40,12 +41,16 @@ def test_events_delivered_from_a_full_disk_are_not_reported_lost_after_a_kill(
         node = start(HeadlessNode, port, *options)
         wait_until(lambda: len(collector.accepted) > 20, "events")
         taken = len(collector.accepted)
+        # The spool deletes a delivered segment to write the next one. If the filler took that block in
+        # between, no event could be spooled again. So the segment and the offset file keep one block each.
+        space = os.statvfs(disk)
+        fill_bytes = (space.f_blocks - 2) * space.f_frsize
         with (disk / "fill").open("wb", buffering=0) as file:
 
             def has_more_of_a_full_disk() -> bool:
                 with suppress(OSError):
-                    while file.write(bytes(4096)):
-                        pass
+                    while file.tell() < fill_bytes:
+                        file.write(bytes(space.f_frsize))
                 return len(collector.accepted) > taken + 30
 
             wait_until(has_more_of_a_full_disk, "events from a full disk")
