@@ -80,7 +80,8 @@ def freeze_survivors_of_module() -> Iterator[None]:
 def reset_sigchld_after_module() -> Iterator[None]:
     """Stop gevent from reaping the next module's children, whose exit status `subprocess` needs."""
     yield
-    get_hub().loop.reset_sigchld()
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    get_hub().loop.reset_sigchld()  # removes no handler, but lets gevent install its own again
 
 
 @pytest.fixture(autouse=True, scope="module")
