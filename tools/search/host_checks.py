@@ -20,7 +20,7 @@ from gossip.features.alerts.incidents import Incident
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.world import SimulatedWorld
 from tools.search.host_hooks import RUN_TAG, ListingHook, SimulatedHooks, identify, list_members, read_listing
-from tools.search.host_outputs import Consumer, Outputs, Report
+from tools.search.host_outputs import Consumer, Kind, Outputs, Report
 from tools.search.host_sequences import ReportSequence, Run, require
 
 
@@ -77,6 +77,9 @@ class Process(Run):
         self._seen = set(disk.seen if disk else ())  # the processes that it has listed while they ran
         self._seen_together = set(disk.seen_together if disk else ())  # namesakes
         self._listed_since: dict[Process, float] = {}
+        self.known_hosts = {each.host for each in self._seen}  # and those in any report, however briefly
+        self.witnesses: dict[Host, set[Process]] = {}  # whom each observer has asked about this process
+        self.declared_dead_by: set[Host] = set()
         self._sequences = {consumer: ReportSequence(world, self) for consumer in Consumer}
         if disk is not None and disk.hooks:
             self._programs = deepcopy(disk.hooks)  # a rollback to `first_disk` also restores the lists
@@ -131,9 +134,19 @@ class Process(Run):
         """Check a consumer's output, and note the process for which each new incident was opened."""
         subject = self._processes[int(report.run)]
         self._sequences[report.consumer].append(report, subject)
+        self.known_hosts.add(subject.host)
+        if report.kind is Kind.DEATH and report.consumer in (Consumer.ALERTS, Consumer.HOOKS):
+            subject.declared_dead_by.add(self.host)
         if report.consumer is Consumer.ALERTS:
             for incident in self._incidents:
                 self._subjects.setdefault(incident, subject)
+
+    def record_request(self, peer: Process) -> None:
+        """Note the processes about which this node's new request asks `peer` as a witness."""
+        for missing in self.node._requests.require(peer.address).unexplained:  # noqa: SLF001
+            if missing.record is not None:
+                subject = self._processes[int(missing.record.tags[RUN_TAG])]
+                subject.witnesses.setdefault(self.host, set()).add(peer)
 
     def observe(self, running: Collection[Process], probe_s: float) -> None:
         """Note which of the `running` processes this node lists, and save its data. Call this each second.
@@ -178,6 +191,20 @@ class Process(Run):
         has_shared_address = len({address for _, address in places}) < len(places)
         return not has_shared_address and self._seen_together.issuperset(permutations(namesakes, 2))
 
+    def _is_misled_by_newcomer(self, crashed: Process) -> bool:
+        """Return whether this node has asked only witnesses that could not know of a crash.
+
+        It then takes the crash for a retirement. This is a real limit of gossipd (ALERT-RULES.md, "Hosts
+        retired while a sender was stopped").
+        """
+        witnesses = crashed.witnesses.get(self.host)
+        if not witnesses or self.host in crashed.declared_dead_by:
+            return False
+        return all(
+            each.sim_node.up_since >= crashed.stopped_at and crashed.host not in each.known_hosts
+            for each in witnesses
+        )
+
     # Checks.
 
     def check_always(self, expected: Collection[Process]) -> None:
@@ -208,6 +235,8 @@ class Process(Run):
             if last.is_running:
                 require(host not in alerted, f"{host} runs, but has an open incident on {self.host}")
             elif last in self._seen and not (last.has_left or last.is_retired or host.was_drained):
+                if self._is_misled_by_newcomer(last):
+                    continue
                 require(host in alerted, f"{host} has crashed, but has no open incident on {self.host}")
 
     def check_departures(self) -> None:

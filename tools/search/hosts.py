@@ -8,6 +8,7 @@ runs its real consumers (`host_outputs.py`). The search knows which host is whic
 - Each join, death and leave that a node reports is true, and is reported once (`host_sequences.py`).
 - Each hook's last event about each host is true, even across restarts of its node (`host_hooks.py`).
 - A host that crashed has an open incident on every node that remembers it, until it returns or is retired.
+  The exception is a node whose witness started after the crash and never knew the host.
 - No incident stays open for a running host, which inherits no key, drain or flapping from another.
 - Discovery answers within its time limit, and then with exactly the hosts that should be in service.
 """
@@ -94,6 +95,7 @@ class _Fleet:
         self._gossip = GossipSettings(interval_s=Random(f"{seed} rounds").choice(_INTERVALS_S))
         self.quiet_s = max(_QUIET_S, int(_QUIET_ROUNDS * self._gossip.interval_s))
         self._world.observe(self._record_event)
+        self._world.on_request.append(self._record_request)
         self._pool = [make_node_address(number) for number in range(1, size + 3)]
         self._draw_hooks = partial(Random(f"{seed} hooks").choice, _HOOK_RUNS_S)
         self._hosts: list[Host] = []
@@ -369,6 +371,10 @@ class _Fleet:
 
     def _record_event(self, sim_node: SimNode, event: ev.Event, now: float) -> None:
         self._running[sim_node.address].handle_event(event)
+
+    def _record_request(self, sim_node: SimNode, request: SendRequest) -> None:
+        if request.peer in self._running:
+            self._running[sim_node.address].record_request(self._running[request.peer])
 
 
 _KINDS = (

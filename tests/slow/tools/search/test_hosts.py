@@ -9,6 +9,7 @@ from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.membership import succession
 from gossip.core.membership.hosts import Hosts
 from gossip.core.membership.lifecycle import Membership
+from gossip.core.membership.witnesses import Witnesses
 from gossip.core.merge import RecordMerger
 from gossip.core.peers import Member, Tenure, Tombstone
 from gossip.core.states import Evidence
@@ -60,6 +61,65 @@ def test_a_seed_that_crashes_before_its_first_answer_is_no_violation():
 
 def test_a_displaced_hosts_leave_that_only_one_neighbour_knows_may_be_missed():
     assert search_hosts.play_steps(809983777, (1, *range(4, 11), 12, 14, *range(22, 27))) is None
+
+
+def test_a_witness_that_started_after_a_crash_may_hide_it(monkeypatch):
+    assert search_hosts.play_steps(1314, STEPS) is None
+    monkeypatch.setattr(Process, "_is_misled_by_newcomer", lambda *_: False)
+    assert "host-7 has crashed, but has no open incident" in search_hosts.play_steps(1314, STEPS).violation
+
+
+def restart_after_an_unnoticed_crash(witness):
+    """Leave the observer one witness. The victim's address is reused, so no other reply reveals the crash."""
+    fleet = search_hosts._Fleet(THREE_HOSTS)
+    observer, peer, victim = fleet._running.values()
+    fleet.run_for(5)
+    if witness != "veteran":
+        fleet._stop(peer, Random(0), "leave")
+        fleet.run_for(5)
+    fleet._stop(victim, Random(0), "power")
+    if witness == "restarted":  # after the crash, but it has saved the victim
+        fleet._start(peer.host, peer.address, peer.disk)
+    elif witness == "newcomer":
+        fleet._start(fleet._add_host(Random(0)), peer.address, None)
+    fleet._world.run_until(fleet._world.now + 0.6)
+    fleet._stop(observer, Random(0), "leave")
+    fleet.run_for(15)
+    fleet._start(fleet._add_host(Random(0)), victim.address, None)
+    fleet.run_for(10)
+    fleet._start(observer.host, observer.address, observer.disk)
+    fleet.run_for(fleet.quiet_s)
+
+
+def report_all_deaths(witnesses, _, hosts, __, now):
+    return [event for host in hosts for event in witnesses._hosts.report_death(host, now)]
+
+
+def ignore_the_reply(witnesses, peer, hosts, _, now, settle=Witnesses.settle):
+    return settle(witnesses, peer, hosts, set(), now)
+
+
+@pytest.mark.parametrize(
+    ("witness", "flaws"),
+    [
+        ("veteran", [(Witnesses, "settle", ignore_the_reply)]),
+        ("restarted", [(Witnesses, "settle", ignore_the_reply)]),
+        ("newcomer", [(Hosts, "list_unexplained", lambda _: [])]),  # no witness is asked
+        (  # the observer declares the death, but opens no incident
+            "newcomer",
+            [
+                (Witnesses, "settle", report_all_deaths),
+                (IncidentTracker, "record_failure", lambda *_, **__: None),
+            ],
+        ),
+    ],
+)
+def test_a_crash_that_a_planted_flaw_hides_is_not_excused(monkeypatch, witness, flaws):
+    restart_after_an_unnoticed_crash(witness)
+    for flaw in flaws:
+        monkeypatch.setattr(*flaw)
+    with pytest.raises(InvariantViolation, match=r"host-2.* has crashed, but has no open incident on host-0"):
+        restart_after_an_unnoticed_crash(witness)
 
 
 def move_to_the_address_of_a_host_that_left(fleet):
