@@ -123,11 +123,11 @@ class Collectors:
         """Ship the backlog, then stop and unlock the spool. Close `writer` first. Times are monotonic.
 
         A TCP sink with confirmation has until `deadline`, and `confirm_s` more once it has sent everything.
-        Other sinks may make progress until `ship_by`; one that was working has until `deadline` in any case.
+        Others may make progress until `ship_by`. Only a failing HTTP sink is given up before `deadline`.
         """
         ship_by = deadline if ship_by is None else max(ship_by, time.monotonic() + _LAST_ATTEMPT_MIN_S)
         for shipper in self.shippers:
-            if shipper.is_retrying and not shipper.sink.is_confirmed_stream:
+            if shipper.is_retrying and shipper.sink.is_http:
                 shipper.finish(Deadlines(0.0, ship_by, ship_by))
             else:
                 shipper.finish(Deadlines(deadline, ship_by, deadline + confirm_s))

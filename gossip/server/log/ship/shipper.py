@@ -9,7 +9,7 @@
 - Every refused or lost event is counted and logged.
 - The batch size is halved after a timeout and grows slowly after a fast success, so that a slow collector
   finishes a batch before it is sent again.
-- A stop skips one retry delay. Shipping then continues until it fails or stalls, or the time is up.
+- At a stop, an HTTP sink skips one retry delay, and continues until it fails or stalls, or the time is up.
 - A native thread reads the files and encodes the batches; the gevent hub only sends.
 """
 
@@ -539,13 +539,11 @@ class Shipper:
             self._emit(daemon_events.ShippingFailed(self._name, reason))
         after_s = failure.retry_after_s if isinstance(failure, DeliveryError) else 0.0
         wait_s = backoff_s(self._settings.retry_base_s, self._failures - 1, self._settings.retry_max_s)
-        self._wait_to_retry(max(full_jitter(wait_s, self._rng), after_s))
-        if self._closing.is_set() and should_log:  # the tries that single out a rejected event do not count
+        wait_s = max(full_jitter(wait_s, self._rng), after_s)
+        if not self._is_http:  # without acknowledgements, a last attempt at a stop could lose the backlog
+            gevent.sleep(wait_s)
+        elif self._closing.wait(wait_s) and should_log:  # tries that single out a rejected event do not count
             self._last_attempts -= 1
-
-    def _wait_to_retry(self, wait_s: float) -> None:
-        """Sleep for `wait_s`, or until `finish` is called."""
-        self._closing.wait(wait_s)
 
 
 def _release_frames(error: BaseException | None) -> None:

@@ -16,8 +16,6 @@ import time
 from contextlib import suppress
 from typing import NamedTuple
 
-import gevent
-
 from gossip.common.config.sinks import Sink
 from gossip.core.settings import LogSettings
 from gossip.server.log.ship.confirmed_stream import ConfirmedStream
@@ -65,6 +63,12 @@ class StreamShipper(Shipper):
     def finish(self, deadlines: Deadlines) -> None:
         self._resets.cut_short()
         super().finish(deadlines)
+
+    def wait_until_finished(self) -> None:
+        """Also stop sending: another sink may prolong the stop, but nobody would await the confirmation."""
+        super().wait_until_finished()
+        if self.greenlet:
+            self.greenlet.kill()
 
     @property
     def _give_up_at(self) -> float:
@@ -199,7 +203,3 @@ class StreamShipper(Shipper):
         self._stream.close()
         self._current = self._previous = None
         self._back_off(failure)
-
-    def _wait_to_retry(self, wait_s: float) -> None:
-        """Sleep even during a stop, which is too short to tell a returned collector from a load balancer."""
-        gevent.sleep(wait_s)

@@ -11,8 +11,10 @@ from unittest.mock import Mock
 
 import gevent
 import pytest
+from gevent.event import Event
 
-from gossip.server.log.ship import confirmed_stream, shipper
+from gossip.server.log.ship import confirmed_stream, shipper, tcp
+from gossip.server.net.outbound import dial
 from tests.support.log.collectors import ShippingLog, event_numbers
 from tests.support.log.tcp_collector import Collector, server_context, view
 from tests.support.log.web_collector import Reply, web_collectors
@@ -79,7 +81,8 @@ def test_the_time_limit_cuts_a_backlog_short(tmp_path: Path) -> None:
     assert view(log).lag_events > 0
 
 
-def test_a_balancer_that_returns_without_its_collector_costs_no_events(tmp_path: Path) -> None:
+@pytest.mark.parametrize("option", ["confirm_s=1", "confirm=sent"])
+def test_a_balancer_that_returns_without_its_collector_costs_no_events(tmp_path: Path, option: str) -> None:
     def discard(sock: Any) -> None:
         while sock.recv(65_536):
             pass
@@ -87,8 +90,8 @@ def test_a_balancer_that_returns_without_its_collector_costs_no_events(tmp_path:
     balancer = Collector()
     balancer.handle = discard
     with pytest.MonkeyPatch.context() as outage:
-        outage.setattr(confirmed_stream, "connect", Mock(side_effect=ConnectionRefusedError))
-        log = build_backlog(tmp_path, balancer.url(confirm_s=1))
+        outage.setattr(dial, "open_socket", Mock(side_effect=ConnectionRefusedError))
+        log = build_backlog(tmp_path, f"tcp://{HOST}:{balancer.server.server_port}?{option}")
     stop(log)
     balancer.server.stop(0)
     assert (view(log).sent, view(log).lag_events) == (0, 6)
@@ -103,6 +106,31 @@ def test_after_an_early_close_nothing_is_sent_that_the_next_start_would_repeat(t
     stop(log)
     balancer.server.stop(0)
     assert (balancer.numbers(), view(log).sent) == ([], 0)
+
+
+@pytest.mark.usefixtures("tolerates_a_busy_host")
+def test_a_tcp_sink_sends_nothing_late_while_another_sink_prolongs_the_stop(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_reachable = Event()
+
+    def reply_late(_: object) -> Reply:
+        gevent.sleep(1.5)  # beyond the TCP sink's second
+        is_reachable.set()
+        gevent.sleep(0.5)
+        return Reply()
+
+    monkeypatch.setattr(confirmed_stream, "connect", lambda sink: is_reachable.wait() and tcp.connect(sink))
+    collector = Collector()
+    with web_collectors() as start:
+        web = start(Reply())
+        web.reply = reply_late
+        urls = (f"http://{web.address}/", collector.url(confirm_s=4))
+        log = ShippingLog(tmp_path, *urls, batch_wait_s=LONG_S, ship_timeout_s=LONG_S)
+        log.emit_numbered(1)
+        stop(log)
+    collector.server.stop(0)
+    assert (is_reachable.is_set(), collector.numbers()) == (True, [])
 
 
 def test_the_wait_for_a_tls_refusal_is_no_stall(tmp_path: Path) -> None:
