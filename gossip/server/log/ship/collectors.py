@@ -122,17 +122,22 @@ class Collectors:
     def close(self, deadline: float, confirm_s: float = 0.0, ship_by: float | None = None) -> None:
         """Ship the backlog, then stop and unlock the spool. Close `writer` first. Times are monotonic.
 
-        A TCP sink with confirmation has until `deadline`, and `confirm_s` more once it has sent everything.
-        Others may make progress until `ship_by`. Only a failing HTTP sink is given up before `deadline`.
+        Sinks have until `deadline`, and `confirm_s` more for a TCP confirmation. HTTP sinks may make progress
+        until `ship_by`, and a failing one is given up as soon as it stalls.
         """
         ship_by = deadline if ship_by is None else max(ship_by, time.monotonic() + _LAST_ATTEMPT_MIN_S)
-        for shipper in self.shippers:
-            if shipper.is_retrying and shipper.sink.is_http:
-                shipper.finish(Deadlines(0.0, ship_by, ship_by))
-            else:
-                shipper.finish(Deadlines(deadline, ship_by, deadline + confirm_s))
-        _wait_until_finished(self.shippers)
-        for shipper in (*self.shippers, *self._prepared):
+        over_http = [each for each in self.shippers if each.sink.is_http]
+        others = [each for each in self.shippers if not each.sink.is_http]
+        for shipper in over_http:
+            shipper.finish(Deadlines(0.0 if shipper.is_retrying else deadline, ship_by, ship_by))
+        for shipper in others:
+            shipper.finish(Deadlines(deadline, deadline, deadline + confirm_s))
+        # The others close first. What they sent while HTTP prolongs the stop could be lost or repeated.
+        for group in (others, over_http):
+            _wait_until_finished(group)
+            for shipper in group:
+                shipper.close()
+        for shipper in self._prepared:
             shipper.close()
         self.spool.release()
 

@@ -58,7 +58,6 @@ from gossip.server.log.ship.spool import (
     offset_path,
     save_offset,
 )
-from gossip.server.log.ship.transports import StreamTransport
 from gossip.server.log.sink_levels import is_wanted, select_lines
 from gossip.server.log.worker_thread import WorkerThread
 
@@ -206,10 +205,7 @@ class Shipper:
 
     @property
     def _give_up_at(self) -> float:
-        busy_until = self._progress_at
-        if isinstance(self._transport, StreamTransport):
-            busy_until = max(busy_until, self._transport.refusal_due_at)
-        return max(self._deadlines.wait_until, min(busy_until + _STALL_S, self._deadlines.ship_by))
+        return max(self._deadlines.wait_until, min(self._progress_at + _STALL_S, self._deadlines.ship_by))
 
     def close(self) -> None:
         """Stop immediately. Events that were not accepted stay in the spool."""

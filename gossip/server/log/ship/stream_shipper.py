@@ -64,15 +64,9 @@ class StreamShipper(Shipper):
         self._resets.cut_short()
         super().finish(deadlines)
 
-    def wait_until_finished(self) -> None:
-        """Also stop sending: another sink may prolong the stop, but nobody would await the confirmation."""
-        super().wait_until_finished()
-        if self.greenlet:
-            self.greenlet.kill()
-
     @property
     def _give_up_at(self) -> float:
-        return self._deadlines.confirm_by if self._is_confirming else self._deadlines.wait_until
+        return self._deadlines.confirm_by if self._is_confirming else super()._give_up_at
 
     @property
     def _unsent(self) -> SpoolPosition:

@@ -95,14 +95,11 @@ class StreamTransport(_SocketTransport):
     connection therefore counts only if the connection stays open afterwards.
     """
 
-    refusal_due_at = 0.0  # monotonic; the end of that wait
-
     def deliver(self, payload: Sequence[bytes], timeout_s: float | None = None) -> Receipt:
         """Send an encoded batch within `timeout_s`, and wait for a possible refusal. Raises OSError."""
         known = self._sock
         receipt = super().deliver(payload, timeout_s)
         if self._sink.is_tls and self._sock is not known:
-            self.refusal_due_at = monotonic() + _TLS_REFUSAL_S
             self._require_open(_TLS_REFUSAL_S)
         return receipt
 

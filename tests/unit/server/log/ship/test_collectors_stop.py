@@ -13,10 +13,10 @@ import gevent
 import pytest
 from gevent.event import Event
 
-from gossip.server.log.ship import confirmed_stream, shipper, tcp
+from gossip.server.log.ship import confirmed_stream, shipper, tcp, transports
 from gossip.server.net.outbound import dial
 from tests.support.log.collectors import ShippingLog, event_numbers
-from tests.support.log.tcp_collector import Collector, server_context, view
+from tests.support.log.tcp_collector import Collector, view
 from tests.support.log.web_collector import Reply, web_collectors
 from tests.support.polling import wait_until
 from tests.support.processes import HOST
@@ -109,8 +109,9 @@ def test_after_an_early_close_nothing_is_sent_that_the_next_start_would_repeat(t
 
 
 @pytest.mark.usefixtures("tolerates_a_busy_host")
+@pytest.mark.parametrize("option", ["confirm_s=4", "confirm=sent"])
 def test_a_tcp_sink_sends_nothing_late_while_another_sink_prolongs_the_stop(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, option: str
 ) -> None:
     is_reachable = Event()
 
@@ -120,28 +121,18 @@ def test_a_tcp_sink_sends_nothing_late_while_another_sink_prolongs_the_stop(
         gevent.sleep(0.5)
         return Reply()
 
-    monkeypatch.setattr(confirmed_stream, "connect", lambda sink: is_reachable.wait() and tcp.connect(sink))
+    for module in (confirmed_stream, transports):
+        monkeypatch.setattr(module, "connect", lambda sink: is_reachable.wait() and tcp.connect(sink))
     collector = Collector()
     with web_collectors() as start:
         web = start(Reply())
         web.reply = reply_late
-        urls = (f"http://{web.address}/", collector.url(confirm_s=4))
+        urls = (f"http://{web.address}/", f"tcp://{HOST}:{collector.server.server_port}?{option}")
         log = ShippingLog(tmp_path, *urls, batch_wait_s=LONG_S, ship_timeout_s=LONG_S)
         log.emit_numbered(1)
         stop(log)
     collector.server.stop(0)
     assert (is_reachable.is_set(), collector.numbers()) == (True, [])
-
-
-def test_the_wait_for_a_tls_refusal_is_no_stall(tmp_path: Path) -> None:
-    collector = Collector(ssl_context=server_context(tmp_path))
-    url = f"syslog+tls://{HOST}:{collector.server.server_port}?confirm=sent&framing=newline"
-    log = ShippingLog(tmp_path / "spool", f"{url}&ca={tmp_path}/ca.pem", batch_max_events=2)
-    log.emit_numbered(6)
-    wait_until(lambda: collector.lines, "the first batch")
-    stop(log)
-    collector.server.stop(0)
-    assert view(log).lag_events == 0
 
 
 def test_a_frozen_http_collector_does_not_hold_up_the_exit(tmp_path: Path, frozen_address: str) -> None:
