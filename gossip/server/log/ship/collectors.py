@@ -23,7 +23,6 @@ from gossip.server.log.ship.stream_shipper import create_shipper
 from gossip.server.log.writer import LogWriter
 
 _LINGER_S: Final = 0.02  # batches writes to the spool; `kill -9` loses at most this much of the log
-_LAST_ATTEMPT_MIN_S: Final = 0.25  # even if the leave has used up `node.shutdown_s`
 
 
 class _RemovedSink(NamedTuple):
@@ -123,13 +122,12 @@ class Collectors:
         """Ship the backlog, then stop and unlock the spool. Close `writer` first. Times are monotonic.
 
         Sinks have until `deadline`, and `confirm_s` more for a TCP confirmation. HTTP sinks may make progress
-        until `ship_by`, and a failing one is given up as soon as it stalls.
+        until `ship_by`.
         """
-        ship_by = deadline if ship_by is None else max(ship_by, time.monotonic() + _LAST_ATTEMPT_MIN_S)
         over_http = [each for each in self.shippers if each.sink.is_http]
         others = [each for each in self.shippers if not each.sink.is_http]
         for shipper in over_http:
-            shipper.finish(Deadlines(0.0 if shipper.is_retrying else deadline, ship_by, ship_by))
+            shipper.finish(Deadlines(deadline, ship_by or deadline, deadline))
         for shipper in others:
             shipper.finish(Deadlines(deadline, deadline, deadline + confirm_s))
         # The others close first. What they sent while HTTP prolongs the stop could be lost or repeated.

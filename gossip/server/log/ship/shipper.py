@@ -9,7 +9,7 @@
 - Every refused or lost event is counted and logged.
 - The batch size is halved after a timeout and grows slowly after a fast success, so that a slow collector
   finishes a batch before it is sent again.
-- At a stop, an HTTP sink skips one retry delay, and continues until it fails or stalls, or the time is up.
+- At a stop, an HTTP sink skips one retry delay, and continues until it stalls or the time is up.
 - A native thread reads the files and encodes the batches; the gevent hub only sends.
 """
 
@@ -163,7 +163,8 @@ class Shipper:
         self._closing = Flag()
         self._deadlines = Deadlines(0.0, 0.0, 0.0)
         self._progress_at = 0.0  # monotonic
-        self._last_attempts = 2  # once closing: the current attempt, and one more
+        # Without acknowledgements, a last attempt at a stop could lose the backlog.
+        self._may_skip_delay = sink.is_http
         self._oldest_s = time.time()
         self._rng = Random()
         self._wake = Flag()
@@ -192,7 +193,7 @@ class Shipper:
             self._wake.set()
 
     def finish(self, deadlines: Deadlines) -> None:
-        """Make the greenlet exit once it has shipped the whole spool, or has failed to. Does not wait."""
+        """Make the greenlet exit once it has shipped the whole spool. Does not wait."""
         self._deadlines = deadlines
         self._progress_at = time.monotonic()
         self._closing.set()
@@ -234,7 +235,7 @@ class Shipper:
 
     def _run(self) -> None:
         """Ship batches until finished, waiting up to `log.batch_wait_s` for each batch to fill."""
-        while self._last_attempts:
+        while True:
             self._wake.clear()
             if self.position.byte < self._spool.end.byte:
                 self._wait_for_batch()
@@ -536,10 +537,10 @@ class Shipper:
         after_s = failure.retry_after_s if isinstance(failure, DeliveryError) else 0.0
         wait_s = backoff_s(self._settings.retry_base_s, self._failures - 1, self._settings.retry_max_s)
         wait_s = max(full_jitter(wait_s, self._rng), after_s)
-        if not self._is_http:  # without acknowledgements, a last attempt at a stop could lose the backlog
+        if not self._may_skip_delay:
             gevent.sleep(wait_s)
         elif self._closing.wait(wait_s) and should_log:  # tries that single out a rejected event do not count
-            self._last_attempts -= 1
+            self._may_skip_delay = False
 
 
 def _release_frames(error: BaseException | None) -> None:

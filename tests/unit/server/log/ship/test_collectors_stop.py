@@ -65,7 +65,23 @@ def test_a_backlog_is_shipped_despite_the_retry_delay_and_for_over_a_second(tmp_
 
 
 @pytest.mark.usefixtures("tolerates_a_busy_host")
-def test_a_collector_that_still_fails_gets_one_attempt(tmp_path: Path) -> None:
+def test_a_collector_that_returns_during_the_stop_gets_its_next_retry(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shipper, "full_jitter", Mock(side_effect=[3600.0, 0.1]))
+    with web_collectors() as start:
+        collector = start(Reply(503))
+        log = build_backlog(tmp_path, f"http://{collector.address}/")
+        replies = iter([Reply(503)])
+        collector.reply = lambda _: next(replies, Reply())
+        stop(log)
+    assert (view(log).retries, view(log).lag_events) == (2, 0)
+
+
+def test_a_collector_that_still_fails_gets_one_attempt(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shipper, "_STALL_S", 3.0)  # for a busy host
     with web_collectors() as start:
         collector = start(Reply(503))
         stop(log := build_backlog(tmp_path, f"http://{collector.address}/"))
@@ -76,7 +92,7 @@ def test_the_time_limit_cuts_a_backlog_short(tmp_path: Path) -> None:
     with web_collectors() as start:
         collector = start(Reply(503))
         log = build_backlog(tmp_path, f"http://{collector.address}/")
-        collector.reply = lambda _: gevent.sleep(0.4) or Reply()
+        collector.reply = lambda _: gevent.sleep(0.6) or Reply()
         log.router.close(1.0, LONG_S, monotonic())
     assert view(log).lag_events > 0
 
