@@ -29,6 +29,17 @@ pytestmark = pytest.mark.root
 TIMED_OUT = "took longer than 1 s"
 
 
+@pytest.fixture(autouse=True)
+def sees_only_its_own_mounts(tmp_path, monkeypatch):
+    """Any unmount counts as a repair, and other tests unmount their disks at the same time."""
+    list_all = stuck_run._list_mounts
+
+    def list_own():
+        return {(point, mount_id) for point, mount_id in list_all() if point.startswith(bytes(tmp_path))}
+
+    monkeypatch.setattr(stuck_run, "_list_mounts", list_own)
+
+
 @pytest.fixture
 def storage(tmp_path):
     with mount_image(tmp_path / "storage") as directory:
