@@ -17,7 +17,12 @@ from typing import Any, Final
 from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
 from gossip.lab.load.target import HOST, process_group
 
-_BASELINE_COMMITS: Final = {"0.11.0": "2d92441f", "0.12.0": "65729dd5", "0.13.0": "a65c9191"}  # oldest first
+_BASELINE_COMMITS: Final = {  # oldest first
+    "0.11.0": "2d92441f",
+    "0.12.0": "65729dd5",
+    "0.13.0": "a65c9191",
+    "0.14.0": "d4577183",
+}
 # The release with which every benchmark compares this checkout: by default, the latest. An earlier one shows
 # whether small losses have added up over several releases.
 BASELINE_VERSION: Final = os.environ.get("GOSSIPD_BASELINE") or list(_BASELINE_COMMITS)[-1]

@@ -134,6 +134,13 @@ class Version0130(Released):
     program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
+class Version0140(Released):
+    """A node of version 0.14.0."""
+
+    commit = "d4577183"
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
+
+
 ALL_RELEASED = (
     Released,
     LaterReleased,
@@ -146,6 +153,7 @@ ALL_RELEASED = (
     Version0110,
     Version0120,
     Version0130,
+    Version0140,
 )
 PREVIOUS = ALL_RELEASED[-1]
 # The appendix of PROTOCOL.md has rules for "X and earlier", which any older release exercises too. Only
