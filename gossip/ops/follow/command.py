@@ -396,7 +396,7 @@ class Follower:
             is_written = self._write(view)
         except FollowError as problem:
             self._marker.set_problem(Stage.WRITE, problem.summary)
-            if isinstance(problem, RejectedError):
+            if isinstance(problem, RejectedError) and not problem.has_stayed:
                 self._marker.set_command_owed(was_owed)
             raise
         self._marker.set_problem(Stage.WRITE, "")
@@ -416,14 +416,15 @@ class Follower:
             if not self._has_rendered and (note := describe_idle_tags(view, self._args.tag)):
                 print_note(note)
             self._has_rendered = True
+            is_new = text != previous or (self._validator is not None and self._validator.is_unproven)
             if path is None:
                 sys.stdout.buffer.write(_encode(text))  # the same bytes as in a file, in any locale
                 sys.stdout.buffer.flush()
-            elif self._validator is not None and (text != previous or self._command.is_left_over):
+            elif self._validator is not None and (is_new or self._command.is_left_over):
                 self._validator.require_due(_encode(text))
                 self._command.mark_pending()
                 self._validator.write(_encode(text), None if previous is None else _encode(previous))
-            elif text != previous:
+            elif is_new:
                 self._command.mark_pending()
                 write_file(path, _encode(text))
         except BrokenPipeError:
@@ -432,7 +433,7 @@ class Follower:
             raise FollowError(f"{path}: {error}") from None
         except OSError as error:
             raise FollowError(f"{self._args.output}: cannot be written ({error.strerror or error})") from None
-        return text != previous
+        return is_new
 
 
 def _encode(text: str) -> bytes:

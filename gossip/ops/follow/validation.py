@@ -5,6 +5,10 @@ back unless the command succeeds. In case `follow` is killed in between, the und
 the output. Its first line has the new version's digest and whether the file existed; the previous content
 follows in base64. As in the marker, each line is a comment, because Apache may include the whole directory.
 The next `follow` rolls back only if the digest matches, so it keeps a repair that was made by hand.
+
+A configuration may be valid only with several generated files, so that none of them could ever be the first.
+Therefore a first version stays if the command fails without it too. The undo log then marks the file as
+*unproven*, and its successors count as first versions until the command has succeeded.
 """
 
 from __future__ import annotations
@@ -16,6 +20,7 @@ from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from time import monotonic
+from typing import NamedTuple
 
 from gossip.core.backoff import next_backoff_s
 from gossip.ops.follow import FollowError
@@ -25,10 +30,21 @@ from gossip.ops.follow.output_file import sync_directory, write_file, write_priv
 
 _EXISTED = b"existed"
 _ABSENT = b"absent"
+_UNPROVEN = b"unproven"
+_KEPT_PREVIOUS = "keeps its previous content"
+_STAYS = "stays, because the validation fails without it too"
 
 
 class RejectedError(FollowError):
-    """The `--validate` command failed, and the file is as it was before."""
+    """The `--validate` command failed. `has_stayed` tells whether the rejected version is in the file."""
+
+    has_stayed = False
+
+
+class _UndoLog(NamedTuple):
+    digest: bytes
+    state: bytes
+    previous: bytes
 
 
 class Validator:
@@ -41,6 +57,12 @@ class Validator:
         self._pause_s = 0.0
         self._retry_at = 0.0
 
+    @property
+    def is_unproven(self) -> bool:
+        """Whether the file has a version that stayed although the command failed. Raises OSError."""
+        undo = _read_undo_log(self._output)
+        return undo is not None and undo.state == _UNPROVEN and _has_digest(self._output, undo.digest)
+
     def require_due(self, data: bytes) -> None:
         """Raise RejectedError again if `data` was rejected, and its back-off is not over.
 
@@ -52,16 +74,19 @@ class Validator:
 
     def write(self, data: bytes, previous: bytes | None) -> None:
         """Replace the content `previous` (None: no file) with `data`. Raises RejectedError or OSError."""
+        is_first = previous is None or self.is_unproven
         try:
             if data == previous:
                 run_command(self._words)
+                _remove_undo_log(self._output)
             else:
                 self._try_version(data, previous)
         except ExecError as problem:
-            outcome = "was not created" if previous is None else "keeps its previous content"
+            outcome = self._settle_first_version(data, previous) if is_first else _KEPT_PREVIOUS
             error = RejectedError(
                 f"--validate: {problem}; {self._output} {outcome}", summary=f"--validate {problem.summary}"
             )
+            error.has_stayed = outcome == _STAYS
             self._rejected = data, error
             self._pause_s = next_backoff_s(self._pause_s, *RETRY_BACKOFF_S)
             self._retry_at = monotonic() + self._pause_s
@@ -69,11 +94,26 @@ class Validator:
         self._rejected = None
         self._pause_s = 0.0
 
+    def _settle_first_version(self, data: bytes, previous: bytes | None) -> str:
+        """Keep the rejected `data`, unless the command accepts `previous` or no file. Say what happened."""
+        if previous not in (None, data) and self._passes():
+            return _KEPT_PREVIOUS
+        _restore(self._output, None)
+        if self._passes():
+            return "was not created" if previous is None else "was removed"
+        _write_undo_log(self._output, _UndoLog(_digest(data), _UNPROVEN, b""))
+        write_file(self._output, data)
+        return _STAYS
+
+    def _passes(self) -> bool:
+        with suppress(ExecError):
+            run_command(self._words)
+            return True
+        return False
+
     def _try_version(self, data: bytes, previous: bytes | None) -> None:
-        header = b"%s %s\n" % (_digest(data), _ABSENT if previous is None else _EXISTED)
-        lines = (header + encodebytes(previous or b"")).splitlines(keepends=True)
-        with suppress(OSError):  # a file that is overwritten in place may be in a read-only directory
-            write_private_file(_locate_undo_log(self._output), b"".join(b"# " + line for line in lines))
+        state = _ABSENT if previous is None else _EXISTED
+        _write_undo_log(self._output, _UndoLog(_digest(data), state, previous or b""))
         try:
             write_file(self._output, data)
             run_command(self._words)
@@ -85,17 +125,35 @@ class Validator:
 
 def roll_back_unvalidated(output: Path) -> bool:
     """Undo a write whose validation or rollback did not finish. Return whether it did. Raises OSError."""
-    undo_log = _locate_undo_log(output)
-    if not os.path.isfile(undo_log) or undo_log.lstat().st_uid != os.geteuid():
+    undo = _read_undo_log(output)
+    if undo is None:
         return False
-    with open(undo_log, "rb", opener=open_directly) as file:
-        digest, _, state = file.readline().strip(b"# \n").partition(b" ")
-        previous = decodebytes(file.read()) if state == _EXISTED else None
-    if not output.exists() or _digest(output.read_bytes()) != digest:
+    if not _has_digest(output, undo.digest):
         _remove_undo_log(output)
         return False
-    _restore(output, previous)
+    if undo.state == _UNPROVEN:
+        return False
+    _restore(output, undo.previous if undo.state == _EXISTED else None)
     return True
+
+
+def _read_undo_log(output: Path) -> _UndoLog | None:
+    path = _locate_undo_log(output)
+    if not os.path.isfile(path) or path.lstat().st_uid != os.geteuid():
+        return None
+    with open(path, "rb", opener=open_directly) as file:
+        digest, _, state = file.readline().strip(b"# \n").partition(b" ")
+        return _UndoLog(digest, state, decodebytes(file.read()) if state == _EXISTED else b"")
+
+
+def _write_undo_log(output: Path, undo: _UndoLog) -> None:
+    lines = (b"%s %s\n%s" % (undo.digest, undo.state, encodebytes(undo.previous))).splitlines(keepends=True)
+    with suppress(OSError):  # a file that is overwritten in place may be in a read-only directory
+        write_private_file(_locate_undo_log(output), b"".join(b"# " + line for line in lines))
+
+
+def _has_digest(output: Path, digest: bytes) -> bool:
+    return output.exists() and _digest(output.read_bytes()) == digest
 
 
 def _restore(output: Path, previous: bytes | None) -> None:

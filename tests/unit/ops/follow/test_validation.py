@@ -43,15 +43,75 @@ def test_a_typo_keeps_the_previous_file_until_its_repair(tmp_path, capsys):
     assert (bench.show(look(THREE)), bench.count()) == (["5001,5003"], 2)
 
 
-def test_a_rejected_first_version_leaves_no_file_and_is_retried_after_a_pause(tmp_path, clock):
+def start_pair(directory, *args):
+    """Return two Benches whose validation needs both outputs, and no "typo" in either."""
+    check = f"sh -c 'cd {directory}; test -e a/out -a -e b/out && ! grep -q typo ?/out'"
+    for name in "ab":
+        (directory / name).mkdir(exist_ok=True)
+    return [Bench(directory / name, "--validate", check, *args) for name in "ab"]
+
+
+def test_a_bad_first_version_leaves_no_file(tmp_path):
+    bench = start_follower(tmp_path)
+    bench.template.write_text("typo")
+    assert (bench.show(look(TWO)), list_hidden(tmp_path)) == (["-"], [".out.pending"])
+
+
+def test_a_first_version_stays_if_the_validation_fails_without_it_too(tmp_path, clock, capsys):
+    first, second = start_pair(tmp_path)
+    assert (first.show(look(TWO)), first.count()) == (["5001,5002"], 0)
+    assert "stays, because the validation fails without it too; will retry" in capsys.readouterr().err
+    assert (second.show(look(TWO)), second.count()) == (["5001,5002"], 1)
+    assert (first.show(look(TWO)), first.count()) == (["5001,5002"], 0)  # the pause is not over
+    clock[0] += 1
+    first.show(look(TWO), look(TWO))
+    assert (first.count(), list_hidden(tmp_path / "a")) == (1, [])
+
+
+def test_an_unproven_version_is_reported_without_a_command_too(tmp_path, clock):
+    first, _ = start_pair(tmp_path, "--exec", "")
+    for _ in range(3):
+        assert first.show(look(TWO)) == ["5001,5002"]
+        assert "--validate exited with status 1" in (tmp_path / "a/.out.pending").read_text()
+        clock[0] += 60
+
+
+def test_two_bad_first_versions_can_be_repaired_after_a_restart(tmp_path):
+    for bench in start_pair(tmp_path):
+        bench.template.write_text("typo")
+        assert bench.show(look(TWO)) == ["typo"]
+    first, second = start_pair(tmp_path)
+    assert [first.show(look(TWO)), second.show(look(TWO))] == 2 * [["5001,5002"]]
+    assert second.count() == 1
+
+
+def test_a_bad_first_version_goes_once_it_is_the_only_fault(tmp_path, clock):
     (tmp_path / "other").write_text("typo")
     bench = start_follower(tmp_path)
-    assert bench.show(look(TWO)) == ["-"]
+    bench.template.write_text("typo")
+    assert bench.show(look(TWO)) == ["typo"]
     (tmp_path / "other").unlink()
-    assert bench.show(look(TWO)) == ["-"]
     clock[0] += 1
+    assert (bench.show(look(TWO)), bench.count()) == (["-"], 0)
+
+
+def test_a_bad_version_does_not_replace_a_good_one_that_was_never_validated(tmp_path):
+    first, second = start_pair(tmp_path)
+    first.show(look(TWO))
+    second.show(look(TWO))
+    good = first.template.read_text()
+    first.template.write_text("typo")
+    assert (first.show(look(TWO)), first.count()) == (["5001,5002"], 0)
+    first.template.write_text(good)
+    assert (first.show(look(TWO)), first.count()) == (["5001,5002"], 1)
+
+
+def test_a_bad_version_does_not_replace_a_good_one_while_another_file_is_broken(tmp_path):
+    bench = start_follower(tmp_path)
+    bench.show(look(TWO))
+    (tmp_path / "other").write_text("typo")
+    bench.template.write_text("typo")
     assert bench.show(look(TWO)) == ["5001,5002"]
-    assert (bench.count(), list_hidden(tmp_path)) == (1, [])
 
 
 @pytest.mark.parametrize("previous", [b"", b"\xff\r\n"])
