@@ -234,6 +234,30 @@ def test_a_broken_follow_is_harmless_and_causes_one_alert(site: ContainerSite) -
     assert [alert["event"] for alert in read_alerts(site)] == ["test", *["lost", "back"] * len(faults)]
 
 
+def test_a_new_balancer_gets_two_upstreams_and_follow_stops_during_an_update(site: ContainerSite) -> None:
+    balancer, web_1, *webs = site
+    follow_section(site, read_sections()[0])
+    locations = "location / { proxy_pass http://shop; } location /api { proxy_pass http://api; }"
+    balancer.run("cat >/etc/nginx/conf.d/shop.conf", text=f"server {{ listen 81; {locations} }}")
+    balancer.run(
+        "cd /etc/systemd/system; gossipd files gossipd-follow.service >gossipd-follow.service; "
+        "sed 's/name=shop/name=api/; s/shop-upstream/api-upstream/' gossipd-follow.service >api.service; "
+        "systemctl start gossipd-follow api"
+    )
+    wait_until(
+        lambda: balancer.run("curl -s 127.0.0.1:81/api", None).endswith(" old"),
+        lambda: balancer.run("journalctl -u gossipd-follow -u api"),
+    )
+
+    balancer.run("systemctl stop api")
+    slow_nginx = '#!/bin/sh\ntouch /run/testing; sleep 3; exec /usr/sbin/nginx "$@"'
+    balancer.run("cat >/usr/local/sbin/nginx; chmod +x /usr/local/sbin/nginx", text=slow_nginx)
+    web_1.run("gossipd drain")
+    balancer.run("until test -e /run/testing; do sleep 0.1; done; timeout 30 systemctl stop gossipd-follow")
+    wait_for_upstream(balancer, *webs)
+    balancer.run("test ! -e /etc/nginx/conf.d/.shop-upstream.conf.pending")
+
+
 def wait_for_service(site: ContainerSite, summary: str) -> None:
     """Wait until lb-1 gives this summary of the service, and each web server has then answered requests."""
     balancer, *webs = site
