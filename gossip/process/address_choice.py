@@ -39,7 +39,7 @@ class AddressChoice:
         if former_ip == ip or (former_ip and own_address.has_neighbours(former_ip)):
             self._lost_ip = None
         self._list_member_ips = list_member_ips
-        self._is_settled = False
+        self._is_settled = False  # it has had peers at the best IP; their restart does not undo that
         self._has_seen_inbound = False
         self._ip_samples = deque([own_address.read_interfaces()], maxlen=2)
         self._polls = 0
@@ -78,11 +78,14 @@ class AddressChoice:
             better = None
         # Peers that appear together with a better IP prove nothing. When the network returns, a node on
         # Docker's bridge reads its peers through Docker's NAT, although no peer can connect to that node.
-        self._is_settled = has_peers and (self._is_settled or better is None)
+        if has_peers and better is None:
+            self._is_settled = True
         return better
 
     def _is_source_for_members(self) -> bool:
-        return self._ip in map(own_address.route_source, self._list_remote_ips(()))
+        """Return whether a route to a member uses this node's IP, or the primary IP of its subnet."""
+        own_sources = {self._ip, own_address.route_source(self._ip) or self._ip}
+        return not own_sources.isdisjoint(map(own_address.route_source, self._list_remote_ips(())))
 
     def _is_available(self, ip: str) -> bool:
         return ip in self._rule.matching_ips() if self._rule.selector else own_address.is_own_ip(ip)

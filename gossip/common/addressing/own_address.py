@@ -202,8 +202,16 @@ def rank_ips(candidates: Sequence[tuple[str, str]]) -> list[str]:
 
 
 def is_own_ip(ip: str) -> bool:
-    """Return whether this host has `ip`. Only then is `ip` the source of the route to itself."""
-    return is_loopback(ip) or route_source(ip) == ip
+    """Return whether this host has `ip`, also as a secondary address."""
+    if is_loopback(ip):
+        return True
+    if ":" in ip:  # each own address is the source of the route to itself (RFC 6724, rule 1)
+        return route_source(ip) == ip
+    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        sock.bind((ip, 0))
+        sock.connect((ip, 9))  # with `ip_nonlocal_bind`, as for keepalived, only this fails for a foreign IP
+        return True
+    return False
 
 
 def has_neighbours(ip: str) -> bool:

@@ -24,6 +24,10 @@ CONNECT = f"ip addr add {OWN}/24 dev eth0"
 LOSE = f"ip addr del {OWN}/24 dev eth0"
 SECOND_NIC = "ip addr add 10.8.0.2/24 dev eth1; ip route add default via 10.8.0.1"
 IPV6 = "ip addr add fd00::2/64 dev eth0 nodad; ip route add default via fd00::1"
+SECONDARY = (
+    f"ip addr add 172.20.0.9/24 dev eth0; {CONNECT}; ip route add default via {PEER} src {OWN} metric 9"
+)
+NONLOCAL_BIND = "echo 1 >/proc/sys/net/ipv4/ip_nonlocal_bind"
 
 POLL_AROUND_CHANGE = """
 import subprocess
@@ -70,6 +74,12 @@ CASES = {
     "new default route": Case(CONNECT, f"{LOSE}; {SECOND_NIC}", "10.8.0.2"),
     "VPN behind a firewall": Case(CONNECT, SECOND_NIC, None, is_alone=False),
     "VPN just after the start": Case(CONNECT, SECOND_NIC, None, had_peers=False, has_peers=True),
+    "VPN beside a secondary IP": Case(SECONDARY, SECOND_NIC, None, has_peers=True),
+    "VPN beside a secondary IP behind a firewall": Case(SECONDARY, SECOND_NIC, None, is_alone=False),
+    "a secondary IP is lost": Case(SECONDARY, LOSE, "172.20.0.9", has_peers=True),
+    "a lost IP can still be bound": Case(
+        f"{NONLOCAL_BIND}; {CONNECT}", f"{LOSE}; {SECOND_NIC}", "10.8.0.2", has_peers=True
+    ),
     "lone node": Case(CONNECT, f"{LOSE}; ip addr add 10.9.0.2/24 dev eth1", "10.9.0.2", members=()),
     "stays with a cluster on the bridge": Case("", SECOND_NIC, None, members=("172.17.0.2",), has_peers=True),
     "moves to a cluster on the bridge": Case(CONNECT, LOSE, "172.17.0.1", members=("172.17.0.2",)),

@@ -36,6 +36,18 @@ def test_a_detected_ip_follows_the_route_only_if_it_is_useless(
     assert choice.find_better_ip(["seed:5001"], has_peers=not is_alone) == expected
 
 
+def test_a_working_node_stays_after_a_restart_of_its_only_peer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(own_address, "is_own_ip", lambda ip: True)
+    monkeypatch.setattr(own_address, "find_source_ip", lambda peers: LAN)
+    choice = AddressChoice(ListenRule("", 5001), LAN, None, list)
+    assert choice.find_better_ip(["seed:5001"], has_peers=True) is None
+    monkeypatch.setattr(own_address, "find_source_ip", lambda peers: VPN)
+    polls = [
+        choice.find_better_ip(["seed:5001"], has_peers=has_peers) for has_peers in (True, False, True, True)
+    ]
+    assert polls == [None, VPN, None, None]  # a move takes three polls in a row
+
+
 @pytest.mark.parametrize(("ips", "expected"), [([VPN, LAN], None), ([], None), ([VPN], VPN)])
 def test_a_node_on_an_interface_moves_only_when_its_ip_is_replaced(
     ips: list[str], expected: str | None, monkeypatch: pytest.MonkeyPatch
