@@ -75,6 +75,7 @@ FOUNDATION = {
     "backoff": "",
     "bounded_dict": "",
     "cause_limit": "",
+    "performance_data": "",
     "rate_limit": "bounded_dict",
     "sink_schemes": "",
     "redaction": "text sink_schemes",

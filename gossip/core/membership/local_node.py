@@ -20,6 +20,7 @@ from gossip.core.bounded_dict import put_bounded
 from gossip.core.cause_limit import CauseLimit
 from gossip.core.effects import Instant
 from gossip.core.events import ClientRejection
+from gossip.core.performance_data import DATA_WITHOUT_THRESHOLDS
 from gossip.core.settings import LiveSettings, resolve_checks
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import UNBOUND, Binding
@@ -37,8 +38,8 @@ from gossip.core.wire.record import Record, check_tags_size, fingerprint_receive
 from gossip.core.wire.signing import SignatureScheme, is_line_disputed, sign_line, verify_line
 
 _STATE, _TAG, _DRAINED = "node.state", "tags.", "drained"
-_FIGURE = re.compile(r"\d+")
-_ELAPSED = re.compile(r"\bafter [\d.]+ ?(?:ms|milliseconds)\b")
+_FIGURE = r"\d+"
+_MEASUREMENT = rf"\bafter [\d.]+ ?(?:ms|milliseconds)\b|\s*{DATA_WITHOUT_THRESHOLDS}"
 
 
 class ManualOverride(Struct, frozen=True):
@@ -149,7 +150,8 @@ class LocalNode:
 
         Every member logs such a record, so changes of only a reason are limited. The first result after the
         limit has passed announces the latest reasons. A figure that keeps changing has a limit of its own, or
-        it would hold back a new cause. The "after 3 ms" that curl prints with every error is no change.
+        it would hold back a new cause. A measurement that comes with every run is no change: curl's
+        "after 3 ms", or a plugin's "| time=0.31s".
         """
         health = self.health_failure
         if _list_verdicts(health) != _list_verdicts(self._announced_health):
@@ -157,9 +159,10 @@ class LocalNode:
             self._figure_limit = CauseLimit()
             return True
         announced = self._announced_health
-        if _list_reasons(health, _ELAPSED) == _list_reasons(announced, _ELAPSED):
+        if _list_reasons(health, _MEASUREMENT) == _list_reasons(announced, _MEASUREMENT):
             return False
-        is_same_cause = _list_reasons(health, _FIGURE) == _list_reasons(announced, _FIGURE)
+        ignored = f"{_MEASUREMENT}|{_FIGURE}"
+        is_same_cause = _list_reasons(health, ignored) == _list_reasons(announced, ignored)
         limit = self._figure_limit if is_same_cause else self._reason_limit
         return limit.try_report(now.mono)
 
@@ -338,9 +341,9 @@ def _list_verdicts(health: HealthFailure | None) -> tuple[set[str], dict[str, bo
     return failing, {check.name: bool(check.why) for check in health.starting}
 
 
-def _list_reasons(health: HealthFailure | None, ignored: re.Pattern[str]) -> list[str]:
+def _list_reasons(health: HealthFailure | None, ignored: str) -> list[str]:
     checks = () if health is None else (*health.failing, *health.starting)
-    return [ignored.sub("", check.why) for check in checks]
+    return [re.sub(ignored, "", check.why) for check in checks]
 
 
 def _hides_checks(record: Record, health: HealthFailure) -> bool:

@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 
 from gossip.common.util.password_redaction import redact_passwords
+from gossip.core.performance_data import DATA_WITH_THRESHOLDS, DATA_WITHOUT_THRESHOLDS
 from gossip.core.text import MAX_CAUSE_CHARS, printable, shorten_middle
 from gossip.core.wire.health_tags import MAX_REASON_CHARS
 
@@ -17,17 +18,6 @@ _COLOUR = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[()]\w)")
 _NOISE = re.compile(
     r"\b[Ww]arning(:|\])|^(  |\++ |Traceback \(|--\d|Resolving |Connecting to .*(connected\.|\))$)|--:--:--"
 )
-# Performance data, as in the Nagios plugin guidelines: `| 'label'=value[unit];[warn];[crit];[min];[max] ...`,
-# where trailing semicolons are optional. Ordinary output, such as `FAIL | rc=2; not mounted`, has other words
-# too. A value is `…` if its label looks like a secret's.
-# No group is possessive, because Python 3.11.2 matches such groups wrongly.
-_LABEL = r"(?:'(?:[^']|'')+'|[^\s'=|]++)"
-_WITHOUT_THRESHOLDS = rf"{_LABEL}=(?:[U…]|[-+]?[\d.,]++(?:[eE][-+]?\d+)?[^\s\d|;=]*+);?(?:\s++|$)"
-# Thresholds are unmistakable, so their value and the data after them may be malformed, as with many plugins.
-_WITH_THRESHOLDS = rf"{_LABEL}=[-+\d.U…][^\s|;]*+;[-\d.:~@;]"
-_DATA_WITH_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})*{_WITH_THRESHOLDS}[^|]*+$")
-# The limit on output may cut a quoted label.
-_DATA_WITHOUT_THRESHOLDS = re.compile(rf"\|\s*+(?:{_WITHOUT_THRESHOLDS})+(?:'[^']*+)?$")
 
 
 def decode_output(output: bytes) -> str:
@@ -54,7 +44,7 @@ def _failure_line(output: str) -> str:
 
 def _remove_performance_data(line: str) -> str:
     """Remove a plugin's data, which would displace the cause: a shortened reason keeps its end."""
-    if data := _DATA_WITH_THRESHOLDS.search(line):
+    if data := re.search(DATA_WITH_THRESHOLDS, line):
         return line[: data.start()]
     text = line.rpartition("|")[0]
     if "|" in text:  # a plugin's text has no bar, unlike `12:00 | ERROR | request failed | status=503`
@@ -64,4 +54,4 @@ def _remove_performance_data(line: str) -> str:
     is_text_whole = shorten_middle(line, MAX_REASON_CHARS).startswith(printable(text.rstrip()))
     if is_text_whole and len(line) <= MAX_CAUSE_CHARS:
         return line
-    return _DATA_WITHOUT_THRESHOLDS.sub("", line)
+    return re.sub(DATA_WITHOUT_THRESHOLDS, "", line)

@@ -247,7 +247,16 @@ def test_a_changed_tag_is_broadcast_and_an_oversized_one_is_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    ("output", "records"), [("refused after {} ms", 1), ("{} jobs are waiting", 5), ("the lag is {} ms", 5)]
+    ("output", "records"),
+    [
+        ("refused after {} ms", 1),
+        ("{} jobs are waiting", 5),
+        ("the lag is {} ms", 5),
+        ("CRITICAL: slow | time=0.{}s", 1),
+        ("CRITICAL: full|'C: used'={0}% rate=-{0}e-3B/s;", 1),
+        ("CRITICAL: {0} jobs are waiting | jobs={0}", 5),
+        ("FAIL | rc={}; not mounted", 5),
+    ],
 )
 def test_a_changing_figure_neither_floods_nor_holds_back_a_new_cause(output, records):
     world = NodeHarness()
@@ -258,3 +267,10 @@ def test_a_changing_figure_neither_floods_nor_holds_back_a_new_cause(output, rec
     assert len(lines) == records
     world.node.set_health_check_result("db", "wrong user", world.now)
     assert world.node.local_record.health_failure.why.endswith("wrong user")
+
+
+def test_a_reason_keeps_its_first_data_however_long_the_data_changes():
+    world = NodeHarness()
+    for data in (" | time=900ms", " | time=1.2s", " | time=U size=3KB", ""):
+        world.node.set_health_check_result("db", f"CRITICAL: slow{data}", world.now)
+        assert world.node.local_record.health_failure.failing[0].why == "CRITICAL: slow | time=900ms"
