@@ -13,6 +13,7 @@ import codecs
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from io import BufferedReader, BytesIO
 from itertools import chain
 from pathlib import Path
@@ -39,6 +40,8 @@ _UNSUPPORTED_FORMATS: Final = {
     b"\xd0\xcf\x11\xe0": "a legacy Excel or Word document",
 }
 _MAGIC_NUMBERS: Final = (_UTF8_BOM, *_UTF16, *_UTF32, *_UNSUPPORTED_FORMATS)
+
+_awaits_pipes = False
 
 
 class UnreadableError(Exception):
@@ -85,10 +88,26 @@ def explain_read_errors() -> Iterator[None]:
         raise UnreadableError(f"cannot be read ({describe_error(error)}{user})") from None
 
 
+@contextmanager
+def awaiting_pipes() -> Iterator[None]:
+    """Exempt pipes and terminals from `limit_disk_waits`, because a person may be typing a passphrase.
+
+    Reading one then blocks the whole process, so this is not for a running node.
+    """
+    global _awaits_pipes
+    _awaits_pipes = True
+    try:
+        yield
+    finally:
+        _awaits_pipes = False
+
+
 def _read_bytes(path: str | Path, limit: int) -> bytes:
     """Return a file's contents, converted from UTF-16 if needed. Raises UnreadableError."""
     with explain_read_errors():
-        data = call_disk(path, lambda: _read_raw(expand_path(str(path)), limit))
+        read = partial(_read_raw, expand_path(str(path)), limit)
+        is_awaited = _awaits_pipes and not call_disk(path, partial(os.path.isfile, expand_path(str(path))))
+        data = read() if is_awaited else call_disk(path, read)
         if not _is_utf8(data):
             data = b"".join(limit_size(read_decompressed(BufferedReader(BytesIO(data))), limit))
         data = b"".join(convert_to_utf8(iter([data])))

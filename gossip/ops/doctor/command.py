@@ -37,6 +37,7 @@ from gossip.common.util.disk import HUNG, DiskHungError, call_disk, limit_disk_w
 from gossip.common.util.paths import expand_path
 from gossip.common.util.program import adapt_references
 from gossip.common.util.terminal import print_lines
+from gossip.common.util.text_file import awaiting_pipes
 from gossip.core.events import Event
 from gossip.core.settings import Settings, diff_settings
 from gossip.core.text import format_count, printable
@@ -188,6 +189,8 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
             [] if sources.is_default else [Path(expand_path(file)).absolute() for file in sources.files]
         )
         settings, running, stopped = _find_node(parser, args.socket, planned, options)
+        if running is None:  # the pipe that a running node has read may have no writer any more
+            stack.enter_context(awaiting_pipes())
         findings = [each.finding for each in stopped]
         if stopped and running is None and not options:  # the default settings say nothing about that node
             own = stopped[0].name

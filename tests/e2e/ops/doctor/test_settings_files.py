@@ -8,6 +8,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from gossip.common.util.disk import HUNG_S
 from gossip.server.net.server import open_datagram_socket
 from tests.support import launch
 from tests.support.polling import wait_until
@@ -130,3 +131,10 @@ def test_doctor_checks_the_files_of_a_directory(spawn, tmp_path, monkeypatch):
     assert "a.toml.new, so that file was not checked" in examine("--config=~/conf.d/a.toml.new")
     (directory / "b.toml").write_text("[helth]")
     assert "a restart may fail" in examine()
+
+
+def test_a_secret_may_come_from_a_slow_pipe(clone):
+    doctor = f'"$@" doctor --config /dev/null --listen {HOST}:{free_ports(1)[0]}'
+    script = f'{doctor} --secret <(sleep {HUNG_S + 5}; "$@" secret)'
+    done = launch.run(["bash", "-c", script, "bash", *PROGRAM], cwd=clone)
+    assert done.returncode == 0, done.stdout
