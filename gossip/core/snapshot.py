@@ -70,6 +70,18 @@ class _PersistedHealth(Struct, frozen=True, array_like=True):
     why: str
 
 
+class CheckState(Struct, frozen=True):
+    """What the checks must remember across a restart of the node.
+
+    Attributes:
+        starting: The health checks that are starting although they had passed since the host booted.
+        abandoned: For the address of a former member, the digests of its abandoned fallback checks.
+    """
+
+    starting: frozenset[str] = frozenset()
+    abandoned: Mapping[str, frozenset[str]] = {}
+
+
 class Snapshot(Struct, frozen=True):
     """A node's persisted state.
 
@@ -88,6 +100,8 @@ class Snapshot(Struct, frozen=True):
     forgotten: tuple[HostIdentity, ...] | None = None  # None up to version 0.9.0
     # Versions up to 0.11.0 ignore and drop this, as they should: their hooks make it outdated.
     hook_state: Any = field(default=None, name="hooks")
+    # Likewise up to 0.14.0, which has files of its own for it.
+    check_state: CheckState | None = field(default=None, name="checks")
 
 
 def origin_of(snapshot: Snapshot) -> Origin:
@@ -115,7 +129,7 @@ def snapshot_for_copy(original: Snapshot, address: Address, origin: Origin, secr
 def take_snapshot(
     membership: Membership, local_node: LocalNode, messages: UserMessages, now: Instant
 ) -> Snapshot:
-    """Return the core's state as a `Snapshot`. The caller adds history, alerts, hooks and the origin."""
+    """Return the core's state as a `Snapshot`. The caller adds the history, the origin and the features."""
     to_wall = now.wall - now.mono
     is_settled = not (membership.restored or membership.hosts.list_unexplained())
     return Snapshot(

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import gevent
+from msgspec.structs import replace
 
 from gossip.common.control import sockets
 from gossip.common.util.program import operator_command
@@ -270,11 +271,12 @@ def open_checks(daemon: Daemon, settings: Settings) -> None:
         from gossip.features.checks.boot import BootMarker
 
         failing = [] if daemon.health_failure is None else daemon.health_failure.failing
-        history = daemon.history.entries_for(daemon.address)
-        starts = [entry.at for entry in history if entry.kind in ("started", "restarted")]
-        marker = BootMarker(settings.node.data_dir, daemon.address, starts)
+        marker = BootMarker(settings.node.data_dir, daemon.address)
         checks = _register_checker(daemon)
-        checks.start(settings.checks, settings.health, marker, [check.name for check in failing])
+        names = [check.name for check in failing]
+        checks.start(settings.checks, settings.health, marker, names, daemon.check_state.starting)
+    else:
+        _save_starting_checks(daemon, frozenset())
 
     def apply_settings(changed: Settings) -> None:
         nonlocal checks
@@ -286,6 +288,10 @@ def open_checks(daemon: Daemon, settings: Settings) -> None:
     daemon.register(Feature(on_settings=apply_settings))
 
 
+def _save_starting_checks(daemon: Daemon, names: frozenset[str]) -> None:
+    daemon.set_check_state(replace(daemon.check_state, starting=names))
+
+
 def _register_checker(daemon: Daemon) -> HealthChecker:
     """Register and return a health checker that has no checks yet."""
     from gossip.features.checks.checker import HealthChecker
@@ -294,6 +300,7 @@ def _register_checker(daemon: Daemon) -> HealthChecker:
         on_result=daemon.set_check_result,
         on_exhaustion=daemon.report_exhaustion,
         on_starting=daemon.set_starting_checks,
+        save_starting=partial(_save_starting_checks, daemon),
     )
 
     def expedite(event: Event) -> None:
@@ -325,10 +332,9 @@ def _register_fallback_checker(daemon: Daemon, settings: Settings) -> FallbackCh
     """Register and return a checker that is not configured yet, or return None if no service needs one."""
     if not any(table.get("fallback_check") for table in settings.services.values()):
         return None
-    from gossip.features.checks.abandoned import AbandonedChecks
     from gossip.features.checks.fallback import FallbackChecker
 
-    checker = FallbackChecker(daemon, AbandonedChecks(settings.node.data_dir, daemon.address))
+    checker = FallbackChecker(daemon)
     daemon.readiness.count_unchecked = checker.count_awaited
     daemon.register(Feature(on_event=checker.handle_event, follows_hosts=True, close=checker.close))
     return checker

@@ -26,7 +26,7 @@ from gossip.core.events import Event
 from gossip.core.host import HostId
 from gossip.core.membership.feed import HostChange
 from gossip.core.settings import Settings
-from gossip.core.snapshot import Snapshot
+from gossip.core.snapshot import CheckState, Snapshot
 from gossip.core.user_messages import RETIRE_QUERY
 from gossip.core.views.fallback import FallbackResults, Target
 from gossip.core.views.history import History
@@ -142,6 +142,7 @@ class Daemon:
         self.history = History(address, self._node.membership.last_record_of, time.time(), entries)
         self.saved_alert_state = snapshot.alert_state if snapshot is not None else {}
         self.saved_hook_state = snapshot.hook_state if snapshot is not None and settings.hooks.run else None
+        self.check_state = (snapshot and snapshot.check_state) or CheckState()
         self._snapshot_writer = None if store is None else SnapshotWriter(store, self._snapshot, log)
         self._watchers: list[Callable[[Event], None]] = [
             self.readiness.handle_event,
@@ -195,18 +196,26 @@ class Daemon:
         return UNBOUND if self.tls is None else self.tls.binding
 
     def _snapshot(self) -> Snapshot:
-        """Return the core's snapshot, with the history, the state of alerts and hooks, and the origin."""
+        """Return the core's snapshot, with the history, the state of the features, and the origin."""
         return replace(
             self._node.snapshot(now()),
             history=tuple(self.history),
             alert_state=self.saved_alert_state if self.notifier is None else self.notifier.snapshot(),
             hook_state=self.saved_hook_state if self.hooks is None else self.hooks.snapshot(),
+            check_state=self.check_state,
             origin=replace(self._origin, name=self._node.local_record.name),
         )
 
     def schedule_save(self) -> None:
         if self._snapshot_writer is not None:
             self._snapshot_writer.schedule_save()
+
+    def set_check_state(self, state: CheckState) -> None:
+        """Replace `check_state`, and begin to save any change at once. Never blocks."""
+        if state != self.check_state:
+            self.check_state = state
+            if self._snapshot_writer is not None:
+                self._snapshot_writer.begin_save()
 
     def _apply_binding(self, binding: Binding) -> None:
         """Pass the binding of a reloaded or renewed certificate to the core."""

@@ -36,6 +36,7 @@ from gossip.core.text import describe_error
 from gossip.core.wire.address import Address, split_host_port
 from gossip.core.wire.messages import ASK
 from gossip.core.wire.record import parse_record
+from gossip.server.check_state_files import SUFFIXES, import_check_state
 from gossip.server.log import daemon_events
 from gossip.server.net.client import connect
 from gossip.server.net.signatures import Ed25519
@@ -135,13 +136,13 @@ class _Claimant:
             reason = f"this node differs from that node in its {' and '.join(evidence)}"
             return self._start_as_copy(snapshot, found_in, reason)
         if not has_moved:
-            return Claim(snapshot, ())
+            return Claim(import_check_state(snapshot, self._store), ())
         key = self._probe(snapshot.address)
         if key == Ed25519().public_key(snapshot.identity.secret):
             return self._start_as_copy(snapshot, found_in, "that node answers")
         if found_in is not self._store:
             self._store.adopt(found_in)
-        return _claim_after_move(snapshot, address, key)
+        return _claim_after_move(import_check_state(snapshot, self._store), address, key)
 
     def _start_as_copy(self, original: Snapshot, found_in: SnapshotStore, reason: str) -> Claim:
         """Set the original's files aside, and start with a new key.
@@ -173,7 +174,7 @@ class _Claimant:
         if self._settings.log.spool_dir:
             _set_spool_aside(Path(self._settings.log.spool_dir).expanduser())
         spools = find_abandoned_spools(original.directory, self._store.address)
-        beside = [original.path.with_suffix(suffix) for suffix in (".spool", ".boot", ".starting", ".tmp")]
+        beside = [original.path.with_suffix(suffix) for suffix in (".spool", ".boot", ".tmp", *SUFFIXES)]
         moved_to = set_files_aside(original.directory, [*spools, *beside, original.path])
         if original is not self._store:
             original.path.with_suffix(".lock").unlink(missing_ok=True)

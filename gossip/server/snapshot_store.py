@@ -194,6 +194,11 @@ class SnapshotWriter:
         if self._saver is None or self._saver.ready():
             self._saver = gevent.spawn(self._save_while_due)
 
+    def begin_save(self) -> None:
+        """Like `schedule_save`, but without the delay."""
+        self.schedule_save()
+        self._skip_delay.set()
+
     def save(self, within_s: float = SAVE_WAIT_S) -> str:
         """Save now, and wait up to `within_s`. Return why the state is not saved by then, or ""."""
         if self._is_closing:
@@ -211,8 +216,7 @@ class SnapshotWriter:
         """Return whether a save that began after this call has ended in time."""
         if self._is_closing:
             return False
-        self.schedule_save()
-        self._skip_delay.set()
+        self.begin_save()
         return bool(self._next_saved.wait(within_s))
 
     def close(self, within_s: float) -> None:
@@ -235,6 +239,8 @@ class SnapshotWriter:
     def abandon(self) -> None:
         """Release the lock without a final save."""
         self._is_closing = True
+        if self._saver is not None:
+            self._saver.kill(block=False)
         self._store.close()
 
     def _save_while_due(self) -> None:

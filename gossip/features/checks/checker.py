@@ -55,7 +55,8 @@ class HealthChecker:
 
     `on_result(name, reason)` is called after each result that agrees with the check's status, with None for a
     success. `on_exhaustion(resource)` is called instead if a check could not run for lack of a local
-    resource. `on_starting` is called whenever the starting checks change.
+    resource. `on_starting` is called whenever the starting checks change, and `save_starting` then
+    receives those that the next start must not presume to pass.
     """
 
     def __init__(
@@ -63,7 +64,9 @@ class HealthChecker:
         on_result: ResultCallback,
         on_exhaustion: Callable[[str], None],
         on_starting: StartingCallback = lambda starting: None,
+        save_starting: Callable[[frozenset[str]], None] = lambda names: None,
     ) -> None:
+        self._save_starting = save_starting
         self._on_starting = on_starting
         self._on_result = on_result
         self._on_exhaustion = on_exhaustion
@@ -84,11 +87,12 @@ class HealthChecker:
         settings: HealthSettings,
         marker: BootMarker,
         failing: Collection[str] = (),
+        starting: Collection[str] = (),
     ) -> None:
         """Start the checks of a node that has not announced itself yet, and report those that are starting.
 
-        Blocks for up to `_FIRST_RESULTS_S`. `failing` names the checks that failed before the restart.
-        Unless the host has rebooted, they simply keep failing.
+        Blocks for up to `_FIRST_RESULTS_S`. `failing` and `starting` name the checks that were in those
+        states before the restart. Unless the host has rebooted, they simply stay so.
         """
         self._was_in_service = marker.is_set()
         resolved = resolve_checks(checks, settings)
@@ -96,7 +100,7 @@ class HealthChecker:
         self._successes_needed = {name: resolved[name].successes for name in still_failing}
         self._unproven = {name: "" for name in _list_required(resolved) if name not in still_failing}
         if self._was_in_service:
-            self._presumed = self._unproven.keys() - marker.starting
+            self._presumed = self._unproven.keys() - starting
         # Any report may make the node contact its peers, so results are held back during the wait.
         on_result = self._on_result
         held: dict[str, str | None] = {}
@@ -124,7 +128,7 @@ class HealthChecker:
             return
         starting = {name: reason for name, reason in self._unproven.items() if name not in self._presumed}
         self._on_starting(starting)
-        self._marker.save_starting(starting if self._was_in_service else ())
+        self._save_starting(frozenset(starting if self._was_in_service else ()))
         if not self._unproven:
             self._marker.set()
 

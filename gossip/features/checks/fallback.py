@@ -6,12 +6,16 @@ events that also update `follow` and the library. While gossip vouches for every
 
 A listed instance goes after two failures in a row. For a hung application, that takes
 `_INTERVAL_S + _TIMEOUT_S + _RETRY_MARGIN_S`, or 4.5 s; if its answers were slow before, up to 5 s.
+
+Abandoned checks are saved in the snapshot. A tombstone lasts for a day, and a cloud reuses an IP within
+minutes. If every restart checked such a host again, a stranger that answers would get the service's traffic.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence, Set
+from hashlib import sha256
 from math import inf
 from random import uniform
 from time import monotonic
@@ -22,6 +26,7 @@ from gevent import Greenlet
 from gevent.event import Event as Flag
 from gevent.lock import Semaphore
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from gossip.common.config.checks import parse_fallback_check
 from gossip.common.util.child_process import SpawnResourceError
@@ -31,11 +36,11 @@ from gossip.core.fallback_events import FallbackAbandoned, FallbackEnded, Fallba
 from gossip.core.host import HostId, address_of
 from gossip.core.membership.feed import HostChange
 from gossip.core.settings import Settings
+from gossip.core.snapshot import CheckState
 from gossip.core.views.fallback import FallbackResults, Target
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import read_services
 from gossip.core.wire.address import Address
-from gossip.features.checks.abandoned import AbandonedChecks, identify_check
 from gossip.features.checks.runner import STALE_RESULT_S, run_check
 from gossip.server.net.outbound.http_client import HttpClient
 
@@ -56,6 +61,9 @@ class CheckingNode(Protocol):
     def report_exhaustion(self) -> Callable[[str], None]: ...
     @property
     def fallback_results(self) -> FallbackResults: ...
+    @property
+    def check_state(self) -> CheckState: ...
+    def set_check_state(self, state: CheckState) -> None: ...
     def store_fallback_results(self, host: Address, passing: Set[Target] | None) -> None: ...
     def find_host(self, host: HostId) -> MemberView | None: ...
     def list_hosts(self) -> Sequence[MemberView]: ...
@@ -82,9 +90,8 @@ class _Check(Struct):
 class FallbackChecker:
     """Check the instances for which gossip cannot vouch. Pass it all settings, events and host changes."""
 
-    def __init__(self, node: CheckingNode, abandoned: AbandonedChecks) -> None:
+    def __init__(self, node: CheckingNode) -> None:
         self._node = node
-        self._abandoned = abandoned
         self._urls: Mapping[str, str] = {}  # by service
         self._checks: dict[Address, dict[Target, _Check]] = defaultdict(dict)
         self._check_count = 0
@@ -114,7 +121,7 @@ class FallbackChecker:
         self._urls = {name: table["fallback_check"] for name, table in tables.items()}
         self._node.fallback_results.services = read_services(tables)
         for host in (
-            *self._abandoned.list_hosts(),
+            *map(Address.parse, self._node.check_state.abandoned),
             *(view.entry.address for view in self._node.list_hosts()),
         ):
             self._mark(host)
@@ -130,7 +137,6 @@ class FallbackChecker:
         """Stop all checks."""
         self._reconciler.kill()
         gevent.killall([check.greenlet for checks in self._checks.values() for check in checks.values()])
-        self._abandoned.close()
 
     # Reconciling hosts.
 
@@ -177,22 +183,32 @@ class FallbackChecker:
         targets = self._node.fallback_results.list_targets(host)
         view = self._node.find_host(host)
         if view is None or view.tombstone_status is None:
-            self._abandoned.forget(host)
+            self._store_abandoned(host, frozenset())
             return targets
         has_failed = all(check.ran_at >= check.failing_since + _ABANDON_S for check in checks.values())
         chosen = []
         for target in targets:
             url = self._urls[target.service]
-            digest = identify_check(view, target, url)
-            if digest in self._abandoned.find(host):
+            digest = _identify_check(view, target, url)
+            if digest in self._find_abandoned(host):
                 continue
             is_overdue = has_failed and target in checks and checks[target].url == url
             if is_overdue or self._node.fallback_results.is_taken_over(host, target):
-                self._abandoned.add(host, digest)
+                self._store_abandoned(host, self._find_abandoned(host) | {digest})
                 self._node.emit(FallbackAbandoned(host, target.service, target.address))
             else:
                 chosen.append(target)
         return chosen
+
+    def _find_abandoned(self, host: Address) -> frozenset[str]:
+        return self._node.check_state.abandoned.get(str(host), frozenset())
+
+    def _store_abandoned(self, host: Address, digests: frozenset[str]) -> None:
+        if digests != self._find_abandoned(host):
+            state = self._node.check_state
+            changed = {**state.abandoned, str(host): digests}
+            abandoned = {address: each for address, each in changed.items() if each}
+            self._node.set_check_state(replace(state, abandoned=abandoned))
 
     def _announce_changes(self, host: Address, passing: Set[Target]) -> None:
         """Emit an event for each instance that has begun or ceased to be listed by its check."""
@@ -247,3 +263,8 @@ class FallbackChecker:
             self._node.emit(FallbackFailed(host, target.service, target.address, reason))
         if is_first_failure:
             check.failing_since = check.ran_at
+
+
+def _identify_check(host: MemberView, target: Target, url: str) -> str:
+    """Return a digest that changes when the host's node signs a new record, or the user corrects the URL."""
+    return sha256(f"{host.timestamp} {target.address} {url}".encode()).hexdigest()[:16]

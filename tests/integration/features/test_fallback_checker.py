@@ -11,6 +11,7 @@ from gossip.common.util.child_process import SpawnResourceError
 from gossip.core.fallback_events import FallbackAbandoned, FallbackFailed
 from gossip.features.checks import fallback
 from gossip.process.wiring import open_checks
+from gossip.server import snapshot_store
 from gossip.server.problems.cluster_state import report_services
 from tests.support.application import Application
 from tests.support.peers import ON_LOOPBACK, free_addresses
@@ -33,16 +34,25 @@ class Site:
         self.start_balancer()
         self.start_web()
 
-    def start_balancer(self):
-        self.lb = self._start(self.addresses[0], data_dir=str(self._directory))
+    def start_balancer(self, name="lb"):
+        self.lb = self._start(self.addresses[0], name=name, data_dir=str(self._directory))
         configure(self.lb, SHOP, "suspicion.first_answer_s=60", "suspicion.refused_s=0.1")
         open_checks(self.lb.daemon, self.lb.daemon.config.current)
         self.stack.callback(self.lb.daemon.features.close)
 
-    def restart_balancer(self):
+    def restart_balancer(self, name="lb"):
         self.lb.shut_down()
         self.lb.daemon.features.close()
-        self.start_balancer()
+        self.start_balancer(name)
+
+    def abandon_web(self, monkeypatch):
+        """Let the web host's check fail until it is given up, and then let a stranger answer."""
+        with monkeypatch.context() as patch:
+            patch.setattr(fallback, "_ABANDON_S", 0.2)
+            self.crash_web()
+            self.app.status = 404
+            wait_until(lambda: self.lb.log.of_type(FallbackAbandoned))
+        self.app.status = 200
 
     def start_web(self):
         self.web = self._start(
@@ -190,11 +200,7 @@ def test_a_restarted_node_awaits_its_first_results(site):
 
 @pytest.mark.parametrize("is_url_corrected", [False, True])
 def test_an_abandoned_host_stays_out_across_a_reload_and_a_restart(site, monkeypatch, is_url_corrected):
-    monkeypatch.setattr(fallback, "_ABANDON_S", 0.2)
-    site.crash_web()
-    site.app.status = 404
-    wait_until(lambda: site.lb.log.of_type(FallbackAbandoned))
-    site.app.status = 200  # a stranger
+    site.abandon_web(monkeypatch)
     configure(site.lb, "services.shop.consul_tags=new")
     site.assert_no_requests()
     site.restart_balancer()
@@ -207,6 +213,27 @@ def test_an_abandoned_host_stays_out_across_a_reload_and_a_restart(site, monkeyp
         site.start_web()
         site.crash_web()
     assert site.count_listed() == 1
+
+
+@pytest.mark.parametrize("name", ["lb", "clone"])
+def test_an_abandoned_host_stays_out_after_a_move_and_in_a_clone(site, monkeypatch, name):
+    site.abandon_web(monkeypatch)
+    site.addresses[0] = site.addresses[0]._replace(host="127.0.0.2")
+    site.restart_balancer(name)
+    site.assert_no_requests()
+    assert site.count_listed() == 0
+    assert bool(site.lb.daemon.check_state.abandoned) == (name == "lb")
+
+
+def test_an_abandoned_host_stays_out_after_a_crash(site, monkeypatch, tmp_path):
+    monkeypatch.setattr(snapshot_store, "_SAVE_DELAY_S", 3600)
+    site.abandon_web(monkeypatch)
+    saved = f'"abandoned":{{"{site.web.address}"'
+    wait_until(lambda: any(saved in path.read_text() for path in tmp_path.glob("*.json")))
+    site.lb.vanish()
+    site.restart_balancer()
+    site.assert_no_requests()
+    assert site.count_listed() == 0
 
 
 def test_a_host_is_not_abandoned_while_one_of_its_instances_passes(site, monkeypatch):

@@ -18,5 +18,5 @@ def test_a_failed_check_stays_starting_only_while_every_run_has_tracked_it(spawn
     run_until("starting", checks__web="exec:false")
     for _ in range(2):
         run_until("starting", checks__web="exec:sleep 600")
-    run_until("")  # like 0.13.0 after a rollback, this run leaves the file alone
+    run_until("")  # without checks
     run_until(" healthy", checks__web="exec:sleep 600")

@@ -45,11 +45,13 @@ PATIENT = HealthSettings(every_s=0.02, timeout_s=600.0, startup_s=3600.0)
 class Host:
     """A started HealthChecker, with what it has reported."""
 
-    def __init__(self, data_dir: Path, checks: Mapping[str, str], settings: HealthSettings, *failing: str):
+    def __init__(
+        self, data_dir: Path, saved, checks: Mapping[str, str], settings: HealthSettings, *failing: str
+    ):
         self.results: dict[str, str | None] = {}
         self.reports: list[Mapping[str, str]] = []
-        self.checker = HealthChecker(self.results.__setitem__, print, self.reports.append)
-        self.checker.start(checks, settings, BootMarker(str(data_dir), A), failing)
+        self.checker = HealthChecker(self.results.__setitem__, print, self.reports.append, saved.append)
+        self.checker.start(checks, settings, BootMarker(str(data_dir), A), failing, saved[-1])
 
     def wait_starting(self, **starting: str) -> None:
         wait_until(lambda: self.reports[-1] == starting, f"{starting}, not {self.reports[-1]}")
@@ -59,9 +61,10 @@ class Host:
 def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Host]]:
     monkeypatch.setattr(boot, "identify_boot", lambda: "first boot")
     hosts: list[Host] = []
+    saved = [frozenset()]
 
     def start_host(checks: Mapping[str, str], settings: HealthSettings = PATIENT, *failing: str) -> Host:
-        hosts.append(Host(tmp_path, checks, settings, *failing))
+        hosts.append(Host(tmp_path, saved, checks, settings, *failing))
         return hosts[-1]
 
     yield start_host

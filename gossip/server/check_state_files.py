@@ -1,0 +1,56 @@
+"""Import `ADDRESS.starting` and `ADDRESS.abandoned`, where version 0.14.0 keeps the state of the checks."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from time import time
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from gossip.core.snapshot import CheckState, Snapshot
+from gossip.core.views.history import DAY_S
+from gossip.core.wire.address import Address
+from gossip.server.snapshot_store import SnapshotStore
+
+SUFFIXES: Final = (".starting", ".abandoned")
+
+
+def import_check_state(snapshot: Snapshot, store: SnapshotStore) -> Snapshot:
+    """Return `snapshot` with the contents of those files, and delete them once `store` has saved that.
+
+    The files are named after the address in the snapshot. A damaged one counts as empty, as in 0.14.0.
+    """
+    starting, abandoned = (store.directory / f"{snapshot.address.file_name}{suffix}" for suffix in SUFFIXES)
+    with suppress(OSError):  # the running node saves the state later, or reports why it cannot
+        if snapshot.check_state is None and (starting.exists() or abandoned.exists()):
+            state = CheckState(_read_starting(starting, snapshot), _read_abandoned(abandoned))
+            snapshot = replace(snapshot, check_state=state)
+            store.save(snapshot)
+        for path in filter(Path.exists, (starting, abandoned)):
+            path.unlink()
+    return snapshot
+
+
+def _read_starting(path: Path, snapshot: Snapshot) -> frozenset[str]:
+    """Return the names below the file's first line, which has the time just before its writer started.
+
+    After a further start, as of 0.13.0 in a rollback, the file is outdated. The history shows that for a day.
+    """
+    own = (entry for entry in snapshot.history if entry.member == snapshot.address)
+    starts = [entry.at for entry in own if entry.kind in ("started", "restarted")]
+    with suppress(OSError, ValueError):
+        header, *names = path.read_text("utf-8").splitlines()
+        since = float(header)
+        if time() < since + DAY_S and sum(at >= since for at in starts) <= 1:
+            return frozenset(names)
+    return frozenset()
+
+
+def _read_abandoned(path: Path) -> dict[str, frozenset[str]]:
+    with suppress(OSError, ValueError, msgspec.MsgspecError):
+        stored = msgspec.json.decode(path.read_bytes(), type=dict[str, frozenset[str]])
+        return {str(Address.parse(host)): digests for host, digests in stored.items()}
+    return {}
