@@ -96,10 +96,10 @@ tests:
               description: "The host at 10.0.0.7:5001 is out of service discovery until the check passes, unless `affects` limits the check."
               do: "Run `gossipd doctor` on that host for the reason. For planned work, run `gossipd drain` there first."
 
-  - name: a service has no healthy instance in any node's view
+  - name: a service has no healthy instance in one node's view
     interval: 1m
     input_series:
-      - {series: 'gossipd_service_healthy_instances{job="gossipd",instance="a",service="shop"}', values: "2 0x60"}
+      - {series: 'gossipd_service_healthy_instances{job="gossipd",instance="a",service="shop"}', values: "2x60"}
       - {series: 'gossipd_service_healthy_instances{job="gossipd",instance="b",service="shop"}', values: "2x5 0x60"}
     alert_rule_test:
       - {alertname: GossipdServiceUnhealthy, eval_time: 4m, exp_alerts: []}
@@ -109,8 +109,54 @@ tests:
           - exp_labels: {severity: critical, job: gossipd, service: shop}
             exp_annotations:
               summary: "Service shop has no healthy instance"
-              description: "Service discovery returns unhealthy instances of this service, or none."
-              do: "Run `gossipd services shop` on a node that defines the service."
+              description: "On at least one node, service discovery returns unhealthy instances of this service, or none."
+              do: "Run `gossipd services shop` on the nodes that define the service."
+
+  - name: lasting problems fire, and brief ones do not
+    interval: 1m
+    input_series:
+      - {series: 'gossipd_service_fallback_instances{job="gossipd",instance="a",service="shop"}', values: "0 1 0x3 3x60"}
+      - {series: 'gossipd_problem{job="gossipd",instance="a",kind="fallback_broken",subject="shop"}', values: "_x5 1x60"}
+      - {series: 'gossipd_problem{job="gossipd",instance="a",kind="reload_refused",subject="settings"}', values: "1x60"}
+      - {series: 'gossipd_problem{job="gossipd",instance="a",kind="log_sink",subject="tcp://logs:514"}', values: "1x60"}
+      - {series: 'gossipd_problem{job="gossipd",instance="b",kind="log_sink",subject="tcp://logs:514"}', values: "1x60"}
+    alert_rule_test:
+      - {alertname: GossipdServiceOnFallback, eval_time: 2m, exp_alerts: []}
+      - {alertname: GossipdFallbackBroken, eval_time: 4m, exp_alerts: []}
+      - {alertname: GossipdReloadRefused, eval_time: 9m, exp_alerts: []}
+      - {alertname: GossipdLogSinkFailing, eval_time: 9m, exp_alerts: []}
+      - alertname: GossipdServiceOnFallback
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: gossipd, service: shop}
+            exp_annotations:
+              summary: "Service shop depends on its fallback check"
+              description: "Instances are listed although their nodes have stopped or cannot be reached."
+              do: "Run `gossipd services shop`. Start gossipd on those hosts, open its port, or retire them."
+      - alertname: GossipdFallbackBroken
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: gossipd, instance: a, kind: fallback_broken, subject: shop}
+            exp_annotations:
+              summary: "The fallback check of shop fails on healthy instances"
+              description: "a would lose these instances if their nodes stopped."
+              do: "Run `gossipd doctor` on that host for the reason and the remedy."
+      - alertname: GossipdReloadRefused
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: gossipd, instance: a, kind: reload_refused, subject: settings}
+            exp_annotations:
+              summary: "a refused its latest reload"
+              description: "The node runs with its earlier settings, but its next start may fail."
+              do: "Run `gossipd status` on that host, correct the error, and reload."
+      - alertname: GossipdLogSinkFailing
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: gossipd, subject: "tcp://logs:514"}
+            exp_annotations:
+              summary: "tcp://logs:514 is not accepting log events"
+              description: "Nodes that cannot write to this destination: 2."
+              do: "Run `gossipd status` on such a host for the reason. Repair the destination, or correct `log.sinks`."
 
   - name: the node and its process
     interval: 1m

@@ -30,6 +30,14 @@ groups:
           summary: "{{ $labels.instance }} cannot save its state"
           description: "Writes to node.data_dir are failing, so recent changes would be lost on restart. `gossipd status` on that host shows the cause."
           do: "Free disk space or fix the directory's permissions. The node then saves its state automatically."
+      - alert: GossipdReloadRefused
+        expr: gossipd_problem{kind="reload_refused"} == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refused its latest reload"
+          description: "The node runs with its earlier settings, but its next start may fail."
+          do: "Run `gossipd status` on that host, correct the error, and reload."
       - alert: GossipdNoRounds
         expr: increase(gossipd_rounds_total[5m]) == 0 and gossipd_round_seconds < 60
         for: 1m
@@ -89,14 +97,30 @@ groups:
           description: "The host at {{ $labels.address }} is out of service discovery until the check passes, unless `affects` limits the check."
           do: "Run `gossipd doctor` on that host for the reason. For planned work, run `gossipd drain` there first."
       - alert: GossipdServiceUnhealthy
-        # One node that sees a healthy instance is enough: a partitioned node has an alert of its own.
-        expr: max by (job, service) (gossipd_service_healthy_instances) == 0
+        # One load balancer without instances fails its requests, whatever the others see.
+        expr: min by (job, service) (gossipd_service_healthy_instances) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "Service {{ $labels.service }} has no healthy instance"
-          description: "Service discovery returns unhealthy instances of this service, or none."
-          do: "Run `gossipd services {{ $labels.service }}` on a node that defines the service."
+          description: "On at least one node, service discovery returns unhealthy instances of this service, or none."
+          do: "Run `gossipd services {{ $labels.service }}` on the nodes that define the service."
+      - alert: GossipdServiceOnFallback
+        expr: max by (job, service) (gossipd_service_fallback_instances) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Service {{ $labels.service }} depends on its fallback check"
+          description: "Instances are listed although their nodes have stopped or cannot be reached."
+          do: "Run `gossipd services {{ $labels.service }}`. Start gossipd on those hosts, open its port, or retire them."
+      - alert: GossipdFallbackBroken
+        expr: gossipd_problem{kind="fallback_broken"} == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "The fallback check of {{ $labels.subject }} fails on healthy instances"
+          description: "{{ $labels.instance }} would lose these instances if their nodes stopped."
+          do: "Run `gossipd doctor` on that host for the reason and the remedy."
       - alert: GossipdManyBlacklisted
         expr: >-
           sum without(status) (gossipd_members{status=~"unreachable|dead"}) > 2
@@ -178,6 +202,14 @@ groups:
           summary: "{{ $labels.instance }} is dropping log lines"
           description: "A log destination is too slow, is unavailable or rejects some events. The node keeps running, but its log has gaps."
           do: "Check for a slow or full disk or collector. Raise `log.buffer_max_events`, `log.spool_max_bytes` or `log.level`."
+      - alert: GossipdLogSinkFailing
+        expr: count by (job, subject) (gossipd_problem{kind="log_sink"})
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} is not accepting log events"
+          description: "Nodes that cannot write to this destination: {{ $value }}."
+          do: "Run `gossipd status` on such a host for the reason. Repair the destination, or correct `log.sinks`."
       - alert: GossipdShipperLags
         expr: gossipd_ship_lag_seconds > 60
         for: 5m

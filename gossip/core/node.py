@@ -78,7 +78,7 @@ from gossip.core.views.node_views import NodeViews
 from gossip.core.views.provenance import Provenance
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import UNBOUND, Binding
-from gossip.core.wire.health_tags import HealthFailure
+from gossip.core.wire.health_tags import FailingCheck, HealthFailure
 from gossip.core.wire.messages import (
     ALIVE,
     ASK,
@@ -680,6 +680,12 @@ class Node:
         """Store the checks that have not passed yet, with any failure reason, and announce any change."""
         self._local.set_starting_checks(starting)
         return self._announce_health(self._local.should_announce_checks(now), now)
+
+    def set_problems(self, problems: tuple[FailingCheck, ...], now: Instant) -> Output:
+        """Announce these problems of the node itself, in place of any earlier ones."""
+        has_changed = problems != self._local.problems
+        self._local.problems = problems
+        return self._announce_health(has_changed, now)
 
     @property
     def health_failure(self) -> HealthFailure | None:

@@ -259,6 +259,7 @@ class NotifySettings(Struct, frozen=True):
 
     urls: tuple[str, ...] = ()
     left_after_s: Annotated[float, Range(0, 604_800)] = 0.0
+    problems: bool = False
 
 
 class LogSettings(Struct, frozen=True):
@@ -322,12 +323,23 @@ class LiveSettings(Struct):
 
 
 OPEN_TABLES = ("tags", "checks", "services")  # the user chooses their keys; "" removes an entry
+# A failure must last for 15 s, because `follow` retries by itself, as while a server is restarting.
+_FOLLOW_DEFAULTS: dict[str, Any] = {"affects": (), "every_s": 5.0, "failures": 4}
 
 
 def resolve_checks(checks: CheckDefinitions, health: HealthSettings) -> dict[str, CheckSettings]:
     """Return the health checks by name, with defaults filled in. A string is short for `{run = STRING}`."""
     defaults: dict[str, Any] = {"every_s": health.every_s, "timeout_s": health.timeout_s}
-    return {name: CheckSettings(**defaults | as_check_table(each)) for name, each in checks.items()}
+    tables = {name: as_check_table(each) for name, each in checks.items()}
+    return {
+        name: CheckSettings(**defaults | (_FOLLOW_DEFAULTS if is_follow_check(table) else {}) | table)
+        for name, table in tables.items()
+    }
+
+
+def is_follow_check(table: Mapping[str, Any]) -> bool:
+    """Return whether a table of [checks] watches the reports of a `gossipd follow`."""
+    return str(table.get("run", "")).lower().startswith("follow:")
 
 
 def as_check_table(check: str | Mapping[str, Any]) -> dict[str, Any]:

@@ -29,6 +29,7 @@ from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
+from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.record import Record, parse_record
 
 
@@ -76,10 +77,12 @@ class CheckState(Struct, frozen=True):
     Attributes:
         starting: The health checks that are starting although they had passed since the host booted.
         abandoned: For the address of a former member, the digests of its abandoned fallback checks.
+        problems: The problems that the node announces.
     """
 
     starting: frozenset[str] = frozenset()
     abandoned: Mapping[str, frozenset[str]] = {}
+    problems: tuple[FailingCheck, ...] = ()
 
 
 class Snapshot(Struct, frozen=True):

@@ -366,6 +366,7 @@ def _start_daemons(opened: ExitStack, daemons: Sequence[Daemon], started: list[D
     for daemon in daemons:
         opened.callback(daemon.features.close)
         wiring.open_checks(daemon, daemon.config.current)
+        wiring.open_problem_announcer(daemon, daemon.config.current)
     for daemon in daemons:
         try:
             daemon.start()

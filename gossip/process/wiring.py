@@ -7,7 +7,7 @@ are imported only if they are configured.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -38,6 +38,7 @@ from gossip.server.reload_steps import Participant
 from gossip.server.start_error import StartError, listen_error
 
 if TYPE_CHECKING:
+    from gossip.features.alerts.announcer import ProblemAnnouncer
     from gossip.features.checks.checker import HealthChecker
     from gossip.features.checks.fallback import FallbackChecker
     from gossip.features.consul.api import ConsulApi
@@ -196,12 +197,18 @@ def open_control_socket(daemon: Daemon, settings: Settings, log: NodeLog, *, is_
         daemon.readiness.why_not_discoverable,
         on_refusal=partial(daemon.report_exhaustion, "control_clients"),
         list_unverified=daemon.list_unverified,
+        on_report=partial(_pass_on_follow_report, daemon),
     )
     control.start()
     answer_query = partial(forward_query_to_programs, daemon, control)
     daemon.register(Feature(on_event=control.publish, answer_query=answer_query, close=control.close))
     log.emit(daemon_events.ControlOpened(str(path)))
     daemon.stopping.rawlink(lambda _: control.begin_stop())
+
+
+def _pass_on_follow_report(daemon: Daemon, paths: Sequence[str], problem: str, uid: int | None) -> None:
+    if daemon.checker is not None:
+        daemon.checker.accept_follow_report(paths, problem, uid)
 
 
 def open_programs(daemon: Daemon, settings: Settings) -> None:
@@ -336,8 +343,44 @@ def _register_fallback_checker(daemon: Daemon, settings: Settings) -> FallbackCh
 
     checker = FallbackChecker(daemon)
     daemon.readiness.count_unchecked = checker.count_awaited
-    daemon.register(Feature(on_event=checker.handle_event, follows_hosts=True, close=checker.close))
+    daemon.fallback_checker = checker
+    daemon.register(
+        Feature(
+            on_event=checker.handle_event,
+            follows_hosts=True,
+            problems=checker.list_problems,
+            close=checker.close,
+        )
+    )
     return checker
+
+
+def open_problem_announcer(daemon: Daemon, settings: Settings) -> None:
+    """Announce the node's lasting problems while `notify.problems` is set.
+
+    Call this before the daemon starts, so that its first record has the problems from before the restart.
+    """
+    announcer: ProblemAnnouncer | None = None
+
+    def close() -> None:
+        nonlocal announcer
+        if announcer is not None:
+            announcer.close()
+        announcer = None
+
+    def apply_settings(changed: Settings) -> None:
+        nonlocal announcer
+        if not changed.notify.problems:
+            close()
+            if daemon.check_state.problems:
+                daemon.announce_problems(())
+        elif announcer is None:
+            from gossip.features.alerts.announcer import ProblemAnnouncer
+
+            announcer = ProblemAnnouncer(daemon)
+
+    apply_settings(settings)
+    daemon.register(Feature(on_settings=apply_settings, close=close))
 
 
 def _open_notifier(daemon: Daemon) -> Callable[[Settings], None]:

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from gevent.event import Event as Flag
 
     from gossip.core.dissemination.completeness import Awaited
+    from gossip.core.views.fallback import FallbackFailure
     from gossip.core.views.history import History
     from gossip.core.views.models import NodeStats, OutOfService
     from gossip.core.wire.health_tags import HealthFailure
@@ -138,6 +139,9 @@ class NodeApi(Protocol):
     def own_problems(self) -> Sequence[Problem]:
         """Return the problems of the node itself. Never blocks. `problems.listing` adds those of hosts."""
 
+    def list_fallback_failures(self, service: str) -> Sequence[FallbackFailure]:
+        """Return the instances of a service that failed their latest fallback check or rehearsal."""
+
     def plaintext_members(self) -> Sequence[Address] | None:
         """Return the members not known to use TLS, or None if this node has TLS off."""
 
@@ -169,6 +173,9 @@ class NodeApi(Protocol):
 
     def run_health_checks(self) -> Mapping[str, str | None]:
         """Run all local health checks now. Map each name to its failure, or to None if it passes."""
+
+    def rehearse_fallback_checks(self) -> None:
+        """Try each fallback check on healthy instances now, and wait. A broken one is then a problem."""
 
     # Acting on other nodes.
 

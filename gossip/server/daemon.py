@@ -28,7 +28,7 @@ from gossip.core.membership.feed import HostChange
 from gossip.core.settings import Settings
 from gossip.core.snapshot import CheckState, Snapshot
 from gossip.core.user_messages import RETIRE_QUERY
-from gossip.core.views.fallback import FallbackResults, Target
+from gossip.core.views.fallback import FallbackFailure, FallbackResults, Target
 from gossip.core.views.history import History
 from gossip.core.views.models import (
     ConvergenceView,
@@ -42,13 +42,20 @@ from gossip.core.views.models import (
 from gossip.core.wire.address import Address, split_host_port
 from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.health_tags import HealthFailure
+from gossip.core.wire.health_tags import FailingCheck, HealthFailure
 from gossip.server.api import JoinReport, Problem, QueryResponse, TableReadResult
 from gossip.server.driver.driver import Driver
 from gossip.server.driver.handlers import now
 from gossip.server.driver.supervisor import Supervisor
 from gossip.server.driver.transport import Transport
-from gossip.server.feature_set import AlertingFeature, ChecksFeature, Feature, FeatureSet, HooksFeature
+from gossip.server.feature_set import (
+    AlertingFeature,
+    ChecksFeature,
+    FallbackFeature,
+    Feature,
+    FeatureSet,
+    HooksFeature,
+)
 from gossip.server.log import daemon_events
 from gossip.server.log.logger import NodeLog
 from gossip.server.net.resolver import narrow_own_name, resolve_all
@@ -108,6 +115,7 @@ class Daemon:
         self.features = FeatureSet()
         # Set by those who start these features.
         self.checker: ChecksFeature | None = None
+        self.fallback_checker: FallbackFeature | None = None
         self.notifier: AlertingFeature | None = None
         self.hooks: HooksFeature | None = None
         self.failing_sinks: Mapping[str, str] = {}
@@ -482,6 +490,18 @@ class Daemon:
     def set_starting_checks(self, starting: Mapping[str, str]) -> None:
         """Record the local health checks that have not passed yet, each with its failure reason or ""."""
         self.driver.execute(self._node.set_starting_checks(starting, now()))
+
+    def announce_problems(self, problems: tuple[FailingCheck, ...]) -> None:
+        """Put these problems of the node into its record, and save them for its next start."""
+        self.set_check_state(replace(self.check_state, problems=problems))
+        self.driver.execute(self._node.set_problems(problems, now()))
+
+    def list_fallback_failures(self, service: str) -> Sequence[FallbackFailure]:
+        return () if self.fallback_checker is None else self.fallback_checker.list_failures(service)
+
+    def rehearse_fallback_checks(self) -> None:
+        if self.fallback_checker is not None:
+            self.fallback_checker.rehearse()
 
     @property
     def fallback_results(self) -> FallbackResults:

@@ -54,7 +54,7 @@ ALL_SERVICES: Final = (Index.SERVICE, "")
 
 
 class _Group(Struct):
-    """The hosts of one topic. `revision` ignores the digit `state`, which few answers show."""
+    """The hosts of one topic. `revision` ignores `_read_extras`, which few answers show."""
 
     hosts: dict[str, MemberView] = {}  # by `_sort_key`
     revision: int = 0
@@ -215,7 +215,7 @@ class Directory:
         if view is not None:
             self._set_timer(host, view, now.mono)
         is_same = before is not None and view is not None and _read_facts(before) == _read_facts(view)
-        if before is view or (is_same and before and view and before.state == view.state):
+        if before is view or (is_same and before and view and _read_extras(before) == _read_extras(view)):
             return
         self.revision += 1
         key = _sort_key(host)
@@ -306,9 +306,14 @@ def _list_names(view: MemberView | None, topics: set[Topic]) -> set[str]:
     return {view.address, view.name or view.address}
 
 
+def _read_extras(view: MemberView) -> tuple[object, ...]:
+    """Return the digit `state` and the announced problems."""
+    return view.state, view.problems
+
+
 def _read_facts(view: MemberView) -> tuple[object, ...]:
-    """Return what answers depend on, apart from the digit `state`: a view without its ages and counters."""
+    """Return what answers depend on, apart from `_read_extras`: a view without its ages and counters."""
     ages = dict.fromkeys(("flapping_s", "unreachable_s", "distrusted_s", "tombstone_age_s"))
     conditions = [getattr(view, name) is None for name in ages]
-    unused = "state timestamp age_s contact_s round_trip_s update_source failures retry_in_s retries"
+    unused = "state problems timestamp age_s contact_s round_trip_s update_source failures retry_in_s retries"
     return replace(view, **ages, **dict.fromkeys(unused.split())), conditions, view.availability

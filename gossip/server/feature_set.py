@@ -12,13 +12,14 @@ features.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from typing import Protocol
 
 from msgspec import Struct
 
 from gossip.core.events import Event
+from gossip.core.views.fallback import FallbackFailure
 from gossip.core.wire.address import Address
 from gossip.server.api import Problem
 from gossip.server.net.queries import QueryError
@@ -56,6 +57,14 @@ class ChecksFeature(Protocol):
     @property
     def is_health_presumed(self) -> bool: ...
     def run_all(self) -> Mapping[str, str | None]: ...
+    def accept_follow_report(self, paths: Sequence[str], problem: str, uid: int | None, /) -> None: ...
+
+
+class FallbackFeature(Protocol):
+    """What the daemon needs of the fallback checks, besides their `Feature`. See `FallbackChecker`."""
+
+    def list_failures(self, service: str, /) -> Sequence[FallbackFailure]: ...
+    def rehearse(self) -> None: ...
 
 
 class AlertingFeature(Protocol):

@@ -84,6 +84,7 @@ FOUNDATION = {
     "host": "wire",
     "events": "wire settings",
     "fallback_events": "wire events",
+    "problem_events": "wire events",
     "effects": "wire events",
     "states": "events",
     "uptime": "wire",

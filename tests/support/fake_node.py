@@ -153,6 +153,12 @@ class FakeNodeApi:
             policy=find_policy(self.members()),
         )
 
+    def list_fallback_failures(self, service):
+        return ()
+
+    def rehearse_fallback_checks(self):
+        pass
+
     def certificate_problem(self) -> str | None:
         return self.refused
 

@@ -31,6 +31,7 @@ class ScriptedConnection:
     def __init__(self, looks: Sequence[Look], written: Callable[[], str], news: int = 0) -> None:
         self.disconnected_error = EndOfScript()
         self.skipped = 0
+        self.hello = {}
         self.seen: list[str] = []  # what was in the file at each look
         self._looks: Iterator[Look] = iter(looks)
         self._written = written

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -20,7 +21,9 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck, build_health_failure, parse_health_tags
 from gossip.core.wire.record import MAX_TAGS_BYTES, add_metadata, check_health_room, fingerprint_receivers
 
-_CHECK_EXPECTED: Final = "expected http://HOST/PATH, https://HOST/PATH, tcp://HOST:PORT or exec:PROGRAM"
+_CHECK_EXPECTED: Final = (
+    "expected http://HOST/PATH, https://HOST/PATH, tcp://HOST:PORT, exec:PROGRAM or follow:FILE"
+)
 _FALLBACK_EXPECTED: Final = "expected http://{address}/PATH, https://{address}/PATH or tcp://{address}"
 _FALLBACK_URL: Final = re.compile(r"((?i:https?|tcp)://(?:[^/?#]*@)?)\{address\}([/?#].*)?", re.DOTALL)
 _ANY_INSTANCE: Final = Address("192.0.2.1", 80)
@@ -36,14 +39,14 @@ _YEAR_S: Final = 365 * 86_400
 
 
 class CheckSpec(Struct, frozen=True):
-    """A parsed health check. `target` is a URL, `HOST:PORT` for tcp, or empty for exec.
+    """A parsed health check. `target` is a URL, `HOST:PORT` for tcp, a path for follow, or empty for exec.
 
     `server_name` is the name to request, and to expect in a certificate, instead of the URL's host. For
     https, `ca_file` has the CAs to trust instead of the system's, and `verify` says whether to verify at all.
     The values in `headers` may be secret.
     """
 
-    kind: Literal["http", "https", "tcp", "exec"]
+    kind: Literal["http", "https", "tcp", "exec", "follow"]
     target: str = ""
     program: tuple[str, ...] = ()
     server_name: str = ""
@@ -54,11 +57,15 @@ class CheckSpec(Struct, frozen=True):
 
 
 def parse_check(text: str, expected: str = _CHECK_EXPECTED) -> CheckSpec:
-    """Parse an `http://`, `https://`, `tcp://` or `exec:` health check. Raises ValueError."""
+    """Parse an `http://`, `https://`, `tcp://`, `exec:` or `follow:` health check. Raises ValueError."""
     kind, colon, rest = text.partition(":")
     match kind.lower() if colon else "":
         case "exec":
             return CheckSpec("exec", "", parse_command_line(rest, expected))
+        case "follow":
+            if not (rest.startswith("/") and rest.isprintable()):
+                raise ValueError("expected follow:FILE, with the absolute path that follow has as --output")
+            return CheckSpec("follow", "/" + os.path.normpath(rest).lstrip("/"))
         case "http" | "https" | "tcp" as known:
             url = parse_url(text, (known,), expected)
             options, headers = _parse_options(known, url.fragment)

@@ -58,7 +58,7 @@ from gossip.common.util.text_file import SETTINGS_MAX, UnreadableError
 from gossip.common.util.toml_file import has_overlong_name, read_toml
 from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core.adversary.controller import find_unmet_requirement
-from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings, as_check_table
+from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings, as_check_table, is_follow_check
 from gossip.core.text import normalize_text, printable
 from gossip.core.wire.address import DEFAULT_PORT, Address, Networks, try_parse_address
 from gossip.core.wire.record import check_tags_size, merge_tags
@@ -554,8 +554,11 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
     if problem := check_tags_size(settings.tags, node.name):
         yield dict.fromkeys([*(TAGS_PREFIX + name for name in settings.tags), "node.name"], problem)
     for name, check in settings.checks.items():
-        if "run" not in as_check_table(check):
+        table = as_check_table(check)
+        if "run" not in table:
             yield {CHECKS_PREFIX + name: RUN_EXPECTED}
+        elif is_follow_check(table) and table.get("affects"):
+            yield {CHECKS_PREFIX + name: "expected no affects, because a follow: check is always advisory"}
     for name, service in settings.services.items():
         if not (service.get("tags") or service.get("port_tag")):
             yield {SERVICES_PREFIX + name: SERVICE_EXPECTED}

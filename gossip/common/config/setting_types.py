@@ -586,7 +586,9 @@ def _require(is_valid: Callable[[str], object], message: str) -> Callable[[str],
 
 _SCALAR_TYPES: Final = (VerbatimFloat, bool, int, float)
 _TAG: Final = TextRule(coerced_types=_SCALAR_TYPES)
-_CHECK: Final = TextRule("an http://, https:// or tcp:// URL, exec:PROGRAM, or a table with run", parse_check)
+_CHECK: Final = TextRule(
+    "an http://, https:// or tcp:// URL, exec:PROGRAM, follow:FILE, or a table with run", parse_check
+)
 _PATH: Final = TextRule(check=_check_path, normalize=_normalize_path, coerced_types=(bool,))
 _TLS_PATH: Final = TextRule(normalize=_normalize_path, coerced_types=(bool,))
 _NETWORKS: Final = TextRule(

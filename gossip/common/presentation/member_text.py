@@ -244,6 +244,16 @@ def get_failure_reasons(view: MemberView) -> dict[str, str]:
     return {each.name: each.why for each in list_failing_checks(view)}
 
 
+def list_alerting_checks(view: MemberView) -> list[FailingCheck]:
+    """Return what a live member can have incidents about: its failing checks, and its announced problems."""
+    return [*list_failing_checks(view), *(view.problems or ())]
+
+
+def find_alert_reason(view: MemberView, name: str) -> str:
+    """Return the reason of a member's failing check or announced problem, or ""."""
+    return next((each.why for each in list_alerting_checks(view) if each.name == name), "")
+
+
 def _explain_checks(checks: Iterable[FailingCheck]) -> dict[str, str]:
     """Return each check's failure reason and scope, by check name."""
     return {each.name: add_scope(each.why, each.affects) for each in checks}
@@ -294,7 +304,7 @@ def format_scope(affects: Sequence[str] | None) -> str:
     """Say what a failing check affects: "affects only redis and role=cache". "" for the whole host."""
     if affects is None:
         return ""
-    return f"affects only {join_with_and(affects)}" if affects else "does not affect traffic"
+    return f"affects only {join_with_and(affects)}" if affects else "takes no host out of service"
 
 
 def add_scope(why: str, affects: Sequence[str] | None) -> str:

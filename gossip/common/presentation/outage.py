@@ -25,6 +25,7 @@ from gossip.common.presentation.member_text import Condition, Label
 from gossip.core.detection.flapping import STABLE_S, find_flapping_start
 from gossip.core.host import HostId
 from gossip.core.views.models import HistoryEntry, MemberView, find_policy
+from gossip.core.wire.problem_names import parse_problem_name
 
 NO_RESPONSE_REASONS = ("timeout", "unreachable")  # failure reasons when the host sent nothing back
 _REFUSED: Final = "refused"  # the host is up, but no process listens
@@ -162,7 +163,7 @@ def group_outages(
             wall=wall,
             scopes={each.host.host_id: each.affects for each in group if each.affects is not None},
         )
-        reasons = [member_text.get_failure_reasons(view).get(first.check) for view in hosts if first.check]
+        reasons = [member_text.find_alert_reason(view, first.check) for view in hosts if first.check]
         if len(hosts) == 1 and hosts[0].tombstone_status:
             reasons = [member_text.describe_condition(hosts[0]).note]
         if first.check:
@@ -244,6 +245,16 @@ def find_problems(
     return found
 
 
+def find_announced_problems(alive: HostViews, wall: float) -> list[HostProblem]:
+    """Return the problems that members announce, except the drained members."""
+    return [
+        HostProblem(view, min(wall, problem.since), problem.name, affects=())
+        for view in alive
+        if view.problems and view.drained is None and not view.unconfirmed
+        for problem in view.problems
+    ]
+
+
 def find_check_flapping_start(history: Iterable[HistoryEntry], check: str, wall: float) -> float | None:
     """Return when the health `check` began to flap, or None if it is not flapping.
 
@@ -261,6 +272,8 @@ def find_check_flapping_start(history: Iterable[HistoryEntry], check: str, wall:
 
 def find_check_scope(view: MemberView, history: Iterable[HistoryEntry], check: str) -> tuple[str, ...] | None:
     """Return what the `check` affects; if it passes now, what its latest failure affected."""
+    if parse_problem_name(check):
+        return ()
     if any(each.name == check for each in view.failing):
         return view.scopes.get(check)
     failures = [each for each in history if check in each.failing]

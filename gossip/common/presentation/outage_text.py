@@ -18,11 +18,13 @@ from gossip.common.presentation.outage import (
     find_covering_domain,
     find_failure_domains,
 )
+from gossip.common.presentation.problem_text import describe_problem
 from gossip.core.host import HostId
 from gossip.core.text import format_count, printable
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import Policy, Query, Tier, find_tier, is_tag_in_scope
 from gossip.core.wire.health_tags import MAX_REASON_CHARS
+from gossip.core.wire.problem_names import ProblemName, parse_problem_name
 
 _MAX_NAMED_HOSTS: Final = 4  # in a headline or title
 _MAX_LISTED_HOSTS: Final = 10  # in a list of hosts
@@ -36,12 +38,22 @@ def format_outage(outage: Outage, escape: Escaper = printable, *, identify_host:
 
     With `identify_host`, the name of a single affected host is followed by its role and address.
     """
+    if name := parse_problem_name(outage.check):
+        remedy = describe_problem(name).remedy
+        since = member_text.format_time_with_age(outage.since, outage.wall)
+        return f"{format_announced_problem(outage, name, escape)}. It began at {since}. Fix: {remedy}."
     headline, details = describe_outage(outage, escape, identify_host=identify_host)
     if not details:
         return f"{headline}."
     if outage.kind == OutageKind.STOPPED or (outage.kind == OutageKind.FLAPPING and len(outage.hosts) == 1):
         return member_text.end_sentence(f"{headline}. {capitalize_first(details)}")
     return member_text.end_sentence(f"{headline}: {details}")
+
+
+def format_announced_problem(outage: Outage, name: ProblemName, escape: Escaper = printable) -> str:
+    """Return "lb-1: service shop has no healthy instance (0 of 3 healthy)"."""
+    text = f"{format_host_list(outage, escape)}: {describe_problem(name, escape).trouble}"
+    return f"{text} ({escape(outage.reason, MAX_REASON_CHARS)})" if outage.reason else text
 
 
 def describe_outage(
@@ -151,6 +163,8 @@ def format_recovery(outage: Outage, lasted: str, escape: Escaper = printable) ->
     """Return a sentence saying that an outage has ended after the duration `lasted`."""
     hosts = outage.hosts
     names = list_names([format_host_name(view, escape, outage.ambiguous_names) for view in hosts])
+    if name := parse_problem_name(outage.check):
+        return f"{names}: {describe_problem(name, escape).recovery}. The problem lasted {lasted}."
     domain = "" if outage.check else escape(outage.failure_domain)
     is_one = len(hosts) == 1
     who = names if is_one else domain or f"{len(hosts)} hosts"

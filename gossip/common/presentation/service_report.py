@@ -14,6 +14,7 @@ from gossip.common.presentation import member_text
 from gossip.common.presentation.outage_text import abbreviate_names, format_host_name
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.slices import in_slices
+from gossip.core.views.fallback import FallbackFailure
 from gossip.core.views.models import MemberView, find_policy
 from gossip.core.views.selection import Policy, Query, Service, Tier
 from gossip.core.views.services import Instance, list_instances, select_instances
@@ -48,6 +49,7 @@ class ServiceReport(Struct, frozen=True, omit_defaults=True):
 
     fallback: how many of the `healthy` instances count only because of their fallback check.
     former: if there is no instance, the number of former members that had one, by status.
+    fallback_failures: only `services` fills this in, because it changes without any change of a host.
     """
 
     name: str
@@ -58,6 +60,7 @@ class ServiceReport(Struct, frozen=True, omit_defaults=True):
     instances: Sequence[InstanceReport]
     fallback: int = 0
     former: Mapping[str, int] = {}
+    fallback_failures: tuple[FallbackFailure, ...] = ()
 
 
 def report_empty_service(service: Service, former: Sequence[MemberView]) -> ServiceReport:

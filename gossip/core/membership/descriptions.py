@@ -5,6 +5,7 @@ from __future__ import annotations
 from gossip.core import events as ev
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.membership.table import MemberTable
+from gossip.core.problem_events import ProblemAnnounced, ProblemWithdrawn
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import Record
@@ -55,7 +56,25 @@ def record_name(record: Record | None) -> str | None:
 
 
 def health_events(before: Record | None, record: Record) -> list[ev.Event]:
-    """Return MemberUnhealthy or MemberHealthy if a node's health differs between two records."""
+    """Return the events for what differs between two records in a node's health and announced problems."""
+    return [*_compare_health(before, record), *_compare_problems(before, record)]
+
+
+def _compare_problems(before: Record | None, record: Record) -> list[ev.Event]:
+    previous = [each.name for each in before.problems] if before is not None else []
+    current = {each.name: each for each in record.problems}
+    name = record_name(record)
+    return [
+        *(ProblemWithdrawn(record.address, problem, name) for problem in previous if problem not in current),
+        *(
+            ProblemAnnounced(record.address, each.name, each.why, each.since, name)
+            for each in current.values()
+            if each.name not in previous
+        ),
+    ]
+
+
+def _compare_health(before: Record | None, record: Record) -> list[ev.Event]:
     previous = before.actual_health if before is not None else None
     failure = record.actual_health
     if previous == failure:

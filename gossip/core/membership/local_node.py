@@ -81,6 +81,7 @@ class LocalNode:
         failing = saved.failing if saved else ()
         self._failing = {each.name: each for each in failing if each.name in settings.current.checks}
         self._starting: dict[str, str] = {}
+        self.problems: tuple[FailingCheck, ...] = ()  # for the next record
         self._announced_health: HealthFailure | None = None
         self._reason_limit = CauseLimit()
         self._figure_limit = CauseLimit()
@@ -292,6 +293,7 @@ class LocalNode:
             is_leaving=self._is_leaving,
             started_at=self._started_at,
             health_failure=mark_final_leave(health, int(now.wall)) if self.is_leave_final else health,
+            problems=self.problems,
         )
         if health is not None and not record.is_final_leave and _hides_checks(record, health):
             # The tags leave no room in the signed line. This node's own views must still show the failure.
@@ -311,6 +313,7 @@ class LocalNode:
         is_leaving: bool,
         started_at: int | None = None,
         health_failure: HealthFailure | None = None,
+        problems: tuple[FailingCheck, ...] = (),
     ) -> Record:
         settings = self._settings.current
         return sign_record(
@@ -326,6 +329,7 @@ class LocalNode:
             started_at=started_at,
             health_failure=health_failure,
             receivers=fingerprint_receivers(settings.notify.urls),
+            problems=problems,
         )
 
     def max_incarnation_ms(self, now: Instant) -> int:

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Set
 from typing import TYPE_CHECKING, NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.core.membership.bindings import find_certified
@@ -34,6 +35,15 @@ class Target(NamedTuple):
     service: str
     port_tag: str
     address: Address
+
+
+class FallbackFailure(Struct, frozen=True):
+    """Why an instance fails its fallback check. The field names are keys of `services --json`."""
+
+    name: str
+    member: str
+    address: str
+    reason: str
 
 
 class FallbackResults:

@@ -24,6 +24,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import FailingCheck
+from gossip.core.wire.record import Record
 
 _NOT_IN_LABELS = re.compile(r"[^a-zA-Z0-9_]")
 
@@ -82,6 +83,7 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     failed_scopes: tuple[tuple[str, ...] | None, ...] | UnsetType = UNSET
     absent: bool | UnsetType = UNSET  # true if it left, and has not returned within `notify.left_after_s`
     fallback: Fallback | UnsetType = UNSET
+    problems: tuple[FailingCheck, ...] | UnsetType = UNSET  # those that a live member announces, if any
 
     @cached_property
     def entry(self) -> Entry:
@@ -241,6 +243,7 @@ class MemberReport(Struct, frozen=True):
     wall: float  # now, in Unix seconds
     history: tuple[HistoryEntry, ...] = ()  # of the last day, oldest first
     healthy_since: float | None = None  # see `History.healthy_since`
+    record: Record | None = None  # of a live member
 
 
 def round_seconds(value: float | None) -> float | None:

@@ -345,7 +345,10 @@ class NodeViews:
         """Return the view of a host, and the provenance of its address. The caller adds the history."""
         address = address_of(host)
         provenance = tuple(self._provenance.entries_for(address))
-        return MemberReport(address, self.find(host, now), provenance, now.wall)
+        view = self.find(host, now)
+        is_live = view is not None and view.tombstone_status is None
+        record = self._membership.last_record_of(address) if is_live else None
+        return MemberReport(address, view, provenance, now.wall, record=record)
 
 
 def _build_view(entry: Entry, now: Instant, since: float, **fields: Any) -> MemberView:
@@ -373,8 +376,10 @@ def _record_fields(record: Record | None) -> dict[str, Any]:
     """Return the `MemberView` fields that come from a member's signed record."""
     if record is None:
         return {}
-    fields = {"name": record.name or None, "tags": record.tags, "started": record.started_at}
+    fields: dict[str, Any] = {"name": record.name or None, "tags": record.tags, "started": record.started_at}
     fields["notifies"] = bool(record.receivers)
+    if problems := record.problems:
+        fields["problems"] = problems
     if record.health_failure is None:
         return fields
     return fields | {

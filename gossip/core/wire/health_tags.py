@@ -14,6 +14,8 @@ is `advisory`. If only such checks fail, `gossipd.ill` is absent, so older versi
 
 If the names of limited checks do not fit, one ordinary row called `(other)` stands for them, with the union
 of their scopes. The same goes for the nameless row of starting checks.
+
+The tag also carries the node's announced problems, which are not part of its health; see `problem_rows.py`.
 """
 
 from __future__ import annotations
@@ -28,6 +30,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.core.text import normalize_text, printable, shorten_middle
+from gossip.core.wire.problem_names import parse_problem_name
 
 UNHEALTHY_TAG: Final = "gossipd.ill"
 FAILING_TAG: Final = "gossipd.failing"
@@ -39,7 +42,7 @@ _REASON_SIZES: Final = range(MAX_REASON_CHARS, _MIN_REASON_CHARS - 1, -4)
 _NAME_MAX: Final = 64
 _DRAINED: Final = "drained"
 _STARTING: Final = "starting"
-_ADVISORY: Final = "advisory"
+ADVISORY: Final = "advisory"
 _SCOPE_ROW: Final = ("", "affects")  # the first two fields of such a row
 _DRAIN_ROW_NAME: Final = ""  # takes the place of a check's name in the row of a drained host
 _SECONDS = re.compile(r"[0-9]{1,12}", re.ASCII)
@@ -253,12 +256,12 @@ def _encode_failing_tag(failure: HealthFailure, named: int, sizes: Mapping[str, 
 
     def encode_row(check: FailingCheck, *flags: str) -> str:
         reason = shorten_middle(normalize_text(check.why), sizes[check.name]) if check.name in sizes else ""
-        row = ",".join([_escape(check.name), str(check.since - start), _escape(reason), *flags])
+        row = ",".join([escape_field(check.name), str(check.since - start), escape_field(reason), *flags])
         if check.affects is None:
             return row
         if check.is_advisory:
-            return row if flags else f"{row},{_ADVISORY}"
-        return f"{row};{','.join([*_SCOPE_ROW, *map(_escape, check.affects)])}"
+            return row if flags else f"{row},{ADVISORY}"
+        return f"{row};{','.join([*_SCOPE_ROW, *map(escape_field, check.affects)])}"
 
     drained = (
         [] if failure.drained is None else [FailingCheck(_DRAIN_ROW_NAME, failure.since, failure.drained)]
@@ -286,7 +289,7 @@ def _merge_scopes(checks: Sequence[FailingCheck]) -> tuple[str, ...] | None:
     return tuple(dict.fromkeys(item for check in checks for item in check.affects or ()))
 
 
-def _escape(text: str) -> str:
+def escape_field(text: str) -> str:
     """Escape the separators of the `gossipd.failing` tag."""
     return text.translate(_ESCAPES)
 
@@ -294,16 +297,19 @@ def _escape(text: str) -> str:
 def parse_health_tags(tags: Mapping[str, str]) -> HealthFailure | None:
     """Parse a record's untrusted health tags, skipping malformed rows. Return None if healthy."""
     timestamp, _, text = tags.get(UNHEALTHY_TAG, "").partition(" ")
-    rows = _split_rows(tags.get(FAILING_TAG, ""))
     if not _SECONDS.fullmatch(timestamp):
-        return _parse_advisory_rows(rows)
+        return build_health_failure(
+            [row for row in read_advisory_rows(tags) if not parse_problem_name(row.name)]
+        )
     since = int(timestamp)
     reason = printable(normalize_text(text), MAX_REASON_CHARS)
     failing = list[FailingCheck]()
     starting = list[FailingCheck]()
     more = 0
     drained = None
-    for (name, *rest), scope in rows:
+    for (name, *rest), scope in _split_rows(tags.get(FAILING_TAG, "")):
+        if scope == () and parse_problem_name(name):
+            continue
         offset = rest[0] if rest else name
         if not _SECONDS.fullmatch(offset) or rest[2:] not in ([], [_STARTING]):
             continue
@@ -332,19 +338,24 @@ def _split_rows(text: str) -> list[_Row]:
         if rows and tuple(fields[:2]) == _SCOPE_ROW and fields[2:]:
             rows[-1] = rows[-1]._replace(scope=tuple(map(printable, fields[2:])))
         else:
-            rows.append(_Row(texts[:3], ()) if fields[3:] == [_ADVISORY] else _Row(texts))
+            rows.append(_Row(texts[:3], ()) if fields[3:] == [ADVISORY] else _Row(texts))
     return rows
 
 
-def _parse_advisory_rows(rows: Sequence[_Row]) -> HealthFailure | None:
-    """Return the advisory checks of a record without `gossipd.ill`, whose rows hold Unix times."""
-    return build_health_failure(
-        [
-            FailingCheck(fields[0][:_NAME_MAX], int(fields[1]), fields[2], scope)
-            for fields, scope in rows
-            if scope == () and len(fields) == 3 and fields[0] and _SECONDS.fullmatch(fields[1])
-        ]
-    )
+def read_health_start(tags: Mapping[str, str]) -> int:
+    """Return the Unix time from which the rows count. Without `gossipd.ill`, they hold Unix times."""
+    timestamp = tags.get(UNHEALTHY_TAG, "").partition(" ")[0]
+    return int(timestamp) if _SECONDS.fullmatch(timestamp) else 0
+
+
+def read_advisory_rows(tags: Mapping[str, str]) -> list[FailingCheck]:
+    """Return the advisory checks and the announced problems in a record's untrusted tags."""
+    start = read_health_start(tags)
+    return [
+        FailingCheck(fields[0][:_NAME_MAX], start + int(fields[1]), fields[2], scope)
+        for fields, scope in _split_rows(tags.get(FAILING_TAG, ""))
+        if scope == () and len(fields) == 3 and fields[0] and _SECONDS.fullmatch(fields[1])
+    ]
 
 
 def parse_health_summary(since: int, why: str) -> HealthFailure:

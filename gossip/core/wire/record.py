@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from hashlib import blake2b
 from itertools import chain
@@ -28,12 +28,15 @@ from gossip.core.wire.health_tags import (
     FAILING_TAG,
     FINAL_LEAVE,
     UNHEALTHY_TAG,
+    FailingCheck,
     HealthFailure,
     build_health_failure,
     encode_health_tags,
     minimal_health_tags,
     parse_health_tags,
 )
+from gossip.core.wire.problem_names import PROBLEM_PREFIX
+from gossip.core.wire.problem_rows import add_problem_rows, has_room_for_problem, parse_problem_rows
 from gossip.core.wire.signing import (
     KEY_PATTERN,
     SIGNATURE_PATTERN,
@@ -64,6 +67,7 @@ _LINE = re.compile(
     + rb")"
 )
 _EMPTY_FIELD = "-"
+_PROBLEM_MARK = PROBLEM_PREFIX.encode("ascii")
 _TIME_DIGITS = 10  # of Unix seconds
 _STARTED_TAG = "gossipd.since"  # when the process started, in Unix seconds
 RECEIVERS_TAG: Final = "gossipd.notify"  # fingerprints of the node's alert receivers
@@ -119,6 +123,15 @@ class Record(NamedTuple):
             return health
         return build_health_failure(health.failing, None, health.starting)
 
+    @property
+    def problems(self) -> tuple[FailingCheck, ...]:
+        """The problems that the node announces. They come from the line, as no field may be added."""
+        return _parse_problems(self.line) if _PROBLEM_MARK in self.line else ()
+
+    def has_room_for(self, problem: FailingCheck) -> bool:
+        """Return whether the node could have announced one more problem in this record."""
+        return has_room_for_problem(_read_wire_tags(self.line), problem, _fits_record)
+
     def verify(self, cluster: str, signatures: SignatureScheme) -> bool:
         """Return whether the signature is valid for the key that the record itself names.
 
@@ -141,10 +154,11 @@ def sign_record(
     started_at: int | None = None,
     health_failure: HealthFailure | None = None,
     receivers: str = "",
+    problems: Sequence[FailingCheck] = (),
 ) -> Record:
     """Build and sign a record. The caller must have checked `tags` with `check_tags_size`.
 
-    Metadata that does not fit beside `tags` is omitted, as `add_metadata` describes.
+    Metadata that does not fit beside `tags` is omitted, as `add_metadata` describes. `problems` come last.
     """
     key = signatures.public_key(secret)
     short_name, _ = _split_name(name)
@@ -153,6 +167,7 @@ def sign_record(
     )
     if health_failure is not None:
         health_failure = parse_health_tags(wire_tags)  # as peers will see it
+    wire_tags = add_problem_rows(wire_tags, problems, _fits_record)
     presence = "leaving" if is_leaving else "here"
     name_field = _quote_text(short_name) or _EMPTY_FIELD
     fields = f"{address} {incarnation_ms} {state} {presence} {name_field} {encode_tags(wire_tags)}"
@@ -199,6 +214,21 @@ def add_metadata(
         )
         wire_tags = {**wire_tags, **health_tags}
     return wire_tags
+
+
+def _fits_record(wire_tags: Mapping[str, str]) -> bool:
+    return not check_tags_size(wire_tags)
+
+
+def _read_wire_tags(line: bytes) -> dict[str, str]:
+    """Return all tags in a record's line, including the reserved ones."""
+    fields = _LINE.fullmatch(line)
+    return {} if fields is None else parse_tags(fields[6].decode("ascii"))
+
+
+@lru_cache(maxsize=1024)
+def _parse_problems(line: bytes) -> tuple[FailingCheck, ...]:
+    return parse_problem_rows(_read_wire_tags(line))
 
 
 def parse_record(line: bytes) -> Record | None:

@@ -92,6 +92,7 @@ def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:
     reported = {(each.host.host_id, each.check) for each in problems}
     if alert.kind == "lost":  # describe the whole outage, even if a part was already reported
         seen = outage.find_problems(others, context.tombstones, context.wall, context.history_of)
+        seen += outage.find_announced_problems(others, context.wall)
         problems += [
             each
             for each in seen
@@ -145,7 +146,7 @@ def _host_problem(
 def _payload_row(incident: Incident, view: MemberView, context: AlertContext) -> dict[str, object]:
     """Return an incident's entry in the payload field "machines"."""
     if incident.check:
-        reason = member_text.get_failure_reasons(view).get(incident.check, "")
+        reason = member_text.find_alert_reason(view, incident.check)
     else:
         reason = member_text.describe_condition(view).note
     affects = outage.find_check_scope(view, context.history_of(incident.host), incident.check)

@@ -27,6 +27,7 @@ from gossip.core.detection.flapping import FLAP_THRESHOLD, STABLE_S
 from gossip.core.effects import Instant
 from gossip.core.host import DisplacedHost, HostId, address_of
 from gossip.core.wire.address import Address
+from gossip.core.wire.problem_names import parse_problem_name
 from gossip.features.alerts.claims import AlertKind, DeliveryClaim, incident_fingerprint
 
 _RESOLVE_S: Final = 20.0  # the hold-down after a first failure
@@ -39,6 +40,7 @@ _DETECTION_SKEW_S: Final = 60.0  # how much earlier a peer may have detected and
 _GAP_S: Final = 3.0  # a suspicion this long counts as a failure, even without a declared death
 _REPORTABLE_S: Final = 30.0  # a longer outage should have caused an alert
 _RECOVERY_SKEW_S: Final = 10.0  # how much later a peer may detect a recovery, and still report the failure
+_SHARED_CAUSE_S: Final = 60.0  # how much later another member may find the same problem
 _CLAIMS_MAX: Final = 1000
 _PRESUMED_ID: Final = 10**15  # the id of a presumed alert; greater than any real id
 _CHECKS_MAX: Final = 50  # per member, because a malicious member can invent checks
@@ -61,7 +63,7 @@ class Incident(Struct, eq=False):
     """The death of a member, or the failure of one of its health checks. Compared by identity.
 
     Attributes:
-        check: The name of the failing check, or "" for a death.
+        check: The name of the failing check or of the announced problem, or "" for a death.
         is_silent: The host does not respond at all, so it may be down or partitioned.
         began_at: When the failure began.
         since: The same in Unix seconds.
@@ -247,6 +249,10 @@ class IncidentTracker:
     def __iter__(self) -> Iterator[Incident]:
         return (each for checks in self._by_member.values() for each in checks.values())
 
+    def list_checks(self, member: HostId) -> list[str]:
+        """Return the checks of a member's incidents, with "" for its death."""
+        return [*self._by_member.get(member, ())]
+
     def record_failure(
         self,
         member: HostId,
@@ -407,6 +413,26 @@ class IncidentTracker:
                 if known is not None and (claim.alert_id, sender) <= (known.alert_id, known.sender):
                     is_confirmed = claim.is_confirmed or known.is_confirmed
                     deliveries[claim.kind] = Delivery(known.at, sender, claim.alert_id, is_confirmed)
+
+    def merge_shared_problems(self, now: float) -> None:
+        """Count a problem as reported if it had already begun when the same one of another member was.
+
+        Fifty nodes find a dead collector at different times, because each must first have an event to send.
+        So they announce it over minutes, which no group wait covers. A problem that begins later is news.
+        """
+        by_name: dict[str, list[Incident]] = {}
+        for each in self:
+            if each.is_active(now) and parse_problem_name(each.check):
+                by_name.setdefault(each.check, []).append(each)
+        for same in by_name.values():
+            reported = [each for each in same if "lost" in each.deliveries]
+            if not reported:
+                continue
+            latest = max(reported, key=lambda each: each.deliveries["lost"].at)
+            until = max(latest.deliveries["lost"].at, *(each.began_at for each in reported)) + _SHARED_CAUSE_S
+            for each in same:
+                if not each.deliveries and each.began_at <= until:
+                    each.deliveries = latest.deliveries.copy()
 
     def is_other_failure(self, incident: Incident, sender: Address, sent_at: float) -> bool:
         """Return whether a failure alert with the fingerprint of `incident` had another cause.

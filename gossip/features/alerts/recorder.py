@@ -23,13 +23,16 @@ from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.host import HostId, address_of
 from gossip.core.membership.feed import HostChange
+from gossip.core.problem_events import ProblemAnnounced, ProblemWithdrawn
 from gossip.core.states import Cause
 from gossip.core.views.check_rules import list_unexcused_checks
 from gossip.core.views.models import MemberReport, MemberView, find_successor
-from gossip.core.wire.address import Address
+from gossip.core.wire.health_tags import FailingCheck
+from gossip.core.wire.problem_names import parse_problem_name
 from gossip.features.alerts.incidents import IncidentTracker
 
 _DAY_S = 86_400.0
+_HealthSource = MemberView | ev.MemberUnhealthy | ev.MemberHealthy
 
 
 class HostSource(Protocol):
@@ -55,7 +58,7 @@ class IncidentRecorder:
         members = node.members()
         self._known_before = {view.entry.address for view in members}
         self._failing: dict[HostId, Mapping[str, int]] = {
-            view.entry.address: _read_checks(view).failing for view in members
+            view.entry.address: _read_checks(view, view).failing for view in members
         }
 
     def handle_event(self, event: ev.Event, now: Instant) -> bool:
@@ -63,10 +66,12 @@ class IncidentRecorder:
         match event:
             case HostChange():
                 return self._handle_change(event, now)
-            case ev.MemberUnhealthy(member):
-                self._handle_health_change(member, _read_checks(event), now)
-            case ev.MemberHealthy(member):
-                self._handle_health_change(member, _CheckStates({}, ()), now)
+            case ev.MemberUnhealthy(member) | ev.MemberHealthy(member):
+                self._handle_health_change(self._node.explain(member), event, now)
+            case ProblemAnnounced(member) | ProblemWithdrawn(member):
+                report = self._node.explain(member)
+                if report.row is not None and report.row.tombstone_status is None:
+                    self._handle_health_change(report, report.row, now)
             case _:
                 return isinstance(event, ev.MemberDescribed)
         return True
@@ -77,18 +82,21 @@ class IncidentRecorder:
             unsettled = [each for each in incidents if each.recovered_at is None or each.left_at is not None]
             dead = {each.host for each in unsettled if not each.check and each.recovered_at is None}
             for host in dict.fromkeys(each.host for each in unsettled):
-                row = self._node.explain(host).row
+                report = self._node.explain(host)
+                row = report.row
                 if row is None:
                     continue
                 if row.unconfirmed:
                     incidents.suspend(host, now)
                 elif row.tombstone_status is None:
-                    incidents.update_checks(host, now, *_read_checks(row))
+                    _update_checks(incidents, host, _read_checks(row, row), report, now)
                 elif row.tombstone_status == "left":
                     if host in dead:
                         incidents.record_leave(host, now)
                     if successor := find_successor(row, lambda each: self._node.explain(each).row):
-                        undecided = _read_checks(successor).silence().undecided  # it has its own incidents
+                        undecided = (
+                            _read_checks(successor, successor).silence().undecided
+                        )  # it has its own incidents
                         incidents.update_checks(host, now, (), undecided)
 
     def _update(self, update: Callable[[IncidentTracker], None]) -> None:
@@ -144,16 +152,17 @@ class IncidentRecorder:
                 is_stable=row.flapping_s is None,
             )
 
-    def _handle_health_change(self, member: Address, checks: _CheckStates, now: Instant) -> None:
-        """Open and close incidents so that they match a member's `checks`.
+    def _handle_health_change(self, report: MemberReport, health: _HealthSource, now: Instant) -> None:
+        """Open and close incidents so that they match a member's `health`, and the problems in its `report`.
 
         New unnamed failures open an incident only if no named check began to fail at the same time.
         """
+        member = report.address
+        checks = _read_checks(health, report.row)
         before = self._failing.get(member, {})
-        report = self._node.explain(member)
         self._failing[member] = checks.failing
         since = (
-            {each.name: each.since for each in member_text.list_failing_checks(report.row)}
+            {each.name: each.since for each in member_text.list_alerting_checks(report.row)}
             if report.row is not None
             else {}
         )
@@ -173,7 +182,7 @@ class IncidentRecorder:
                     is_stable=is_stable,
                     is_additional=is_additional,
                 )
-            incidents.update_checks(member, now, *checks)
+            _update_checks(incidents, member, checks, report, now)
 
 
 class _CheckStates(NamedTuple):
@@ -192,8 +201,31 @@ class _CheckStates(NamedTuple):
         return _CheckStates({}, {*self.failing, *self.undecided})
 
 
-def _read_checks(source: MemberView | ev.MemberUnhealthy) -> _CheckStates:
-    """Return the states of a member's checks. Starting checks are undecided, as are a drained host's."""
+def _update_checks(
+    incidents: IncidentTracker, host: HostId, checks: _CheckStates, report: MemberReport, now: Instant
+) -> None:
+    """Update the incidents of a host's checks. A problem without room in the record may not have ended."""
+    undecided = checks.undecided
+    if undecided is not None:
+        record = report.record
+        omitted = [
+            name
+            for name in incidents.list_checks(host)
+            if parse_problem_name(name)
+            and (record is None or not record.has_room_for(FailingCheck(name, int(now.wall))))
+        ]
+        undecided = {*undecided, *omitted}
+    incidents.update_checks(host, now, checks.failing, undecided)
+
+
+def _read_checks(source: _HealthSource, row: MemberView | None) -> _CheckStates:
+    """Return the states of a member's checks, among which the problems in its `row` count as failing.
+
+    Starting checks are undecided, as is everything on a drained host.
+    """
+    problems = {each.name: 1 for each in (row and row.problems) or ()}
+    if isinstance(source, ev.MemberHealthy):
+        return _CheckStates(problems, ())
     if isinstance(source, MemberView):
         failing = {each.name: 1 for each in list_unexcused_checks(source)}
         starting = {each.name for each in source.starting}
@@ -202,7 +234,9 @@ def _read_checks(source: MemberView | ev.MemberUnhealthy) -> _CheckStates:
         starting = {*source.starting}
     if source.more_failing:
         failing[member_text.UNNAMED_CHECK] = source.more_failing
-    checks = _CheckStates(failing, None if "" in starting else starting)  # "" stands for omitted names
+    checks = _CheckStates(
+        failing | problems, None if "" in starting else starting
+    )  # "" stands for omitted names
     return checks if source.drained is None else checks.silence()
 
 

@@ -181,6 +181,7 @@ class AlertScheduler:
         Failure alerts take precedence over reminders, and reminders over recoveries.
         """
         self.incidents.expire(now.mono)
+        self.incidents.merge_shared_problems(now.mono)
         self._budget.expire(now.mono)
         self.due_at = min((each.presumption_expires_at for each in self.incidents), default=inf)
         if self._may_be_minority(view):

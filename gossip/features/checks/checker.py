@@ -14,7 +14,8 @@ because the host is already in service:
 - A check that a reload adds is never starting, so that a bad reload cannot empty service discovery. Its first
   failure is confirmed quickly. But if the same reload removes a starting check, the new one takes its place.
 
-A check that cannot run for lack of a local resource keeps its result only for a while.
+A check that cannot run for lack of a local resource keeps its result only for a while. A `follow:` check
+runs nothing, but reads the latest report (`follow_reports.py`).
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from gossip.common.config.checks import parse_check
 from gossip.common.util.child_process import SpawnResourceError
 from gossip.core.settings import CheckDefinitions, CheckSettings, HealthSettings, resolve_checks
 from gossip.features.checks.boot import BootMarker
+from gossip.features.checks.follow_reports import FIRST_REPORT_S, FollowReports
 from gossip.features.checks.runner import STALE_RESULT_S, run_check
 
 _QUICK_RETRY_S = 1.0
@@ -48,6 +50,7 @@ class _RunningCheck(NamedTuple):
     definition: CheckSettings
     expedited: Flag
     greenlet: Greenlet
+    excused_until: float = -inf  # earlier failures do not make the check fail
 
 
 class HealthChecker:
@@ -72,6 +75,8 @@ class HealthChecker:
         self._on_exhaustion = on_exhaustion
         self.redirects: dict[str, str] = {}  # for each check whose latest response was a redirect
         self._running: dict[str, _RunningCheck] = {}
+        self._follow_reports = FollowReports()
+        self.accept_follow_report = self._follow_reports.accept
         self._started_at = monotonic()
         self._startup_s = 0.0
         self._successes_needed: dict[str, int] = {}  # for each failing check, until it counts as healthy
@@ -149,7 +154,10 @@ class HealthChecker:
     def _count_failure(self, name: str, reason: str, failures: int, check: CheckSettings) -> bool:
         """Handle a check's latest of `failures` consecutive failures. Return whether it counts as failing."""
         is_starting = name in self._unproven
-        is_excused = is_starting and monotonic() < self._started_at + self._startup_s
+        excused_until = (
+            self._started_at + self._startup_s if is_starting else self._running[name].excused_until
+        )
+        is_excused = monotonic() < excused_until
         is_failing = name in self._successes_needed or (failures >= check.failures and not is_excused)
         if is_failing:
             self._successes_needed[name] = check.successes
@@ -167,6 +175,9 @@ class HealthChecker:
         """
         resolved = resolve_checks(checks, settings)
         required = _list_required(resolved)
+        specs = {name: parse_check(check.run) for name, check in resolved.items()}
+        followed = {name: spec.target for name, spec in specs.items() if spec.kind == "follow"}
+        self._follow_reports.watch(followed.values())
         self._startup_s = settings.startup_s
         if removed := self._unproven.keys() - checks.keys():  # a starting check may have been renamed
             added = [name for name in required if name not in self._running]
@@ -188,7 +199,8 @@ class HealthChecker:
                     self._successes_needed[name] = check.successes
                 expedited = Flag()
                 greenlet = gevent.spawn(self._run_periodically, name, check, expedited)
-                self._running[name] = _RunningCheck(check, expedited, greenlet)
+                excused_until = monotonic() + FIRST_REPORT_S if name in followed else -inf
+                self._running[name] = _RunningCheck(check, expedited, greenlet, excused_until)
 
     def expedite(self, failing: Collection[str]) -> None:
         """Run the named checks now, because another host reports that they fail.
@@ -223,8 +235,11 @@ class HealthChecker:
 
     def _run_once(self, name: str, check: CheckSettings) -> str | None:
         """Run a check as `run_check` does, and keep `redirects` up to date."""
+        spec = parse_check(check.run)
+        if spec.kind == "follow":
+            return self._follow_reports.find_failure(spec.target)
         redirects: list[str] = []
-        reason = run_check(parse_check(check.run), check.timeout_s, redirects.append)
+        reason = run_check(spec, check.timeout_s, redirects.append)
         self.redirects.pop(name, None)
         if redirects and name in self._running:
             self.redirects[name] = redirects[0]

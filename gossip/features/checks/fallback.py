@@ -2,7 +2,8 @@
 
 Each checked instance has a greenlet, which only records results. One further greenlet reconciles a host after
 each result and each event about it: it starts and stops checks, passes the results to the node, and emits the
-events that also update `follow` and the library. While gossip vouches for every host, nothing runs.
+events that also update `follow` and the library. While gossip vouches for every host, only the
+rehearsals run.
 
 A listed instance goes after two failures in a row. For a hung application, that takes
 `_INTERVAL_S + _TIMEOUT_S + _RETRY_MARGIN_S`, or 4.5 s; if its answers were slow before, up to 5 s.
@@ -14,7 +15,7 @@ minutes. If every restart checked such a host again, a stranger that answers wou
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from hashlib import sha256
 from math import inf
 from random import uniform
@@ -37,11 +38,13 @@ from gossip.core.host import HostId, address_of
 from gossip.core.membership.feed import HostChange
 from gossip.core.settings import Settings
 from gossip.core.snapshot import CheckState
-from gossip.core.views.fallback import FallbackResults, Target
+from gossip.core.views.fallback import FallbackFailure, FallbackResults, Target
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import read_services
 from gossip.core.wire.address import Address
+from gossip.features.checks.rehearsal import Rehearsal, RehearsingNode
 from gossip.features.checks.runner import STALE_RESULT_S, run_check
+from gossip.server.api import Problem
 from gossip.server.net.outbound.http_client import HttpClient
 
 _INTERVAL_S: Final = 1.0
@@ -54,11 +57,9 @@ _CONCURRENT_MAX: Final = 256
 _CONCURRENT_FAILING_MAX: Final = 64
 
 
-class CheckingNode(Protocol):
+class CheckingNode(RehearsingNode, Protocol):
     """What the checker needs of the daemon."""
 
-    @property
-    def report_exhaustion(self) -> Callable[[str], None]: ...
     @property
     def fallback_results(self) -> FallbackResults: ...
     @property
@@ -80,6 +81,7 @@ class _Check(Struct):
     success_s: float = 0.0  # how long the last success took
     failure_s: float = 0.0  # and the last failure
     failing_since: float = inf
+    reason: str = ""  # while it counts as failing
 
     @property
     def needs_retry(self) -> bool:
@@ -94,6 +96,8 @@ class FallbackChecker:
         self._node = node
         self._urls: Mapping[str, str] = {}  # by service
         self._checks: dict[Address, dict[Target, _Check]] = defaultdict(dict)
+        self._rehearsals: dict[str, Rehearsal] = {}  # by service
+        self._failures: dict[Address, dict[Target, str]] = {}  # the reasons, also of abandoned checks
         self._check_count = 0
         self._listed: dict[Address, set[Target]] = {}  # as the events have announced
         self._awaited: set[Address] = set()
@@ -119,6 +123,13 @@ class FallbackChecker:
         """Apply valid settings. An instance whose check changes keeps its status until the next results."""
         tables = {name: table for name, table in settings.services.items() if table.get("fallback_check")}
         self._urls = {name: table["fallback_check"] for name, table in tables.items()}
+        for name in self._rehearsals.keys() - self._urls.keys():
+            self._rehearsals.pop(name).close()
+        for name, url in self._urls.items():
+            if name in self._rehearsals:
+                self._rehearsals[name].set_url(url)
+            else:
+                self._rehearsals[name] = Rehearsal(self._node, name, url, _TIMEOUT_S)
         self._node.fallback_results.services = read_services(tables)
         for host in (
             *map(Address.parse, self._node.check_state.abandoned),
@@ -133,9 +144,31 @@ class FallbackChecker:
         elif isinstance(member := getattr(event, "member", None), Address):
             self._mark(member)  # the feed lacks some changes, such as the start of flapping
 
+    def rehearse(self) -> None:
+        """Try every check on healthy instances now, and wait for the results."""
+        gevent.joinall([gevent.spawn(each.try_now) for each in self._rehearsals.values()])
+
+    def list_problems(self) -> Iterator[Problem]:
+        """Yield a problem for each check that is broken."""
+        return (each.problem for each in self._rehearsals.values() if each.problem is not None)
+
+    def list_failures(self, service: str) -> list[FallbackFailure]:
+        """Return the instances of a service that failed the latest rehearsal, or fail their check now."""
+        rehearsal = self._rehearsals.get(service)
+        found = {each.address: each for each in rehearsal.failures} if rehearsal else {}
+        for host, reasons in self._failures.items():
+            view = self._node.find_host(host)
+            name = (view and view.name) or str(host)
+            for target, reason in reasons.items():
+                if target.service == service:
+                    found[str(target.address)] = FallbackFailure(name, str(host), str(target.address), reason)
+        return sorted(found.values(), key=lambda each: Address.parse(each.address).sort_key)
+
     def close(self) -> None:
         """Stop all checks."""
         self._reconciler.kill()
+        for rehearsal in self._rehearsals.values():
+            rehearsal.close()
         gevent.killall([check.greenlet for checks in self._checks.values() for check in checks.values()])
 
     # Reconciling hosts.
@@ -169,11 +202,19 @@ class FallbackChecker:
                 checks[target].failing_since = inf
         if all(check.passes is not None for check in checks.values()):
             self._awaited.discard(host)
+        self._keep_failures(host, checks)
         if not checks:
             del self._checks[host]
         passing = {target for target, check in checks.items() if check.passes}
         self._node.store_fallback_results(host, passing if checks else None)
         self._announce_changes(host, passing)
+
+    def _keep_failures(self, host: Address, checks: Mapping[Target, _Check]) -> None:
+        """Store why a host's instances fail, for as long as they need the check."""
+        reasons = self._failures.pop(host, {}) | {target: check.reason for target, check in checks.items()}
+        needed = self._node.fallback_results.list_targets(host) if reasons else ()
+        if kept := {target: reasons[target] for target in needed if reasons.get(target)}:
+            self._failures[host] = kept
 
     def _choose_targets(self, host: Address, checks: Mapping[Target, _Check]) -> list[Target]:
         """Return the targets of a host, without the abandoned ones. Abandon a former member if that is due.
@@ -255,12 +296,15 @@ class FallbackChecker:
             check.passes = True
             check.success_s = check.ran_at - began
             check.failing_since = inf
+            check.reason = ""
             return
         check.failure_s = check.ran_at - began
         is_first_failure = check.failing_since == inf
         if check.needs_retry or (is_first_failure and not check.passes):
             check.passes = False
             self._node.emit(FallbackFailed(host, target.service, target.address, reason))
+        if not check.passes:
+            check.reason = reason
         if is_first_failure:
             check.failing_since = check.ran_at
 

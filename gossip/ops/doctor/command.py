@@ -240,9 +240,10 @@ def _find_node(
 
 def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus]:
     """Read a node's current settings and status over its control socket."""
+    changed = run_json_command(node, "set --changed --json")
     values = {
         row["setting"]: row["value"]
-        for row in run_json_command(node, "set --changed --json")
+        for row in changed
         if not row["setting"].startswith(("checks.", "services."))  # only displayed forms, which do not parse
     }
     for key in _REDACTED_URL_SETTINGS & values.keys():  # redacted URLs would be invalid or duplicates
@@ -250,6 +251,8 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
     trial_save_error = ""
     with suppress(InvalidRequestError):  # an older version
         trial_save_error = "".join(node.request(do="check_disk")["lines"])
+        if any(row["setting"].startswith("services.") for row in changed):
+            node.request(do="check_fallbacks")
     status = run_json_command(node, "status --json")
     rows = msgspec.convert(run_json_command(node, "members --json"), list[MemberView])
     strategy = status["strategy"]  # the shell switches lies on and off without a setting

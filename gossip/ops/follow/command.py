@@ -1,8 +1,8 @@
 """The `gossipd follow` subcommand, which keeps a file up to date with the members of a running node.
 
 It subscribes to changes on the node's control socket, debounces them, renders a template, and runs a command
-if the file has changed. Whatever fails is retried, and shown in a marker file: the connection, the rendering,
-the write, the validation and the command.
+if the file has changed. Whatever fails is retried, shown in a marker file, and reported to the node: the
+connection, the rendering, the write, the validation and the command.
 It is a separate process that needs Jinja2 but none of the node's dependencies.
 
 Exit status: 0 after Ctrl-C, SIGTERM or a successful `--once`; 1 if `--once` could not write or validate the
@@ -45,6 +45,7 @@ from gossip.ops.follow import OUTPUT_MAX, FollowError
 from gossip.ops.follow.exec_command import ExecError, FollowCommand
 from gossip.ops.follow.marker import PendingMarker, Stage
 from gossip.ops.follow.output_file import write_file
+from gossip.ops.follow.reporter import Reporter
 from gossip.ops.follow.validation import RejectedError, Validator, roll_back_unvalidated
 
 if TYPE_CHECKING:
@@ -207,6 +208,7 @@ class Follower:
         self._marker = PendingMarker(args.path)
         self._command = FollowCommand(args.command, self._marker, is_once=args.once)
         self._validator = Validator(args.validator, args.path) if args.validator else None
+        self._reporter = Reporter(None if args.once else args.output)
         self._has_rendered = False
         self._without_list_since = inf
         self._known: set[str] | None = None  # the other live addresses in the last accepted view
@@ -261,6 +263,7 @@ class Follower:
         The connection must be subscribed to the node's notices. Without `--once`, a FollowError is printed,
         unless it repeats, and the update is retried.
         """
+        self._reporter.begin(node)
         while True:
             reply = self._fetch_when_quiet(node)
             if self._must_wait_for_peers(reply):
@@ -288,6 +291,7 @@ class Follower:
                 raise KeyboardInterrupt
             if self._args.once:
                 return
+            self._reporter.report(node, self._marker.problem)
             self._wait_for_update(node, wait_s)
 
     def _fetch_when_quiet(self, node: ControlClient) -> dict[str, Any]:
@@ -376,8 +380,11 @@ class Follower:
     def _wait_for_update(self, node: ControlClient, timeout_s: float) -> bool:
         """Return whether the node sends a message within the timeout. Raises SocketError if it disconnects.
 
-        A retry of the command that becomes due ends the wait early, and is run.
+        A retry of the command or a report that becomes due ends the wait early, and is carried out.
         """
+        if not self._reporter.due_in_s:
+            self._reporter.report(node, self._marker.problem)
+        timeout_s = min(timeout_s, max(self._reporter.due_in_s, _SHORTEST_READ_S))
         if (retry_in_s := self._command.retry_in_s) is not None:
             timeout_s = min(timeout_s, max(retry_in_s, _SHORTEST_READ_S))
         try:

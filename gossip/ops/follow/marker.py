@@ -48,6 +48,11 @@ class PendingMarker:
     def is_writable(self) -> bool:
         return self._path is not None and os.access(self._path.parent, os.W_OK)
 
+    @property
+    def problem(self) -> str:
+        """Why the earliest stage that fails does so, or ""."""
+        return next(filter(None, map(self._problems.get, Stage)), "")
+
     def set_command_owed(self, is_owed: bool) -> None:
         self.is_command_owed = is_owed
         self._save()
@@ -61,7 +66,7 @@ class PendingMarker:
         if self._path is None:
             return
         text = ""
-        if reason := next(filter(None, map(self._problems.get, Stage)), ""):
+        if reason := self.problem:
             text = f"# {printable(reason, _REASON_CHARS_MAX)}\n"
             if not self.is_command_owed:
                 text += f"{_NOT_OWED}\n"

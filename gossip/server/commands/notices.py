@@ -11,12 +11,15 @@ from gossip.common.presentation.phrases import (
     format_clock_skew,
     format_duration,
 )
+from gossip.common.presentation.problem_text import describe_problem
 from gossip.core import events, user_messages
 from gossip.core.fallback_events import FallbackEnded, FallbackListed
+from gossip.core.problem_events import ProblemAnnounced, ProblemWithdrawn
 from gossip.core.settings import SettingDifference
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import describe_cluster_mismatch
+from gossip.core.wire.problem_names import parse_problem_name
 from gossip.server.commands.as_text import (
     StyledLine,
     format_name_and_tags,
@@ -104,6 +107,8 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
             return f"{what} is flapping: its status changed {event.changes} times in 5 minutes"
         case events.MemberUnhealthy() | events.MemberHealthy():
             return f"{_member_label(event.member, event.name)} {_describe_health_change(event)}"
+        case ProblemAnnounced() | ProblemWithdrawn():
+            return f"{_member_label(event.member, event.name)}: {_describe_problem_change(event)}"
         case events.MemberStable():
             member = _member_label(event.member, event.name)
             return f"{member} stopped flapping after {format_duration(event.after_s)}"
@@ -128,6 +133,14 @@ def _describe_health_change(event: events.MemberUnhealthy | events.MemberHealthy
     if event.undrained:
         return "is no longer drained"
     return f"is healthy again after {format_duration(event.after_s)}"
+
+
+def _describe_problem_change(event: ProblemAnnounced | ProblemWithdrawn) -> str:
+    name = parse_problem_name(event.problem)
+    trouble = event.problem if name is None else describe_problem(name).trouble
+    return escape_text(
+        trouble if isinstance(event, ProblemAnnounced) else f"no longer reports that {trouble}"
+    )
 
 
 def _misbehaviour_notice(event: events.Event, label_of: Callable[[Address], str]) -> str | None:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
-from gossip.common.presentation.phrases import escape_text
+from gossip.common.presentation.phrases import escape_cause, escape_text
 from gossip.common.presentation.service_report import ServiceReport, advise_on_lost_nodes
 from gossip.common.util.slices import in_slices
 from gossip.common.util.tables import align_columns
@@ -27,7 +28,12 @@ def show_services(node: NodeApi, names: Sequence[str], *, json: bool) -> Command
             raise CommandError(policy.describe_unknown_service(escape_input(name)))
     wanted = {name.lower() for name in names}
     services = [each for each in policy.services if not wanted or each.name in wanted]
-    reports = [node.directory.report_service(each) for each in services]
+    reports = [
+        replace(
+            node.directory.report_service(each), fallback_failures=(*node.list_fallback_failures(each.name),)
+        )
+        for each in services
+    ]
     if json:
         return CommandResult((as_json.encode_line(msgspec.to_builtins(reports)),))
     if not reports:
@@ -65,5 +71,8 @@ def _format_service(report: ServiceReport) -> Iterator[str]:
     ]
     for instance, line in zip(report.instances, align_columns(rows), strict=True):
         yield StyledLine(f"  {line}", "" if instance.health == "healthy" else as_text.SUSPECT)
+    for failure in in_slices(report.fallback_failures):
+        text = f"{failure.name} fails the fallback check at {failure.address}: {failure.reason}"
+        yield StyledLine(f"  {escape_cause(text)}", as_text.SUSPECT)
     if advice := advise_on_lost_nodes(report):
         yield f"  {advice}"

@@ -60,6 +60,20 @@ class CheckDiskRequest(_Request, frozen=True, tag="check_disk"):
     """Ask the node to save its snapshot, because an idle node would not notice a fault of its disk."""
 
 
+class CheckFallbacksRequest(_Request, frozen=True, tag="check_fallbacks"):
+    """Ask the node to try its fallback checks on healthy instances. The results are among its problems."""
+
+
+class FollowReport(_Request, frozen=True, tag="report"):
+    """Say why a file that `follow` writes is not in effect, or "" if it is. The node does not respond.
+
+    `paths` are the file's absolute path as it was given, and without symbolic links.
+    """
+
+    paths: tuple[str, ...]
+    problem: str = ""
+
+
 class TraceRequest(_Request, frozen=True, tag="trace"):
     """Subscribe to the events about one address, replacing any earlier trace."""
 
@@ -105,6 +119,7 @@ class Hello(_ServerMessage, frozen=True, tag="hello"):
     secrets: tuple[str, ...] = ()  # their names, which are public
     data_dir: str = ""
     launch: str = ""  # a digest of the command line, the working directory and the gossip port
+    takes_reports: bool = True  # older nodes lack this, and refuse a `FollowReport`
 
 
 class ResultMessage(_ServerMessage, frozen=True, tag="outcome"):
@@ -217,6 +232,8 @@ ClientMessage = (
     | OverviewRequest
     | CheckFilesRequest
     | CheckDiskRequest
+    | CheckFallbacksRequest
+    | FollowReport
     | TraceRequest
     | UntraceRequest
     | RegisterQueryRequest

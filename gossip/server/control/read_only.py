@@ -27,6 +27,7 @@ _READABLE = (
     "health_failure",
     "history",
     "is_save_overdue",
+    "list_fallback_failures",
     "members",
     "own_problems",
     "plaintext_members",

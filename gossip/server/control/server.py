@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from hashlib import sha256
@@ -31,7 +31,7 @@ from gevent.queue import Full, Queue
 from gevent.server import StreamServer
 from msgspec.structs import replace
 
-from gossip.common.control.credentials import has_write_access
+from gossip.common.control.credentials import has_write_access, peer_uid
 from gossip.common.control.sockets import LINE_MAX_BYTES, has_inode
 from gossip.common.presentation.phrases import escape_cause, escape_text
 from gossip.common.util.disk import HUNG_S, call_disk
@@ -90,7 +90,7 @@ class ControlServer:
     """Serve a node's control socket, given as a socket that is already listening at `path`.
 
     `why_incomplete` and `why_waiting` supply the reasons in `OverviewMessage`. `on_refusal` is called
-    whenever a limit refuses a client.
+    whenever a limit refuses a client. `on_report` receives each `FollowReport`, and `read_only_uid`.
     """
 
     def __init__(
@@ -103,6 +103,7 @@ class ControlServer:
         why_waiting: Callable[[], str | None] = lambda: None,
         on_refusal: Callable[[], None] = lambda: None,
         list_unverified: Callable[[], list[str]] = list,
+        on_report: Callable[[Sequence[str], str, int | None], None] = lambda paths, problem, uid: None,
     ) -> None:
         self.path = path
         self._inode = path.lstat().st_ino
@@ -111,6 +112,7 @@ class ControlServer:
         self._settings = settings
         self._why_incomplete = why_incomplete
         self._on_refusal = on_refusal
+        self._on_report = on_report
         self._admission = Admission(settings)
         self._overview = SharedOverview(node, settings, why_incomplete, why_waiting, list_unverified)
         self._clients: set[_Connection] = set()
@@ -263,7 +265,7 @@ class ControlServer:
     def _handle_request(
         self, client: _Connection, request: protocol.ClientMessage
     ) -> ServerMessage | _Encoded | None:
-        """Handle one request and return its response, or None for a `QueryReply`, which gets none.
+        """Handle one request and return its response, or None for a message that gets none.
 
         Raise LimitError if the request is a subscription for which there is no room.
         """
@@ -289,6 +291,11 @@ class ControlServer:
                 return protocol.FilesMessage(request_id, client.node.config.check_files())
             case protocol.CheckDiskRequest():  # changes no state, so read-only clients may ask too
                 problem = escape_cause(self._node.save_error or self._node.save(_CHECK_DISK_S))
+            case protocol.CheckFallbacksRequest():  # likewise
+                self._node.rehearse_fallback_checks()
+            case protocol.FollowReport(_, paths, why):
+                self._on_report(paths, why, client.read_only_uid)
+                return None
             case QueryReply():
                 client.accept_query_reply(request)
                 return None
@@ -419,6 +426,7 @@ class _Connection:
     def __init__(self, sock: socket.socket, node: NodeApi, settings: LiveSettings, slot: Slot) -> None:
         self.slot = slot
         self.can_write = slot.can_write
+        self.read_only_uid = None if slot.can_write else peer_uid(sock)
         self.node = node if slot.can_write else read_only_node(node)  # with this client's privileges
         self.follows: Literal["", "text", "json"] = ""
         self.tracer: Callable[[Event, float], str | None] | None = None

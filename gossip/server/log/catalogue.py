@@ -11,7 +11,7 @@ from gossip.common.util.formatting import format_value
 from gossip.common.util.program import program_command
 from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core import events as core_events
-from gossip.core import fallback_events
+from gossip.core import fallback_events, problem_events
 from gossip.core.events import Event
 from gossip.core.settings import Level, Module
 from gossip.server.log import daemon_events
@@ -99,7 +99,7 @@ def _build_spec(event: type[Event]) -> EventSpec:
 
 def _declared_events() -> Iterator[type[Event]]:
     """Yield every event class in source order, regardless of which module was imported first."""
-    for module in (core_events, fallback_events, daemon_events, tls_events):
+    for module in (core_events, fallback_events, problem_events, daemon_events, tls_events):
         for each in vars(module).values():
             is_event = isinstance(each, type) and issubclass(each, Event) and each is not Event
             if is_event and each.__module__ == module.__name__:

@@ -155,6 +155,7 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "affects": "the tags that each check affects, possibly none; a check not listed affects the whole host",
     "undrained": "whether a drain of the host has just ended",
     "drained": "the reason for draining, if the host is drained; may be empty",
+    "problem": "`gossipd:KIND` or `gossipd:KIND:SUBJECT`, with a kind of problem as in `status --json`",
     "since": "when the problem began, in Unix seconds",
 }
 # Descriptions for one event's field, where the general description is not specific enough.
@@ -163,6 +164,7 @@ _EVENT_FIELD_DOCS: Final[Mapping[str, str]] = {
     "clock_wrong.ahead_s": "how far this node's clock is ahead; negative if it is behind",
     "back_in_touch.after_s": "how long the node was partitioned",
     "member_steady.after_s": "how long the member was flapping",
+    "problem_announced.why": "the reason, in at most 80 characters; may be empty",
     "member_well.after_s": "how long the member was unhealthy or drained",
     "join_failed.reason": "why the pull failed, why the responding node was not admitted, or why the name "
     "could not be resolved",

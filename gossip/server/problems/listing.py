@@ -25,6 +25,12 @@ from gossip.core.views.models import MemberView
 from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck
 from gossip.core.wire.record import check_health_room
 from gossip.server.api import NodeApi, Problem, ProblemSeverity
+from gossip.server.problems.announcements import (
+    ANNOUNCED,
+    OWN_ANNOUNCED,
+    describe_announcements,
+    drop_repeated_announcements,
+)
 from gossip.server.problems.cluster_state import ClusterState, read_alerting_state
 from gossip.server.problems.own_problems import OTHER_HOSTS, OWN_TOPICS
 from gossip.server.problems.remedies import NETWORK_REASONS, find_peer_remedy, quote_command
@@ -68,6 +74,8 @@ TOPICS: Final = {
     "name_conflict": "names",
     "service_unhealthy": OTHER_HOSTS,
     "service_fallback": OTHER_HOSTS,
+    ANNOUNCED: OTHER_HOSTS,
+    OWN_ANNOUNCED: "notify",
     **{kind: OTHER_HOSTS for kind, _ in (*_OUTAGES.values(), *_CONDITIONS.values())},
 }
 
@@ -78,7 +86,8 @@ def list_problems(node: NodeApi, host_problems: Iterable[Problem]) -> list[Probl
     They are a parameter because they take time in a large cluster, so that a caller may want to cache them.
     """
     ranks = get_args(ProblemSeverity)
-    return sorted(_drop_symptoms(node, [*host_problems]), key=lambda each: ranks.index(each.severity))
+    problems = drop_repeated_announcements(_drop_symptoms(node, [*host_problems]))
+    return sorted(problems, key=lambda each: ranks.index(each.severity))
 
 
 def read_problems(node: NodeApi) -> list[Problem]:
@@ -135,7 +144,7 @@ def find_host_problems(state: ClusterState) -> list[Problem]:
         remedy = "give each node a unique node.name"
         since = max(view.started or 0 for view in state.members if view.name == name) or None
         found.append(Problem("name_conflict", "error", name, summary, detail, remedy, since))
-    return [*found, *_find_service_problems(state), *_find_conditions(state)]
+    return [*found, *_find_service_problems(state), *describe_announcements(state), *_find_conditions(state)]
 
 
 def _list_own_reasons(own: MemberView, checks: Sequence[FailingCheck]) -> dict[str, str]:
@@ -239,7 +248,7 @@ def _describe_effect(check: FailingCheck) -> str:
     if check.affects is None:
         return "this host is out of service"
     if not check.affects:
-        return "traffic is not affected"
+        return "this takes no host out of service"
     return f"this host is out of service for {member_text.join_with_and(check.affects)}"
 
 

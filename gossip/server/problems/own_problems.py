@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from gossip.common.config.checks import parse_fallback_check
 from gossip.common.config.loader import advertised_address, get_setting_value
 from gossip.common.config.sinks import is_local_sink
 from gossip.common.presentation.member_text import format_failure_cause
@@ -47,6 +48,7 @@ OWN_TOPICS: Final = {
     "reload_refused": "settings",
     "restart_needed": "settings",
     "setting": "settings",
+    "fallback_broken": "fallback",
     "hook": "hooks",
     "log_loss": "log",
     "control_socket": "control",
@@ -225,6 +227,20 @@ def describe_setting_warning(number: int, warning: str) -> Problem:
     detail = printable(warning, _SETTINGS_TEXT_MAX)
     remedy = f"unless this is intended, correct the setting; {quote_command('reload')} applies the change"
     return Problem("setting", "warning", f"warning {number}", "A setting looks wrong", detail, remedy)
+
+
+def describe_broken_fallback(service: str, url: str, why: str) -> Problem:
+    """Describe the fallback check `url`, which fails on healthy instances."""
+    summary = f"The fallback check of service {service} fails on healthy instances"
+    remedy = "let this host reach the instances' port"
+    check = parse_fallback_check(url)
+    if check.kind != "tcp":
+        remedy = f"correct services.{service}.fallback_check, or {remedy}"
+        if not check.server_name:
+            remedy = (
+                f"if the application expects its public name, add #name=HOST to the URL; otherwise {remedy}"
+            )
+    return Problem("fallback_broken", "error", service, summary, escape_cause(why), remedy)
 
 
 def describe_failing_hook(hook: str, on: str, why: str) -> Problem:

@@ -66,6 +66,9 @@ class Site:
     def directory(self):
         return build_directory(self, self.world.settings)
 
+    def list_fallback_failures(self, service):
+        return []
+
     def own_problems(self):
         return []
 

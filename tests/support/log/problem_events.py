@@ -43,6 +43,7 @@ PROBLEM_EVENTS: Final[Mapping[str, tuple[str, ...]]] = {
     "open_to_all": ("open_to_all",),
     "peer_distrusted": ("member_distrusted",),
     "people_not_told": ("receiver",),
+    "problem_announced": ("member_problem", "announced"),
     "record_rejected": ("record_rejected",),
     "reload_refused": ("reload_refused",),
     "shipping_failed": ("log_sink",),

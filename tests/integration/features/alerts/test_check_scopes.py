@@ -24,7 +24,7 @@ def endings(site):
     [
         ("cache", "broken; affects only redis. Still healthy: redis 1/2."),
         ("pg", "broken; affects only role=db. Still healthy: db 1/2."),
-        ("disk", "broken; does not affect traffic."),
+        ("disk", "broken; takes no host out of service."),
         ("other", "broken. Still healthy: db 1/2."),
     ],
 )
@@ -60,4 +60,4 @@ def test_a_flapping_check_keeps_its_scope_while_it_passes(site):
         site.fail(2, disk=None)
         site.wait(1)
     site.wait(15)
-    assert "flapping" in site.chat()[0] and endings(site) == ["does not affect traffic."]
+    assert "flapping" in site.chat()[0] and endings(site) == ["takes no host out of service."]

@@ -43,6 +43,12 @@ def test_only_a_new_installation_alerts_about_hosts_that_do_not_return(tmp_path)
     assert install(tmp_path).notify.left_after_s == 0
 
 
+def test_only_a_new_installation_alerts_about_its_problems(tmp_path):
+    assert install(tmp_path).notify.problems
+    (tmp_path / layout.SETTINGS_FILE[1:]).write_text("")
+    assert not install(tmp_path).notify.problems
+
+
 def test_a_new_file_names_the_data_directory_of_the_unit(tmp_path):
     install(tmp_path)
     text = (tmp_path / layout.SETTINGS_FILE[1:]).read_text()

@@ -28,6 +28,7 @@ from gossip.server.net.tls.events import TlsCertificateExpiring, TlsCrlExpired, 
 from gossip.server.problems import tracker as problem_tracker
 from gossip.server.problems.listing import TOPICS, read_problems
 from gossip.server.problems.own_problems import (
+    describe_broken_fallback,
     describe_exposed_key,
     describe_log_loss,
     describe_missing_control_socket,
@@ -45,6 +46,8 @@ SEED = "127.0.0.1:5002"
 STRANGER = Address("127.0.0.9", 5001)
 DISCOVERY = {"keep_ill": False, "fail_open": True}
 HTTP_503 = (FailingCheck("web", 1000, "HTTP 503"),)
+UNSAVED = (FailingCheck("gossipd:unsaved", 1000, "No space left", ()),)
+BROKEN_FALLBACK = describe_broken_fallback("shop", "http://{address}/", "HTTP 400")
 
 
 class Node(FakeNodeApi):
@@ -147,6 +150,16 @@ CASES = [
     ("internal_error", set_to(exit_status=1), "error", "fail", "crashed", "restart"),
     ("unsaved", set_to(save_error="No space left"), "error", "fail", "No space left", "free disk space"),
     ("log_sink", set_to(failing_sinks={"tcp://log": "refused"}), "error", "fail", "tcp://log", "spool"),
+    ("fallback_broken", reports(BROKEN_FALLBACK), "error", "fail", "HTTP 400", "#name=HOST"),
+    (
+        "member_problem",
+        lambda node: node.change_peer(problems=UNSAVED),
+        "error",
+        "note",
+        "b: gossipd",
+        "disk",
+    ),
+    ("announced", set_to(own_fields={"problems": UNSAVED}), "warning", "note", "a: gossipd cannot", "disk"),
     ("receiver", set_to(failing_receivers={"chat": "HTTP 500"}), "error", "fail", "HTTP 500", "notify"),
     (
         "exhaustion",
@@ -361,6 +374,22 @@ def test_a_healthy_node_has_no_problem_in_any_view():
     )
     page = read_page(ClusterFeed(node, "").stream())
     assert (page["headline"], page["problems"], read_metric(node)) == ("All 3 hosts are healthy.", [], [])
+
+
+def test_an_announced_problem_is_listed_once():
+    node = Node()
+    announced = (*UNSAVED, FailingCheck("gossipd:log_sink:tcp://log", 1000, "refused", ()))
+    node.own_fields = {"problems": announced}
+    node.change_peer(problems=announced)
+    node.save_error = "No space left"
+    node.failing_sinks = {"tcp://log": "refused"}
+    listed = [(each["kind"], each["subject"]) for each in read_status(node)["problems"]]
+    # The peer's disk is another one, but its collector is the same.
+    assert listed == [
+        ("member_problem", "gossipd:unsaved"),
+        ("unsaved", "node.data_dir"),
+        ("log_sink", "tcp://log"),
+    ]
 
 
 def test_several_problems_are_listed_by_severity():

@@ -161,6 +161,7 @@ def test_empty_host_gets_everything_a_service_needs(
         'http.listen = ":5101"',
         'log.leave_out = ["pull_finished"]',
         "notify.left_after_s = 600.0",
+        "notify.problems = true",
         'log.level = "debug"',
     }
     kept = machine / "etc" / "gossipd" / "cluster.secret"

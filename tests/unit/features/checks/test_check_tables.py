@@ -190,7 +190,7 @@ def test_failing_services_spare_the_others_unless_a_warning_said_so(count, start
             "service for redis and role=db:",
             "redis,role=db",
         ),
-        ((), "does not affect traffic", "traffic is not affected:", "nothing"),
+        ((), "takes no host out of service", "this takes no host out of service:", "nothing"),
     ],
 )
 def test_every_view_shows_what_a_failure_affects(affects, wording, finding, label):

@@ -137,6 +137,7 @@ def test_everything_in_the_api_is_readable_or_known_to_act() -> None:
         "block",
         "drain",
         "join",
+        "rehearse_fallback_checks",
         "resolve",
         "retire",
         "run_health_checks",

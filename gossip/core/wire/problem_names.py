@@ -1,0 +1,56 @@
+"""The names under which a node announces its problems: `gossipd:KIND`, or `gossipd:KIND:SUBJECT`.
+
+A name takes the place of a health check's name, in the record and in alerts. The kinds are those of `status`.
+A kind that only a later version knows counts as an advisory check, as all of them do for older versions.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal, NamedTuple, cast, get_args
+
+from gossip.core.text import normalize_text, shorten_middle
+
+PROBLEM_PREFIX: Final = "gossipd:"
+_NAME_CHARS_MAX: Final = 64  # as for a check
+
+AnnouncedKind = Literal[
+    "service_unhealthy",
+    "service_fallback",
+    "fallback_broken",
+    "unsaved",
+    "internal_error",
+    "certificate_expiring",
+    "log_sink",
+    "log_loss",
+    "reload_refused",
+]
+_KINDS_WITH_SUBJECT: Final = (
+    "service_unhealthy",
+    "service_fallback",
+    "fallback_broken",
+    "log_sink",
+    "log_loss",
+)
+
+
+class ProblemName(NamedTuple):
+    """A parsed name. `subject` is a service, a log destination or "", and is untrusted."""
+
+    kind: AnnouncedKind
+    subject: str
+
+
+def name_problem(kind: str, subject: str = "") -> str:
+    """Return the name for a problem. Nodes that have the same problem give it the same name."""
+    name = PROBLEM_PREFIX + kind
+    if kind not in _KINDS_WITH_SUBJECT:
+        return name
+    return f"{name}:{shorten_middle(normalize_text(subject), _NAME_CHARS_MAX - len(name) - 1)}"
+
+
+def parse_problem_name(name: str) -> ProblemName | None:
+    """Return the kind and subject in a problem's name, or None if `name` is that of a health check."""
+    if not name.startswith(PROBLEM_PREFIX):
+        return None
+    kind, _, subject = name.removeprefix(PROBLEM_PREFIX).partition(":")
+    return ProblemName(cast(AnnouncedKind, kind), subject) if kind in get_args(AnnouncedKind) else None

@@ -1,0 +1,88 @@
+"""Announce a node's lasting problems in its record, so that they cause alerts as failing checks do.
+
+This is `notify.problems`. `own_troubles` says what is wrong now, and how long that must last. From the record
+on, the senders, budgets, reminders and recovery alerts are those of every other alert.
+
+The announced problems are saved in the snapshot. A restarted node keeps announcing them until it has had time
+to find them again. Otherwise a restart would cause a recovery alert, and the same alert some minutes later.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from time import monotonic, time
+from typing import Final, NamedTuple, Protocol
+
+import gevent
+
+from gossip.core.snapshot import CheckState
+from gossip.core.wire.health_tags import FailingCheck
+from gossip.features.alerts.own_troubles import TroubledNode, TroubleFinder
+
+_POLL_S: Final = 3.0
+_REDISCOVERY_S: Final = 45.0  # discovery waits for up to 30 s, and a silent collector takes 10 s to fail
+
+
+class AnnouncingNode(TroubledNode, Protocol):
+    """What the announcer needs of the daemon."""
+
+    @property
+    def check_state(self) -> CheckState: ...
+    def announce_problems(self, problems: tuple[FailingCheck, ...]) -> None: ...
+
+
+class _Sighting(NamedTuple):
+    """A problem as it would be announced, when that is due, and until when it counts. Times are monotonic."""
+
+    problem: FailingCheck
+    due_at: float
+    counts_until: float
+
+
+class ProblemAnnouncer:
+    """Watch a node's problems in the background until `close`."""
+
+    def __init__(self, node: AnnouncingNode) -> None:
+        self._node = node
+        self._finder = TroubleFinder(node)
+        until = monotonic() + _REDISCOVERY_S
+        # By the problem's name and `Trouble.part`, which is None for a problem from before the restart.
+        self._sightings: dict[tuple[str, str | None], _Sighting] = {
+            (each.name, None): _Sighting(each, -inf, until) for each in node.check_state.problems
+        }
+        if self._sightings:
+            node.announce_problems(node.check_state.problems)
+        self._greenlet = gevent.spawn(self._run)
+
+    def close(self) -> None:
+        """Stop watching. The node keeps announcing what it has announced."""
+        self._greenlet.kill()
+
+    def _run(self) -> None:
+        wait_s = _POLL_S
+        while not self._node.stopping.wait(wait_s):
+            wait_s = self.poll()
+
+    def poll(self) -> float:
+        """Announce the problems that are due, and withdraw those that have ended. Return the next pause."""
+        troubles = self._finder.find_troubles()
+        now = monotonic()
+        sightings = {key: each for key, each in self._sightings.items() if each.counts_until > now}
+        for trouble in troubles:
+            key = trouble.name, trouble.part
+            earlier = self._sightings.get(key)
+            since = int(time()) if earlier is None else earlier.problem.since
+            due_at = now + trouble.after_s if earlier is None else earlier.due_at
+            problem = FailingCheck(trouble.name, since, trouble.why, ())
+            sightings[key] = _Sighting(problem, due_at, now + trouble.linger_s)
+        self._sightings = sightings
+
+        # A problem keeps its first reason, because every member logs each new record of it.
+        present = {name for name, _ in sightings}
+        announced = {each.name: each for each in self._node.check_state.problems if each.name in present}
+        for each in sightings.values():
+            if each.due_at <= now:
+                announced.setdefault(each.problem.name, each.problem)
+        if (*announced.values(),) != self._node.check_state.problems:
+            self._node.announce_problems((*announced.values(),))
+        return min([_POLL_S, *(each.due_at - now for each in sightings.values() if each.due_at > now)])

@@ -1,0 +1,132 @@
+"""Which of a node's problems deserve an alert, and how long each must last to rule out ordinary work."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from time import gmtime, strftime, time
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+from gossip.common.presentation.outage_text import abbreviate_names
+from gossip.core.views.selection import Service
+from gossip.core.wire.problem_names import AnnouncedKind, name_problem
+from gossip.server.api import RunningNode
+from gossip.server.directory import Index
+
+if TYPE_CHECKING:
+    from gossip.common.presentation.service_report import ServiceReport
+    from gossip.server.net.tls.policy import TlsPolicy
+
+_AFTER_S: Final[Mapping[AnnouncedKind, float]] = {
+    "service_unhealthy": 20.0,  # longer than a restart of gossipd on the only host
+    "service_fallback": 60.0,  # a host that reboots has stopped its application by then
+    "fallback_broken": 20.0,
+    "unsaved": 60.0,
+    "internal_error": 60.0,
+    "certificate_expiring": 0.0,
+    "log_sink": 600.0,  # events wait in the spool while a collector is upgraded
+    "log_loss": 600.0,
+    "reload_refused": 600.0,  # whoever ran the reload has seen the error
+}
+_BOOT_S: Final = 180.0  # for a service that has had no healthy instance yet, as when a whole site boots
+_DAY_S: Final = 86_400
+
+
+class TroubledNode(RunningNode, Protocol):
+    """What the finder needs of the daemon."""
+
+    @property
+    def tls(self) -> TlsPolicy | None: ...
+
+
+class Trouble(NamedTuple):
+    """Something that is wrong now. Its problem is announced once it has lasted for `after_s`.
+
+    Attributes:
+        name: The problem's name, from `name_problem`.
+        why: The reason, which all members and receivers get.
+        part: What has a delay of its own, such as each of several hosts that reboot in turn.
+        linger_s: How long the trouble still counts after it was last found.
+    """
+
+    name: str
+    why: str
+    after_s: float
+    part: str = ""
+    linger_s: float = 0.0
+
+
+class TroubleFinder:
+    """Finds the troubles of one node. Its work follows the changes, not the size of the cluster."""
+
+    def __init__(self, node: TroubledNode) -> None:
+        self._node = node
+        self._has_served: set[str] = set()  # the services that have had a healthy instance
+        self._services_revision: object = None
+        self._of_services: list[Trouble] = []
+
+    def find_troubles(self) -> list[Trouble]:
+        """Return the current troubles. May yield to other greenlets."""
+        return [*self._find_in_services(), *self._find_in_own_problems(), *self._find_expiry()]
+
+    def _find_in_own_problems(self) -> Iterator[Trouble]:
+        for problem in self._node.own_problems():
+            name = name_problem(problem.kind, problem.subject)
+            match problem.kind:
+                case "fallback_broken" | "unsaved" | "internal_error" | "log_sink" as kind:
+                    yield Trouble(name, problem.detail, _AFTER_S[kind])
+                case "log_loss":  # `status` forgets a loss after a minute, but the events stay lost
+                    yield Trouble(name, problem.detail, _AFTER_S["log_loss"], linger_s=_AFTER_S["log_loss"])
+                case "reload_refused":  # the error may quote the settings file
+                    yield Trouble(name, "", _AFTER_S["reload_refused"])
+
+    def _find_expiry(self) -> Iterator[Trouble]:
+        """Apply the rule GossipdCertificateExpires of `gossipd.rules.yml`, which has the reasons."""
+        if (tls := self._node.tls) is None:
+            return
+        expiry = tls.certificate_expiry()
+        lifetime_s = expiry - tls.certificate_start()
+        warning_s = lifetime_s / 12 if lifetime_s <= 60 * _DAY_S else 13 * _DAY_S
+        if expiry - time() < warning_s:
+            why = strftime("valid until %Y-%m-%d %H:%M UTC", gmtime(expiry))
+            yield Trouble(name_problem("certificate_expiring"), why, _AFTER_S["certificate_expiring"])
+
+    def _find_in_services(self) -> list[Trouble]:
+        if not self._node.config.current.services:
+            return []
+        directory = self._node.directory
+        revision = directory.revision, directory.policy
+        if revision != self._services_revision:
+            self._services_revision = revision
+            self._of_services = [
+                trouble
+                for service in directory.policy.services
+                for trouble in self._judge_service(service, directory.report_service(service))
+            ]
+        return self._of_services
+
+    def _judge_service(self, service: Service, report: ServiceReport) -> Iterator[Trouble]:
+        if report.healthy:
+            self._has_served.add(service.name)
+        elif not self._is_drained(service):
+            after_s = _AFTER_S["service_unhealthy"] if service.name in self._has_served else _BOOT_S
+            yield Trouble(name_problem("service_unhealthy", service.name), report.summary, after_s)
+        # The death of a node has had its alert.
+        left = {
+            each.member: each.name for each in report.instances if each.is_fallback and each.health == "left"
+        }
+        why = f"gossipd has stopped on {abbreviate_names([*left.values()])}"
+        for member in left:
+            yield Trouble(
+                name_problem("service_fallback", service.name), why, _AFTER_S["service_fallback"], member
+            )
+
+    def _is_drained(self, service: Service) -> bool:
+        """Return whether all hosts of a service are drained, running or not, except those gone for good."""
+        directory = self._node.directory
+        current = directory.list_hosts((Index.SERVICE, service.name))
+        former = directory.list_hosts((Index.FORMER, service.name))
+        if not any(view.drained is not None for view in (*current, *former)):
+            return False
+        if any(view.drained is None for view in current):
+            return False
+        return {view.host_id for view in former}.isdisjoint(view.host_id for view in self._node.absent())

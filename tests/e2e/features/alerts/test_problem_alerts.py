@@ -1,0 +1,58 @@
+"""Real nodes announce a problem, and a sender on another node reports it."""
+
+import json
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from tests.compat.released_version import Version0140
+from tests.support.application import Application
+from tests.support.polling import wait_until
+from tests.support.processes import LONG_TIMEOUTS, Node, Process, free_ports, settings
+from tests.support.tls import write_tls_files
+
+
+def tls_options(directory, **dates):
+    files = write_tls_files(directory, **dates)
+    return settings(**{f"tls__{key}": getattr(files, key) for key in ("mode", "cert", "key", "ca")})
+
+
+@pytest.mark.parametrize(
+    ("version", "text"),
+    [
+        (Node, "web: the node's certificate is about to expire (valid until"),
+        (Version0140, "Health check gossipd:certificate_expiring has been failing on web"),
+    ],
+)
+def test_an_expiring_certificate_causes_an_alert_and_nothing_else(spawn, tmp_path, version, text):
+    first, second = free_ports(2)
+    hook = json.dumps(["member-update,member-unhealthy,member-healthy=true"])
+    own = settings(notify__urls="exec:true", hooks__run=hook)
+    sender = spawn(version, first, *own, *tls_options(tmp_path / "sender"), *LONG_TIMEOUTS)
+    now = datetime.now(UTC)
+    tls = tls_options(tmp_path / "web", not_before=now - timedelta(85), not_after=now + timedelta(5))
+    web = spawn(Node, second, "--name", "web", "--join", sender.address, *tls, *LONG_TIMEOUTS)
+    sender.wait_event("member_added")
+    web.ask("set notify.problems true")
+    (alert,) = sender.wait_event("people_told")
+    assert text in alert["text"]
+    assert all(row["usable"] for row in json.loads(sender.ask("members --json")[0]))
+    assert sum("expire" in line for line in web.ask("status")) == 1
+
+    write_tls_files(tmp_path / "web")
+    web.ask("reload")
+    web.wait_event("problem_withdrawn", problem="gossipd:certificate_expiring")
+    assert not sender.events("hook_finished", on="member-update")
+    assert not sender.events("hook_finished", on="member-unhealthy")
+
+
+def test_doctor_tries_the_fallback_check(spawn):
+    shop = "{port_tag='http', fallback_check='http://{address}/'}"
+    with Application() as app:
+        node = spawn(Node, *free_ports(1), "--tag", f"http={app.server_port}", *settings(services__shop=shop))
+        node.wait_event("control_opened")
+        wait_until(lambda: app.paths)
+        app.status = 400
+        doctor = spawn(Process, "doctor", node.address)
+        wait_until(lambda: doctor.popen.poll() is not None)  # lets the application answer
+    assert doctor.wait_exit() == 1 and "HTTP 400" in doctor.stdout and "#name=HOST" in doctor.stdout

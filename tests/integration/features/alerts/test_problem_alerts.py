@@ -1,0 +1,119 @@
+"""The alerts about announced problems, in simulated clusters."""
+
+import re
+
+import pytest
+
+from gossip.core.wire.health_tags import FailingCheck
+from gossip.core.wire.problem_names import name_problem
+from tests.support.alerts.simulated_cluster import AlertingCluster
+
+SHOP = name_problem("service_unhealthy", "shop")
+COLLECTOR = name_problem("log_sink", "the collector")
+UNSAVED = name_problem("unsaved")
+
+
+def announce(site, number, *names, since_s=20):
+    problems = tuple(FailingCheck(name, int(site.instant().wall - since_s), "broken", ()) for name in names)
+    site.do(number, "set_problems", problems)
+
+
+def list_subjects(site):
+    return [re.split(r" \(|\. ", text)[0] for text in site.chat()]
+
+
+@pytest.mark.parametrize("size", [1, 2, 4])
+def test_each_problem_gets_its_own_alert_and_recovery(monkeypatch, size):
+    site = AlertingCluster(monkeypatch, size)
+    for names in ([SHOP], [SHOP, UNSAVED], [UNSAVED], []):
+        announce(site, 1, *names)
+        site.wait(40)
+    assert list_subjects(site) == [
+        "m1: service shop has no healthy instance",
+        "m1: gossipd cannot save its state",
+        "m1: service shop no longer lacks a healthy instance",
+        "m1: gossipd can save its state again",
+    ]
+    assert re.search(r"\(broken\)\. It began at \d\d:\d\d UTC\. Fix: .* `gossipd services`", site.chat()[0])
+
+
+def test_another_host_sends_the_reminder_and_shows_the_problem(monkeypatch):
+    site = AlertingCluster(monkeypatch, 3)
+    announce(site, 2, SHOP)
+    site.wait(330)
+    assert [text.startswith("Unresolved after 5 minutes: m2: service shop") for text in site.chat()] == [
+        False,
+        True,
+    ]
+    assert site.status(3) == "m2: service shop has no healthy instance (broken)."
+    assert site.page(3).startswith("m2: service shop has no healthy instance")
+
+
+def test_a_problem_that_many_nodes_announce_over_minutes_gets_one_alert(monkeypatch):
+    site = AlertingCluster(monkeypatch, 12)
+    for number in range(1, 13):
+        announce(site, number, COLLECTOR, since_s=600)
+        site.wait(15)
+    assert list_subjects(site) == ["m1: the collector is not accepting log events"]
+    for number in range(1, 13):
+        announce(site, number)
+        site.wait(2)
+    site.wait(100)
+    _, recovery = site.chat()
+    assert "m10 and 2 more: the collector no longer refuses" in recovery
+
+
+def test_the_same_problem_is_news_if_it_begins_later_on_another_node(monkeypatch):
+    site = AlertingCluster(monkeypatch, 3)
+    announce(site, 1, UNSAVED)
+    site.wait(120)
+    announce(site, 2, UNSAVED)
+    site.wait(20)
+    assert list_subjects(site) == [
+        "m1: gossipd cannot save its state",
+        "m1, m2: gossipd cannot save its state",
+    ]
+
+
+def test_a_node_that_has_lost_all_its_peers_sends_the_alert(monkeypatch):
+    site = AlertingCluster(monkeypatch, 4)
+    site.kill(2, 3, 4)
+    site.wait(60)
+    announce(site, 1, SHOP)
+    site.wait(30)
+    assert list_subjects(site)[1:] == ["m1: service shop has no healthy instance"]
+
+
+def test_a_drained_host_causes_no_alert_until_its_drain_ends(monkeypatch):
+    site = AlertingCluster(monkeypatch, 2)
+    site.do(2, "drain", "work")
+    announce(site, 2, UNSAVED)
+    site.wait(60)
+    assert not site.chat()
+    site.do(2, "drain", None)
+    site.wait(20)
+    assert list_subjects(site) == ["m2: gossipd cannot save its state"]
+
+
+def test_a_problem_that_a_real_check_displaces_has_not_recovered(monkeypatch):
+    site = AlertingCluster(monkeypatch, 2)
+    site.do(2, "set_tags", {"filler": "x" * 300})
+    announce(site, 2, SHOP)
+    site.wait(20)
+    site.fail(2, web="y" * 80)
+    site.wait(100)
+    assert not site.nodes[site.address(1)].explain(site.address(2)).row.problems
+    site.fail(2, web=None)
+    site.wait(60)
+    assert ["shop" in text for text in site.chat()] == [True, False, False]
+    announce(site, 2)
+    site.wait(40)
+    assert list_subjects(site)[3:] == ["m2: service shop no longer lacks a healthy instance"]
+
+
+def test_a_subject_cannot_become_a_mention_or_a_link(monkeypatch):
+    site = AlertingCluster(monkeypatch, 2)
+    announce(site, 2, name_problem("log_sink", "@all https://example.org {0}"))
+    site.wait(20)
+    (text,) = site.chat()
+    assert "{0} is not accepting" in text and not re.search(r"@all|://|example\.org", text)

@@ -1,0 +1,117 @@
+"""A node tries its fallback check on healthy instances, and reports a check that cannot work."""
+
+import json
+from contextlib import ExitStack
+
+import pytest
+
+from gossip.features.checks import fallback, rehearsal
+from gossip.process.wiring import open_checks
+from gossip.server.commands.registry import run_command
+from gossip.server.problems.cluster_state import report_services
+from tests.support.application import Application
+from tests.support.peers import ON_LOOPBACK, free_addresses
+from tests.support.polling import wait_until
+from tests.support.services import configure
+
+pytestmark = ON_LOOPBACK
+
+
+class Site:
+    def __init__(self, start, stack):
+        self._start = start
+        self._stack = stack
+        self.lb = start(*free_addresses(1))
+        shop = "services.shop={port_tag='http', fallback_check='http://{address}/health'}"
+        configure(self.lb, shop, "suspicion.first_answer_s=60", "suspicion.refused_s=0.1")
+        open_checks(self.lb.daemon, self.lb.daemon.config.current)
+        stack.callback(self.lb.daemon.features.close)
+        self.apps = []
+        self.webs = []
+
+    def add(self, *statuses):
+        for status, address in zip(statuses, sorted(free_addresses(len(statuses))), strict=True):
+            self.apps.append(self._stack.enter_context(Application()))
+            self.apps[-1].status = status
+            tags = {"http": str(self.apps[-1].server_port)}
+            self.webs.append(self._start(address, self.lb.address, name=f"web-{len(self.apps)}", tags=tags))
+        wait_until(lambda: self.count_healthy() == len(self.apps))
+
+    def count_healthy(self):
+        return report_services(self.lb.daemon)[0].healthy
+
+    def list_problems(self):
+        return [str(each) for each in self.lb.daemon.own_problems() if each.kind == "fallback_broken"]
+
+    def list_failures(self):
+        (service,) = json.loads(run_command(self.lb.daemon, "services --json").lines[0])
+        return [(each["name"], each["reason"]) for each in service.get("fallback_failures", ())]
+
+
+@pytest.fixture
+def site(start, monkeypatch):
+    monkeypatch.setattr(rehearsal, "_RETRY_S", 0.02)
+    monkeypatch.setattr(fallback, "_TIMEOUT_S", 60)
+    with ExitStack() as stack:
+        yield Site(start, stack)
+
+
+@pytest.mark.parametrize(
+    ("statuses", "failures", "is_broken"),
+    [
+        ([200, 400], 0, False),
+        ([400], 1, True),
+        ([400, 400, 200], 2, False),
+        ([400, 400, 400, 200], 3, True),
+    ],
+)
+def test_the_check_is_broken_if_three_instances_or_all_fail_it(site, statuses, failures, is_broken):
+    site.add(*statuses)
+    site.lb.daemon.rehearse_fallback_checks()
+    assert (len(site.list_failures()), bool(site.list_problems())) == (failures, is_broken)
+    assert site.count_healthy() == len(statuses)
+
+
+def test_the_problem_comes_with_the_first_instance_and_goes_with_the_repair(site):
+    site.add(400)
+    wait_until(site.list_problems)
+    assert "HTTP 400; if the application expects its public name, add #name=HOST" in site.list_problems()[0]
+    assert "web-1 fails the fallback check" in "".join(run_command(site.lb.daemon, "services").lines)
+    site.apps[0].status = 200
+    wait_until(lambda: not site.list_problems())
+    assert site.list_failures() == []
+
+
+def test_a_working_check_is_tried_again_after_a_change_and_after_the_interval(site, monkeypatch):
+    site.add(200)
+    (app,) = site.apps
+    wait_until(lambda: app.paths)
+    last_round = site.lb.daemon.status().round + 10
+    wait_until(lambda: site.lb.daemon.status().round >= last_round)
+    assert app.paths == ["/health"]
+    monkeypatch.setattr(rehearsal, "_INTERVAL_S", 0.02)
+    configure(site.lb, "services.shop.fallback_check=http://{address}/ready")
+    wait_until(lambda: app.paths.count("/ready") > 2)
+
+
+@pytest.mark.parametrize(("confirm_s", "stays"), [(0, True), (3600, False)])
+def test_only_a_confirmed_problem_outlasts_the_healthy_instances(site, monkeypatch, confirm_s, stays):
+    monkeypatch.setattr(rehearsal, "_CONFIRM_S", confirm_s)
+    site.add(400)
+    wait_until(site.list_problems)
+    site.webs[0].daemon.set_check_result("shop", "HTTP 400")
+    wait_until(lambda: not site.count_healthy())
+    site.lb.daemon.rehearse_fallback_checks()
+    assert bool(site.list_problems()) == stays
+
+
+def test_services_gives_the_reason_until_the_lost_node_returns(site, start, monkeypatch):
+    monkeypatch.setattr(fallback, "_ABANDON_S", 0.0)
+    site.add(200)
+    wait_until(lambda: site.apps[0].paths)
+    site.apps[0].status = 503
+    site.webs[0].vanish()
+    wait_until(lambda: site.lb.daemon.check_state.abandoned)
+    assert site.list_failures() == [("web-1", "HTTP 503")]
+    start(site.webs[0].address, site.lb.address, name="web-1")
+    wait_until(lambda: not site.list_failures())
