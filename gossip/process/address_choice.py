@@ -39,7 +39,7 @@ class AddressChoice:
         if former_ip == ip or (former_ip and own_address.has_neighbours(former_ip)):
             self._lost_ip = None
         self._list_member_ips = list_member_ips
-        self._is_settled = False  # it has had peers at the best IP; their restart does not undo that
+        self._is_settled = False  # whether it had peers when its IP was last the best one
         self._has_seen_inbound = False
         self._ip_samples = deque([own_address.read_interfaces()], maxlen=2)
         self._polls = 0
@@ -78,8 +78,8 @@ class AddressChoice:
             better = None
         # Peers that appear together with a better IP prove nothing. When the network returns, a node on
         # Docker's bridge reads its peers through Docker's NAT, although no peer can connect to that node.
-        if has_peers and better is None:
-            self._is_settled = True
+        if better is None:
+            self._is_settled = has_peers
         return better
 
     def _is_source_for_members(self) -> bool:

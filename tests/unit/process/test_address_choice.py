@@ -48,6 +48,14 @@ def test_a_working_node_stays_after_a_restart_of_its_only_peer(monkeypatch: pyte
     assert polls == [None, VPN, None, None]  # a move takes three polls in a row
 
 
+def test_peers_that_return_together_with_a_better_ip_prove_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(own_address, "is_own_ip", lambda ip: True)
+    choice = AddressChoice(ListenRule("", 5001), LAN, None, list)
+    for route, has_peers, expected in ((LAN, True, None), (None, False, None), (VPN, True, VPN)):
+        monkeypatch.setattr(own_address, "find_source_ip", lambda peers, route=route: route)
+        assert choice.find_better_ip(["seed:5001"], has_peers=has_peers) == expected
+
+
 @pytest.mark.parametrize(("ips", "expected"), [([VPN, LAN], None), ([], None), ([VPN], VPN)])
 def test_a_node_on_an_interface_moves_only_when_its_ip_is_replaced(
     ips: list[str], expected: str | None, monkeypatch: pytest.MonkeyPatch
