@@ -75,7 +75,7 @@ class CheckState(Struct, frozen=True):
     """What the checks must remember across a restart of the node.
 
     Attributes:
-        starting: The health checks that are starting although they had passed since the host booted.
+        starting: The health checks that are starting.
         abandoned: For the address of a former member, the digests of its abandoned fallback checks.
         problems: The problems that the node announces.
     """

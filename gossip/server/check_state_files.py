@@ -13,24 +13,24 @@ from msgspec.structs import replace
 from gossip.core.snapshot import CheckState, Snapshot
 from gossip.core.views.history import DAY_S
 from gossip.core.wire.address import Address
-from gossip.server.snapshot_store import SnapshotStore
 
 SUFFIXES: Final = (".starting", ".abandoned")
 
 
-def import_check_state(snapshot: Snapshot, store: SnapshotStore) -> Snapshot:
-    """Return `snapshot` with the contents of those files, and delete them once `store` has saved that.
+def import_check_state(snapshot: Snapshot, directory: Path) -> Snapshot:
+    """Return `snapshot` with the contents of those files, unless it has a state of its own.
 
-    The files are named after the address in the snapshot. A damaged one counts as empty, as in 0.14.0.
+    The files are named after the address in the snapshot. A damaged one counts as empty, as in 0.14.0. They
+    are deleted only once no check is abandoned any more, because a rollback would need them until then.
     """
-    starting, abandoned = (store.directory / f"{snapshot.address.file_name}{suffix}" for suffix in SUFFIXES)
-    with suppress(OSError):  # the running node saves the state later, or reports why it cannot
-        if snapshot.check_state is None and (starting.exists() or abandoned.exists()):
-            state = CheckState(_read_starting(starting, snapshot), _read_abandoned(abandoned))
-            snapshot = replace(snapshot, check_state=state)
-            store.save(snapshot)
-        for path in filter(Path.exists, (starting, abandoned)):
-            path.unlink()
+    starting, abandoned = (directory / f"{snapshot.address.file_name}{suffix}" for suffix in SUFFIXES)
+    if snapshot.check_state is None:
+        state = CheckState(_read_starting(starting, snapshot), _read_abandoned(abandoned))
+        return replace(snapshot, check_state=state)
+    if not snapshot.check_state.abandoned:
+        with suppress(OSError):
+            for path in filter(Path.exists, (starting, abandoned)):
+                path.unlink()
     return snapshot
 
 

@@ -136,13 +136,13 @@ class _Claimant:
             reason = f"this node differs from that node in its {' and '.join(evidence)}"
             return self._start_as_copy(snapshot, found_in, reason)
         if not has_moved:
-            return Claim(import_check_state(snapshot, self._store), ())
+            return Claim(import_check_state(snapshot, self._store.directory), ())
         key = self._probe(snapshot.address)
         if key == Ed25519().public_key(snapshot.identity.secret):
             return self._start_as_copy(snapshot, found_in, "that node answers")
         if found_in is not self._store:
             self._store.adopt(found_in)
-        return _claim_after_move(import_check_state(snapshot, self._store), address, key)
+        return _claim_after_move(import_check_state(snapshot, self._store.directory), address, key)
 
     def _start_as_copy(self, original: Snapshot, found_in: SnapshotStore, reason: str) -> Claim:
         """Set the original's files aside, and start with a new key.

@@ -28,11 +28,10 @@ def run_until(spawn, tmp_path):
     return run
 
 
-def test_a_starting_check_survives_an_upgrade_and_a_crash(run_until, tmp_path):
+def test_a_starting_check_survives_an_upgrade_and_a_crash(run_until):
     run_until(" healthy", Version0140, "exec:true").stop()
     run_until("starting", Version0140, "exec:false").stop()
     run_until("starting", Node, HANGS).kill()
-    assert not [*tmp_path.glob("data/*.starting")]
     run_until("starting", Node, HANGS)
 
 
@@ -68,7 +67,7 @@ class Impatient0140(Version0140):
     )
 
 
-def test_a_check_that_0_14_0_gave_up_stays_so_after_an_upgrade(spawn, tmp_path):
+def test_a_check_that_0_14_0_gave_up_stays_so_after_an_upgrade_a_rollback_and_a_move(spawn, tmp_path):
     lb_port, web_port = free_ports(2)
     shop = "{port_tag='http', fallback_check='http://{address}/'}"
     options = ("--name", "lb", *settings(node__data_dir=tmp_path / "data", services__shop=shop))
@@ -81,7 +80,7 @@ def test_a_check_that_0_14_0_gave_up_stays_so_after_an_upgrade(spawn, tmp_path):
         lb.wait_event("fallback_abandoned")
         assert lb.stop() == 0
         app.paths.clear()
-        for host in ("127.0.0.1", "127.0.0.2"):
-            lb = spawn(Node, lb_port, *options, host=host)
+        for version, host in ((Node, "127.0.0.1"), (Version0140, "127.0.0.1"), (Node, "127.0.0.2")):
+            lb = spawn(version, lb_port, *options, host=host)
             wait_until(lambda lb=lb: json.loads(lb.ask("status --json")[0])["round"] > 5)
             assert (lb.stop(), app.paths) == (0, [])

@@ -133,7 +133,7 @@ class HealthChecker:
             return
         starting = {name: reason for name, reason in self._unproven.items() if name not in self._presumed}
         self._on_starting(starting)
-        self._save_starting(frozenset(starting if self._was_in_service else ()))
+        self._save_starting(frozenset(starting))
         if not self._unproven:
             self._marker.set()
 

@@ -7,7 +7,7 @@ from time import time
 import pytest
 
 from gossip.core.snapshot import CheckState
-from gossip.server.snapshot_store import SnapshotStore
+from gossip.server.check_state_files import SUFFIXES
 from tests.support.peers import ON_LOOPBACK, free_addresses
 
 pytestmark = ON_LOOPBACK
@@ -36,7 +36,7 @@ def test_the_state_survives_a_move_and_a_crash_just_after_the_import(start, tmp_
     for _ in range(2):
         node = start(address._replace(host=host), name="lb", data_dir=str(tmp_path))
         node.vanish()
-        assert (node.daemon.check_state, list_suffixes(tmp_path)) == (STATE, [".json", ".lock"])
+        assert node.daemon.check_state == STATE
 
 
 def test_a_clone_sets_the_files_aside(start, tmp_path, address):
@@ -54,11 +54,14 @@ def test_a_damaged_file_counts_as_empty(start, tmp_path, address, damaged, intac
     assert node.daemon.check_state == CheckState(**{intact: getattr(STATE, intact)})
 
 
-def test_the_files_stay_until_their_contents_are_saved(start, tmp_path, address, monkeypatch):
-    def fail(*_):
-        raise OSError("disk full")
-
-    monkeypatch.setattr(SnapshotStore, "save", fail)
+def test_the_files_are_read_once_and_stay_while_a_rollback_needs_them(start, tmp_path, address):
     node = start(address, name="lb", data_dir=str(tmp_path))
-    assert node.daemon.check_state == STATE
-    assert list_suffixes(tmp_path) == [".abandoned", ".json", ".lock", ".starting"]
+    for state, kept in (
+        (CheckState(abandoned=STATE.abandoned), [".abandoned", ".starting"]),
+        (CheckState(), []),
+    ):
+        node.daemon.set_check_state(state)
+        node.shut_down()
+        node = start(address, name="lb", data_dir=str(tmp_path))
+        assert node.daemon.check_state == state
+        assert [each for each in list_suffixes(tmp_path) if each in SUFFIXES] == kept
