@@ -189,7 +189,8 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
             [] if sources.is_default else [Path(expand_path(file)).absolute() for file in sources.files]
         )
         settings, running, stopped = _find_node(parser, args.socket, planned, options)
-        if running is None:  # the pipe that a running node has read may have no writer any more
+        # The pipe that a running node has read has no writer any more, unless the options provide one.
+        if running is None or _names_tls_file(options, settings):
             stack.enter_context(awaiting_pipes())
         findings = [each.finding for each in stopped]
         if stopped and running is None and not options:  # the default settings say nothing about that node
@@ -205,6 +206,11 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
     else:
         print_lines(_format_report(own, running, findings))
     return int(any(finding.severity == "fail" for finding in findings))
+
+
+def _names_tls_file(options: Sequence[str], settings: Settings) -> bool:
+    paths = filter(None, (*settings.tls.secret, settings.tls.cert, settings.tls.key))
+    return any(option.endswith(path) for path in paths for option in options)
 
 
 def _find_node(

@@ -12,7 +12,7 @@ from gossip.common.util.disk import HUNG_S
 from gossip.server.net.server import open_datagram_socket
 from tests.support import launch
 from tests.support.polling import wait_until
-from tests.support.processes import GOSSIPD, HOST, Node, copy_program, free_ports
+from tests.support.processes import GOSSIPD, HOST, Node, Process, copy_program, free_ports
 
 PROGRAM = (sys.executable, "gossipd.py")
 WITH_CREDENTIAL = 'notify.urls = ["http://127.0.0.1:9/services/B0123KEY4567"]'
@@ -133,8 +133,13 @@ def test_doctor_checks_the_files_of_a_directory(spawn, tmp_path, monkeypatch):
     assert "a restart may fail" in examine()
 
 
-def test_a_secret_may_come_from_a_slow_pipe(clone):
-    doctor = f'"$@" doctor --config /dev/null --listen {HOST}:{free_ports(1)[0]}'
-    script = f'{doctor} --secret <(sleep {HUNG_S + 5}; "$@" secret)'
-    done = launch.run(["bash", "-c", script, "bash", *PROGRAM], cwd=clone)
-    assert done.returncode == 0, done.stdout
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_secret_may_come_from_a_slow_pipe(spawn, tmp_path, is_running):
+    (port,) = free_ports(1)
+    (tmp_path / "secret").write_text(launch.run([*GOSSIPD, "secret"]).stdout)
+    if is_running:
+        node = spawn(Node, port, prefix=["bash", "-c", 'exec "$@" --secret <(cat secret)', "bash"])
+        node.wait_event("control_opened")
+    slowly = ["bash", "-c", f'exec "$@" --secret <(sleep {HUNG_S + 5}; cat secret)', "bash"]
+    doctor = spawn(Process, "doctor", "--config", "/dev/null", "--listen", f"{HOST}:{port}", prefix=slowly)
+    assert doctor.wait_exit() == 0, doctor.stdout
