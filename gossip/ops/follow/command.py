@@ -403,7 +403,7 @@ class Follower:
             is_written = self._write(view)
         except FollowError as problem:
             self._marker.set_problem(Stage.WRITE, problem.summary)
-            if isinstance(problem, RejectedError) and not problem.has_stayed:
+            if isinstance(problem, RejectedError) and not problem.is_unproven:
                 self._marker.set_command_owed(was_owed)
             raise
         self._marker.set_problem(Stage.WRITE, "")

@@ -24,9 +24,13 @@ RETRY_BACKOFF_S = 1.0, 30.0  # the first and the longest pause
 
 
 class ExecError(FollowError):
-    """A command failed. The `summary` is its outcome, such as "exited with status 1"."""
+    """A command failed. The `summary` is its outcome, such as "exited with status 1".
 
-    def __init__(self, command: Sequence[str], outcome: str) -> None:
+    `has_exited` is False if the command could not start, or was killed.
+    """
+
+    def __init__(self, command: Sequence[str], outcome: str, *, has_exited: bool = False) -> None:
+        self.has_exited = has_exited
         super().__init__(f"{printable(shlex.join(command), 200)} {outcome}", summary=outcome)
 
 
@@ -101,4 +105,4 @@ def run_command(command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -
             with suppress(subprocess.TimeoutExpired):
                 process.wait(KILL_WAIT_S)
     if status:
-        raise ExecError(command, f"exited with status {status}")
+        raise ExecError(command, f"exited with status {status}", has_exited=True)

@@ -7,8 +7,8 @@ follows in base64. As in the marker, each line is a comment, because Apache may 
 The next `follow` rolls back only if the digest matches, so it keeps a repair that was made by hand.
 
 A configuration may be valid only with several generated files, so that none of them could ever be the first.
-Therefore a first version stays if the command fails without it too. The undo log then marks the file as
-*unproven*, and its successors count as first versions until the command has succeeded.
+Therefore a first version stays if the command fails without it too. The undo log then consists of the line
+`unproven DIGEST`. Such a version is validated again until it passes, or turns out to be the only fault.
 """
 
 from __future__ import annotations
@@ -31,14 +31,15 @@ from gossip.ops.follow.output_file import sync_directory, write_file, write_priv
 _EXISTED = b"existed"
 _ABSENT = b"absent"
 _UNPROVEN = b"unproven"
-_KEPT_PREVIOUS = "keeps its previous content"
+# While one file is tested for being at fault, it is absent, and the validation of all others fails.
+_REVIEW_S = 60.0
 _STAYS = "stays, because the validation fails without it too"
 
 
 class RejectedError(FollowError):
-    """The `--validate` command failed. `has_stayed` tells whether the rejected version is in the file."""
+    """The `--validate` command failed. `is_unproven` tells whether the file now has an unproven version."""
 
-    has_stayed = False
+    is_unproven = False
 
 
 class _UndoLog(NamedTuple):
@@ -56,12 +57,12 @@ class Validator:
         self._rejected: tuple[bytes, RejectedError] | None = None
         self._pause_s = 0.0
         self._retry_at = 0.0
+        self._review_at = 0.0
 
     @property
     def is_unproven(self) -> bool:
         """Whether the file has a version that stayed although the command failed. Raises OSError."""
-        undo = _read_undo_log(self._output)
-        return undo is not None and undo.state == _UNPROVEN and _has_digest(self._output, undo.digest)
+        return _is_unproven(self._output)
 
     def require_due(self, data: bytes) -> None:
         """Raise RejectedError again if `data` was rejected, and its back-off is not over.
@@ -74,7 +75,7 @@ class Validator:
 
     def write(self, data: bytes, previous: bytes | None) -> None:
         """Replace the content `previous` (None: no file) with `data`. Raises RejectedError or OSError."""
-        is_first = previous is None or self.is_unproven
+        was_unproven = self.is_unproven
         try:
             if data == previous:
                 run_command(self._words)
@@ -82,11 +83,15 @@ class Validator:
             else:
                 self._try_version(data, previous)
         except ExecError as problem:
-            outcome = self._settle_first_version(data, previous) if is_first else _KEPT_PREVIOUS
+            outcome = "was not created" if previous is None else "keeps its previous content"
+            if previous is None and problem.has_exited:
+                outcome = _STAYS if self._keep_unless_at_fault(data) else outcome
+            elif previous is not None and was_unproven:
+                outcome = self._review_unproven(previous, problem, has_failed=data == previous)
             error = RejectedError(
                 f"--validate: {problem}; {self._output} {outcome}", summary=f"--validate {problem.summary}"
             )
-            error.has_stayed = outcome == _STAYS
+            error.is_unproven = self.is_unproven
             self._rejected = data, error
             self._pause_s = next_backoff_s(self._pause_s, *RETRY_BACKOFF_S)
             self._retry_at = monotonic() + self._pause_s
@@ -94,20 +99,41 @@ class Validator:
         self._rejected = None
         self._pause_s = 0.0
 
-    def _settle_first_version(self, data: bytes, previous: bytes | None) -> str:
-        """Keep the rejected `data`, unless the command accepts `previous` or no file. Say what happened."""
-        if previous not in (None, data) and self._passes():
-            return _KEPT_PREVIOUS
+    def _review_unproven(self, content: bytes, problem: ExecError, *, has_failed: bool) -> str:
+        """Say what becomes of the file's unproven `content`, after `problem` with it or with a successor."""
+        _mark_unproven(self._output, content)
+        if problem.has_exited and monotonic() >= self._review_at:
+            if not has_failed and self._passes():
+                _remove_undo_log(self._output)
+                return "keeps its previous content"
+            if not self._keep_unless_at_fault(content):
+                return "was removed"
+        return _STAYS if has_failed else "keeps its first version, which fails too; delete it to start afresh"
+
+    def _keep_unless_at_fault(self, content: bytes) -> bool:
+        """Remove the file, and return whether `content` was put there again, because that did not help.
+
+        A command that names the file, such as `ssh -G -F FILE`, always fails without it. So an empty one is
+        tried too.
+        """
         _restore(self._output, None)
-        if self._passes():
-            return "was not created" if previous is None else "was removed"
-        _write_undo_log(self._output, _UndoLog(_digest(data), _UNPROVEN, b""))
-        write_file(self._output, data)
-        return _STAYS
+        is_at_fault = self._passes() or self._passes_when_empty()
+        self._review_at = monotonic() + _REVIEW_S
+        if not is_at_fault:
+            _mark_unproven(self._output, content)
+            write_file(self._output, content)
+        return not is_at_fault
 
     def _passes(self) -> bool:
         with suppress(ExecError):
             run_command(self._words)
+            return True
+        return False
+
+    def _passes_when_empty(self) -> bool:
+        with suppress(ExecError):
+            self._try_version(b"", None)
+            _restore(self._output, None)
             return True
         return False
 
@@ -126,12 +152,10 @@ class Validator:
 def roll_back_unvalidated(output: Path) -> bool:
     """Undo a write whose validation or rollback did not finish. Return whether it did. Raises OSError."""
     undo = _read_undo_log(output)
-    if undo is None:
+    if undo is None or _is_unproven(output):
         return False
     if not _has_digest(output, undo.digest):
         _remove_undo_log(output)
-        return False
-    if undo.state == _UNPROVEN:
         return False
     _restore(output, undo.previous if undo.state == _EXISTED else None)
     return True
@@ -150,6 +174,16 @@ def _write_undo_log(output: Path, undo: _UndoLog) -> None:
     lines = (b"%s %s\n%s" % (undo.digest, undo.state, encodebytes(undo.previous))).splitlines(keepends=True)
     with suppress(OSError):  # a file that is overwritten in place may be in a read-only directory
         write_private_file(_locate_undo_log(output), b"".join(b"# " + line for line in lines))
+
+
+def _mark_unproven(output: Path, content: bytes) -> None:
+    """The word takes the place of the digest, so that version 0.14.0 sees a mismatch, and keeps the file."""
+    _write_undo_log(output, _UndoLog(_UNPROVEN, _digest(content), b""))
+
+
+def _is_unproven(output: Path) -> bool:
+    undo = _read_undo_log(output)
+    return undo is not None and undo.digest == _UNPROVEN and _has_digest(output, undo.state)
 
 
 def _has_digest(output: Path, digest: bytes) -> bool:

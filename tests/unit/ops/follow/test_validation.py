@@ -76,10 +76,15 @@ def test_an_unproven_version_is_reported_without_a_command_too(tmp_path, clock):
         clock[0] += 60
 
 
-def test_two_bad_first_versions_can_be_repaired_after_a_restart(tmp_path):
+def test_two_bad_first_versions_must_be_deleted(tmp_path, capsys):
     for bench in start_pair(tmp_path):
         bench.template.write_text("typo")
         assert bench.show(look(TWO)) == ["typo"]
+    first, second = start_pair(tmp_path)
+    assert first.show(look(TWO)) == ["typo"]
+    assert "delete it to start afresh" in capsys.readouterr().err
+    first.path.unlink()
+    second.path.unlink()
     first, second = start_pair(tmp_path)
     assert [first.show(look(TWO)), second.show(look(TWO))] == 2 * [["5001,5002"]]
     assert second.count() == 1
@@ -91,17 +96,30 @@ def test_a_bad_first_version_goes_once_it_is_the_only_fault(tmp_path, clock):
     bench.template.write_text("typo")
     assert bench.show(look(TWO)) == ["typo"]
     (tmp_path / "other").unlink()
-    clock[0] += 1
+    clock[0] += 59  # a frequent removal would disturb the validation of other files
+    assert bench.show(look(TWO)) == ["typo"]
+    clock[0] += 2
     assert (bench.show(look(TWO)), bench.count()) == (["-"], 0)
 
 
-def test_a_bad_version_does_not_replace_a_good_one_that_was_never_validated(tmp_path):
+def test_a_bad_first_version_goes_although_the_command_needs_the_file(tmp_path):
+    bench = Bench(tmp_path, "--validate", f"sh -c 'cd {tmp_path}; test -e out && ! grep -q typo out'")
+    bench.template.write_text("typo")
+    assert (bench.show(look(TWO)), list_hidden(tmp_path)) == (["-"], [".out.pending"])
+
+
+@pytest.mark.parametrize("waits_s", [0, 60])
+@pytest.mark.parametrize("is_other_missing", [False, True])
+def test_a_bad_version_does_not_replace_a_good_unproven_one(tmp_path, clock, is_other_missing, waits_s):
     first, second = start_pair(tmp_path)
     first.show(look(TWO))
-    second.show(look(TWO))
+    if not is_other_missing:
+        second.show(look(TWO))
+    clock[0] += waits_s
     good = first.template.read_text()
     first.template.write_text("typo")
     assert (first.show(look(TWO)), first.count()) == (["5001,5002"], 0)
+    second.show(look(TWO))
     first.template.write_text(good)
     assert (first.show(look(TWO)), first.count()) == (["5001,5002"], 1)
 
