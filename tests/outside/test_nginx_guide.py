@@ -184,11 +184,11 @@ def test_the_guide_works_as_shown_and_no_request_fails(site: ContainerSite) -> N
 
 
 @contextmanager
-def one_alert(site: ContainerSite, event: str, text: str) -> Iterator[None]:
-    """Require that the block causes one alert, which contains `text`, within a minute."""
+def one_alert(site: ContainerSite, event: str, text: str, within_s: float = 60) -> Iterator[None]:
+    """Require that the block causes one alert in time, which contains `text`."""
     before = len(read_alerts(site))
     yield
-    wait_until(lambda: read_alerts(site)[before:], f"an alert with {text!r}", 60)
+    wait_until(lambda: read_alerts(site)[before:], f"an alert with {text!r}", within_s)
     (alert,) = read_alerts(site)[before:]
     assert alert["event"] == event and text in alert["text"], alert
 
@@ -206,12 +206,13 @@ def test_a_broken_follow_is_harmless_and_causes_one_alert(site: ContainerSite) -
     balancer.cut_power()
     balancer.switch_on()
     wait_until(lambda: UPSTREAM in balancer.run("journalctl -b -u gossipd-follow"), "the first update")
-    assert "inactive" not in balancer.run("journalctl -b -u gossipd")
+    assert "member_ill" not in balancer.run("journalctl -b -u gossipd")
 
     drop_in = "/run/systemd/system/nginx.service.d"
     break_reload = f"mkdir {drop_in}; printf '[Service]\\nExecReload=\\nExecReload=false' >{drop_in}/a.conf"
     faults = {
-        "inactive": ("systemctl stop gossipd-follow", "systemctl start gossipd-follow"),
+        "has stopped reporting": ("systemctl stop gossipd-follow", "systemctl start gossipd-follow"),
+        "or hangs": ("systemctl kill -s STOP gossipd-follow", "systemctl kill -s CONT gossipd-follow"),
         "is undefined": ("echo '{{ typo }}' >>shop.j2", "cp good.j2 shop.j2"),
         "--validate exited": ("sed -i 's/server /sever /' shop.j2", "cp good.j2 shop.j2"),
         "--exec exited": (
@@ -229,7 +230,7 @@ def test_a_broken_follow_is_harmless_and_causes_one_alert(site: ContainerSite) -
                 balancer.run(repair)
                 wait_until(lambda: "fails" not in balancer.run("gossipd checks", None), "the repair")
             # Under the same name, the next fault would count as flapping, and its recovery take minutes.
-            balancer.run(f"sed -i 's/checks.upstream/&x/' {SETTINGS}; systemctl reload gossipd")
+            balancer.run(f"sed -i 's/^upstream/&x/' {SETTINGS}; systemctl reload gossipd")
     assert {answer.split()[0] for answer in answers} == {"200"}, answers
     assert [alert["event"] for alert in read_alerts(site)] == ["test", *["lost", "back"] * len(faults)]
 
@@ -298,3 +299,81 @@ def test_the_site_survives_a_mistyped_setting_and_a_firewall(site: ContainerSite
     with no_failed_request(balancer):
         subprocess.run([*nft, "delete table inet firewall"], check=True)
         wait_for_service(site, "3 of 3 healthy")
+
+
+def test_the_balancer_reports_what_it_knows(site: ContainerSite) -> None:
+    balancer, *webs = site
+    set_up(site)
+
+    def run_on_webs(line: str, status: int = 0) -> None:
+        for web in webs:
+            web.run(line, status)
+
+    with one_alert(
+        site, "lost", "lb-1: the fallback check of service shop fails on healthy instances (HTTP 400)"
+    ):
+        run_on_webs("touch /srv/public-name-only")
+        assert "#name=HOST" in balancer.run("gossipd doctor", 1)
+    with one_alert(site, "back", "lb-1: the fallback check of service shop no longer fails"):
+        balancer.run(f"sed -i 's,}}/health,&#name=shop,' {SETTINGS}; systemctl reload gossipd")
+
+    with one_alert(site, "lost", "lb-1: service shop depends on its fallback check", 90):
+        run_on_webs(f"cp {SETTINGS} good.toml; printf '[helth]\\nevery_s = 5\\n' >>{SETTINGS}")
+        run_on_webs("systemctl restart gossipd", 1)
+    with one_alert(site, "back", "lb-1: service shop no longer depends"):
+        run_on_webs(f"cp good.toml {SETTINGS}; systemctl start gossipd")
+
+    drop_in = "/run/systemd/system/gossipd.service.d"
+    run_on_webs(
+        f"mkdir {drop_in}; printf '[Service]\\nRestart=no' >{drop_in}/a.conf; systemctl daemon-reload"
+    )
+    with one_alert(site, "lost", "The hosts are still up"):
+        run_on_webs("systemctl kill -s KILL gossipd")
+    with one_alert(site, "lost", "lb-1: service shop has no healthy instance"):
+        run_on_webs("systemctl stop shop")
+    with one_alert(site, "back", "lb-1: service shop no longer lacks a healthy instance"):
+        run_on_webs("systemctl start shop")
+
+
+def let_rounds_pass(host: ContainerHost, count: int) -> None:
+    """Wait while a node completes `count` gossip rounds of three seconds."""
+
+    def read_round() -> int:
+        return json.loads(host.run("gossipd status --brief --json", None))["round"]
+
+    last = read_round() + count
+    wait_until(lambda: read_round() >= last, f"{count} rounds", 60 + 3 * count)
+
+
+def test_ordinary_work_causes_no_alert(site: ContainerSite) -> None:
+    balancer, *webs = site
+    set_up(site)
+    site.run_as_operator("gossipd install --secret cluster.secret --machines machines --tag release=2")
+    balancer.run("systemctl restart gossipd gossipd-follow")
+    wait_for_upstream(balancer, *webs)
+
+    webs[0].run("systemctl stop gossipd shop")
+    webs[0].cut_power()
+    let_rounds_pass(balancer, 10)
+    webs[0].switch_on()
+    wait_for_upstream(balancer, *webs)
+
+    site.run_as_operator(f"gossipd roll role=web --at root@{balancer.ip} -- systemctl restart shop")
+    for web in webs:
+        web.run("gossipd drain")
+    let_rounds_pass(balancer, 10)
+    webs[0].run("gossipd undrain")
+    slow_deploy = "sh -c 'systemctl stop shop; sleep 30; systemctl start shop'"
+    site.run_as_operator(f"gossipd roll web-1 --at root@{balancer.ip} -- {slow_deploy}")
+    for web in webs[1:]:
+        web.run("gossipd undrain")
+
+    for host in site:
+        host.cut_power()
+    balancer.switch_on()
+    let_rounds_pass(balancer, 18)
+    for web in webs:
+        web.switch_on()
+    wait_for_upstream(balancer, *webs)
+    let_rounds_pass(balancer, 10)
+    assert [alert["event"] for alert in read_alerts(site)] == ["test"], read_alerts(site)

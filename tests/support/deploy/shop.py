@@ -17,7 +17,8 @@ RELEASE = open("/srv/release").read().strip()
 class Shop(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         time.sleep(0.1)  # so a restart would meet open requests
-        self.send_response(500 if RELEASE == "broken" else 200)
+        is_refused = os.path.exists("/srv/public-name-only") and self.headers["Host"].startswith("10.")
+        self.send_response(500 if RELEASE == "broken" else 400 if is_refused else 200)
         self.end_headers()
         self.wfile.write(f"{os.uname().nodename} {RELEASE}".encode())
 
