@@ -23,6 +23,7 @@ from gossip.core.user_messages import MAX_ANSWER_BYTES, describe_size_error
 from gossip.core.wire.address import Address, is_in_networks
 from gossip.features.systemd import SystemdNotifier, pop_service_manager
 from gossip.process.banner import join_command
+from gossip.server.api import Problem
 from gossip.server.control.protocol import QueryReply
 from gossip.server.control.server import ControlServer
 from gossip.server.daemon import Daemon
@@ -368,6 +369,10 @@ def open_problem_announcer(daemon: Daemon, settings: Settings) -> None:
             announcer.close()
         announcer = None
 
+    def handle_round(problems: Sequence[Problem]) -> None:
+        if announcer is not None:
+            announcer.handle_round(problems)
+
     def apply_settings(changed: Settings) -> None:
         nonlocal announcer
         if not changed.notify.problems:
@@ -380,7 +385,7 @@ def open_problem_announcer(daemon: Daemon, settings: Settings) -> None:
             announcer = ProblemAnnouncer(daemon)
 
     apply_settings(settings)
-    daemon.register(Feature(on_settings=apply_settings, close=close))
+    daemon.register(Feature(on_settings=apply_settings, on_round=handle_round, close=close))
 
 
 def _open_notifier(daemon: Daemon) -> Callable[[Settings], None]:

@@ -189,10 +189,13 @@ class Daemon:
             self._settings,
             emit=self.emit,
             schedule_save=self.schedule_save,
-            on_round=self._problems.list_own,  # notes when each problem began
+            on_round=self._handle_round,
             on_refusal=self.readiness.record_refusal,
             answer_query=self._answer_query,
         )
+
+    def _handle_round(self) -> None:
+        self.features.on_round(self._problems.list_own())  # the listing also notes when each problem began
 
     @property
     def _node(self) -> AdversarialNode:

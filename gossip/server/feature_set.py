@@ -37,6 +37,7 @@ class Feature(Struct, frozen=True, kw_only=True):
     answer_query: maps a query's sender, name and text to the answer. May block, and raises QueryError to
         refuse. Returning None passes the query to the feature that was registered before this one.
     problems: returns the feature's current problems. Called every round, and must not block.
+    on_round: receives the node's own problems after each gossip round. Must not block.
     close: releases the feature's resources after the node has shut down, in reverse order of registration.
     """
 
@@ -46,6 +47,7 @@ class Feature(Struct, frozen=True, kw_only=True):
     on_reload: Participant | None = None
     answer_query: Callable[[Address, str, str], bytes | None] | None = None
     problems: Callable[[], Iterable[Problem]] | None = None
+    on_round: Callable[[Sequence[Problem]], None] | None = None
     close: Callable[[], object] | None = None
 
 
@@ -110,6 +112,12 @@ class FeatureSet:
         for feature in self._features:
             if feature.problems is not None:
                 yield from feature.problems()
+
+    def on_round(self, problems: Sequence[Problem]) -> None:
+        """Pass the node's own problems to the features."""
+        for feature in self._features:
+            if feature.on_round is not None:
+                feature.on_round(problems)
 
     def close(self) -> None:
         """Close all features, newest first, even if one of them raises."""

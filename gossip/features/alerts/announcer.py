@@ -9,17 +9,20 @@ to find them again. Otherwise a restart would cause a recovery alert, and the sa
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from math import inf
 from time import monotonic, time
 from typing import Final, NamedTuple, Protocol
 
 import gevent
+from gevent.event import Event as Flag
 
 from gossip.core.snapshot import CheckState
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.features.alerts.own_troubles import TroubledNode, TroubleFinder
+from gossip.server.api import Problem
 
-_POLL_S: Final = 3.0
+_POLL_S: Final = 30.0  # for a certificate's expiry, and in case rounds are long or have stalled
 _REDISCOVERY_S: Final = 45.0  # discovery waits for up to 30 s, and a silent collector takes 10 s to fail
 
 
@@ -52,7 +55,13 @@ class ProblemAnnouncer:
         }
         if self._sightings:
             node.announce_problems(node.check_state.problems)
+        self._needs_poll = Flag()
         self._greenlet = gevent.spawn(self._run)
+
+    def handle_round(self, problems: Sequence[Problem]) -> None:
+        """Look closer if anything may be wrong. A poll in every round cost an idle node 14 % more CPU."""
+        if self._sightings or self._finder.may_find_troubles(problems):
+            self._needs_poll.set()
 
     def close(self) -> None:
         """Stop watching. The node keeps announcing what it has announced."""
@@ -60,7 +69,11 @@ class ProblemAnnouncer:
 
     def _run(self) -> None:
         wait_s = _POLL_S
-        while not self._node.stopping.wait(wait_s):
+        while True:
+            self._needs_poll.wait(wait_s)
+            self._needs_poll.clear()
+            if self._node.stopping.is_set():
+                return
             wait_s = self.poll()
 
     def poll(self) -> float:

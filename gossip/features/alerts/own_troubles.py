@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from time import gmtime, strftime, time
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from gossip.common.presentation.outage_text import abbreviate_names
 from gossip.core.views.selection import Service
 from gossip.core.wire.problem_names import AnnouncedKind, name_problem
-from gossip.server.api import RunningNode
-from gossip.server.directory import Index
+from gossip.server.api import Problem, RunningNode
+from gossip.server.directory import Directory, Index
 
 if TYPE_CHECKING:
     from gossip.common.presentation.service_report import ServiceReport
@@ -61,8 +61,17 @@ class TroubleFinder:
     def __init__(self, node: TroubledNode) -> None:
         self._node = node
         self._has_served: set[str] = set()  # the services that have had a healthy instance
+        self._directory: Directory | None = None  # only a node with services builds one
         self._services_revision: object = None
         self._of_services: list[Trouble] = []
+
+    def may_find_troubles(self, problems: Sequence[Problem]) -> bool:
+        """Return whether the node's own `problems`, or a change of a host, call for a search."""
+        if any(each.kind in _AFTER_S for each in problems):
+            return True
+        if self._directory is None:
+            return bool(self._node.config.current.services)
+        return self._services_revision != (self._directory.revision, self._directory.policy)
 
     def find_troubles(self) -> list[Trouble]:
         """Return the current troubles. May yield to other greenlets."""
@@ -91,9 +100,9 @@ class TroubleFinder:
             yield Trouble(name_problem("certificate_expiring"), why, _AFTER_S["certificate_expiring"])
 
     def _find_in_services(self) -> list[Trouble]:
-        if not self._node.config.current.services:
+        if self._directory is None and not self._node.config.current.services:
             return []
-        directory = self._node.directory
+        directory = self._directory = self._node.directory
         revision = directory.revision, directory.policy
         if revision != self._services_revision:
             self._services_revision = revision

@@ -94,10 +94,8 @@ class IncidentRecorder:
                     if host in dead:
                         incidents.record_leave(host, now)
                     if successor := find_successor(row, lambda each: self._node.explain(each).row):
-                        undecided = (
-                            _read_checks(successor, successor).silence().undecided
-                        )  # it has its own incidents
-                        incidents.update_checks(host, now, (), undecided)
+                        checks = _read_checks(successor, successor).silence()  # it has its own incidents
+                        incidents.update_checks(host, now, (), checks.undecided)
 
     def _update(self, update: Callable[[IncidentTracker], None]) -> None:
         for incidents in self._list_trackers():
@@ -234,9 +232,8 @@ def _read_checks(source: _HealthSource, row: MemberView | None) -> _CheckStates:
         starting = {*source.starting}
     if source.more_failing:
         failing[member_text.UNNAMED_CHECK] = source.more_failing
-    checks = _CheckStates(
-        failing | problems, None if "" in starting else starting
-    )  # "" stands for omitted names
+    undecided = None if "" in starting else starting  # "" stands for omitted names
+    checks = _CheckStates(failing | problems, undecided)
     return checks if source.drained is None else checks.silence()
 
 

@@ -211,3 +211,22 @@ def test_the_setting_ends_an_announcement_which_changes_no_answer(site):
     assert site.lb.daemon.member(site.lb.address).problems
     configure(site.lb, "notify.problems=false")
     assert not site.lb.daemon.member(site.lb.address).problems
+
+
+def test_a_round_notices_a_problem_and_an_empty_service(site, monkeypatch):
+    monkeypatch.setattr(announcer, "monotonic", lambda: 1000 * time.monotonic())
+    monkeypatch.setattr(announcer, "_POLL_S", 1e9)
+    web = site.start_web()
+    configure(site.lb, "notify.problems=true")
+    open_problem_announcer(site.lb.daemon, site.lb.daemon.config.current)
+
+    def wait_for(*names):
+        wait_until(lambda: [each.name for each in site.lb.daemon.check_state.problems] == [*names])
+
+    site.problems = [own_problems.describe_internal_error(None, "crashed")]
+    wait_for("gossipd:internal_error")
+    site.problems = []
+    wait_for()
+    web.daemon.set_check_result("shop", "HTTP 500")
+    wait_for(f"gossipd:{EMPTY}")
+    site.lb.daemon.features.close()
