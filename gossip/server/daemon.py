@@ -526,6 +526,12 @@ class Daemon:
         return self._snapshot_writer is not None and self._snapshot_writer.is_overdue
 
     @property
+    def has_never_saved(self) -> bool:
+        """Whether the disk has refused every save since the start. One that is merely slow has not."""
+        writer = self._snapshot_writer
+        return writer is not None and bool(writer.last_error) and not (writer.has_saved or writer.is_overdue)
+
+    @property
     def save_error(self) -> str:
         return "" if self._snapshot_writer is None else self._snapshot_writer.last_error
 

@@ -183,6 +183,7 @@ class SnapshotWriter:
         self._pool = ThreadPool(1)  # in the hub's pool, stuck name lookups would look like a hung disk
         self.is_overdue = False  # `last_error` is about a save that has not ended
         self.last_error = ""
+        self.has_saved = False
         self._failures = CauseLog[daemon_events.SnapshotFailed](log.emit)
 
     def schedule_save(self) -> None:
@@ -270,6 +271,7 @@ class SnapshotWriter:
         previous_error = self.last_error
         self.is_overdue = isinstance(error, DiskHungError)
         self.last_error = "" if error is None else f"{path}: {describe_error(error)}"
+        self.has_saved = self.has_saved or error is None
         if error is not None:
             self._failures.report(daemon_events.SnapshotFailed(path, describe_error(error)))
         elif previous_error:

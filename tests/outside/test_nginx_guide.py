@@ -331,7 +331,7 @@ def test_the_balancer_reports_what_it_knows(site: ContainerSite) -> None:
         run_on_webs("systemctl kill -s KILL gossipd")
     with one_alert(site, "lost", "lb-1: service shop has no healthy instance"):
         run_on_webs("systemctl stop shop")
-    with one_alert(site, "back", "lb-1: service shop no longer lacks a healthy instance"):
+    with one_alert(site, "back", "lb-1: service shop has a healthy instance again"):
         run_on_webs("systemctl start shop")
 
 
@@ -368,6 +368,8 @@ def test_ordinary_work_causes_no_alert(site: ContainerSite) -> None:
     for web in webs[1:]:
         web.run("gossipd undrain")
 
+    for host in (*webs, balancer):
+        host.run("systemctl stop gossipd")
     for host in site:
         host.cut_power()
     balancer.switch_on()

@@ -39,9 +39,8 @@ def format_outage(outage: Outage, escape: Escaper = printable, *, identify_host:
     With `identify_host`, the name of a single affected host is followed by its role and address.
     """
     if name := parse_problem_name(outage.check):
-        remedy = describe_problem(name).remedy
         since = member_text.format_time_with_age(outage.since, outage.wall)
-        return f"{format_announced_problem(outage, name, escape)}. It began at {since}. Fix: {remedy}."
+        return f"{format_announced_problem(outage, name, escape)}. It began at {since}."
     headline, details = describe_outage(outage, escape, identify_host=identify_host)
     if not details:
         return f"{headline}."
@@ -53,7 +52,12 @@ def format_outage(outage: Outage, escape: Escaper = printable, *, identify_host:
 def format_announced_problem(outage: Outage, name: ProblemName, escape: Escaper = printable) -> str:
     """Return "lb-1: service shop has no healthy instance (0 of 3 healthy)"."""
     text = f"{format_host_list(outage, escape)}: {describe_problem(name, escape).trouble}"
-    return f"{text} ({escape(outage.reason, MAX_REASON_CHARS)})" if outage.reason else text
+    if not outage.reason:
+        return text
+    is_common = all(
+        member_text.find_alert_reason(view, outage.check) == outage.reason for view in outage.hosts
+    )
+    return f"{text} ({'' if is_common else 'for example, '}{escape(outage.reason, MAX_REASON_CHARS)})"
 
 
 def describe_outage(

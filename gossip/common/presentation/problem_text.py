@@ -22,8 +22,8 @@ class ProblemText(NamedTuple):
 _TEMPLATES: Final[Mapping[AnnouncedKind, ProblemText]] = {
     "service_unhealthy": ProblemText(
         "service {} has no healthy instance",
-        "repair or start the instances, which `gossipd services` on that host lists",
-        "service {} no longer lacks a healthy instance",
+        "repair the instances or the connection to them; `gossipd services` on that host shows which",
+        "service {} has a healthy instance again",
     ),
     "service_fallback": ProblemText(
         "service {} depends on its fallback check",

@@ -14,10 +14,12 @@ from typing import Final, NamedTuple
 from gossip.common.config.receivers import ALERT_TEXT_MAX_BYTES
 from gossip.common.presentation import member_text, outage, outage_text
 from gossip.common.presentation.outage import HostProblem, Outage
+from gossip.common.presentation.problem_text import describe_problem
 from gossip.core.host import HostId, address_of
 from gossip.core.text import escape_invisible, format_count, printable
 from gossip.core.views.check_rules import list_unexcused_checks
 from gossip.core.views.models import MemberView, find_successor
+from gossip.core.wire.problem_names import parse_problem_name
 from gossip.features.alerts.incidents import Incident
 from gossip.features.alerts.scheduler import PendingAlert
 
@@ -231,12 +233,17 @@ def _fit_sentences(
 def _describe_failures(outages: Sequence[Outage], hosts: Sequence[MemberView]) -> str:
     """Describe the outages, the roles of the affected hosts, and how many of `hosts` still fill them."""
     known: set[HostId] = set()
+    remedied: set[str] = set()  # the kinds of problems
 
     def describe(each: Outage) -> str:
         lost = {view.host_id for view in each.hosts}
         is_first_mention = not lost <= known
         known.update(lost)
-        return outage_text.format_outage(each, escape_for_chat, identify_host=is_first_mention)
+        sentence = outage_text.format_outage(each, escape_for_chat, identify_host=is_first_mention)
+        if (problem := parse_problem_name(each.check)) and problem.kind not in remedied:
+            remedied.add(problem.kind)
+            sentence += f" Fix: {describe_problem(problem).remedy}."
+        return sentence
 
     return _fit_sentences(
         outages,

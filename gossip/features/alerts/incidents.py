@@ -82,6 +82,7 @@ class Incident(Struct, eq=False):
         is_departure: The member did not die, but left gracefully and is overdue; see `recorder`.
         name: The host's name, or "" if it has none. None if an older version saved the incident.
         is_displaced: Another host has taken the address `member`.
+        is_merged: No failure alert has named this problem; `deliveries` began as a copy of another member's.
     """
 
     # The encoded names are part of the snapshot format.
@@ -105,6 +106,7 @@ class Incident(Struct, eq=False):
     is_departure: bool = field(default=False, name="is_departure")
     name: str | None = field(default=None, name="name")
     is_displaced: bool = field(default=False, name="is_displaced")
+    is_merged: bool = field(default=False, name="is_merged")
 
     @property
     def host(self) -> HostId:
@@ -418,21 +420,24 @@ class IncidentTracker:
         """Count a problem as reported if it had already begun when the same one of another member was.
 
         Fifty nodes find a dead collector at different times, because each must first have an event to send.
-        So they announce it over minutes, which no group wait covers. A problem that begins later is news.
+        So they announce it over minutes, which no group wait covers. A problem that begins later is news. So
+        is one that outlasts the recovery alert of the other member, or that alert would be a false all-clear.
         """
         by_name: dict[str, list[Incident]] = {}
         for each in self:
-            if each.is_active(now) and parse_problem_name(each.check):
+            if "back" not in each.deliveries and parse_problem_name(each.check):
                 by_name.setdefault(each.check, []).append(each)
         for same in by_name.values():
-            reported = [each for each in same if "lost" in each.deliveries]
-            if not reported:
+            named = [each for each in same if "lost" in each.deliveries and not each.is_merged]
+            active = [each for each in same if each.is_active(now)]
+            if named:
+                _merge_into_latest([each for each in named if each.is_active(now)], active)
                 continue
-            latest = max(reported, key=lambda each: each.deliveries["lost"].at)
-            until = max(latest.deliveries["lost"].at, *(each.began_at for each in reported)) + _SHARED_CAUSE_S
-            for each in same:
-                if not each.deliveries and each.began_at <= until:
-                    each.deliveries = latest.deliveries.copy()
+            for each in active:
+                if each.is_merged:
+                    each.is_merged = False
+                    each.deliveries = {}
+                    each.detected_at = now
 
     def is_other_failure(self, incident: Incident, sender: Address, sent_at: float) -> bool:
         """Return whether a failure alert with the fingerprint of `incident` had another cause.
@@ -510,3 +515,15 @@ class IncidentTracker:
             if now > keep_until:
                 del self._by_member[incident.host][incident.check]
         self._by_member = {member: checks for member, checks in self._by_member.items() if checks}
+
+
+def _merge_into_latest(named: Collection[Incident], active: Collection[Incident]) -> None:
+    """Give the latest alert about the `named` incidents to the `active` ones that began with that outage."""
+    if not named:
+        return
+    latest = max(named, key=lambda each: each.deliveries["lost"].at)
+    last_at = max(latest.deliveries["lost"].at, *(each.began_at for each in active if each.deliveries))
+    for each in active:
+        if not each.deliveries and each.began_at <= last_at + _SHARED_CAUSE_S:
+            each.deliveries = latest.deliveries.copy()
+            each.is_merged = True

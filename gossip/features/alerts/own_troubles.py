@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from math import inf
 from time import gmtime, strftime, time
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
@@ -28,6 +29,8 @@ _AFTER_S: Final[Mapping[AnnouncedKind, float]] = {
     "reload_refused": 600.0,  # whoever ran the reload has seen the error
 }
 _BOOT_S: Final = 180.0  # for a service that has had no healthy instance yet, as when a whole site boots
+_REHEARSAL_S: Final = 10.0
+_UNREPAIRED: Final = "unrepaired"
 _DAY_S: Final = 86_400
 
 
@@ -36,10 +39,14 @@ class TroubledNode(RunningNode, Protocol):
 
     @property
     def tls(self) -> TlsPolicy | None: ...
+    @property
+    def has_never_saved(self) -> bool: ...
 
 
 class Trouble(NamedTuple):
     """Something that is wrong now. Its problem is announced once it has lasted for `after_s`.
+
+    If that is inf, the trouble only keeps an announced problem from being withdrawn.
 
     Attributes:
         name: The problem's name, from `name_problem`.
@@ -81,6 +88,10 @@ class TroubleFinder:
         for problem in self._node.own_problems():
             name = name_problem(problem.kind, problem.subject)
             match problem.kind:
+                case "unsaved" if self._node.has_never_saved:
+                    # The snapshot could not say that this was announced before the restart, and a minute
+                    # without the announcement would cause a recovery alert.
+                    yield Trouble(name, problem.detail, 0.0)
                 case "fallback_broken" | "unsaved" | "internal_error" | "log_sink" as kind:
                     yield Trouble(name, problem.detail, _AFTER_S[kind])
                 case "log_loss":  # `status` forgets a loss after a minute, but the events stay lost
@@ -116,9 +127,15 @@ class TroubleFinder:
     def _judge_service(self, service: Service, report: ServiceReport) -> Iterator[Trouble]:
         if report.healthy:
             self._has_served.add(service.name)
-        elif not self._is_drained(service):
-            after_s = _AFTER_S["service_unhealthy"] if service.name in self._has_served else _BOOT_S
-            yield Trouble(name_problem("service_unhealthy", service.name), report.summary, after_s)
+        else:
+            # Neither a drain nor the loss of the last instance is a repair. The rehearsal of the fallback
+            # check needs a moment once an instance is back.
+            for kind in ("service_unhealthy", "service_fallback"):
+                yield Trouble(name_problem(kind, service.name), "", inf, _UNREPAIRED)
+            yield Trouble(name_problem("fallback_broken", service.name), "", inf, _UNREPAIRED, _REHEARSAL_S)
+            if not self._is_drained(service):
+                after_s = _AFTER_S["service_unhealthy"] if service.name in self._has_served else _BOOT_S
+                yield Trouble(name_problem("service_unhealthy", service.name), report.summary, after_s)
         # The death of a node has had its alert.
         left = {
             each.member: each.name for each in report.instances if each.is_fallback and each.health == "left"

@@ -20,7 +20,7 @@ from gossip.core.text import MAX_CAUSE_CHARS, printable
 # At boot, `follow` starts after nginx, and then waits up to 36 s for the node to join.
 FIRST_REPORT_S: Final = 45.0
 _OVERDUE_S: Final = 20.0
-_NO_REPORT: Final = "no follow has reported on this file; is one running with it as --output?"
+_NO_REPORT: Final = "no follow has reported that this file is its --output"
 
 
 class _Report(NamedTuple):

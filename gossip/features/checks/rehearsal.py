@@ -7,8 +7,6 @@ other address. The hosts' own checks pass all the same. A rehearsal changes no a
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from math import inf
-from time import monotonic
 from typing import TYPE_CHECKING, Final, Protocol
 
 import gevent
@@ -29,9 +27,9 @@ if TYPE_CHECKING:
     from gossip.common.presentation.service_report import InstanceReport
 
 _INTERVAL_S: Final = 600.0
-_RETRY_S: Final = 5.0  # after a failure
+_PARTIAL_FAILURE_S: Final = 30.0  # `services` shows a failure until the next attempt
+_RETRY_S: Final = 5.0  # while the check is broken
 _INSTANCES_MAX: Final = 3  # the check is broken if this many fail it
-_CONFIRM_S: Final = 15.0  # a check that has failed for this long stays broken while no instance is healthy
 
 
 class RehearsingNode(Protocol):
@@ -59,8 +57,6 @@ class Rehearsal:
         self._timeout_s = timeout_s
         self.failures: Sequence[FallbackFailure] = []
         self.problem: Problem | None = None
-        self._broken_since = inf
-        self._is_confirmed = False
         self._lock = Semaphore()
         self._needs_retry = Flag()
         self._greenlet = gevent.spawn(self._run)
@@ -72,7 +68,6 @@ class Rehearsal:
         """Try a changed check soon. Until then, a problem of the earlier one stays."""
         if url != self._url:
             self._url = url
-            self._is_confirmed = False
             self._needs_retry.set()
 
     def _run(self) -> None:
@@ -83,7 +78,7 @@ class Rehearsal:
             awaited = [self._needs_retry]  # which an attempt for `doctor` may set too
             if not self._drop_own(instances):
                 awaited.append(changed)
-            gevent.wait(awaited, _INTERVAL_S, count=1)
+            gevent.wait(awaited, _PARTIAL_FAILURE_S if self.failures else _INTERVAL_S, count=1)
             if self._needs_retry.is_set():
                 gevent.sleep(_RETRY_S)
 
@@ -92,25 +87,20 @@ class Rehearsal:
         with self._lock:
             self._needs_retry.clear()
             instances = self._choose_instances()
-            # Without instances, a new problem goes: the application may have died just before its own check.
-            if instances or not self._is_confirmed:
-                try:
-                    self._record(self._find_failures(instances), len(instances))
-                except SpawnResourceError as missing:  # a local problem, which says nothing about the check
-                    self._node.report_exhaustion(missing.resource)
-                    self._needs_retry.set()
+            try:
+                self._record(self._find_failures(instances), len(instances))
+            except SpawnResourceError as missing:  # a local problem, which says nothing about the check
+                self._node.report_exhaustion(missing.resource)
+                self._needs_retry.set()
             return instances
 
     def _record(self, failures: Sequence[FallbackFailure], chosen: int) -> None:
         self.failures = failures
         if failures and len(failures) == chosen:
             self.problem = describe_broken_fallback(self._service, self._url, failures[0].reason)
-            self._broken_since = min(self._broken_since, monotonic())
             self._needs_retry.set()
         else:
             self.problem = None
-            self._broken_since = inf
-        self._is_confirmed = monotonic() >= self._broken_since + _CONFIRM_S
 
     def _drop_own(self, instances: Sequence[InstanceReport]) -> list[InstanceReport]:
         return [each for each in instances if each.member != str(self._node.address)]

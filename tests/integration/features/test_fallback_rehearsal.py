@@ -94,15 +94,19 @@ def test_a_working_check_is_tried_again_after_a_change_and_after_the_interval(si
     wait_until(lambda: app.paths.count("/ready") > 2)
 
 
-@pytest.mark.parametrize(("confirm_s", "stays"), [(0, True), (3600, False)])
-def test_only_a_confirmed_problem_outlasts_the_healthy_instances(site, monkeypatch, confirm_s, stays):
-    monkeypatch.setattr(rehearsal, "_CONFIRM_S", confirm_s)
+def test_the_problem_goes_once_the_host_admits_that_its_application_fails(site):
     site.add(400)
     wait_until(site.list_problems)
     site.webs[0].daemon.set_check_result("shop", "HTTP 400")
-    wait_until(lambda: not site.count_healthy())
-    site.lb.daemon.rehearse_fallback_checks()
-    assert bool(site.list_problems()) == stays
+    wait_until(lambda: not site.list_problems())
+
+
+def test_the_failure_of_one_instance_is_not_shown_for_long(site, monkeypatch):
+    monkeypatch.setattr(rehearsal, "_PARTIAL_FAILURE_S", 0.02)
+    site.add(503, 200)
+    wait_until(lambda: site.list_failures() and not site.list_problems())
+    site.apps[0].status = 200
+    wait_until(lambda: not site.list_failures())
 
 
 def test_services_gives_the_reason_until_the_lost_node_returns(site, start, monkeypatch):

@@ -13,9 +13,10 @@ from gossip.process.wiring import open_checks, open_problem_announcer
 from gossip.server.feature_set import Feature
 from gossip.server.problems import own_problems
 from gossip.server.problems.cluster_state import report_services
+from gossip.server.snapshot_store import SnapshotStore
 from tests.support.application import Application
 from tests.support.peers import ON_LOOPBACK, free_addresses
-from tests.support.polling import wait_until
+from tests.support.polling import DEADLINE_S, wait_until
 from tests.support.services import configure, get, serving_http
 
 pytestmark = ON_LOOPBACK
@@ -99,6 +100,34 @@ def test_a_drained_service_is_silent_even_while_its_hosts_are_off(site, end, hea
     assert site.after(20) == [EMPTY]
 
 
+def test_no_problem_of_a_service_ends_before_it_has_a_healthy_instance(site):
+    web = site.start_web()
+    site.problems = [own_problems.describe_broken_fallback("shop", "tcp://{address}", "refused")]
+    assert site.after(20) == ["fallback_broken:shop"]
+    web.daemon.set_check_result("shop", "HTTP 500")
+    site.wait_for("web", "unhealthy")
+    site.problems = []
+    assert sorted(site.after(20)) == ["fallback_broken:shop", EMPTY]
+    web.daemon.drain("repair")
+    site.wait_for("web", "drained")
+    assert sorted(site.after(100)) == ["fallback_broken:shop", EMPTY]
+    web.daemon.set_check_result("shop", None)
+    web.daemon.drain(None)
+    site.wait_for("web", "healthy")
+    assert (site.after(1), site.after(10)) == (["fallback_broken:shop"], [])
+
+
+def test_a_disk_that_is_full_from_the_start_is_announced_at_once(site, monkeypatch):
+    def fail(*_):
+        raise OSError("full")
+
+    site.lb.shut_down()
+    monkeypatch.setattr(SnapshotStore, "save", fail)
+    site.start_balancer()
+    assert site.lb.daemon.save(DEADLINE_S)
+    assert site.after(0) == ["unsaved"]
+
+
 def test_a_drain_does_not_excuse_the_loss_of_another_host(site, monkeypatch):
     monkeypatch.setattr("gossip.core.views.selection.DEPARTED_S", 0.0)
     drained, lost = site.start_web("drained"), site.start_web("lost")
@@ -127,6 +156,9 @@ def test_each_host_that_left_may_use_the_fallback_check_for_a_minute(site, monke
             assert site.after(seconds) == []
         site.lb.daemon.retire(first.address)
         assert (site.after(54), site.after(1)) == ([], ["service_fallback:shop"])
+        for host in (crashed, second):
+            site.lb.daemon.retire(host.address)
+        assert sorted(site.after(20)) == ["service_fallback:shop", EMPTY]
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,7 @@ def test_each_problem_gets_its_own_alert_and_recovery(monkeypatch, size):
     assert list_subjects(site) == [
         "m1: service shop has no healthy instance",
         "m1: gossipd cannot save its state",
-        "m1: service shop no longer lacks a healthy instance",
+        "m1: service shop has a healthy instance again",
         "m1: gossipd can save its state again",
     ]
     assert re.search(r"\(broken\)\. It began at \d\d:\d\d UTC\. Fix: .* `gossipd services`", site.chat()[0])
@@ -75,6 +75,30 @@ def test_the_same_problem_is_news_if_it_begins_later_on_another_node(monkeypatch
     ]
 
 
+@pytest.mark.parametrize("size", [2, 5])
+def test_a_problem_that_outlasts_the_reported_one_gets_its_own_alert(monkeypatch, size):
+    site = AlertingCluster(monkeypatch, size)
+    for number in (1, 2):
+        announce(site, number, UNSAVED, since_s=60)
+        site.wait(20)
+    for number in (1, 2):
+        announce(site, number)
+        site.wait(120)
+    assert list_subjects(site) == [
+        f"m{number}: gossipd {what}"
+        for number in (1, 2)
+        for what in ("cannot save its state", "can save its state again")
+    ]
+
+
+def test_one_alert_gives_a_remedy_once(monkeypatch):
+    site = AlertingCluster(monkeypatch, 2)
+    announce(site, 1, UNSAVED, *(name_problem("service_unhealthy", name) for name in "abc"))
+    site.wait(20)
+    (text,) = site.chat()
+    assert (text.count("It began"), text.count("Fix:")) == (4, 2)
+
+
 def test_a_node_that_has_lost_all_its_peers_sends_the_alert(monkeypatch):
     site = AlertingCluster(monkeypatch, 4)
     site.kill(2, 3, 4)
@@ -108,7 +132,7 @@ def test_a_problem_that_a_real_check_displaces_has_not_recovered(monkeypatch):
     assert ["shop" in text for text in site.chat()] == [True, False, False]
     announce(site, 2)
     site.wait(40)
-    assert list_subjects(site)[3:] == ["m2: service shop no longer lacks a healthy instance"]
+    assert list_subjects(site)[3:] == ["m2: service shop has a healthy instance again"]
 
 
 def test_a_subject_cannot_become_a_mention_or_a_link(monkeypatch):
