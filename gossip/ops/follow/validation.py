@@ -16,7 +16,7 @@ from __future__ import annotations
 import os
 from base64 import decodebytes, encodebytes
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from hashlib import sha256
 from pathlib import Path
 from time import monotonic
@@ -26,7 +26,7 @@ from gossip.core.backoff import next_backoff_s
 from gossip.ops.follow import FollowError
 from gossip.ops.follow.exec_command import RETRY_BACKOFF_S, ExecError, run_command
 from gossip.ops.follow.marker import open_directly
-from gossip.ops.follow.output_file import sync_directory, write_file, write_private_file
+from gossip.ops.follow.output_file import lock_directory, sync_directory, write_file, write_private_file
 
 _EXISTED = b"existed"
 _ABSENT = b"absent"
@@ -76,6 +76,11 @@ class Validator:
     def write(self, data: bytes, previous: bytes | None) -> None:
         """Replace the content `previous` (None: no file) with `data`. Raises RejectedError or OSError."""
         was_unproven = self.is_unproven
+        # Two followers with bad first versions would each blame the other's, and both would stay.
+        with lock_directory(self._output.parent) if previous is None or was_unproven else nullcontext():
+            self._write(data, previous, was_unproven=was_unproven)
+
+    def _write(self, data: bytes, previous: bytes | None, *, was_unproven: bool) -> None:
         try:
             if data == previous:
                 run_command(self._words)

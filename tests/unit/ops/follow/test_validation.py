@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 
-from gossip.ops.follow import FollowError, validation
+from gossip.ops.follow import FollowError, output_file, validation
 from tests.support.follow_bench import THREE, TWO, Bench, look
 
 
@@ -155,3 +157,15 @@ def test_a_command_that_is_owed_after_a_restart_waits_for_validation(tmp_path, c
 def test_a_server_that_reads_the_whole_directory_finds_only_comments_beside_the_output(tmp_path):
     bench = Bench(tmp_path, "--validate", f"sh -c '! grep -v ^# {tmp_path}/.out.*'")
     assert bench.show(look(TWO), look(THREE)) == ["5001,5002", "5001,5003"]
+
+
+def test_followers_in_one_directory_take_turns_with_their_first_versions(tmp_path, monkeypatch):
+    is_locked = f"fcntl.flock(os.open({str(tmp_path)!r}, 0), fcntl.LOCK_EX | fcntl.LOCK_NB)"
+    (tmp_path / "try_lock.py").write_text(f"import fcntl, os; {is_locked}")
+    bench = Bench(tmp_path, "--validate", f"sh -c '! {sys.executable} {tmp_path}/try_lock.py'")
+    assert (bench.show(look(TWO)), bench.count()) == (["5001,5002"], 1)
+
+    monkeypatch.setattr(output_file, "_LOCK_WAIT_S", 0.1)
+    bench.path.unlink()
+    with output_file.lock_directory(tmp_path):  # as a frozen follower would
+        assert (bench.show(look(TWO)), bench.count()) == (["5001,5002"], 2)
