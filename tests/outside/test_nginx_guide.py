@@ -331,7 +331,7 @@ def test_the_balancer_reports_what_it_knows(site: ContainerSite) -> None:
         run_on_webs("systemctl kill -s KILL gossipd")
     with one_alert(site, "lost", "lb-1: service shop has no healthy instance"):
         run_on_webs("systemctl stop shop")
-    with one_alert(site, "back", "lb-1: service shop has a healthy instance again"):
+    with one_alert(site, "back", "lb-1: service shop no longer lacks a healthy instance"):
         run_on_webs("systemctl start shop")
 
 

@@ -23,7 +23,7 @@ _TEMPLATES: Final[Mapping[AnnouncedKind, ProblemText]] = {
     "service_unhealthy": ProblemText(
         "service {} has no healthy instance",
         "repair the instances or the connection to them; `gossipd services` on that host shows which",
-        "service {} has a healthy instance again",
+        "service {} no longer lacks a healthy instance",
     ),
     "service_fallback": ProblemText(
         "service {} depends on its fallback check",

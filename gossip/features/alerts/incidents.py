@@ -430,14 +430,13 @@ class IncidentTracker:
         for same in by_name.values():
             named = [each for each in same if "lost" in each.deliveries and not each.is_merged]
             active = [each for each in same if each.is_active(now)]
-            if named:
-                _merge_into_latest([each for each in named if each.is_active(now)], active)
-                continue
+            open_alerts = {each.deliveries["lost"].at for each in named}
             for each in active:
-                if each.is_merged:
+                if each.is_merged and each.deliveries["lost"].at not in open_alerts:
                     each.is_merged = False
                     each.deliveries = {}
                     each.detected_at = now
+            _merge_into_latest([each for each in named if each.is_active(now)], active)
 
     def is_other_failure(self, incident: Incident, sender: Address, sent_at: float) -> bool:
         """Return whether a failure alert with the fingerprint of `incident` had another cause.
@@ -506,6 +505,7 @@ class IncidentTracker:
         for incident in [*self]:
             if now >= incident.presumption_expires_at:
                 incident.deliveries = {}  # the peers were down too
+                incident.is_merged = False
                 incident.detected_at = now
             if incident.recovery_group is None:
                 ended = (at for at in (incident.recovered_at, incident.left_at) if at is not None)

@@ -78,9 +78,9 @@ class Rehearsal:
             awaited = [self._needs_retry]  # which an attempt for `doctor` may set too
             if not self._drop_own(instances):
                 awaited.append(changed)
-            gevent.wait(awaited, _PARTIAL_FAILURE_S if self.failures else _INTERVAL_S, count=1)
+            gevent.wait(awaited, _INTERVAL_S, count=1)
             if self._needs_retry.is_set():
-                gevent.sleep(_RETRY_S)
+                gevent.sleep(_PARTIAL_FAILURE_S if self.failures and not self.problem else _RETRY_S)
 
     def try_now(self) -> Sequence[InstanceReport]:
         """Try the check on one instance after another until one passes. Return those that it had chosen."""
@@ -96,9 +96,10 @@ class Rehearsal:
 
     def _record(self, failures: Sequence[FallbackFailure], chosen: int) -> None:
         self.failures = failures
+        if failures:
+            self._needs_retry.set()
         if failures and len(failures) == chosen:
             self.problem = describe_broken_fallback(self._service, self._url, failures[0].reason)
-            self._needs_retry.set()
         else:
             self.problem = None
 

@@ -103,8 +103,11 @@ def test_the_problem_goes_once_the_host_admits_that_its_application_fails(site):
 
 def test_the_failure_of_one_instance_is_not_shown_for_long(site, monkeypatch):
     monkeypatch.setattr(rehearsal, "_PARTIAL_FAILURE_S", 0.02)
-    site.add(503, 200)
-    wait_until(lambda: site.list_failures() and not site.list_problems())
+    site.add(200, 200)
+    wait_until(lambda: any(app.paths for app in site.apps))
+    site.apps[0].status = 503
+    site.lb.daemon.rehearse_fallback_checks()
+    assert site.list_failures() and not site.list_problems()
     site.apps[0].status = 200
     wait_until(lambda: not site.list_failures())
 

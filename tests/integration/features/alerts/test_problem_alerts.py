@@ -31,7 +31,7 @@ def test_each_problem_gets_its_own_alert_and_recovery(monkeypatch, size):
     assert list_subjects(site) == [
         "m1: service shop has no healthy instance",
         "m1: gossipd cannot save its state",
-        "m1: service shop has a healthy instance again",
+        "m1: service shop no longer lacks a healthy instance",
         "m1: gossipd can save its state again",
     ]
     assert re.search(r"\(broken\)\. It began at \d\d:\d\d UTC\. Fix: .* `gossipd services`", site.chat()[0])
@@ -91,6 +91,21 @@ def test_a_problem_that_outlasts_the_reported_one_gets_its_own_alert(monkeypatch
     ]
 
 
+def test_the_open_alert_of_a_stopped_host_covers_no_later_problem(monkeypatch):
+    site = AlertingCluster(monkeypatch, 3)
+    announce(site, 3, UNSAVED)
+    site.wait(20)
+    site.stop(3)
+    for number, names in ((1, [UNSAVED]), (2, [UNSAVED]), (1, [])):
+        announce(site, number, *names)
+        site.wait(20)
+    site.wait(100)
+    assert list_subjects(site)[2:] == [
+        "m1: gossipd can save its state again",
+        "m2: gossipd cannot save its state",
+    ]
+
+
 def test_one_alert_gives_a_remedy_once(monkeypatch):
     site = AlertingCluster(monkeypatch, 2)
     announce(site, 1, UNSAVED, *(name_problem("service_unhealthy", name) for name in "abc"))
@@ -132,7 +147,7 @@ def test_a_problem_that_a_real_check_displaces_has_not_recovered(monkeypatch):
     assert ["shop" in text for text in site.chat()] == [True, False, False]
     announce(site, 2)
     site.wait(40)
-    assert list_subjects(site)[3:] == ["m2: service shop has a healthy instance again"]
+    assert list_subjects(site)[3:] == ["m2: service shop no longer lacks a healthy instance"]
 
 
 def test_a_subject_cannot_become_a_mention_or_a_link(monkeypatch):
