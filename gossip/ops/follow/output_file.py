@@ -10,14 +10,11 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from secrets import token_hex
-from time import monotonic, sleep
 
 from gossip.common.util.atomic_file import replace_atomically
 
 # A file that cannot be replaced for one of these reasons may still be writable in place.
 _IN_PLACE_ERRNOS = (errno.EBUSY, errno.EROFS, errno.EACCES, errno.EPERM)
-_LOCK_WAIT_S = 30.0
-_LOCK_POLL_S = 0.05
 
 
 def write_file(path: Path, data: bytes) -> None:
@@ -62,23 +59,17 @@ def sync_directory(directory: Path) -> None:
 
 
 @contextmanager
-def lock_directory(directory: Path) -> Iterator[None]:
-    """Take turns with the other followers in `directory`, unless the lock is unusable or stays taken."""
-    deadline = monotonic() + _LOCK_WAIT_S
+def try_lock_directory(directory: Path) -> Iterator[bool]:
+    """Lock a directory during the block, without waiting. Yield False only if the lock is taken."""
     with ExitStack() as stack:
-        with suppress(OSError):
+        is_free = True
+        try:
             fd = os.open(directory, os.O_RDONLY)
             stack.callback(os.close, fd)
-            while not _try_lock(fd) and monotonic() < deadline:
-                sleep(_LOCK_POLL_S)
-        yield
-
-
-def _try_lock(fd: int) -> bool:
-    with suppress(BlockingIOError):
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        return True
-    return False
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError as error:
+            is_free = not isinstance(error, BlockingIOError)
+        yield is_free
 
 
 def _name_temporary(path: Path) -> Path:

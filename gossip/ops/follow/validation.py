@@ -16,8 +16,9 @@ from __future__ import annotations
 import os
 from base64 import decodebytes, encodebytes
 from collections.abc import Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from hashlib import sha256
+from math import inf
 from pathlib import Path
 from time import monotonic
 from typing import NamedTuple
@@ -26,18 +27,19 @@ from gossip.core.backoff import next_backoff_s
 from gossip.ops.follow import FollowError
 from gossip.ops.follow.exec_command import RETRY_BACKOFF_S, ExecError, run_command
 from gossip.ops.follow.marker import open_directly
-from gossip.ops.follow.output_file import lock_directory, sync_directory, write_file, write_private_file
+from gossip.ops.follow.output_file import sync_directory, try_lock_directory, write_file, write_private_file
 
 _EXISTED = b"existed"
 _ABSENT = b"absent"
 _UNPROVEN = b"unproven"
 # While one file is tested for being at fault, it is absent, and the validation of all others fails.
 _REVIEW_S = 60.0
+_TURN_WAIT_S = 30.0  # the other follower may be frozen
 _STAYS = "stays, because the validation fails without it too"
 
 
 class RejectedError(FollowError):
-    """The `--validate` command failed. `is_unproven` tells whether the file now has an unproven version."""
+    """A version has not passed `--validate`. `is_unproven` tells whether the file has an unproven one now."""
 
     is_unproven = False
 
@@ -51,8 +53,10 @@ class _UndoLog(NamedTuple):
 class Validator:
     """Writes only those versions of the file `output` that the command `words` accepts."""
 
-    def __init__(self, words: Sequence[str], output: Path) -> None:
+    def __init__(self, words: Sequence[str], output: Path, *, is_once: bool) -> None:
         self._words = words
+        self._turn_wait_s = 0.0 if is_once else _TURN_WAIT_S
+        self._waits_until = inf
         self._output = output
         self._rejected: tuple[bytes, RejectedError] | None = None
         self._pause_s = 0.0
@@ -76,8 +80,17 @@ class Validator:
     def write(self, data: bytes, previous: bytes | None) -> None:
         """Replace the content `previous` (None: no file) with `data`. Raises RejectedError or OSError."""
         was_unproven = self.is_unproven
+        if previous is not None and not was_unproven:
+            self._write(data, previous, was_unproven=False)
+            return
         # Two followers with bad first versions would each blame the other's, and both would stay.
-        with lock_directory(self._output.parent) if previous is None or was_unproven else nullcontext():
+        with try_lock_directory(self._output.parent) as is_own_turn:
+            self._waits_until = min(self._waits_until, monotonic() + self._turn_wait_s)
+            if not is_own_turn and monotonic() < self._waits_until:
+                error = RejectedError(f"--validate: another follow is testing a file beside {self._output}")
+                error.is_unproven = was_unproven
+                raise error
+            self._waits_until = inf
             self._write(data, previous, was_unproven=was_unproven)
 
     def _write(self, data: bytes, previous: bytes | None, *, was_unproven: bool) -> None:

@@ -159,13 +159,15 @@ def test_a_server_that_reads_the_whole_directory_finds_only_comments_beside_the_
     assert bench.show(look(TWO), look(THREE)) == ["5001,5002", "5001,5003"]
 
 
-def test_followers_in_one_directory_take_turns_with_their_first_versions(tmp_path, monkeypatch):
+def test_followers_in_one_directory_take_turns_with_their_first_versions(tmp_path, clock, capsys):
     is_locked = f"fcntl.flock(os.open({str(tmp_path)!r}, 0), fcntl.LOCK_EX | fcntl.LOCK_NB)"
     (tmp_path / "try_lock.py").write_text(f"import fcntl, os; {is_locked}")
     bench = Bench(tmp_path, "--validate", f"sh -c '! {sys.executable} {tmp_path}/try_lock.py'")
     assert (bench.show(look(TWO)), bench.count()) == (["5001,5002"], 1)
 
-    monkeypatch.setattr(output_file, "_LOCK_WAIT_S", 0.1)
     bench.path.unlink()
-    with output_file.lock_directory(tmp_path):  # as a frozen follower would
+    with output_file.try_lock_directory(tmp_path):  # as a frozen follower would
+        assert bench.show(look(TWO)) == ["-"]
+        assert "another follow is testing" in capsys.readouterr().err
+        clock[0] += 30
         assert (bench.show(look(TWO)), bench.count()) == (["5001,5002"], 2)
