@@ -168,7 +168,8 @@ class AlertScheduler:
         fingerprints: dict[tuple[AlertKind, int, bool], list[str]] = {}
         for each in self.incidents:
             for kind, sent in each.deliveries.items():
-                if sent.sender == self._own:
+                is_copied = each.is_merged and kind != "back"  # the peers must not take it for named
+                if sent.sender == self._own and not is_copied:
                     key = kind, sent.alert_id, sent.is_confirmed
                     fingerprints.setdefault(key, []).append(each.fingerprint)
         return [DeliveryClaim(*key, about) for key, about in fingerprints.items()]

@@ -6,6 +6,7 @@ import pytest
 
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.problem_names import name_problem
+from gossip.features.alerts.claims import incident_fingerprint
 from tests.support.alerts.simulated_cluster import AlertingCluster
 
 SHOP = name_problem("service_unhealthy", "shop")
@@ -104,6 +105,20 @@ def test_the_open_alert_of_a_stopped_host_covers_no_later_problem(monkeypatch):
         "m1: gossipd can save its state again",
         "m2: gossipd cannot save its state",
     ]
+
+
+def test_repeated_claims_leave_out_a_merged_problem(monkeypatch):
+    site = AlertingCluster(monkeypatch, 3)
+    for number in (1, 2):
+        announce(site, number, UNSAVED)
+        site.wait(20)
+    repeated = set()
+    for node in site.nodes.values():
+        (outbox,) = node.notifier._all_outboxes
+        later = node.now._replace(mono=node.now.mono + 60)
+        for claim in outbox.scheduler.claims_to_repeat(later, [site.address(9)]):
+            repeated.update(claim.fingerprints)
+    assert repeated == {incident_fingerprint(site.address(1), UNSAVED)}
 
 
 def test_one_alert_gives_a_remedy_once(monkeypatch):
