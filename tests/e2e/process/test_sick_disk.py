@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import subprocess
 from pathlib import Path
 
@@ -148,12 +147,18 @@ def test_a_new_collector_on_a_broken_share_only_refuses_the_reload(
         assert "not reloaded" in "".join(node.ask("reload"))
 
 
-def test_the_nginx_guide_notices_a_frozen_output_disk(spawn: Spawn, tmp_path: Path) -> None:
-    guide = (Path(__file__).parents[3] / "docs/NGINX.md").read_text()
-    (check,) = re.findall(r'run = "(.*\.pending)"', guide)
+def test_a_follow_check_notices_a_frozen_output_disk(spawn: Spawn, tmp_path: Path) -> None:
     with mount_image(tmp_path / "disk") as disk:
-        check = check.replace("/etc/nginx/conf.d", str(disk))
-        node = spawn(Node, free_ports(1)[0], *settings(checks__upstream=check, health__every_s=1))
-        wait_until(lambda: "healthy" in " ".join(node.ask("members")).split(), "the first success")
+        node = spawn(Node, free_ports(1)[0], *settings(checks__upstream=f"follow:{disk}/hosts"))
+        node.wait_event("control_opened")
+        follow = spawn(
+            Process, "follow", f"--socket={node.address}", "--template=hosts", f"--output={disk}/hosts"
+        )
+        wait_until(lambda: "upstream  ok" in node.ask("checks")[0], "the first success")
         with freeze(disk):
-            wait_until(lambda: "check_failing" in node.ask("status --json")[0], "the failure")
+            node.ask("set node.name renamed")
+            wait_until(lambda: "fails: " in node.ask("checks")[0], "the failure")
+        wait_until(lambda: "upstream  ok" in node.ask("checks")[0], "the recovery")
+        follow.popen.terminate()
+        follow.wait_exit()
+        assert "renamed" in (disk / "hosts").read_text()

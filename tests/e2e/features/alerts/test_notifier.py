@@ -235,6 +235,7 @@ class RecordingOutbox:
 
     def __init__(self, notifier: Notifier) -> None:
         self.scheduler = Mock()
+        self.scheduler.incidents.list_checks.return_value = []
         self.wakeup = Mock()
         self.greenlet = gevent.spawn(lambda: None)
         notifier._outboxes["1f2e3d"] = self

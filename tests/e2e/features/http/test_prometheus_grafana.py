@@ -15,10 +15,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from prometheus_client import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from gossip.features.http.metrics import EventMetrics, build_registry
+from gossip.server.api import Problem
 from tests.support.doc_samples import prometheus_samples
 from tests.support.fake_node import PEER, FakeNodeApi, tombstone_view
 from tests.support.metrics import FakeShipping, make_state_metrics
@@ -42,7 +44,9 @@ def exposed() -> set[str]:
     """Return the names that a node's samples have; a label's values make no difference."""
     node = FakeNodeApi()
     node.blocked.append(tombstone_view(PEER, "left", 60.0, 7.5, status="left"))
-    text = generate_latest(build_registry(EventMetrics(), make_state_metrics(node, FakeShipping()))).decode()
+    problem = Problem("unsaved", "error", "", "state is not saved", "", "free disk space")
+    state = replace(make_state_metrics(node, FakeShipping()), problems=lambda: [problem])
+    text = generate_latest(build_registry(EventMetrics(), state)).decode()
     return {sample.name for family in text_string_to_metric_families(text) for sample in family.samples}
 
 
