@@ -207,7 +207,7 @@ class Follower:
         self._template = template
         self._marker = PendingMarker(args.path)
         self._command = FollowCommand(args.command, self._marker, is_once=args.once)
-        self._validator = Validator(args.validator, args.path, is_once=args.once) if args.validator else None
+        self._validator = Validator(args.validator, args.path) if args.validator else None
         self._reporter = Reporter(None if args.once else args.output)
         self._has_rendered = False
         self._without_list_since = inf

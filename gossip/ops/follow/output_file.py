@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import stat
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from secrets import token_hex
 
@@ -56,20 +54,6 @@ def sync_directory(directory: Path) -> None:
             os.fsync(fd)
         finally:
             os.close(fd)
-
-
-@contextmanager
-def try_lock_directory(directory: Path) -> Iterator[bool]:
-    """Lock a directory during the block, without waiting. Yield False only if the lock is taken."""
-    with ExitStack() as stack:
-        is_free = True
-        try:
-            fd = os.open(directory, os.O_RDONLY)
-            stack.callback(os.close, fd)
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError as error:
-            is_free = not isinstance(error, BlockingIOError)
-        yield is_free
 
 
 def _name_temporary(path: Path) -> Path:

@@ -15,10 +15,10 @@ from __future__ import annotations
 
 import os
 from base64 import decodebytes, encodebytes
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from enum import Enum, auto
 from hashlib import sha256
-from math import inf
 from pathlib import Path
 from time import monotonic
 from typing import NamedTuple
@@ -27,14 +27,13 @@ from gossip.core.backoff import next_backoff_s
 from gossip.ops.follow import FollowError
 from gossip.ops.follow.exec_command import RETRY_BACKOFF_S, ExecError, run_command
 from gossip.ops.follow.marker import open_directly
-from gossip.ops.follow.output_file import sync_directory, try_lock_directory, write_file, write_private_file
+from gossip.ops.follow.output_file import sync_directory, write_file, write_private_file
 
 _EXISTED = b"existed"
 _ABSENT = b"absent"
 _UNPROVEN = b"unproven"
 # While one file is tested for being at fault, it is absent, and the validation of all others fails.
 _REVIEW_S = 60.0
-_TURN_WAIT_S = 30.0  # the other follower may be frozen
 _STAYS = "stays, because the validation fails without it too"
 
 
@@ -42,6 +41,12 @@ class RejectedError(FollowError):
     """A version has not passed `--validate`. `is_unproven` tells whether the file has an unproven one now."""
 
     is_unproven = False
+
+
+class _Result(Enum):
+    PASSES = auto()
+    FAILS = auto()
+    UNSURE = auto()
 
 
 class _UndoLog(NamedTuple):
@@ -53,10 +58,8 @@ class _UndoLog(NamedTuple):
 class Validator:
     """Writes only those versions of the file `output` that the command `words` accepts."""
 
-    def __init__(self, words: Sequence[str], output: Path, *, is_once: bool) -> None:
+    def __init__(self, words: Sequence[str], output: Path) -> None:
         self._words = words
-        self._turn_wait_s = 0.0 if is_once else _TURN_WAIT_S
-        self._waits_until = inf
         self._output = output
         self._rejected: tuple[bytes, RejectedError] | None = None
         self._pause_s = 0.0
@@ -80,30 +83,16 @@ class Validator:
     def write(self, data: bytes, previous: bytes | None) -> None:
         """Replace the content `previous` (None: no file) with `data`. Raises RejectedError or OSError."""
         was_unproven = self.is_unproven
-        if previous is not None and not was_unproven:
-            self._write(data, previous, was_unproven=False)
-            return
-        # Two followers with bad first versions would each blame the other's, and both would stay.
-        with try_lock_directory(self._output.parent) as is_own_turn:
-            self._waits_until = min(self._waits_until, monotonic() + self._turn_wait_s)
-            if not is_own_turn and monotonic() < self._waits_until:
-                error = RejectedError(f"--validate: another follow is testing a file beside {self._output}")
-                error.is_unproven = was_unproven
-                raise error
-            self._waits_until = inf
-            self._write(data, previous, was_unproven=was_unproven)
-
-    def _write(self, data: bytes, previous: bytes | None, *, was_unproven: bool) -> None:
         try:
             if data == previous:
                 run_command(self._words)
-                _remove_undo_log(self._output)
             else:
-                self._try_version(data, previous)
+                with _on_trial(self._output, data, previous):
+                    run_command(self._words)
         except ExecError as problem:
             outcome = "was not created" if previous is None else "keeps its previous content"
             if previous is None and problem.has_exited:
-                outcome = _STAYS if self._keep_unless_at_fault(data) else outcome
+                outcome = _STAYS if self._keep_if_not_at_fault(data, when_unsure=False) else outcome
             elif previous is not None and was_unproven:
                 outcome = self._review_unproven(previous, problem, has_failed=data == previous)
             error = RejectedError(
@@ -114,6 +103,7 @@ class Validator:
             self._pause_s = next_backoff_s(self._pause_s, *RETRY_BACKOFF_S)
             self._retry_at = monotonic() + self._pause_s
             raise error from None
+        _remove_undo_log(self._output)
         self._rejected = None
         self._pause_s = 0.0
 
@@ -124,23 +114,43 @@ class Validator:
             if not has_failed and self._passes():
                 _remove_undo_log(self._output)
                 return "keeps its previous content"
-            if not self._keep_unless_at_fault(content):
+            if not self._keep_if_not_at_fault(content, when_unsure=True):
                 return "was removed"
         return _STAYS if has_failed else "keeps its first version, which fails too; delete it to start afresh"
 
-    def _keep_unless_at_fault(self, content: bytes) -> bool:
+    def _keep_if_not_at_fault(self, content: bytes, *, when_unsure: bool) -> bool:
         """Remove the file, and return whether `content` was put there again, because that did not help.
 
         A command that names the file, such as `ssh -G -F FILE`, always fails without it. So an empty one is
         tried too.
         """
         _restore(self._output, None)
-        is_at_fault = self._passes() or self._passes_when_empty()
+        result = self._test_others()
+        if result is _Result.FAILS:
+            with _on_trial(self._output, b"", None):
+                result = self._test_others()
+            _restore(self._output, None)
         self._review_at = monotonic() + _REVIEW_S
-        if not is_at_fault:
+        is_kept = when_unsure if result is _Result.UNSURE else result is _Result.FAILS
+        if is_kept:
             _mark_unproven(self._output, content)
             write_file(self._output, content)
-        return not is_at_fault
+        return is_kept
+
+    def _test_others(self) -> _Result:
+        """Run the command, to learn whether the other files of the configuration pass.
+
+        A failure counts only if the directory was at rest. Otherwise two followers with bad first versions
+        would each blame the other's, and both would stay.
+        """
+        changed_at = self._output.parent.stat().st_mtime_ns
+        if _is_neighbour_on_trial(self._output):
+            return _Result.UNSURE
+        if self._passes():
+            return _Result.PASSES
+        if _is_neighbour_on_trial(self._output) or self._output.parent.stat().st_mtime_ns != changed_at:
+            return _Result.UNSURE
+        return _Result.FAILS
 
     def _passes(self) -> bool:
         with suppress(ExecError):
@@ -148,23 +158,29 @@ class Validator:
             return True
         return False
 
-    def _passes_when_empty(self) -> bool:
-        with suppress(ExecError):
-            self._try_version(b"", None)
-            _restore(self._output, None)
-            return True
-        return False
 
-    def _try_version(self, data: bytes, previous: bytes | None) -> None:
-        state = _ABSENT if previous is None else _EXISTED
-        _write_undo_log(self._output, _UndoLog(_digest(data), state, previous or b""))
-        try:
-            write_file(self._output, data)
-            run_command(self._words)
-        except BaseException:  # including Ctrl-C
-            _restore(self._output, previous)
-            raise
-        _remove_undo_log(self._output)
+@contextmanager
+def _on_trial(output: Path, data: bytes, previous: bytes | None) -> Iterator[None]:
+    """Write `data`, and roll it back if the block raises. Otherwise the caller must remove the undo log."""
+    state = _ABSENT if previous is None else _EXISTED
+    _write_undo_log(output, _UndoLog(_digest(data), state, previous or b""))
+    try:
+        write_file(output, data)
+        yield
+    except BaseException:  # including Ctrl-C
+        _restore(output, previous)
+        raise
+
+
+def _is_neighbour_on_trial(output: Path) -> bool:
+    """Return whether another file in the directory has a version whose validation has not ended."""
+    for path in output.parent.glob(".?*.undo"):
+        neighbour = path.parent / path.stem[1:]
+        with suppress(OSError):  # the validation has just ended
+            undo = _read_undo_log(neighbour)
+            if neighbour != output and undo is not None and _has_digest(neighbour, undo.digest):
+                return True
+    return False
 
 
 def roll_back_unvalidated(output: Path) -> bool:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-import sys
+import fcntl
+import os
+from contextlib import suppress
 
 import pytest
 
-from gossip.ops.follow import FollowError, output_file, validation
+from gossip.ops.follow import FollowError, validation
 from tests.support.follow_bench import THREE, TWO, Bench, look
 
 
@@ -159,15 +161,43 @@ def test_a_server_that_reads_the_whole_directory_finds_only_comments_beside_the_
     assert bench.show(look(TWO), look(THREE)) == ["5001,5002", "5001,5003"]
 
 
-def test_followers_in_one_directory_take_turns_with_their_first_versions(tmp_path, clock, capsys):
-    is_locked = f"fcntl.flock(os.open({str(tmp_path)!r}, 0), fcntl.LOCK_EX | fcntl.LOCK_NB)"
-    (tmp_path / "try_lock.py").write_text(f"import fcntl, os; {is_locked}")
-    bench = Bench(tmp_path, "--validate", f"sh -c '! {sys.executable} {tmp_path}/try_lock.py'")
-    assert (bench.show(look(TWO)), bench.count()) == (["5001,5002"], 1)
+@pytest.mark.parametrize("args", [(), ("--once",)])
+def test_a_bad_first_version_does_not_blame_one_that_a_neighbour_is_validating(tmp_path, args):
+    bench = start_follower(tmp_path, *args)
+    bench.template.write_text("typo")
+    with validation._on_trial(tmp_path / "other", b"typo", None), suppress(FollowError):
+        bench.show(look(TWO))
+    assert not bench.path.exists()
+    assert "--validate exited with status 1" in (tmp_path / ".out.pending").read_text()
 
-    bench.path.unlink()
-    with output_file.try_lock_directory(tmp_path):  # as a frozen follower would
-        assert bench.show(look(TWO)) == ["-"]
-        assert "another follow is testing" in capsys.readouterr().err
-        clock[0] += 30
-        assert (bench.show(look(TWO)), bench.count()) == (["5001,5002"], 2)
+
+def test_a_first_version_stays_only_after_a_test_that_no_neighbour_disturbed(tmp_path, clock):
+    # A neighbour's whole validation fits into each of this follower's.
+    neighbour = "test -e busy && { sleep 0.05; touch other; rm other; }"
+    bench = Bench(tmp_path, "--validate", f"sh -c 'cd {tmp_path}; {neighbour}; false'")
+    (tmp_path / "busy").touch()
+    assert bench.show(look(TWO)) == ["-"]
+    (tmp_path / "busy").unlink()
+    clock[0] += 1
+    assert bench.show(look(TWO)) == ["5001,5002"]
+    (tmp_path / "busy").touch()
+    clock[0] += 61
+    assert (bench.show(look(TWO)), bench.count()) == (["5001,5002"], 0)  # a review in doubt changes nothing
+
+
+def test_a_neighbours_first_version_or_leftover_undo_log_is_no_disturbance(tmp_path):
+    (tmp_path / "first").write_bytes(b"good")
+    validation._mark_unproven(tmp_path / "first", b"good")
+    with validation._on_trial(tmp_path / "deleted", b"typo", None):
+        (tmp_path / "deleted").unlink()
+    assert Bench(tmp_path, "--validate", "false").show(look(TWO)) == ["5001,5002"]
+
+
+def test_a_lock_on_the_directory_delays_nothing(tmp_path):
+    bench = start_follower(tmp_path)
+    fd = os.open(tmp_path, os.O_RDONLY)
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX)  # as by `flock DIRECTORY gossipd follow`
+        assert (bench.show(look(TWO)), bench.count()) == (["5001,5002"], 1)
+    finally:
+        os.close(fd)
