@@ -46,7 +46,8 @@ from gossip.ops.follow.exec_command import ExecError, FollowCommand
 from gossip.ops.follow.marker import PendingMarker, Stage
 from gossip.ops.follow.output_file import write_file
 from gossip.ops.follow.reporter import Reporter
-from gossip.ops.follow.validation import RejectedError, Validator, roll_back_unvalidated
+from gossip.ops.follow.undo_log import roll_back_unvalidated
+from gossip.ops.follow.validation import RejectedError, Validator
 
 if TYPE_CHECKING:
     from gossip.ops.follow.templates import Template

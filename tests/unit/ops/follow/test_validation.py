@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pytest
 
-from gossip.ops.follow import FollowError, validation
+from gossip.ops.follow import FollowError, undo_log, validation
 from tests.support.follow_bench import THREE, TWO, Bench, look
 
 
@@ -16,6 +16,7 @@ from tests.support.follow_bench import THREE, TWO, Bench, look
 def clock(monkeypatch):
     now = [0.0]
     monkeypatch.setattr(validation, "monotonic", lambda: now[0])
+    monkeypatch.setattr(validation, "sleep", lambda seconds: now.append(now.pop() + seconds))
     return now
 
 
@@ -80,7 +81,7 @@ def test_an_unproven_version_is_reported_without_a_command_too(tmp_path, clock):
         clock[0] += 60
 
 
-def test_two_bad_first_versions_must_be_deleted(tmp_path, capsys):
+def test_bad_first_versions_in_two_directories_must_be_deleted(tmp_path, capsys):
     for bench in start_pair(tmp_path):
         bench.template.write_text("typo")
         assert bench.show(look(TWO)) == ["typo"]
@@ -165,32 +166,83 @@ def test_a_server_that_reads_the_whole_directory_finds_only_comments_beside_the_
 def test_a_bad_first_version_does_not_blame_one_that_a_neighbour_is_validating(tmp_path, args):
     bench = start_follower(tmp_path, *args)
     bench.template.write_text("typo")
-    with validation._on_trial(tmp_path / "other", b"typo", None), suppress(FollowError):
+    with undo_log.on_trial(tmp_path / "other", b"typo", None), suppress(FollowError):
         bench.show(look(TWO))
     assert not bench.path.exists()
     assert "--validate exited with status 1" in (tmp_path / ".out.pending").read_text()
 
 
-def test_a_first_version_stays_only_after_a_test_that_no_neighbour_disturbed(tmp_path, clock):
-    # A neighbour's whole validation fits into each of this follower's.
-    neighbour = "test -e busy && { sleep 0.05; touch other; rm other; }"
-    bench = Bench(tmp_path, "--validate", f"sh -c 'cd {tmp_path}; {neighbour}; false'")
-    (tmp_path / "busy").touch()
-    assert bench.show(look(TWO)) == ["-"]
-    (tmp_path / "busy").unlink()
-    clock[0] += 1
-    assert bench.show(look(TWO)) == ["5001,5002"]
-    (tmp_path / "busy").touch()
+def test_a_first_version_stays_as_soon_as_a_neighbours_trial_has_ended(tmp_path, monkeypatch):
+    monkeypatch.setattr(validation, "sleep", lambda _: undo_log.restore(tmp_path / "other", None))
+    with undo_log.on_trial(tmp_path / "other", b"good", None):
+        assert Bench(tmp_path, "--validate", "false").show(look(TWO)) == ["5001,5002"]
+
+
+def test_a_failure_does_not_count_if_a_neighbours_trial_began_meanwhile(tmp_path):
+    trial = "test -s out || test ! -e out || { echo typo >other; echo digest absent >.other.undo; }"
+    assert Bench(tmp_path, "--validate", f"sh -c 'cd {tmp_path}; {trial}; false'").show(look(TWO)) == ["-"]
+
+
+def test_a_review_beside_a_frozen_neighbour_changes_nothing(tmp_path, clock):
+    bench = Bench(tmp_path, "--validate", "false")
+    bench.show(look(TWO))
     clock[0] += 61
-    assert (bench.show(look(TWO)), bench.count()) == (["5001,5002"], 0)  # a review in doubt changes nothing
+    with undo_log.on_trial(tmp_path / "other", b"good", None):
+        assert (bench.show(look(TWO)), bench.count()) == (["5001,5002"], 0)
+
+
+def start_neighbours(directory, needed):
+    """Return the Validators of the files a and b, in a configuration that needs the files `needed`."""
+    tests = "".join(f"test -s {name} && " for name in needed.split())
+    words = ["sh", "-c", f"cd {directory}; {tests} ! grep -qs typo a b"]
+    return [validation.Validator(words, directory / name) for name in "ab"]
+
+
+def reject(validator, data, previous, outcome):
+    with pytest.raises(validation.RejectedError, match=outcome):
+        validator.write(data, previous)
+
+
+@pytest.mark.parametrize("needed", ["a", "a b"])
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_correcting_a_shared_template_repairs_two_bad_first_versions(tmp_path, needed, is_restarted):
+    a, b = start_neighbours(tmp_path, needed)
+    reject(a, b"typo", None, "stays")
+    reject(b, b"typo", None, "stays")
+    reject(a, b"typo", b"typo", "stays")
+    if is_restarted:
+        a, b = start_neighbours(tmp_path, needed)
+    reject(a, b"good", b"typo", "stays")
+    b.write(b"good", b"typo")
+    a.write(b"good", b"good")
+    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"a": b"good", "b": b"good"}
+
+
+def test_a_bad_version_replaces_no_good_one_beside_an_unproven_neighbour(tmp_path):
+    a, _ = start_neighbours(tmp_path, "a b")
+    reject(a, b"good", None, "stays")
+    (tmp_path / "b").write_bytes(b"good")
+    undo_log.mark_unproven(tmp_path / "b", b"good")
+    reject(a, b"typo", b"good", "keeps its previous content")
+    assert ((tmp_path / "a").read_bytes(), a.is_unproven) == (b"good", False)
+
+
+def test_a_bad_first_version_goes_as_soon_as_the_needed_file_is_there(tmp_path):
+    a, b = start_neighbours(tmp_path, "a")
+    reject(b, b"typo", None, "stays")
+    reject(a, b"good", None, "stays")
+    reject(b, b"typo", b"typo", "was removed")
+    a.write(b"good", b"good")
+    assert [path.name for path in tmp_path.iterdir()] == ["a"]
 
 
 def test_a_neighbours_first_version_or_leftover_undo_log_is_no_disturbance(tmp_path):
     (tmp_path / "first").write_bytes(b"good")
-    validation._mark_unproven(tmp_path / "first", b"good")
-    with validation._on_trial(tmp_path / "deleted", b"typo", None):
+    undo_log.mark_unproven(tmp_path / "first", b"good")
+    with undo_log.on_trial(tmp_path / "deleted", b"typo", None):
         (tmp_path / "deleted").unlink()
-    assert Bench(tmp_path, "--validate", "false").show(look(TWO)) == ["5001,5002"]
+    with undo_log.on_trial(tmp_path / "empty", b"", None):
+        assert Bench(tmp_path, "--validate", "false").show(look(TWO)) == ["5001,5002"]
 
 
 def test_a_lock_on_the_directory_delays_nothing(tmp_path):

@@ -1,0 +1,142 @@
+"""The file `.NAME.undo` beside the output of `follow`, which exists until a version has passed validation.
+
+A command such as `nginx -t` reads the file at its real path, so a new version is written first, and rolled
+back unless the command succeeds. The undo log is for a `follow` that is killed during this trial. Its first
+line has the new version's digest and whether the file existed; the previous content follows in base64. As in
+the marker, each line is a comment, because Apache may include the whole directory. The next `follow` rolls
+back only if the digest matches, so it keeps a repair that was made by hand.
+
+For a version that stayed although it failed, the undo log consists of the line `unproven DIGEST`.
+"""
+
+from __future__ import annotations
+
+import os
+from base64 import decodebytes, encodebytes
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from hashlib import sha256
+from pathlib import Path
+from typing import NamedTuple
+
+from gossip.ops.follow.marker import open_directly
+from gossip.ops.follow.output_file import sync_directory, write_file, write_private_file
+
+_EXISTED = b"existed"
+_ABSENT = b"absent"
+_UNPROVEN = b"unproven"
+
+
+class _UndoLog(NamedTuple):
+    digest: bytes
+    state: bytes
+    previous: bytes
+
+
+@contextmanager
+def on_trial(output: Path, data: bytes, previous: bytes | None) -> Iterator[None]:
+    """Write `data`, and roll it back if the block raises. Otherwise call `mark_proven` or `restore`."""
+    state = _ABSENT if previous is None else _EXISTED
+    _write(output, _UndoLog(_digest(data), state, previous or b""))
+    try:
+        write_file(output, data)
+        yield
+    except BaseException:  # including Ctrl-C
+        restore(output, previous)
+        raise
+
+
+def restore(output: Path, previous: bytes | None) -> None:
+    """End a trial by putting `previous` back (None: no file)."""
+    if previous is None:
+        output.unlink(missing_ok=True)
+    elif not output.exists() or output.read_bytes() != previous:
+        write_file(output, previous)
+    sync_directory(output.parent)  # or a power failure could bring the rejected version back
+    _remove(output)
+
+
+def roll_back_unvalidated(output: Path) -> bool:
+    """Undo a write whose validation or rollback did not finish. Return whether it did. Raises OSError."""
+    undo = _read(output)
+    if undo is None or is_unproven(output):
+        return False
+    if not _has_digest(output, undo.digest):
+        _remove(output)
+        return False
+    restore(output, undo.previous if undo.state == _EXISTED else None)
+    return True
+
+
+def mark_proven(output: Path) -> None:
+    _remove(output)
+
+
+def mark_unproven(output: Path, content: bytes) -> None:
+    """The word takes the place of the digest, so that version 0.14.0 sees a mismatch, and keeps the file."""
+    _write(output, _UndoLog(_UNPROVEN, _digest(content), b""))
+
+
+def is_unproven(output: Path) -> bool:
+    undo = _read(output)
+    return undo is not None and undo.digest == _UNPROVEN and _has_digest(output, undo.state)
+
+
+def is_neighbour_on_trial(output: Path) -> bool:
+    """Return whether another file in the directory has a version that is being validated, and not empty."""
+    return any(
+        undo.digest not in (_UNPROVEN, _digest(b"")) and os.path.exists(neighbour)
+        for neighbour, undo in _read_neighbours(output).items()
+    )
+
+
+def list_unproven_neighbours(output: Path) -> set[Path]:
+    """Return the other files in the directory that have an unproven version."""
+    return {
+        neighbour
+        for neighbour, undo in _read_neighbours(output).items()
+        if undo.digest == _UNPROVEN and os.path.exists(neighbour)
+    }
+
+
+def _read_neighbours(output: Path) -> dict[Path, _UndoLog]:
+    """Return the undo logs of the other files in the directory. Those of other users are left out."""
+    found = {}
+    for path in output.parent.glob(".?*.undo"):
+        neighbour = path.parent / path.stem[1:]
+        with suppress(OSError, ValueError):  # it has just gone, or is not an undo log
+            if neighbour != output and (undo := _read(neighbour)):
+                found[neighbour] = undo
+    return found
+
+
+def _read(output: Path) -> _UndoLog | None:
+    path = _locate(output)
+    if not os.path.isfile(path) or path.lstat().st_uid != os.geteuid():
+        return None
+    with open(path, "rb", opener=open_directly) as file:
+        digest, _, state = file.readline().strip(b"# \n").partition(b" ")
+        return _UndoLog(digest, state, decodebytes(file.read()) if state == _EXISTED else b"")
+
+
+def _write(output: Path, undo: _UndoLog) -> None:
+    lines = (b"%s %s\n%s" % (undo.digest, undo.state, encodebytes(undo.previous))).splitlines(keepends=True)
+    with suppress(OSError):  # a file that is overwritten in place may be in a read-only directory
+        write_private_file(_locate(output), b"".join(b"# " + line for line in lines))
+
+
+def _remove(output: Path) -> None:
+    with suppress(OSError):
+        _locate(output).unlink()
+
+
+def _locate(output: Path) -> Path:
+    return output.with_name(f".{output.name}.undo")
+
+
+def _has_digest(output: Path, digest: bytes) -> bool:
+    return output.exists() and _digest(output.read_bytes()) == digest
+
+
+def _digest(data: bytes) -> bytes:
+    return sha256(data).hexdigest().encode()
