@@ -56,5 +56,11 @@ def sync_directory(directory: Path) -> None:
             os.close(fd)
 
 
+def list_outputs_with(directory: Path, suffix: str) -> set[Path]:
+    """Return the files in `directory` that have a companion `.NAME.suffix`."""
+    outputs = (directory / path.stem[1:] for path in directory.glob(f".*.{suffix}"))
+    return set(filter(os.path.isfile, outputs))
+
+
 def _name_temporary(path: Path) -> Path:
     return path.with_name(f".{path.name}.{token_hex(4)}.tmp")

@@ -1,12 +1,10 @@
-"""The file `.NAME.undo` beside the output of `follow`, which exists until a version has passed validation.
+"""The file `.NAME.undo` beside the output of `follow`, which exists while a version is on trial.
 
 A command such as `nginx -t` reads the file at its real path, so a new version is written first, and rolled
 back unless the command succeeds. The undo log is for a `follow` that is killed during this trial. Its first
 line has the new version's digest and whether the file existed; the previous content follows in base64. As in
 the marker, each line is a comment, because Apache may include the whole directory. The next `follow` rolls
 back only if the digest matches, so it keeps a repair that was made by hand.
-
-For a version that stayed although it failed, the undo log consists of the line `unproven DIGEST`.
 """
 
 from __future__ import annotations
@@ -17,14 +15,15 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
+from threading import Event, Thread
 from typing import NamedTuple
 
 from gossip.ops.follow.marker import open_directly
-from gossip.ops.follow.output_file import sync_directory, write_file, write_private_file
+from gossip.ops.follow.output_file import list_outputs_with, sync_directory, write_file, write_private_file
 
 _EXISTED = b"existed"
 _ABSENT = b"absent"
-_UNPROVEN = b"unproven"
+_WATCH_POLL_S = 0.005  # shorter than any trial
 
 
 class _UndoLog(NamedTuple):
@@ -35,7 +34,7 @@ class _UndoLog(NamedTuple):
 
 @contextmanager
 def on_trial(output: Path, data: bytes, previous: bytes | None) -> Iterator[None]:
-    """Write `data`, and roll it back if the block raises. Otherwise call `mark_proven` or `restore`."""
+    """Write `data`, and roll it back if the block raises. Otherwise call `accept` or `restore`."""
     state = _ABSENT if previous is None else _EXISTED
     _write(output, _UndoLog(_digest(data), state, previous or b""))
     try:
@@ -44,6 +43,11 @@ def on_trial(output: Path, data: bytes, previous: bytes | None) -> Iterator[None
     except BaseException:  # including Ctrl-C
         restore(output, previous)
         raise
+
+
+def accept(output: Path) -> None:
+    """End a trial, and keep its version."""
+    _remove(output)
 
 
 def restore(output: Path, previous: bytes | None) -> None:
@@ -59,7 +63,7 @@ def restore(output: Path, previous: bytes | None) -> None:
 def roll_back_unvalidated(output: Path) -> bool:
     """Undo a write whose validation or rollback did not finish. Return whether it did. Raises OSError."""
     undo = _read(output)
-    if undo is None or is_unproven(output):
+    if undo is None:
         return False
     if not _has_digest(output, undo.digest):
         _remove(output)
@@ -68,46 +72,35 @@ def roll_back_unvalidated(output: Path) -> bool:
     return True
 
 
-def mark_proven(output: Path) -> None:
-    _remove(output)
+def is_other_on_trial(output: Path) -> bool:
+    """Return whether another file in the directory has a version on trial that is not empty."""
+    for other in list_outputs_with(output.parent, "undo") - {output}:
+        with suppress(OSError, ValueError):  # the log has just gone, or is damaged
+            if (undo := _read(other)) and undo.digest != _digest(b""):
+                return True
+    return False
 
 
-def mark_unproven(output: Path, content: bytes) -> None:
-    """The word takes the place of the digest, so that version 0.14.0 sees a mismatch, and keeps the file."""
-    _write(output, _UndoLog(_UNPROVEN, _digest(content), b""))
+@contextmanager
+def watch_other_trials(output: Path) -> Iterator[Event]:
+    """Yield an event that is set after the block if `is_other_on_trial` held at some time in it."""
+    is_seen, has_ended = Event(), Event()
 
+    def watch() -> None:
+        while not is_other_on_trial(output):
+            if has_ended.wait(_WATCH_POLL_S):
+                return
+        is_seen.set()
 
-def is_unproven(output: Path) -> bool:
-    undo = _read(output)
-    return undo is not None and undo.digest == _UNPROVEN and _has_digest(output, undo.state)
-
-
-def is_neighbour_on_trial(output: Path) -> bool:
-    """Return whether another file in the directory has a version that is being validated, and not empty."""
-    return any(
-        undo.digest not in (_UNPROVEN, _digest(b"")) and os.path.exists(neighbour)
-        for neighbour, undo in _read_neighbours(output).items()
-    )
-
-
-def list_unproven_neighbours(output: Path) -> set[Path]:
-    """Return the other files in the directory that have an unproven version."""
-    return {
-        neighbour
-        for neighbour, undo in _read_neighbours(output).items()
-        if undo.digest == _UNPROVEN and os.path.exists(neighbour)
-    }
-
-
-def _read_neighbours(output: Path) -> dict[Path, _UndoLog]:
-    """Return the undo logs of the other files in the directory. Those of other users are left out."""
-    found = {}
-    for path in output.parent.glob(".?*.undo"):
-        neighbour = path.parent / path.stem[1:]
-        with suppress(OSError, ValueError):  # it has just gone, or is not an undo log
-            if neighbour != output and (undo := _read(neighbour)):
-                found[neighbour] = undo
-    return found
+    thread = Thread(target=watch, daemon=True)
+    thread.start()
+    try:
+        yield is_seen
+    finally:
+        has_ended.set()
+        thread.join()
+    if is_other_on_trial(output):
+        is_seen.set()
 
 
 def _read(output: Path) -> _UndoLog | None:

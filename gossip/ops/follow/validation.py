@@ -17,11 +17,12 @@ from gossip.core.backoff import next_backoff_s
 from gossip.ops.follow import FollowError, undo_log
 from gossip.ops.follow.exec_command import RETRY_BACKOFF_S, ExecError, run_command
 from gossip.ops.follow.output_file import write_file
+from gossip.ops.follow.unproven import UnprovenMark
 
 # While one file is tested for being at fault, it is absent, and the validation of all others fails.
 _REVIEW_S = 60.0
-_NEIGHBOUR_WAIT_S = 5.0  # the other follower may be frozen
-_NEIGHBOUR_POLL_S = 0.05
+_TRIAL_WAIT_S = 5.0  # the other follower may be frozen
+_TRIAL_POLL_S = 0.05
 _STAYS = "stays, because the validation fails without it too"
 
 
@@ -43,6 +44,7 @@ class Validator:
     def __init__(self, words: Sequence[str], output: Path) -> None:
         self._words = words
         self._output = output
+        self._mark = UnprovenMark(output, words)
         self._rejected: tuple[bytes, RejectedError] | None = None
         self._pause_s = 0.0
         self._retry_at = 0.0
@@ -51,8 +53,8 @@ class Validator:
 
     @property
     def is_unproven(self) -> bool:
-        """Whether the file has a version that stayed although the command failed. Raises OSError."""
-        return undo_log.is_unproven(self._output)
+        """Whether the file has a version that stayed although the command failed."""
+        return self._mark.is_set
 
     def require_due(self, data: bytes) -> None:
         """Raise RejectedError again if `data` was rejected, and its back-off is not over.
@@ -65,7 +67,7 @@ class Validator:
 
     def write(self, data: bytes, previous: bytes | None) -> None:
         """Replace the content `previous` (None: no file) with `data`. Raises RejectedError or OSError."""
-        was_unproven = self.is_unproven
+        neighbours = self._mark.list_neighbours()
         try:
             if data == previous:
                 run_command(self._words)
@@ -76,7 +78,7 @@ class Validator:
             outcome = "was not created" if previous is None else "keeps its previous content"
             if previous is None and problem.has_exited:
                 outcome = _STAYS if self._keep_if_not_at_fault(data, when_unsure=False) else outcome
-            elif previous is not None and was_unproven:
+            elif previous is not None and self.is_unproven:
                 outcome = self._review_unproven(previous, data, problem)
             error = RejectedError(
                 f"--validate: {problem}; {self._output} {outcome}", summary=f"--validate {problem.summary}"
@@ -86,25 +88,28 @@ class Validator:
             self._pause_s = next_backoff_s(self._pause_s, *RETRY_BACKOFF_S)
             self._retry_at = monotonic() + self._pause_s
             raise error from None
-        undo_log.mark_proven(self._output)
+        undo_log.accept(self._output)
+        self._mark.clear(neighbours)
         self._rejected = None
         self._pause_s = 0.0
 
     def _review_unproven(self, content: bytes, rejected: bytes, problem: ExecError) -> str:
         """Say what becomes of the file's unproven `content`, after `problem` with it or with a successor."""
-        undo_log.mark_unproven(self._output, content)
-        neighbours = undo_log.list_unproven_neighbours(self._output)
+        neighbours = self._mark.list_neighbours()
         # A new neighbour may have been the other fault.
         is_due = monotonic() >= self._review_at or not neighbours <= self._seen_neighbours
-        if problem.has_exited and rejected != content and (is_due or neighbours):
+        # Two bad versions would block each other's repair for ever.
+        successor = rejected if neighbours else content
+        if problem.has_exited and (is_due or successor != content):
             result = self._test()
             if result is _Result.PASSES:
-                undo_log.mark_proven(self._output)
-                return "keeps its previous content"
-            if result is _Result.FAILS and neighbours:  # or two bad versions would block each other's repair
-                content, is_due = rejected, True
-        if problem.has_exited and is_due and not self._keep_if_not_at_fault(content, when_unsure=True):
-            return "was removed"
+                self._mark.clear(neighbours)
+            elif result is _Result.FAILS and self.is_unproven:
+                if not self._keep_if_not_at_fault(successor, when_unsure=True):
+                    return "was removed"
+                content = successor
+        if not self.is_unproven:
+            return "keeps its previous content"
         if content == rejected:
             return _STAYS
         return "keeps its first version, which fails too; delete it to start afresh"
@@ -115,33 +120,39 @@ class Validator:
         A command that names the file, such as `ssh -G -F FILE`, always fails without it. So an empty one is
         tried too.
         """
-        self._seen_neighbours |= undo_log.list_unproven_neighbours(self._output)
-        undo_log.restore(self._output, None)
-        result = self._test()
-        if result is _Result.FAILS:
-            with undo_log.on_trial(self._output, b"", None):
-                result = self._test()
+        self._seen_neighbours |= self._mark.list_neighbours()
+        is_kept = when_unsure
+        try:
             undo_log.restore(self._output, None)
+            result = self._test()
+            if result is _Result.FAILS:
+                with undo_log.on_trial(self._output, b"", None):
+                    result = self._test()
+                undo_log.restore(self._output, None)
+            if result is not _Result.UNSURE:
+                is_kept = result is _Result.FAILS
+        finally:  # also after Ctrl-C
+            if is_kept:
+                self._mark.save(content)
+                write_file(self._output, content)
+            else:
+                self._mark.clear()
         self._review_at = monotonic() + _REVIEW_S
-        is_kept = when_unsure if result is _Result.UNSURE else result is _Result.FAILS
-        if is_kept:
-            undo_log.mark_unproven(self._output, content)
-            write_file(self._output, content)
         return is_kept
 
     def _test(self) -> _Result:
-        """Run the command on the files as they are. A failure during a neighbour's trial does not count.
+        """Run the command on the files as they are. A failure during another follower's trial does not count.
 
         Otherwise two followers with bad first versions would each blame the other's, and both would stay.
         """
-        deadline = monotonic() + _NEIGHBOUR_WAIT_S
+        deadline = monotonic() + _TRIAL_WAIT_S
         while monotonic() < deadline:
-            if undo_log.is_neighbour_on_trial(self._output):
-                sleep(_NEIGHBOUR_POLL_S)
+            if undo_log.is_other_on_trial(self._output):
+                sleep(_TRIAL_POLL_S)
                 continue
-            with suppress(ExecError):
+            with undo_log.watch_other_trials(self._output) as is_disturbed, suppress(ExecError):
                 run_command(self._words)
                 return _Result.PASSES
-            if not undo_log.is_neighbour_on_trial(self._output):
+            if not is_disturbed.is_set():
                 return _Result.FAILS
         return _Result.UNSURE

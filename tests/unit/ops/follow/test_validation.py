@@ -5,10 +5,12 @@ from __future__ import annotations
 import fcntl
 import os
 from contextlib import suppress
+from itertools import count
 
 import pytest
 
 from gossip.ops.follow import FollowError, undo_log, validation
+from gossip.ops.follow.unproven import UnprovenMark
 from tests.support.follow_bench import THREE, TWO, Bench, look
 
 
@@ -178,9 +180,12 @@ def test_a_first_version_stays_as_soon_as_a_neighbours_trial_has_ended(tmp_path,
         assert Bench(tmp_path, "--validate", "false").show(look(TWO)) == ["5001,5002"]
 
 
-def test_a_failure_does_not_count_if_a_neighbours_trial_began_meanwhile(tmp_path):
-    trial = "test -s out || test ! -e out || { echo typo >other; echo digest absent >.other.undo; }"
-    assert Bench(tmp_path, "--validate", f"sh -c 'cd {tmp_path}; {trial}; false'").show(look(TWO)) == ["-"]
+@pytest.mark.parametrize("ending", ["true", "sleep 0.3; rm other .other.undo"])
+def test_a_failure_does_not_count_if_another_trial_began_meanwhile(tmp_path, ending):
+    # The trial of a bad version disturbs the first test without the file, which passes otherwise.
+    trial = f"touch began; echo typo >other; echo digest absent >.other.undo; {ending}; false"
+    check = f"cd {tmp_path}; test -e out && exit 1; test -e began && exit; {trial}"
+    assert Bench(tmp_path, "--validate", f"sh -c '{check}'").show(look(TWO)) == ["-"]
 
 
 def test_a_review_beside_a_frozen_neighbour_changes_nothing(tmp_path, clock):
@@ -191,11 +196,11 @@ def test_a_review_beside_a_frozen_neighbour_changes_nothing(tmp_path, clock):
         assert (bench.show(look(TWO)), bench.count()) == (["5001,5002"], 0)
 
 
-def start_neighbours(directory, needed):
-    """Return the Validators of the files a and b, in a configuration that needs the files `needed`."""
+def start_neighbours(directory, needed, names="ab"):
+    """Return the Validators of the files `names`, in a configuration that needs the files `needed`."""
     tests = "".join(f"test -s {name} && " for name in needed.split())
     words = ["sh", "-c", f"cd {directory}; {tests} ! grep -qs typo a b"]
-    return [validation.Validator(words, directory / name) for name in "ab"]
+    return [validation.Validator(words, directory / name) for name in names]
 
 
 def reject(validator, data, previous, outcome):
@@ -219,12 +224,68 @@ def test_correcting_a_shared_template_repairs_two_bad_first_versions(tmp_path, n
 
 
 def test_a_bad_version_replaces_no_good_one_beside_an_unproven_neighbour(tmp_path):
-    a, _ = start_neighbours(tmp_path, "a b")
+    a, b = start_neighbours(tmp_path, "a b handwritten")
     reject(a, b"good", None, "stays")
-    (tmp_path / "b").write_bytes(b"good")
-    undo_log.mark_unproven(tmp_path / "b", b"good")
+    reject(b, b"good", None, "stays")
+    (tmp_path / "handwritten").write_text("good")
     reject(a, b"typo", b"good", "keeps its previous content")
-    assert ((tmp_path / "a").read_bytes(), a.is_unproven) == (b"good", False)
+    assert ((tmp_path / "a").read_bytes(), list_hidden(tmp_path)) == (b"good", [])
+
+
+def test_a_file_that_a_neighbour_has_proven_is_neither_replaced_nor_removed(tmp_path):
+    a, b = start_neighbours(tmp_path, "a b c")
+    reject(a, b"good", None, "stays")
+    reject(b, b"good", None, "stays")
+    start_neighbours(tmp_path, "a b c", names="c")[0].write(b"good", None)
+    assert list_hidden(tmp_path) == []
+    (tmp_path / "c").unlink()
+    for validator in start_neighbours(tmp_path, "a b c"):
+        reject(validator, b"typo", b"good", "keeps its previous content")
+    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"a": b"good", "b": b"good"}
+
+
+def test_a_follower_with_another_command_is_no_neighbour(tmp_path):
+    a, b = (validation.Validator(["false", name], tmp_path / name) for name in "ab")
+    reject(a, b"good", None, "stays")
+    reject(b, b"good", None, "stays")
+    validation.Validator(["true"], tmp_path / "c").write(b"good", None)
+    reject(a, b"typo", b"good", "keeps its first version")
+    assert ((tmp_path / "a").read_bytes(), b.is_unproven) == (b"good", True)
+
+
+def test_another_followers_bad_trial_removes_no_good_unproven_file(tmp_path, monkeypatch):
+    reject(start_neighbours(tmp_path, "handwritten")[0], b"good", None, "stays")
+    (tmp_path / "handwritten").write_text("good")
+    monkeypatch.setattr(validation, "sleep", lambda _: undo_log.restore(tmp_path / "b", None))
+    with undo_log.on_trial(tmp_path / "b", b"typo", None):
+        reject(start_neighbours(tmp_path, "handwritten")[0], b"good", b"good", "keeps its previous content")
+    assert (tmp_path / "a").read_bytes() == b"good"
+
+
+@pytest.mark.parametrize("interrupted_run", range(4))
+def test_ctrl_c_during_a_review_keeps_the_unproven_version(tmp_path, monkeypatch, interrupted_run):
+    reject(start_neighbours(tmp_path, "a b")[0], b"good", None, "stays")
+    run_command, runs = validation.run_command, count()
+
+    def interrupt(words):
+        if next(runs) == interrupted_run:
+            raise KeyboardInterrupt
+        run_command(words)
+
+    monkeypatch.setattr(validation, "run_command", interrupt)
+    a, _ = start_neighbours(tmp_path, "a b")
+    with pytest.raises(KeyboardInterrupt):
+        a.write(b"good", b"good")
+    assert ((tmp_path / "a").read_bytes(), a.is_unproven) == (b"good", True)
+
+
+def test_a_version_is_still_unproven_after_a_kill_during_its_successors_trial(tmp_path):
+    a, _ = start_neighbours(tmp_path, "a b")
+    reject(a, b"typo", None, "stays")
+    with undo_log.on_trial(tmp_path / "a", b"good", b"typo"):
+        pass
+    assert undo_log.roll_back_unvalidated(tmp_path / "a")
+    assert ((tmp_path / "a").read_bytes(), a.is_unproven) == (b"typo", True)
 
 
 def test_a_bad_first_version_goes_as_soon_as_the_needed_file_is_there(tmp_path):
@@ -238,7 +299,7 @@ def test_a_bad_first_version_goes_as_soon_as_the_needed_file_is_there(tmp_path):
 
 def test_a_neighbours_first_version_or_leftover_undo_log_is_no_disturbance(tmp_path):
     (tmp_path / "first").write_bytes(b"good")
-    undo_log.mark_unproven(tmp_path / "first", b"good")
+    UnprovenMark(tmp_path / "first", ["false"]).save(b"good")
     with undo_log.on_trial(tmp_path / "deleted", b"typo", None):
         (tmp_path / "deleted").unlink()
     with undo_log.on_trial(tmp_path / "empty", b"", None):
