@@ -15,11 +15,11 @@ from hashlib import sha256
 from pathlib import Path
 
 from gossip.ops.follow.marker import open_directly
-from gossip.ops.follow.output_file import list_outputs_with, write_private_file
+from gossip.ops.follow.output_file import list_outputs_with
 
 
 class UnprovenMark:
-    """Records that `output` has a version which the command `words` has never accepted."""
+    """Records that `output` has a version that has never passed. `words` is the current command."""
 
     def __init__(self, output: Path, words: Sequence[str]) -> None:
         self._output = output
@@ -27,11 +27,11 @@ class UnprovenMark:
 
     @property
     def is_set(self) -> bool:
-        return self._is_marked(self._output)
+        return is_unproven(self._output)
 
     def save(self, content: bytes) -> None:
-        with suppress(OSError):
-            write_private_file(_locate(self._output), self._format(content))
+        with suppress(OSError), open(_locate(self._output), "wb", opener=open_directly) as file:
+            file.write(_format(content, self._command_digest))
 
     def clear(self, neighbours: Iterable[Path] = ()) -> None:
         for output in (self._output, *neighbours):
@@ -41,16 +41,19 @@ class UnprovenMark:
     def list_neighbours(self) -> set[Path]:
         """Return the neighbours' files that are unproven."""
         others = list_outputs_with(self._output.parent, "unproven") - {self._output}
-        return set(filter(self._is_marked, others))
+        return {other for other in others if is_unproven(other, self._command_digest)}
 
-    def _is_marked(self, output: Path) -> bool:
-        with suppress(OSError), open(_locate(output), "rb", opener=open_directly) as file:
-            line = self._format(output.read_bytes())
-            return file.read(len(line)) == line and os.fstat(file.fileno()).st_uid == os.geteuid()
-        return False
 
-    def _format(self, content: bytes) -> bytes:
-        return f"# {sha256(content).hexdigest()} {self._command_digest}\n".encode()
+def is_unproven(output: Path, command_digest: str = "") -> bool:
+    """Return whether a mark of this user applies to the file, for any command unless one is given."""
+    with suppress(OSError), open(_locate(output), "rb", opener=open_directly) as file:
+        start = _format(output.read_bytes(), command_digest).removesuffix(b"\n")
+        return os.fstat(file.fileno()).st_uid == os.geteuid() and file.read(len(start)) == start
+    return False
+
+
+def _format(content: bytes, command_digest: str) -> bytes:
+    return f"# {sha256(content).hexdigest()} {command_digest}\n".encode()
 
 
 def _locate(output: Path) -> Path:

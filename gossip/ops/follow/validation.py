@@ -7,6 +7,8 @@ again until it passes, or turns out to be the only fault.
 
 from __future__ import annotations
 
+import os
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from enum import Enum, auto
@@ -17,12 +19,13 @@ from gossip.core.backoff import next_backoff_s
 from gossip.ops.follow import FollowError, undo_log
 from gossip.ops.follow.exec_command import RETRY_BACKOFF_S, ExecError, run_command
 from gossip.ops.follow.output_file import write_file
-from gossip.ops.follow.unproven import UnprovenMark
+from gossip.ops.follow.unproven import UnprovenMark, is_unproven
 
 # While one file is tested for being at fault, it is absent, and the validation of all others fails.
 _REVIEW_S = 60.0
 _TRIAL_WAIT_S = 5.0  # the other follower may be frozen
 _TRIAL_POLL_S = 0.05
+_SHELL_WORD = re.compile(r"""[^\s'";&|<>()=]+""")
 _STAYS = "stays, because the validation fails without it too"
 
 
@@ -76,7 +79,7 @@ class Validator:
                     run_command(self._words)
         except ExecError as problem:
             outcome = "was not created" if previous is None else "keeps its previous content"
-            if previous is None and problem.has_exited:
+            if previous is None and problem.has_exited and not _is_only_suspect(self._output, self._words):
                 outcome = _STAYS if self._keep_if_not_at_fault(data, when_unsure=False) else outcome
             elif previous is not None and self.is_unproven:
                 outcome = self._review_unproven(previous, data, problem)
@@ -117,8 +120,7 @@ class Validator:
     def _keep_if_not_at_fault(self, content: bytes, *, when_unsure: bool) -> bool:
         """Remove the file, and return whether `content` was put there again, because that did not help.
 
-        A command that names the file, such as `ssh -G -F FILE`, always fails without it. So an empty one is
-        tried too.
+        A configuration that includes the file by name always fails without it. So an empty one is tried too.
         """
         self._seen_neighbours |= self._mark.list_neighbours()
         is_kept = when_unsure
@@ -156,3 +158,18 @@ class Validator:
             if not is_disturbed.is_set():
                 return _Result.FAILS
         return _Result.UNSURE
+
+
+def _is_only_suspect(output: Path, words: Sequence[str]) -> bool:
+    """Return whether the command names `output`, and no other file that is missing or unproven.
+
+    A command such as `jq . FILE` may fail without the file and with an empty one, and that excuses nothing.
+    """
+    names = _SHELL_WORD.findall(" ".join(words))
+    paths = {
+        Path(os.path.realpath(name))
+        for name in names
+        if "/" in name or name.endswith(output.suffix or output.name)
+    }
+    others = paths - {Path(os.path.realpath(output))}
+    return others != paths and all(os.path.exists(path) and not is_unproven(path) for path in others)

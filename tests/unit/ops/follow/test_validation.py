@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import shlex
 from contextlib import suppress
 from itertools import count
 
@@ -251,6 +252,43 @@ def test_a_follower_with_another_command_is_no_neighbour(tmp_path):
     validation.Validator(["true"], tmp_path / "c").write(b"good", None)
     reject(a, b"typo", b"good", "keeps its first version")
     assert ((tmp_path / "a").read_bytes(), b.is_unproven) == (b"good", True)
+
+
+def test_an_edit_of_the_command_proves_nothing(tmp_path):
+    for name in "ab":
+        reject(validation.Validator(["false"], tmp_path / name), b"typo", None, "stays")
+    a, b = start_neighbours(tmp_path, "a b")
+    assert (a.is_unproven, b.is_unproven) == (True, True)
+    reject(a, b"good", b"typo", "keeps its first version")
+    reject(b, b"good", b"typo", "stays")
+    a.write(b"good", b"typo")
+    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"a": b"good", "b": b"good"}
+
+
+def test_a_server_of_another_user_can_read_the_mark_like_the_output(tmp_path):
+    reject(validation.Validator(["false"], tmp_path / "a"), b"good", None, "stays")
+    assert (tmp_path / ".a.unproven").stat().st_mode == (tmp_path / "a").stat().st_mode
+
+
+@pytest.mark.parametrize(
+    ("command", "outcome"),
+    [
+        ("grep -q good a.cfg", "was not created"),
+        ("sh -c 'test -s {0}/a.cfg && grep good <{0}/a.cfg >/dev/null'", "was not created"),
+        ("false --config={0}/a.cfg {0}/handwritten.cfg", "was not created"),
+        ("false -f {0}/a.cfg -f {0}/elsewhere/a.cfg", "stays"),
+        ("false a.cfg missing.cfg", "stays"),
+        ("false a.cfg unproven.cfg", "stays"),
+        ("false {0}", "stays"),
+    ],
+)
+def test_a_command_that_names_only_this_file_rejects_a_first_version(tmp_path, monkeypatch, command, outcome):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "handwritten.cfg").touch()
+    reject(validation.Validator(["false"], tmp_path / "unproven.cfg"), b"good", None, "stays")
+    validator = validation.Validator(shlex.split(command.format(tmp_path)), tmp_path / "a.cfg")
+    reject(validator, b"typo", None, outcome)
+    assert (tmp_path / "a.cfg").exists() == (outcome == "stays")
 
 
 def test_another_followers_bad_trial_removes_no_good_unproven_file(tmp_path, monkeypatch):
