@@ -47,6 +47,7 @@ from gossip.ops.follow.marker import PendingMarker, Stage
 from gossip.ops.follow.output_file import write_file
 from gossip.ops.follow.reporter import Reporter
 from gossip.ops.follow.undo_log import roll_back_unvalidated
+from gossip.ops.follow.unproven import UnprovenMark
 from gossip.ops.follow.validation import RejectedError, Validator
 
 if TYPE_CHECKING:
@@ -209,6 +210,8 @@ class Follower:
         self._marker = PendingMarker(args.path)
         self._command = FollowCommand(args.command, self._marker, is_once=args.once)
         self._validator = Validator(args.validator, args.path) if args.validator else None
+        if args.path is not None and not args.validator:
+            UnprovenMark(args.path, ()).clear()  # left by a run with `--validate`
         self._reporter = Reporter(None if args.once else args.output)
         self._has_rendered = False
         self._without_list_since = inf

@@ -161,15 +161,21 @@ class Validator:
 
 
 def _is_only_suspect(output: Path, words: Sequence[str]) -> bool:
-    """Return whether the command names `output`, and no other file that is missing or unproven.
+    """Return whether the command names `output`, and no other file that may be waiting for its first version.
 
     A command such as `jq . FILE` may fail without the file and with an empty one, and that excuses nothing.
     """
-    names = _SHELL_WORD.findall(" ".join(words))
+    own = os.path.realpath(output)
     paths = {
-        Path(os.path.realpath(name))
-        for name in names
+        os.path.realpath(name)
+        for word in words
+        for name in ([word] if os.path.realpath(word) == own else _SHELL_WORD.findall(word))
         if "/" in name or name.endswith(output.suffix or output.name)
     }
-    others = paths - {Path(os.path.realpath(output))}
-    return others != paths and all(os.path.exists(path) and not is_unproven(path) for path in others)
+    return own in paths and not any(_lacks_proven_content(Path(path)) for path in paths - {own})
+
+
+def _lacks_proven_content(path: Path) -> bool:
+    if not os.path.isfile(path):
+        return not os.path.exists(path)
+    return path.stat().st_size == 0 or is_unproven(path)

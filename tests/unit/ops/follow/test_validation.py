@@ -278,17 +278,32 @@ def test_a_server_of_another_user_can_read_the_mark_like_the_output(tmp_path):
         ("false --config={0}/a.cfg {0}/handwritten.cfg", "was not created"),
         ("false -f {0}/a.cfg -f {0}/elsewhere/a.cfg", "stays"),
         ("false a.cfg missing.cfg", "stays"),
+        ("false a.cfg empty.cfg", "stays"),
         ("false a.cfg unproven.cfg", "stays"),
         ("false {0}", "stays"),
     ],
 )
 def test_a_command_that_names_only_this_file_rejects_a_first_version(tmp_path, monkeypatch, command, outcome):
     monkeypatch.chdir(tmp_path)
-    (tmp_path / "handwritten.cfg").touch()
+    (tmp_path / "handwritten.cfg").write_text("good")
+    (tmp_path / "empty.cfg").touch()
     reject(validation.Validator(["false"], tmp_path / "unproven.cfg"), b"good", None, "stays")
     validator = validation.Validator(shlex.split(command.format(tmp_path)), tmp_path / "a.cfg")
     reject(validator, b"typo", None, outcome)
     assert (tmp_path / "a.cfg").exists() == (outcome == "stays")
+
+
+def test_a_command_may_name_a_file_with_a_space(tmp_path):
+    path = tmp_path / "my file"
+    reject(validation.Validator(["grep", "-q", "good", str(path)], path), b"typo", None, "was not created")
+    assert not path.exists()
+
+
+def test_a_run_without_validation_ends_the_doubt_about_a_version(tmp_path):
+    Bench(tmp_path, "--validate", "false").show(look(TWO))
+    assert (Bench(tmp_path).show(look(TWO)), list_hidden(tmp_path)) == (["5001,5002"], [])
+    stricter = Bench(tmp_path, "--validate", f"sh -c 'cd {tmp_path}; ! grep -qs 5002 out'")
+    assert stricter.show(look(TWO)) == ["5001,5002"]
 
 
 def test_another_followers_bad_trial_removes_no_good_unproven_file(tmp_path, monkeypatch):
