@@ -23,7 +23,7 @@ from gossip.ops.follow.output_file import list_outputs_with, sync_directory, wri
 
 _EXISTED = b"existed"
 _ABSENT = b"absent"
-_WATCH_POLL_S = 0.005  # shorter than any trial
+_WATCH_POLL_S = 0.005  # a trial starts a process, so it usually lasts longer
 
 
 class _UndoLog(NamedTuple):
@@ -83,7 +83,7 @@ def is_other_on_trial(output: Path) -> bool:
 
 @contextmanager
 def watch_other_trials(output: Path) -> Iterator[Event]:
-    """Yield an event that is set after the block if `is_other_on_trial` held at some time in it."""
+    """Yield an event that is set after the block if another follower's trial was seen during it."""
     is_seen, has_ended = Event(), Event()
 
     def watch() -> None:

@@ -25,10 +25,6 @@ class UnprovenMark:
         self._output = output
         self._command_digest = sha256(os.fsencode(shlex.join(words))).hexdigest()
 
-    @property
-    def is_set(self) -> bool:
-        return is_unproven(self._output)
-
     def save(self, content: bytes) -> None:
         with suppress(OSError), open(_locate(self._output), "wb", opener=open_directly) as file:
             file.write(_format(content, self._command_digest))

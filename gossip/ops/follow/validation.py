@@ -38,7 +38,7 @@ class RejectedError(FollowError):
 class _Result(Enum):
     PASSES = auto()
     FAILS = auto()
-    UNSURE = auto()
+    UNSURE = auto()  # other followers were trying versions all the time
 
 
 class Validator:
@@ -57,7 +57,7 @@ class Validator:
     @property
     def is_unproven(self) -> bool:
         """Whether the file has a version that stayed although the command failed."""
-        return self._mark.is_set
+        return is_unproven(self._output)
 
     def require_due(self, data: bytes) -> None:
         """Raise RejectedError again if `data` was rejected, and its back-off is not over.
@@ -79,7 +79,7 @@ class Validator:
                     run_command(self._words)
         except ExecError as problem:
             outcome = "was not created" if previous is None else "keeps its previous content"
-            if previous is None and problem.has_exited and not _is_only_suspect(self._output, self._words):
+            if previous is None and problem.has_exited and not _names_only_output(self._output, self._words):
                 outcome = _STAYS if self._keep_if_not_at_fault(data, when_unsure=False) else outcome
             elif previous is not None and self.is_unproven:
                 outcome = self._review_unproven(previous, data, problem)
@@ -123,7 +123,7 @@ class Validator:
         A configuration that includes the file by name always fails without it. So an empty one is tried too.
         """
         self._seen_neighbours |= self._mark.list_neighbours()
-        is_kept = when_unsure
+        should_stay = when_unsure
         try:
             undo_log.restore(self._output, None)
             result = self._test()
@@ -132,15 +132,15 @@ class Validator:
                     result = self._test()
                 undo_log.restore(self._output, None)
             if result is not _Result.UNSURE:
-                is_kept = result is _Result.FAILS
+                should_stay = result is _Result.FAILS
         finally:  # also after Ctrl-C
-            if is_kept:
+            if should_stay:
                 self._mark.save(content)
                 write_file(self._output, content)
             else:
                 self._mark.clear()
         self._review_at = monotonic() + _REVIEW_S
-        return is_kept
+        return should_stay
 
     def _test(self) -> _Result:
         """Run the command on the files as they are. A failure during another follower's trial does not count.
@@ -160,7 +160,7 @@ class Validator:
         return _Result.UNSURE
 
 
-def _is_only_suspect(output: Path, words: Sequence[str]) -> bool:
+def _names_only_output(output: Path, words: Sequence[str]) -> bool:
     """Return whether the command names `output`, and no other file that may be waiting for its first version.
 
     A command such as `jq . FILE` may fail without the file and with an empty one, and that excuses nothing.
@@ -172,10 +172,10 @@ def _is_only_suspect(output: Path, words: Sequence[str]) -> bool:
         for name in ([word] if os.path.realpath(word) == own else _SHELL_WORD.findall(word))
         if "/" in name or name.endswith(output.suffix or output.name)
     }
-    return own in paths and not any(_lacks_proven_content(Path(path)) for path in paths - {own})
+    return own in paths and not any(_is_missing_empty_or_unproven(Path(path)) for path in paths - {own})
 
 
-def _lacks_proven_content(path: Path) -> bool:
+def _is_missing_empty_or_unproven(path: Path) -> bool:
     if not os.path.isfile(path):
         return not os.path.exists(path)
     return path.stat().st_size == 0 or is_unproven(path)

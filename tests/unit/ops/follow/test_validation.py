@@ -192,9 +192,11 @@ def test_a_failure_does_not_count_if_another_trial_began_meanwhile(tmp_path, end
 def test_a_review_beside_a_frozen_neighbour_changes_nothing(tmp_path, clock):
     bench = Bench(tmp_path, "--validate", "false")
     bench.show(look(TWO))
+    assert clock[0] == 0  # a follower that is alone never waits
     clock[0] += 61
     with undo_log.on_trial(tmp_path / "other", b"good", None):
         assert (bench.show(look(TWO)), bench.count()) == (["5001,5002"], 0)
+    assert clock[0] == pytest.approx(61 + 5, abs=0.1)
 
 
 def start_neighbours(directory, needed, names="ab"):
@@ -299,7 +301,7 @@ def test_a_command_may_name_a_file_with_a_space(tmp_path):
     assert not path.exists()
 
 
-def test_a_run_without_validation_ends_the_doubt_about_a_version(tmp_path):
+def test_a_run_without_validation_removes_the_unproven_mark(tmp_path):
     Bench(tmp_path, "--validate", "false").show(look(TWO))
     assert (Bench(tmp_path).show(look(TWO)), list_hidden(tmp_path)) == (["5001,5002"], [])
     stricter = Bench(tmp_path, "--validate", f"sh -c 'cd {tmp_path}; ! grep -qs 5002 out'")
