@@ -210,8 +210,6 @@ class Follower:
         self._marker = PendingMarker(args.path)
         self._command = FollowCommand(args.command, self._marker, is_once=args.once)
         self._validator = Validator(args.validator, args.path) if args.validator else None
-        if args.path is not None and not args.validator:
-            UnprovenMark(args.path, ()).clear()  # left by a run with `--validate`
         self._reporter = Reporter(None if args.once else args.output)
         self._has_rendered = False
         self._without_list_since = inf
@@ -444,6 +442,8 @@ class Follower:
             raise FollowError(f"{path}: {error}") from None
         except OSError as error:
             raise FollowError(f"{self._args.output}: cannot be written ({error.strerror or error})") from None
+        if path is not None and self._validator is None:
+            UnprovenMark(path, ()).clear()  # left by a run with `--validate`
         return is_new
 
 

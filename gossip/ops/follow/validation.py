@@ -172,10 +172,13 @@ def _names_only_output(output: Path, words: Sequence[str]) -> bool:
         for name in ([word] if os.path.realpath(word) == own else _SHELL_WORD.findall(word))
         if "/" in name or name.endswith(output.suffix or output.name)
     }
-    return own in paths and not any(_is_missing_empty_or_unproven(Path(path)) for path in paths - {own})
+    return own in paths and not any(
+        _may_need_first_version(Path(path), output.suffix) for path in paths - {own}
+    )
 
 
-def _is_missing_empty_or_unproven(path: Path) -> bool:
+def _may_need_first_version(path: Path, suffix: str) -> bool:
+    """An empty file counts only with the output's `suffix`, because locks and logs are often empty."""
     if not os.path.isfile(path):
         return not os.path.exists(path)
-    return path.stat().st_size == 0 or is_unproven(path)
+    return (path.suffix == suffix and path.stat().st_size == 0) or is_unproven(path)

@@ -280,6 +280,7 @@ def test_a_server_of_another_user_can_read_the_mark_like_the_output(tmp_path):
         ("false --config={0}/a.cfg {0}/handwritten.cfg", "was not created"),
         ("false -f {0}/a.cfg -f {0}/elsewhere/a.cfg", "stays"),
         ("false a.cfg missing.cfg", "stays"),
+        ("flock {0}/check.lock false a.cfg", "was not created"),
         ("false a.cfg empty.cfg", "stays"),
         ("false a.cfg unproven.cfg", "stays"),
         ("false {0}", "stays"),
@@ -303,6 +304,8 @@ def test_a_command_may_name_a_file_with_a_space(tmp_path):
 
 def test_a_run_without_validation_removes_the_unproven_mark(tmp_path):
     Bench(tmp_path, "--validate", "false").show(look(TWO))
+    Bench(tmp_path)  # a run that finds no node writes nothing
+    assert ".out.unproven" in list_hidden(tmp_path)
     assert (Bench(tmp_path).show(look(TWO)), list_hidden(tmp_path)) == (["5001,5002"], [])
     stricter = Bench(tmp_path, "--validate", f"sh -c 'cd {tmp_path}; ! grep -qs 5002 out'")
     assert stricter.show(look(TWO)) == ["5001,5002"]
