@@ -676,9 +676,14 @@ class Node:
         self._local.set_health_check_result(name, why, now)
         return self._announce_health(self._local.should_announce_checks(now), now)
 
-    def set_starting_checks(self, starting: Mapping[str, str], now: Instant) -> Output:
-        """Store the checks that have not passed yet, with any failure reason, and announce any change."""
-        self._local.set_starting_checks(starting)
+    def set_starting_checks(
+        self, starting: Mapping[str, str], now: Instant, *, is_restart: bool = False
+    ) -> Output:
+        """Store the checks that have not passed yet, with any failure reason, and announce any change.
+
+        `is_restart` means that only gossipd has restarted, so that discovery may fail open to this host.
+        """
+        self._local.set_starting_checks(starting, is_restart=is_restart)
         return self._announce_health(self._local.should_announce_checks(now), now)
 
     def set_problems(self, problems: tuple[FailingCheck, ...], now: Instant) -> Output:

@@ -40,6 +40,7 @@ from gossip.server.start_error import StartError, listen_error
 
 if TYPE_CHECKING:
     from gossip.features.alerts.announcer import ProblemAnnouncer
+    from gossip.features.checks.boot import BootMarker
     from gossip.features.checks.checker import HealthChecker
     from gossip.features.checks.fallback import FallbackChecker
     from gossip.features.consul.api import ConsulApi
@@ -276,15 +277,15 @@ def open_checks(daemon: Daemon, settings: Settings) -> None:
     _open_fallback_checks(daemon)
     checks: HealthChecker | None = None
     if settings.checks:
-        from gossip.features.checks.boot import BootMarker
-
         failing = [] if daemon.health_failure is None else daemon.health_failure.failing
-        marker = BootMarker(settings.node.data_dir, daemon.address)
-        checks = _register_checker(daemon)
+        marker = _locate_boot_marker(daemon, settings)
+        checks = _register_checker(daemon, is_restart=marker.has_started())
         names = [check.name for check in failing]
         checks.start(settings.checks, settings.health, marker, names, daemon.check_state.starting)
     else:
         _save_starting_checks(daemon, frozenset())
+        if settings.node.data_dir:
+            _locate_boot_marker(daemon, settings).set_started()
 
     def apply_settings(changed: Settings) -> None:
         nonlocal checks
@@ -300,14 +301,20 @@ def _save_starting_checks(daemon: Daemon, names: frozenset[str]) -> None:
     daemon.set_check_state(replace(daemon.check_state, starting=names))
 
 
-def _register_checker(daemon: Daemon) -> HealthChecker:
+def _locate_boot_marker(daemon: Daemon, settings: Settings) -> BootMarker:
+    from gossip.features.checks.boot import BootMarker
+
+    return BootMarker(settings.node.data_dir, daemon.address)
+
+
+def _register_checker(daemon: Daemon, *, is_restart: bool = False) -> HealthChecker:
     """Register and return a health checker that has no checks yet."""
     from gossip.features.checks.checker import HealthChecker
 
     checks = HealthChecker(
         on_result=daemon.set_check_result,
         on_exhaustion=daemon.report_exhaustion,
-        on_starting=daemon.set_starting_checks,
+        on_starting=partial(daemon.set_starting_checks, is_restart=is_restart),
         save_starting=partial(_save_starting_checks, daemon),
     )
 

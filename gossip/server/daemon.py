@@ -490,9 +490,9 @@ class Daemon:
         """Record the result of a local health check: why it fails, or None if it passes."""
         self.driver.execute(self._node.set_health_check_result(name, failure, now()))
 
-    def set_starting_checks(self, starting: Mapping[str, str]) -> None:
+    def set_starting_checks(self, starting: Mapping[str, str], *, is_restart: bool = False) -> None:
         """Record the local health checks that have not passed yet, each with its failure reason or ""."""
-        self.driver.execute(self._node.set_starting_checks(starting, now()))
+        self.driver.execute(self._node.set_starting_checks(starting, now(), is_restart=is_restart))
 
     def announce_problems(self, problems: tuple[FailingCheck, ...]) -> None:
         """Put these problems of the node into its record, and save them for its next start."""

@@ -59,6 +59,7 @@ class MemberRow:
         self.drained: str | None = row.get("drained")
         self.failing = _read_checks(row.get("failing"))
         self.starting = _read_checks(row.get("starting"))
+        self.restarted: bool = row.get("restarted", False)
         self.excused: Sequence[str] = row.get("excused", ())
         self.more_failing: int = row.get("more_failing", 0)
         self.failed_scopes = [_read_scope(each) for each in row.get("failed_scopes", [None])]

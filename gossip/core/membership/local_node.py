@@ -81,6 +81,7 @@ class LocalNode:
         failing = saved.failing if saved else ()
         self._failing = {each.name: each for each in failing if each.name in settings.current.checks}
         self._starting: dict[str, str] = {}
+        self._is_restart = False
         self.problems: tuple[FailingCheck, ...] = ()  # for the next record
         self._announced_health: HealthFailure | None = None
         self._reason_limit = CauseLimit()
@@ -142,9 +143,10 @@ class LocalNode:
         since = before.since if before is not None else int(now.wall)
         self._failing[name] = FailingCheck(name, since, why)
 
-    def set_starting_checks(self, starting: Mapping[str, str]) -> None:
+    def set_starting_checks(self, starting: Mapping[str, str], *, is_restart: bool) -> None:
         """Store the checks that have not passed yet, with any failure reason."""
         self._starting = dict(starting)
+        self._is_restart = is_restart
 
     def should_announce_checks(self, now: Instant) -> bool:
         """Return whether the results of the checks call for a new record, which the caller must announce.
@@ -244,7 +246,9 @@ class LocalNode:
             since, _, why = self._overrides[_DRAINED].value.partition(" ")
             drained = FailingCheck("", int(since), why)
         starting = [FailingCheck(name, self._started_at, why) for name, why in self._starting.items()]
-        failure = build_health_failure([*self._failing.values()], drained, starting)
+        failure = build_health_failure(
+            [*self._failing.values()], drained, starting, is_restart=self._is_restart
+        )
         if failure is None:
             return None
         checks = resolve_checks(self._settings.current.checks, self._settings.current.health)
@@ -358,5 +362,5 @@ def _hides_checks(record: Record, health: HealthFailure) -> bool:
 
 def _describe_unannounced(health: HealthFailure) -> HealthFailure | None:
     """Return the checks as a record with room would give them. A drain that no peer knows of is no drain."""
-    checks = build_health_failure(health.failing, None, health.starting)
+    checks = build_health_failure(health.failing, None, health.starting, is_restart=health.is_restart)
     return None if checks is None else parse_health_tags(encode_health_tags(checks, lambda _: True))

@@ -84,6 +84,7 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     absent: bool | UnsetType = UNSET  # true if it left, and has not returned within `notify.left_after_s`
     fallback: Fallback | UnsetType = UNSET
     problems: tuple[FailingCheck, ...] | UnsetType = UNSET  # those that a live member announces, if any
+    restarted: bool | UnsetType = UNSET  # true if it is `starting` after a restart of gossipd alone
 
     @cached_property
     def entry(self) -> Entry:

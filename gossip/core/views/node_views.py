@@ -284,6 +284,7 @@ class NodeViews:
             drained=None if health is None else health.drained,  # a drained host's death raises no alert
             unhealthy_since=None if health is None or health.drained is None else health.since,
             starting=health.starting if health and health.is_only_starting else (),  # for service discovery
+            restarted=bool(health and health.is_restart) or UNSET,
             failed_scopes=list_failed_scopes(health) if tombstone.state is MemberState.LEFT else UNSET,
             **fields,
         )
@@ -390,6 +391,7 @@ def _record_fields(record: Record | None) -> dict[str, Any]:
         "more_failing": record.health_failure.more_failing,
         "drained": record.health_failure.drained,
         "starting": record.health_failure.starting,
+        "restarted": record.health_failure.is_restart or UNSET,
     }
 
 

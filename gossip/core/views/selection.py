@@ -12,7 +12,7 @@ The library imports this module, so it must stay light.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
@@ -35,10 +35,10 @@ class Tier(IntEnum):
 
     HEALTHY = 1
     DEGRADED = 2  # healthy, but flapping or unreachable from this node
-    UNHEALTHY = 3  # including a member that is still starting after `health.startup_s`
+    UNHEALTHY = 3  # also if starting after a restart of gossipd alone, or beyond `health.startup_s`
     DEPARTED = 4  # it left within `DEPARTED_S`, and was not drained
     DRAINED = 5
-    EXCLUDED = 6  # never returned: starting, unconfirmed, dead, banned or long gone
+    EXCLUDED = 6  # never returned: starting after a boot, unconfirmed, dead, banned or long gone
 
 
 class Service(NamedTuple):
@@ -240,6 +240,17 @@ def find_served(member: Selectable, members: Sequence[Selectable], policy: Polic
     return served
 
 
+def find_left_to_starting(
+    member: _Member, members: Sequence[_Member], policy: Policy, is_starting: Callable[[_Member], bool]
+) -> Query | None:
+    """Return a service of the drained `member` for which discovery fails open to starting hosts alone."""
+    for query in list_services(member.tags):
+        listed = select(members, query, policy)
+        if listed and find_tier(listed[0], query, policy) is Tier.UNHEALTHY and all(map(is_starting, listed)):
+            return query
+    return None
+
+
 # Reading a node's member rows.
 
 
@@ -284,6 +295,8 @@ class Condition(CheckReport[Check], Protocol):
     def failed_scopes(self) -> Sequence[tuple[str, ...] | None] | UnsetType: ...
     @property
     def fallback(self) -> Fallback | UnsetType: ...
+    @property
+    def restarted(self) -> bool | UnsetType: ...
 
 
 def is_present(view: Condition) -> bool:
@@ -304,7 +317,8 @@ def is_discoverable(view: Condition) -> bool:
 def find_departure_left_s(view: Condition) -> float:
     """Return for how much longer a host belongs to `Tier.DEPARTED`, or 0 if it does not."""
     has_left = view.status == view.blacklisted == "left" and not view.displaced  # rather than being replaced
-    if not has_left or view.drained is not None or view.starting or view.tombstone_age_s is None:
+    was_booting = view.starting and not view.restarted
+    if not has_left or view.drained is not None or was_booting or view.tombstone_age_s is None:
         return 0.0
     return max(0.0, DEPARTED_S - view.tombstone_age_s)
 
@@ -330,7 +344,9 @@ def _find_impairments(view: Condition) -> Iterator[Impairment]:
     failing = {check.name: check.affects for check in list_unexcused_checks(view)}
     starting = [check.affects for check in view.starting if check.name not in failing]
     yield from (Impairment(Tier.UNHEALTHY, scope) for scope in failing.values())
-    yield from (Impairment(Tier.EXCLUDED, scope) for scope in starting)
+    # After a restart of gossipd alone, the application probably runs, and the check may be mistyped.
+    starting_tier = Tier.UNHEALTHY if view.restarted else Tier.EXCLUDED
+    yield from (Impairment(starting_tier, scope) for scope in starting)
     if view.drained is not None:
         yield Impairment(Tier.DRAINED)
     if view.more_failing or (view.unhealthy_reason and not (failing or starting) and view.drained is None):

@@ -6,7 +6,8 @@ name gives the drain reason, and a bare number counts checks that did not fit.
 
 A row with the fourth field `starting` names a check that has not passed since the node started; without a
 name, it stands for such checks that did not fit. Older versions skip these rows. If no other row remains,
-they read the summary, which then begins with `drained`, so they omit the host and send no alert.
+they read the summary, which then begins with `drained`, so they omit the host and send no alert. They also
+skip the row `,restarted`, which says that only gossipd has restarted, and not the host.
 
 The row `,affects,redis,role=cache` limits the check in the preceding row to those services. Older versions
 skip it, and omit the whole host. They also skip the row of a check that affects nothing, whose fourth field
@@ -44,6 +45,7 @@ _DRAINED: Final = "drained"
 _STARTING: Final = "starting"
 ADVISORY: Final = "advisory"
 _SCOPE_ROW: Final = ("", "affects")  # the first two fields of such a row
+_RESTART_ROW: Final = ",restarted"
 _DRAIN_ROW_NAME: Final = ""  # takes the place of a check's name in the row of a drained host
 _SECONDS = re.compile(r"[0-9]{1,12}", re.ASCII)
 _ESCAPES: Final = {ord(" "): "+"} | {ord(mark): quote(mark) for mark in "+%,;"}
@@ -82,6 +84,7 @@ class HealthFailure(Struct, frozen=True, array_like=True):
     # The checks that have not passed since the node started, each with its latest failure reason, if any.
     # After `health.startup_s`, such a check is also in `failing`. The name "" stands for omitted checks.
     starting: tuple[FailingCheck, ...] = ()
+    is_restart: bool = False  # checks are starting, but the services have been running since before the node
 
     @property
     def excused(self) -> tuple[FailingCheck, ...]:
@@ -136,6 +139,8 @@ def build_health_failure(
     failing: Sequence[FailingCheck],
     drained: FailingCheck | None = None,
     starting: Sequence[FailingCheck] = (),
+    *,
+    is_restart: bool = False,
 ) -> HealthFailure | None:
     """Combine failing checks, a drain and starting checks into one value. Return None if there are none."""
     parts = [f"{check.name} fails: {check.why}" for check in failing]
@@ -153,6 +158,7 @@ def build_health_failure(
         failing=tuple(failing),
         drained=None if drained is None else drained.why,
         starting=tuple(starting),
+        is_restart=is_restart and bool(waiting),
     )
 
 
@@ -163,7 +169,7 @@ def mark_final_leave(failure: HealthFailure | None, now: int) -> HealthFailure |
         return build_health_failure((), mark)
     if failure.drained is not None:
         return failure
-    return build_health_failure(failure.failing, mark, failure.starting)
+    return build_health_failure(failure.failing, mark, failure.starting, is_restart=failure.is_restart)
 
 
 def minimal_health_tags(failure: HealthFailure) -> dict[str, str]:
@@ -177,20 +183,23 @@ def minimal_health_tags(failure: HealthFailure) -> dict[str, str]:
 def encode_health_tags(failure: HealthFailure, fits: _Fits) -> dict[str, str]:
     """Encode as much of `failure` as `fits` accepts: shorten reasons, then omit them, names, and scopes.
 
-    Without its scope, a check affects the whole host. Return no tags if even the minimal tag does not fit.
+    Without its scope, a check affects the whole host. The mark of a restart goes after the names, but before
+    the scopes and a drain's reason. Return no tags if even the minimal tag does not fit.
     """
     count = len(failure.failing) + len(failure.starting)
-    bare = ({FAILING_TAG: _encode_failing_tag(failure, named, {})} for named in range(count + 1))
+    unmarked = replace(failure, is_restart=False)
+    bare = ({FAILING_TAG: _encode_failing_tag(unmarked, named, {})} for named in range(count + 1))
     if not any(fits(minimal_health_tags(failure) | table) for table in bare):
         failure = failure.with_scopes({})
     tags = minimal_health_tags(failure)
     if not fits(tags):
         return {}
     drain_sizes = [{_DRAIN_ROW_NAME: MAX_REASON_CHARS}, {_DRAIN_ROW_NAME: _MIN_REASON_CHARS}, {}]
-    for sizes, named in product(drain_sizes, range(count, -1, -1)):
-        table = {FAILING_TAG: _encode_failing_tag(failure, named, sizes)}
+    variants = [failure, replace(failure, is_restart=False)] if failure.is_restart else [failure]
+    for sizes, variant, named in product(drain_sizes, variants, range(count, -1, -1)):
+        table = {FAILING_TAG: _encode_failing_tag(variant, named, sizes)}
         if fits(tags | table):
-            tags = _add_reasons(failure, tags | table, named, sizes, fits)
+            tags = _add_reasons(variant, tags | table, named, sizes, fits)
             break
     return _add_summary(failure, tags, MAX_REASON_CHARS, fits)
 
@@ -279,6 +288,8 @@ def _encode_failing_tag(failure: HealthFailure, named: int, sizes: Mapping[str, 
         more += len(unnamed)
     rows = [encode_row(check) for check in (*drained, *failing)]
     rows += [encode_row(check, _STARTING) for check in starting]
+    if failure.is_restart:
+        rows.append(_RESTART_ROW)
     return ";".join([*rows, *([str(more)] if more else [])])
 
 
@@ -323,7 +334,8 @@ def parse_health_tags(tags: Mapping[str, str]) -> HealthFailure | None:
             drained = rest[-1] if rest[1:] else ""
     if not (failing or more or starting or drained is not None):
         return parse_health_summary(since, reason)
-    failure = HealthFailure(since, reason, tuple(failing), more, drained, tuple(starting))
+    is_restart = bool(starting) and _RESTART_ROW in tags[FAILING_TAG].split(";")
+    failure = HealthFailure(since, reason, tuple(failing), more, drained, tuple(starting), is_restart)
     if failure.is_only_starting:  # the prefix is for older versions
         return replace(failure, why=reason.removeprefix(_DRAINED).lstrip(": ") or _STARTING)
     return failure

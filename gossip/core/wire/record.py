@@ -121,7 +121,7 @@ class Record(NamedTuple):
         health = self.health_failure
         if health is None or not self.is_final_leave:
             return health
-        return build_health_failure(health.failing, None, health.starting)
+        return build_health_failure(health.failing, None, health.starting, is_restart=health.is_restart)
 
     @property
     def problems(self) -> tuple[FailingCheck, ...]:

@@ -2,7 +2,11 @@
 
 A reboot also restarts the services, so their earlier health says nothing. A restart of gossipd alone leaves
 them running. The node therefore records, in a file beside its snapshot, the boot in which all of its health
-checks have passed.
+checks have passed. They are then presumed to pass after a restart.
+
+A host can also be in service without that: it has no checks yet, or one that always fails, as on a replica.
+The file then says only that the start-up has ended, which is enough for discovery to fail open to the host.
+Versions up to 0.14.0 take that text for another boot.
 """
 
 from __future__ import annotations
@@ -17,6 +21,7 @@ from gossip.core.wire.address import Address
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _INIT_STAT = Path("/proc/1/stat")
 _MARKER_MAX_BYTES = 1024
+_ONLY_STARTED = b" started"
 _START_TIME_FIELD = 19  # counted from the field after the program's name; see proc_pid_stat(5)
 
 
@@ -42,26 +47,43 @@ class BootMarker:
     def __init__(self, data_dir: str, address: Address) -> None:
         self._boot = identify_boot().encode() if data_dir else b""
         self._path = Path(data_dir).expanduser() / f"{address.file_name}.boot"
+        self._has_set_started = False
 
     def is_set(self) -> bool:
         """Return whether `set` was called since the host booted, by this process or an earlier one."""
+        return self._has_text(self._boot)
+
+    def has_started(self) -> bool:
+        """Return whether `set` or `set_started` was called since the host booted."""
+        return self._has_text(self._boot, self._boot + _ONLY_STARTED)
+
+    def _has_text(self, *texts: bytes) -> bool:
         if not self._boot:
             return False
         try:
             with self._path.open("rb") as file:
-                return file.read(_MARKER_MAX_BYTES) == self._boot
+                return file.read(_MARKER_MAX_BYTES) in texts
         except OSError:
             return False
 
     def set(self) -> None:
         """Record that all checks have passed. The file is not synced, because a reboot voids it anyway."""
+        self._save(self._boot)
+
+    def set_started(self) -> None:
+        """Record that each check, if there is any, has passed or counts as failing."""
+        if not self._has_set_started:
+            self._has_set_started = True
+            self._save(self._boot + _ONLY_STARTED)
+
+    def _save(self, text: bytes) -> None:
         if self._boot:
             with suppress(OSError):  # a slow write goes on in the background
-                call_disk(self._path, self._write, may_yield=False)
+                call_disk(self._path, lambda: self._write(text), may_yield=False)
 
-    def _write(self) -> None:
-        if self.is_set():
+    def _write(self, text: bytes) -> None:
+        if self._has_text(self._boot, text):
             return
         if self._path.is_file() and self._path.stat().st_size > _MARKER_MAX_BYTES:
             quarantine_file(self._path)  # no node wrote this, so somebody may still need it
-        self._path.write_bytes(self._boot)
+        self._path.write_bytes(text)

@@ -10,7 +10,7 @@ failures are not reported for `health.startup_s`. An advisory check is never sta
 because the host is already in service:
 
 - After a restart of gossipd without a reboot, a check counts as starting only once it has failed. It then
-  stays starting across further restarts.
+  stays starting across further restarts. Discovery fails open to such a host, as the check may be mistyped.
 - A check that a reload adds is never starting, so that a bad reload cannot empty service discovery. Its first
   failure is confirmed quickly. But if the same reload removes a starting check, the new one takes its place.
 
@@ -125,7 +125,7 @@ class HealthChecker:
         return bool(self._presumed)
 
     def _report_starting(self) -> None:
-        """Pass the starting checks to `on_starting`, and set the boot marker once all checks have passed."""
+        """Pass the starting checks to `on_starting`, and set the boot marker once the start-up has ended."""
         self._presumed = {name for name in self._presumed if self._unproven.get(name) == ""}
         if not self._unproven:
             self._all_proven.set()
@@ -136,6 +136,8 @@ class HealthChecker:
         self._save_starting(frozenset(starting))
         if not self._unproven:
             self._marker.set()
+        elif self._unproven.keys() <= self._successes_needed.keys():
+            self._marker.set_started()
 
     def _report_success(self, name: str) -> None:
         """Report that a check is healthy or was removed, which also ends its start-up state."""

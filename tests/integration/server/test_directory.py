@@ -101,9 +101,9 @@ class Outputs(FakeNodeApi):
         }
 
 
-def act(world, address, method, *args):
+def act(world, address, method, *args, **options):
     actor = world.nodes[address]
-    world.apply_output(actor, getattr(actor.node, method)(*args, world.read_clock(actor)))
+    world.apply_output(actor, getattr(actor.node, method)(*args, world.read_clock(actor), **options))
 
 
 def take_step(world, rng):

@@ -8,7 +8,9 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from tests.compat.released_version import Version051
+import pytest
+
+from tests.compat.released_version import Version0140, Version051
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, LONG_TIMEOUTS, HeadlessNode, Node, Spawn, free_ports, settings
 
@@ -75,3 +77,46 @@ def test_a_restart_does_not_wait_for_a_slow_check(spawn: Spawn, tmp_path: Path) 
     assert row_of(node, "web")["ill"] == "starting: waiting for web"
     (tmp_path / "slow").unlink()
     node.wait_event("member_well")
+
+
+@pytest.mark.parametrize(
+    ("version", "check", "startup_s", "is_listed"),
+    [
+        pytest.param(Node, "exec:true", 3600, True, id="passing"),
+        pytest.param(Version0140, "exec:true", 3600, True, id="upgrade"),
+        pytest.param(Node, "", 3600, True, id="first check"),
+        pytest.param(Node, "exec:false", 1, True, id="unhealthy since the boot"),
+        pytest.param(Node, "exec:false", 3600, False, id="still booting"),
+    ],
+)
+def test_discovery_fails_open_after_a_restart_but_not_after_a_reboot(
+    spawn, tmp_path, version, check, startup_s, is_listed
+):
+    def start_web(version, startup_s, **checks):
+        own = settings(**checks, health__startup_s=startup_s, node__data_dir=tmp_path / "data")
+        options = ("--name", "web", "--tag", "role=web", "--join", watcher.address)
+        return spawn(version, port, *options, *own, *LONG_TIMEOUTS)
+
+    def start_with_typo(status):
+        web = start_web(Node, 3600, checks__web=f"exec:sh -c 'exit {status}'")
+        for node in (watcher, old):
+            wait_until(lambda node=node: f"status {status}" in str(row_of(node, "web").get("starting")))
+            row = row_of(node, "web")
+            assert (row["excused"], row["drained"], row["more_failing"]) == (["web"], None, 0)
+        return web
+
+    first, http, port, old_port = free_ports(4)
+    watcher = spawn(Node, first, *settings(http__listen=f":{http}"), *LONG_TIMEOUTS)
+    old = spawn(Version0140, old_port, "--join", watcher.address, *LONG_TIMEOUTS)
+    web = start_web(version, startup_s, checks__first=check)
+    wait_until(lambda: row_of(watcher, "web") and targets(http, "role=web") is not None)
+    wait_until(lambda: len(targets(http, "role=web")) == is_listed)
+    assert web.stop() == 0
+    web = start_with_typo(7)
+    assert len(targets(http, "role=web")) == is_listed
+    assert web.stop() == 0
+
+    for path in tmp_path.glob("data/*.boot"):
+        path.write_text(f"before {path.read_text()}")
+    start_with_typo(8)
+    assert targets(http, "role=web") == []
