@@ -17,7 +17,7 @@ from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.password_redaction import redact_passwords
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.views.selection import is_tag_in_scope
-from gossip.core.wire.address import Address
+from gossip.core.wire.address import Address, parse_port
 from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck, build_health_failure, parse_health_tags
 from gossip.core.wire.record import MAX_TAGS_BYTES, add_metadata, check_health_room, fingerprint_receivers
 
@@ -25,7 +25,9 @@ _CHECK_EXPECTED: Final = (
     "expected http://HOST/PATH, https://HOST/PATH, tcp://HOST:PORT, exec:PROGRAM or follow:FILE"
 )
 _FALLBACK_EXPECTED: Final = "expected http://{address}/PATH, https://{address}/PATH or tcp://{address}"
-_FALLBACK_URL: Final = re.compile(r"((?i:https?|tcp)://(?:[^/?#]*@)?)\{address\}([/?#].*)?", re.DOTALL)
+_FALLBACK_URL: Final = re.compile(
+    r"((?i:https?|tcp)://(?:[^/?#]*@)?)(?:\{address\}|\{host\}:([0-9]+))([/?#].*)?", re.DOTALL
+)
 _ANY_INSTANCE: Final = Address("192.0.2.1", 80)
 _URL_OPTIONS: Final = ("name", "ca", "verify", "method", "header")
 _OPTIONS_EXPECTED: Final = (
@@ -88,17 +90,22 @@ def parse_check(text: str, expected: str = _CHECK_EXPECTED) -> CheckSpec:
 def parse_fallback_check(text: str, instance: Address = _ANY_INSTANCE) -> CheckSpec:
     """Parse a service's `fallback_check` for one instance. Raises ValueError, whatever the instance.
 
-    `{address}` must be the URL's whole host and port, so that no other server is ever contacted.
+    `{address}` or `{host}:PORT` must be the URL's whole host and port, so that no other server is contacted.
     """
     if text.lower().startswith("exec:"):
         raise ValueError(f"{_FALLBACK_EXPECTED}; a program belongs under [checks] on the host itself")
     found = _FALLBACK_URL.fullmatch(text)
-    if found is None or text.count("{address}") > 1:
+    before, port, after = found.groups("") if found else ("", "", "")
+    # Beside `{address}`, a `{host}` is ordinary text, as in 0.14.0.
+    if found is None or "{address}" in before + after or (port and "{host}" in before + after):
         raise ValueError(
             f"{_FALLBACK_EXPECTED}; write {{address}} once, in place of the host and port, "
-            "and add #name=HOST for a virtual host"
+            "or {host}:PORT for another port, and add #name=HOST for a virtual host"
         )
-    before, after = found.groups("")
+    if port:
+        if (number := parse_port(port)) is None:
+            raise ValueError("expected a port from 1 to 65535 after {host}")
+        instance = Address(instance.host, number)
     return parse_check(f"{before}{instance}{after}", _FALLBACK_EXPECTED)
 
 

@@ -233,10 +233,13 @@ def describe_broken_fallback(service: str, url: str, why: str) -> Problem:
     """Describe the fallback check `url`, which fails on healthy instances."""
     summary = f"The fallback check of service {service} fails on healthy instances"
     remedy = "let this host reach the instances' port"
+    has_own_port = "{address}" not in url
+    if has_own_port:
+        remedy = "let this host reach the check's port on the instances' hosts"
     check = parse_fallback_check(url)
-    if check.kind != "tcp":
+    if check.kind != "tcp" or has_own_port:
         remedy = f"correct services.{service}.fallback_check, or {remedy}"
-        if not check.server_name:
+        if check.kind != "tcp" and not check.server_name:
             remedy = (
                 f"if the application expects its public name, add #name=HOST to the URL; otherwise {remedy}"
             )

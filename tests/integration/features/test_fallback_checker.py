@@ -262,3 +262,13 @@ def test_a_local_shortage_keeps_the_last_result_for_a_while(site, monkeypatch):
     assert site.count_listed() == 1
     monkeypatch.setattr(fallback, "STALE_RESULT_S", 0.0)
     site.wait_for("ended")
+
+
+def test_a_check_on_another_port_decides_about_the_instance(site):
+    manager = site.stack.enter_context(Application())
+    configure(site.lb, f"services.shop.fallback_check=http://{{host}}:{manager.server_port}/primary")
+    site.crash_web()
+    assert [each.port for each in report_services(site.lb.daemon)[0].instances] == [site.app.server_port]
+    manager.status = 503
+    site.wait_for("ended")
+    assert (site.count_listed(), {*manager.paths}) == (0, {"/primary"})

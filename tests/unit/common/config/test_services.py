@@ -53,6 +53,12 @@ def test_the_keys_of_a_service_may_come_from_several_sources(tmp_path, monkeypat
         ("shop.fallback_check=http://{address}@proxy/", "in place of the host and port"),
         ("shop.fallback_check=http://{address}.example.org/", "in place of the host and port"),
         ("shop.fallback_check=http://{address}:81/", "in place of the host and port"),
+        ("shop.fallback_check=http://{host}/", "{host}:PORT for another port"),
+        ("shop.fallback_check=http://{host}:81@proxy/", "in place of the host and port"),
+        ("shop.fallback_check=http://{host}:81/{address}", "write {address} once"),
+        ("shop.fallback_check=http://{host}:81/#name={host}", "write {address} once"),
+        ("shop.fallback_check=tcp://{host}:0", "from 1 to 65535"),
+        ("shop.fallback_check=tcp://{host}:65536", "from 1 to 65535"),
         ("shop.fallback_check=tcp://{address}/health", "or tcp://{address}"),
         ("shop.fallback_check=http://{address}/#verify=false", "expected https://"),
     ],
@@ -72,3 +78,8 @@ def test_a_fallback_check_has_the_options_and_variables_of_a_health_check(tmp_pa
     assert "sesame" not in format_setting(settings.services["shop"])
     (fault,) = find_runtime_faults(settings)
     assert fault.startswith("services.shop.fallback_check, option ca")
+
+
+def test_a_fallback_check_may_use_another_port_of_an_ipv6_host():
+    check = parse_fallback_check("http://{host}:8008/primary", Address("fd00::1", 5432))
+    assert check.target == "http://[fd00::1]:8008/primary"
