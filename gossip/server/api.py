@@ -71,6 +71,10 @@ class NodeApi(Protocol):
         """The node's settings."""
 
     @property
+    def check_results(self) -> Mapping[str, str | None]:
+        """The latest result of each health check that has run: its failure reason, or None for a success."""
+
+    @property
     def redirected_checks(self) -> Mapping[str, str]:
         """The health checks whose latest response was a redirect, each with its status and target."""
 

@@ -354,6 +354,10 @@ class Daemon:
         return [peer for peer in peers if not self.tls.peer_uses_tls(peer)]
 
     @property
+    def check_results(self) -> Mapping[str, str | None]:
+        return {} if self.checker is None else self.checker.results.copy()
+
+    @property
     def redirected_checks(self) -> Mapping[str, str]:
         return {} if self.checker is None else self.checker.redirects.copy()
 

@@ -55,6 +55,7 @@ class ChecksFeature(Protocol):
     """What the daemon needs of the health checks, besides their `Feature`. See `HealthChecker`."""
 
     redirects: dict[str, str]
+    results: dict[str, str | None]
 
     @property
     def is_health_presumed(self) -> bool: ...

@@ -90,6 +90,7 @@ class FakeNodeApi:
         self.resolved: dict[str, Address] = {}
         self.reports: dict[Address, JoinReport] = {}
         self.strategy: str | None = None
+        self.check_results: dict[str, str | None] = {}
         self.redirected_checks: dict[str, str] = {}
         self.failing_sinks: dict[str, str] = {}
         self.failing_receivers: dict[str, str] = {}

@@ -74,6 +74,7 @@ class HealthChecker:
         self._on_result = on_result
         self._on_exhaustion = on_exhaustion
         self.redirects: dict[str, str] = {}  # for each check whose latest response was a redirect
+        self.results: dict[str, str | None] = {}  # the latest of each check that has run; None if it passed
         self._running: dict[str, _RunningCheck] = {}
         self._follow_reports = FollowReports()
         self.accept_follow_report = self._follow_reports.accept
@@ -191,6 +192,7 @@ class HealthChecker:
                 running.greenlet.kill()
                 del self._running[name]
                 self.redirects.pop(name, None)
+                self.results.pop(name, None)
                 if name not in checks:
                     self._report_success(name)
                 elif name not in required and self._unproven.pop(name, None) is not None:
@@ -229,6 +231,8 @@ class HealthChecker:
             reason = self._run_once(name, check)
         except SpawnResourceError as missing:
             return _describe_exhaustion(missing)
+        if name in self._running:
+            self.results[name] = reason
         if reason is None and name in self._running:
             self._count_success(name)
         elif name in self._successes_needed:  # the successes must be consecutive
@@ -269,6 +273,7 @@ class HealthChecker:
                     is_failing = self._count_failure(name, _describe_exhaustion(missing), failures, check)
             else:
                 exhausted_since = inf
+                self.results[name] = reason
                 if reason is None:
                     failures = 0
                     has_passed = True

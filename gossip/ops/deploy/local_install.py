@@ -29,7 +29,7 @@ from gossip.common.util.program import (
 from gossip.common.util.terminal import print_lines
 from gossip.core.settings import Settings
 from gossip.core.text import printable
-from gossip.ops.deploy import DeployError, former_copies, layout, systemd_unit
+from gossip.ops.deploy import DeployError, former_copies, layout, restart_checks, systemd_unit
 from gossip.ops.deploy.bootstrap import REPORT_VARIABLE
 from gossip.ops.deploy.install_checks import check_installation
 from gossip.ops.deploy.layout import COPY_DIR
@@ -103,6 +103,10 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     target.has_begun = not args.dry_run
     if has_systemd:
         changed |= _track_pending_changes(target, changed, args.dry_run)
+    watched = set()
+    # Ask now, because a running node must not load modules from a program that is being replaced.
+    if has_systemd and not args.dry_run and layout.choose_unit_action(changed, is_running=True) == "restart":
+        watched = restart_checks.list_checks_to_watch(settings)
     _remove(obsolete, args, target)
     for resource in todo:
         is_new = not target.exists(resource.path)
@@ -125,12 +129,23 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     if args.dry_run:
         _print_line(f"would {action} the service" if action else "nothing to do")
         return ""
+    return _run_service(action, settings, target, watched)
+
+
+def _run_service(action: str, settings: Settings, target: InstallTarget, watched: set[str]) -> str:
+    """Apply the systemctl verb `action`, if any, wait for the node, and return the outcome as `install` does.
+
+    Warns about each of the `watched` health checks that fails afterwards.
+    """
     if action:
         run_tool("systemctl", "daemon-reload")
         systemd_unit.control_unit(action)
         target.locate(layout.PENDING_CHANGES_FILE).unlink(missing_ok=True)
         _print_line(f"{action}ed the service")
     peer_count = systemd_unit.wait_ready(settings, _print_line)
+    is_local = REPORT_VARIABLE not in os.environ  # over ssh, the caller adds the hosts to each warning
+    for warning in restart_checks.describe_broken_checks(watched, names_host=is_local):
+        _print_line(WARNING_PREFIX + warning)
     if peer_count is None:
         return ""
     return MEMBER if peer_count else ALONE

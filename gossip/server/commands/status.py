@@ -123,6 +123,7 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
         "failing_receivers": node.failing_receivers,
         "checks": [*checks],
         "advisory_checks": [name for name, check in checks.items() if check.affects == ()],
+        "check_results": node.check_results,
         "redirected_checks": node.redirected_checks,
         "unsaved": node.save_error or None,
         "secrets": node.secrets,

@@ -31,6 +31,7 @@ _READABLE = (
     "members",
     "own_problems",
     "plaintext_members",
+    "check_results",
     "redirected_checks",
     "refused_by",
     "save_error",
