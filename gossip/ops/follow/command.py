@@ -209,13 +209,15 @@ class Follower:
         self._template = template
         self._marker = PendingMarker(args.path)
         self._command = FollowCommand(args.command, self._marker, is_once=args.once)
-        self._validator = Validator(args.validator, args.path) if args.validator else None
+        self._is_busy = self._is_stopping = False
+        self._validator = (
+            Validator(args.validator, args.path, lambda: self._is_stopping) if args.validator else None
+        )
         self._reporter = Reporter(None if args.once else args.output)
         self._has_rendered = False
         self._without_list_since = inf
         self._known: set[str] | None = None  # the other live addresses in the last accepted view
         self._problem = "" if args.once else "it has just begun"  # non-empty, to report the first result
-        self._is_busy = self._is_stopping = False
 
     def stop(self, *_: object) -> None:
         """Signal handler: raise KeyboardInterrupt, but let an update in progress finish unless signalled
@@ -404,10 +406,13 @@ class Follower:
         try:
             is_written = self._write(view)
         except FollowError as problem:
+            if isinstance(problem, RejectedError) and problem.is_unproven:
+                self._marker.is_unapplied = True
             self._marker.set_problem(Stage.WRITE, problem.summary)
             if isinstance(problem, RejectedError) and not problem.is_unproven:
                 self._marker.set_command_owed(was_owed)
             raise
+        self._marker.is_unapplied = False
         self._marker.set_problem(Stage.WRITE, "")
         return is_written
 

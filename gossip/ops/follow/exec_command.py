@@ -48,7 +48,7 @@ class FollowCommand:
         self._retry_at: float | None = None
         if not (words or is_once):
             marker.set_command_owed(False)  # left by a run with `--exec`
-        if not (is_once or marker.is_writable):
+        if marker.is_unapplied or not (is_once or marker.is_writable):
             self.mark_pending()
 
     @property

@@ -1,7 +1,7 @@
 """The file `.NAME.pending` beside the output of `follow`, which exists while the output is not in effect.
 
 A health check can test for the marker, and show the reason in its first line. A restarted `follow` learns
-from the marker that the `--exec` command is still owed, unless the last line is `_NOT_OWED`. So an empty
+from the marker that the `--exec` command is still owed, unless the last line says otherwise. So an empty
 marker, as left by a crash or a full disk, means that the command must run.
 
 Each line begins with `# `, because some programs read every file in their configuration directory.
@@ -17,6 +17,7 @@ from pathlib import Path
 from gossip.core.text import printable
 
 _NOT_OWED = "# exec=done"
+_UNAPPLIED = "# exec=if-any"
 _REASON_CHARS_MAX = 1000
 _READ_CHARS_MAX = 2 * _REASON_CHARS_MAX
 
@@ -33,15 +34,18 @@ class PendingMarker:
     """Keeps the marker of `output` current, where the directory allows that. No output: no marker.
 
     is_command_owed: whether the output may have changed since the command last succeeded.
+    is_unapplied: whether a version stayed although its run failed, so that a later run's command is owed.
     """
 
     def __init__(self, output: Path | None) -> None:
         self._path = output.with_name(f".{output.name}.pending") if output else None
         self._problems: dict[Stage, str] = {}
         self.is_command_owed = False
+        self.is_unapplied = False
         if self._path is not None and (text := _read_marker(self._path)) is not None:
             lines = text.splitlines() or [""]
-            self.is_command_owed = lines[-1] != _NOT_OWED
+            self.is_command_owed = lines[-1] not in (_NOT_OWED, _UNAPPLIED)
+            self.is_unapplied = lines[-1] == _UNAPPLIED
             self._problems[Stage.WRITE] = lines[0].removeprefix("# ")  # a restart alone is no recovery
 
     @property
@@ -69,7 +73,7 @@ class PendingMarker:
         if reason := self.problem:
             text = f"# {printable(reason, _REASON_CHARS_MAX)}\n"
             if not self.is_command_owed:
-                text += f"{_NOT_OWED}\n"
+                text += f"{_UNAPPLIED if self.is_unapplied else _NOT_OWED}\n"
         with suppress(OSError):
             if not reason and not self.is_command_owed:
                 self._path.unlink()

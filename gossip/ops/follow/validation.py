@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from pathlib import Path
@@ -38,13 +38,16 @@ class RejectedError(FollowError):
 class _Result(Enum):
     PASSES = auto()
     FAILS = auto()
-    UNSURE = auto()  # other followers were trying versions all the time
+    UNSURE = auto()  # other followers were trying versions all the time, or this one is stopping
 
 
 class Validator:
     """Writes only those versions of the file `output` that the command `words` accepts."""
 
-    def __init__(self, words: Sequence[str], output: Path) -> None:
+    def __init__(
+        self, words: Sequence[str], output: Path, is_stopping: Callable[[], bool] = lambda: False
+    ) -> None:
+        self._is_stopping = is_stopping
         self._words = words
         self._output = output
         self._mark = UnprovenMark(output, words)
@@ -148,7 +151,7 @@ class Validator:
         Otherwise two followers with bad first versions would each blame the other's, and both would stay.
         """
         deadline = monotonic() + _TRIAL_WAIT_S
-        while monotonic() < deadline:
+        while monotonic() < deadline and not self._is_stopping():
             if undo_log.is_other_on_trial(self._output):
                 sleep(_TRIAL_POLL_S)
                 continue

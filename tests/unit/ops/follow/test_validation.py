@@ -372,3 +372,19 @@ def test_a_lock_on_the_directory_delays_nothing(tmp_path):
         assert (bench.show(look(TWO)), bench.count()) == (["5001,5002"], 1)
     finally:
         os.close(fd)
+
+
+@pytest.mark.parametrize(("later", "runs"), [((), 1), (("--validate", "true"), 1), (("--exec", ""), 0)])
+def test_a_later_command_applies_a_version_that_stayed_without_one(tmp_path, later, runs):
+    Bench(tmp_path, "--validate", "false", "--exec", "").show(look(TWO))
+    (tmp_path / ".out.unproven").unlink()  # as a neighbour does
+    bench = Bench(tmp_path, *later)
+    bench.show(look(TWO), look(TWO))
+    assert (bench.count(), list_hidden(tmp_path)) == (runs, [])
+
+
+def test_a_stop_does_not_wait_for_the_further_tests_of_a_first_version(tmp_path):
+    runs = tmp_path / "runs"
+    validator = validation.Validator(["sh", "-c", f"echo >>{runs}; false"], tmp_path / "out", runs.exists)
+    reject(validator, b"good", None, "was not created")
+    assert runs.read_text() == "\n"
