@@ -32,6 +32,7 @@ from gossip.core.views.fallback import FallbackFailure, FallbackResults, Target
 from gossip.core.views.history import History
 from gossip.core.views.models import (
     ConvergenceView,
+    FailedFallback,
     MemberReport,
     MemberView,
     NodeStats,
@@ -64,7 +65,7 @@ from gossip.server.net.source_ip import choose_source_ip
 from gossip.server.problems.readiness import Readiness
 from gossip.server.problems.tracker import ProblemTracker
 from gossip.server.reload import ConfigReloader
-from gossip.server.reload_steps import Participant
+from gossip.server.reload_steps import Participant, SettingsUpdate
 from gossip.server.restore import Claim, claim_data_directory, read_origin
 from gossip.server.retire_query import handle_retire
 from gossip.server.snapshot_store import SAVE_WAIT_S, SnapshotStore, SnapshotWriter
@@ -136,6 +137,8 @@ class Daemon:
             self.tls.on_binding_change = self._apply_binding
             self.tls.on_trust_loss = lambda trusted: self._node.review_bindings(trusted, now())
         self.config.join_reload(Participant(switch=lambda _: self._problems.clear_hook_failures()))
+        for join in (self.config.join_reload, self.config.join_set):  # before the core forgets the hosts
+            join(Participant(switch=self._warn_about_losses))
         self.config.subscribe(lambda changed: self.driver.apply_settings(changed))
         snapshot, claim_events = claim or claim_data_directory(settings, lambda: self.tls)
         for event in claim_events:
@@ -193,6 +196,12 @@ class Daemon:
             on_refusal=self.readiness.record_refusal,
             answer_query=self._answer_query,
         )
+
+    def _warn_about_losses(self, update: SettingsUpdate) -> None:
+        if any(each.setting.startswith(("gossip.allow", "services.")) for each in update.changes):
+            from gossip.server.reload_losses import describe_losses  # few nodes ever need it
+
+            update.warnings.extend(describe_losses(self.list_hosts(), update.settings))
 
     def _handle_round(self) -> None:
         self.features.on_round(self._problems.list_own())  # the listing also notes when each problem began
@@ -514,9 +523,12 @@ class Daemon:
     def fallback_results(self) -> FallbackResults:
         return self._node.views.fallback
 
-    def store_fallback_results(self, host: Address, passing: Set[Target] | None) -> None:
-        """Store results as `FallbackResults.store` does, and wake the directory's watchers."""
-        if self.fallback_results.store(host, passing):
+    def store_fallback_results(
+        self, host: Address, passing: Set[Target] | None, failed: Mapping[str, FailedFallback]
+    ) -> None:
+        """Store results in `fallback_results`, and wake the directory's watchers."""
+        has_new_failures = self.fallback_results.store_failed(host, failed)
+        if self.fallback_results.store(host, passing) or has_new_failures:
             self.driver.has_changes.set()
 
     def save(self, within_s: float = SAVE_WAIT_S) -> str:

@@ -197,10 +197,10 @@ class ConfigReloader:
         return FilesVerdict(files, tuple(map(printable, errors)), tuple(map(printable, warnings)), is_edited)
 
     def _warn(self, result: ConfigChange, warnings: Sequence[str]) -> ConfigChange:
-        """Log `warnings` and add them to `result`, unless the change was refused."""
+        """Add `warnings` to those of `result` and log them all, unless the change was refused."""
         if result.problem:
             return result
-        warnings = [*map(printable, warnings)]
+        warnings = [*map(printable, (*result.warnings, *warnings))]
         for warning in warnings:
             self._log.emit(ConfigWarning(warning))
         return replace(result, warnings=tuple(warnings))
@@ -239,7 +239,7 @@ def _apply(participants: Sequence[Participant], plan: Callable[[], SettingsUpdat
         update = run_steps(participants, plan)
     except ConfigError as error:
         return ConfigChange(problem=str(error))
-    return ConfigChange(tuple(update.changes), update.needs_restart)
+    return ConfigChange(tuple(update.changes), update.needs_restart, warnings=tuple(update.warnings))
 
 
 def _list_warnings(settings: Settings, *, is_typed: bool = True) -> list[str]:

@@ -20,6 +20,7 @@ class SettingsUpdate(Struct, frozen=True):
     settings: Settings
     changes: list[SettingDifference]
     needs_restart: tuple[SettingDifference, ...] = ()
+    warnings: list[str] = []  # about the effects of the switch; participants add to this too
 
 
 class Participant(Struct, frozen=True, kw_only=True):

@@ -18,8 +18,8 @@ class Application(StreamServer):
 
     stop_timeout = 0
 
-    def __init__(self):
-        super().__init__((HOST, *free_ports(1)), spawn=Pool())
+    def __init__(self, host=HOST):
+        super().__init__((host, *free_ports(1)), spawn=Pool())
         self.status = 200
         self.script = []
         self.paths = []

@@ -57,6 +57,10 @@ class MemberRow:
         # An older node states no policy; its `keep_ill` shows only in `usable`.
         self.unhealthy_reason = self.reported_reason if "discovery" in row or not self.usable else ""
         self.drained: str | None = row.get("drained")
+        may_return = (
+            self.status == self.blacklisted == "left" and self.drained is None and "successor" not in row
+        )
+        self.expected_back: bool = row.get("expected_back", may_return)
         self.failing = _read_checks(row.get("failing"))
         self.starting = _read_checks(row.get("starting"))
         self.restarted: bool = row.get("restarted", False)

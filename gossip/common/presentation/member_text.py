@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple
 
@@ -420,7 +420,15 @@ def format_member_report(
         if (number := kinds[kind]) > 0:
             before.append(f"{did} {_TIMES.get(number, f'{number} times')}")
     day = [f"In the last 24 hours it {join_with_and(before)}."] if before else []
-    return [f"{who} {lasts}.", *filter(None, [condition.meaning]), *day]
+    return [f"{who} {lasts}.", *filter(None, [condition.meaning]), *_describe_fallback(view), *day]
+
+
+def _describe_fallback(view: MemberView) -> Iterator[str]:
+    if view.fallback:
+        services = join_with_and([*view.fallback])
+        yield f"It still gets traffic for {services}, because it passes the fallback check."
+    if abandoned := join_with_and(view.abandoned_services):
+        yield f"Its fallback check for {abandoned} was given up, so only its node's return brings it back."
 
 
 def format_history_entry(entry: HistoryEntry, *, plural: bool = False) -> str:

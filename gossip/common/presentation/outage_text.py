@@ -6,30 +6,27 @@ Names, tags and check output are chosen by members and cannot be trusted. Every 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
 from gossip.common.presentation import member_text
 from gossip.common.presentation.member_text import Label
 from gossip.common.presentation.outage import (
-    HostViews,
     Outage,
     OutageKind,
     find_covering_domain,
     find_failure_domains,
 )
 from gossip.common.presentation.problem_text import describe_problem
-from gossip.core.host import HostId
 from gossip.core.text import format_count, printable
 from gossip.core.views.models import MemberView
-from gossip.core.views.selection import Policy, Query, Tier, find_tier, is_tag_in_scope
 from gossip.core.wire.health_tags import MAX_REASON_CHARS
 from gossip.core.wire.problem_names import ProblemName, parse_problem_name
 
 _MAX_NAMED_HOSTS: Final = 4  # in a headline or title
 _MAX_LISTED_HOSTS: Final = 10  # in a list of hosts
 _MAX_LIST_BYTES: Final = 450  # so that a sentence with two lists fits every receiver's size limit
-_SERVICES_MAX: Final = 3  # roles or other services in one sentence
+SERVICES_MAX: Final = 3  # roles or other services in one sentence
 Escaper = Callable[..., str]  # makes untrusted text safe to show; takes an optional maximum length
 
 
@@ -112,8 +109,8 @@ def _escape_scope(affects: Sequence[str] | None, escape: Escaper) -> list[str] |
     """Return a check's scope with its first few services escaped, and a count of the rest."""
     if affects is None:
         return None
-    omitted = len(affects) - _SERVICES_MAX
-    return [*map(escape, affects[:_SERVICES_MAX]), *([f"{omitted} more"] if omitted > 0 else [])]
+    omitted = len(affects) - SERVICES_MAX
+    return [*map(escape, affects[:SERVICES_MAX]), *([f"{omitted} more"] if omitted > 0 else [])]
 
 
 def _format_check_subject(outage: Outage, escape: Escaper) -> str:
@@ -240,51 +237,3 @@ def format_host_details(outage: Outage) -> str:
     if not view.name or view.name in outage.ambiguous_names:
         return role and f"Role: {role}."
     return f"Role: {role}. Address: {view.address}." if role else f"Address: {view.address}."
-
-
-def format_remaining_capacity(
-    outages: Iterable[Outage], hosts: HostViews, escape: Escaper = printable
-) -> list[str]:
-    """Return sentences on how many hosts still provide each affected service.
-
-    The loss of a whole host affects its `role` tag, and a check with a scope only the services in that scope.
-    An outage of gossipd alone affects nothing, since the host may still be doing its job.
-    """
-    lost: dict[HostId, list[tuple[str, ...] | None]] = {}  # the scopes of each host's outages
-    for each in outages:
-        for view in each.hosts if each.kind != OutageKind.STOPPED else ():
-            lost.setdefault(view.host_id, []).append(each.scopes.get(view.host_id))
-    services = {
-        service
-        for view in hosts
-        for scope in lost.get(view.host_id, ())
-        for service in ([f"role={view.tags.get('role', '')}"] if scope is None else scope)
-        if _provides(view, service)
-    }
-    exhausted = []
-    remaining = []
-    for service in sorted(services):
-        providers = [view for view in hosts if _provides(view, service)]
-        working = sum(_is_serving(view, service, lost.get(view.host_id, ())) for view in providers)
-        label = escape(service.removeprefix("role="))
-        if working:
-            remaining.append(f"{label} {working}/{len(providers)}")
-        else:
-            exhausted.append(label)
-    sentences = [f"No healthy {label} hosts remain." for label in exhausted[:_SERVICES_MAX]]
-    if remaining:
-        sentences.append(f"Still healthy: {', '.join(remaining[:_SERVICES_MAX])}.")
-    return sentences
-
-
-def _provides(view: MemberView, service: str) -> bool:
-    """Return whether a host has the tag that `service` names, as `redis` or as `role=cache`."""
-    return any(is_tag_in_scope(name, value, [service]) for name, value in view.tags.items())
-
-
-def _is_serving(view: MemberView, service: str, lost: Iterable[tuple[str, ...] | None]) -> bool:
-    """Return whether a host is in the best tier for `service`. `lost` are the scopes of its outages."""
-    query = Query(tuple(tag for tag in view.tags.items() if is_tag_in_scope(*tag, [service])))
-    if any(query.is_affected(scope, view.tags) for scope in lost):
-        return False
-    return find_tier(view, query, Policy()) is Tier.HEALTHY

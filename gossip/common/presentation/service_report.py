@@ -5,7 +5,7 @@ The `services` command, `status`, `drain`, the metrics, the web UI and the Consu
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -78,8 +78,19 @@ def report_empty_service(service: Service, former: Sequence[MemberView]) -> Serv
     return ServiceReport(service.name, str(service), 0, 0, summary, [], former=counts)
 
 
-def advise_on_lost_nodes(report: ServiceReport) -> str:
-    """Return the remedy for a service that is down because all its nodes have left or died, or else ""."""
+def advise_on_lost_nodes(report: ServiceReport, hosts: Iterable[MemberView]) -> str:
+    """Return the remedy for a service's instances whose nodes have left or died, or "" if it needs none.
+
+    It needs one if it has lost all its nodes, or if its fallback check was given up for any of `hosts`.
+    """
+    abandoned = [
+        format_host_name(view, escape_text) for view in hosts if report.name in view.abandoned_services
+    ]
+    if abandoned:
+        return (
+            f"start gossipd on {abbreviate_names(abandoned)}, or repair the connection to its port; "
+            "the fallback check was given up there, so only a node's return brings its host back"
+        )
     conditions = {each.health for each in report.instances} | report.former.keys()
     if report.healthy or not conditions or conditions - {"left", "dead"}:
         return ""

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from gossip.core.membership.bindings import find_certified
 from gossip.core.peers import Member, Tombstone
 from gossip.core.states import MemberState
-from gossip.core.views.models import MemberView
+from gossip.core.views.models import FailedFallback, MemberView
 from gossip.core.views.selection import DEPARTED_S, Query, Service, Tier
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import HealthFailure
@@ -53,6 +53,7 @@ class FallbackResults:
         self.services: Iterable[Service] = ()
         self._membership = membership
         self._passing: dict[Address, Set[Target]] = {}  # has every host that is being checked
+        self._failed: dict[Address, Mapping[str, FailedFallback]] = {}
         self._tags_by_ip: dict[str, list[Mapping[str, str]]] = {}
         self._indexed_revision = -1
         # Otherwise a site whose nodes stop on a Friday would lose its servers on Saturday.
@@ -111,13 +112,27 @@ class FallbackResults:
         self._membership.changes.mark_view(host)
         return True
 
+    def store_failed(self, host: Address, failed: Mapping[str, FailedFallback]) -> bool:
+        """Store a host's `MemberView.fallback_failed`. Return whether that is new."""
+        if failed == self._failed.get(host, {}):
+            return False
+        if failed:
+            self._failed[host] = failed
+        else:
+            del self._failed[host]
+        self._membership.changes.mark_view(host)
+        return True
+
     def apply(self, view: MemberView, peer: Member | Tombstone) -> MemberView:
-        """Return the view of `peer`, with `fallback` set if a passing check lists any of its instances."""
-        passing = self._passing.get(peer.address)
-        if not passing or view.displaced or peer.record is None:
+        """Return the view of `peer`, with `fallback` and `fallback_failed` set from the stored results."""
+        passing = self._passing.get(peer.address) or ()
+        failed = self._failed.get(peer.address)
+        if not (passing or failed) or view.displaced or peer.record is None:
             return view
         if view.availability.base is Tier.HEALTHY:  # a suspect is listed anyway
             return view
+        if failed:
+            view = replace(view, fallback_failed=failed)
         # A host that shuts down stops gossipd first. Its application still passes, but is about to stop too.
         if peer.state is MemberState.LEFT and (view.tombstone_age_s or 0.0) < DEPARTED_S:
             return view

@@ -29,6 +29,7 @@ from gossip.core.wire.record import Record
 _NOT_IN_LABELS = re.compile(r"[^a-zA-Z0-9_]")
 
 OutOfServiceReason = Literal["unhealthy", "starting", "drained"]
+FailedFallback = Literal["failing", "abandoned"]
 _RELEASED_KEYS = {
     "tombstone_age_s": "gone_s",
     "flapping_s": "unsteady_s",
@@ -83,6 +84,8 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     failed_scopes: tuple[tuple[str, ...] | None, ...] | UnsetType = UNSET
     absent: bool | UnsetType = UNSET  # true if it left, and has not returned within `notify.left_after_s`
     fallback: Fallback | UnsetType = UNSET
+    fallback_failed: Mapping[str, FailedFallback] | UnsetType = UNSET  # by service, if no instance passes
+    expected_back: bool | UnsetType = UNSET  # only for a member that left; see `NodeViews.iter_absent`
     problems: tuple[FailingCheck, ...] | UnsetType = UNSET  # those that a live member announces, if any
     restarted: bool | UnsetType = UNSET  # true if it is `starting` after a restart of gossipd alone
 
@@ -119,6 +122,11 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     def is_only_starting(self) -> bool:
         """Whether the member is starting, and only advisory checks have failed for longer than they may."""
         return is_only_starting(self)
+
+    @property
+    def abandoned_services(self) -> list[str]:
+        """The services whose fallback check was given up for this former member."""
+        return [name for name, state in (self.fallback_failed or {}).items() if state == "abandoned"]
 
     @property
     def scopes(self) -> dict[str, tuple[str, ...]]:

@@ -268,6 +268,8 @@ class NodeViews:
         if tombstone.entry is None:
             return MemberView(str(address), **fields)
         health = tombstone.record.actual_health if tombstone.record else None
+        if fields["status"] == "left":
+            fields["expected_back"] = _is_expected_back(tombstone)
         deadline_s = self._settings.current.notify.left_after_s
         if 0 < deadline_s <= fields["tombstone_age_s"] and _is_expected_back(tombstone):
             fields["absent"] = True

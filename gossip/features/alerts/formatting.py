@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from gossip.common.config.receivers import ALERT_TEXT_MAX_BYTES
 from gossip.common.presentation import member_text, outage, outage_text
+from gossip.common.presentation.capacity import format_remaining_capacity
 from gossip.common.presentation.outage import HostProblem, Outage
 from gossip.common.presentation.problem_text import describe_problem
 from gossip.core.host import HostId, address_of
@@ -108,9 +109,11 @@ def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:
         text = _describe_recoveries(outages, [each for each, _ in known])
     else:
         current = [
-            row for row in rows.values() if row.tombstone_status in (None, "dead") or row.host_id in concerned
+            row
+            for row in rows.values()
+            if row.tombstone_status in (None, "dead") or row.host_id in concerned or row.fallback
         ]
-        text = _describe_failures(outages, () if is_minority else current)
+        text = _describe_failures(outages, () if is_minority else current, context.tombstones)
     if alert.kind == "again":
         text = f"Unresolved after {member_text.format_rough_duration(context.wall - since)}: {text}"
         if alert.first_sender is not None:
@@ -230,7 +233,9 @@ def _fit_sentences(
     return " ".join(filter(None, [*sentences, more_checks]))
 
 
-def _describe_failures(outages: Sequence[Outage], hosts: Sequence[MemberView]) -> str:
+def _describe_failures(
+    outages: Sequence[Outage], hosts: Sequence[MemberView], tombstones: Sequence[MemberView]
+) -> str:
     """Describe the outages, the roles of the affected hosts, and how many of `hosts` still fill them."""
     known: set[HostId] = set()
     remedied: set[str] = set()  # the kinds of problems
@@ -248,7 +253,7 @@ def _describe_failures(outages: Sequence[Outage], hosts: Sequence[MemberView]) -
     return _fit_sentences(
         outages,
         describe,
-        capacity=outage_text.format_remaining_capacity(outages, hosts, escape_for_chat),
+        capacity=format_remaining_capacity(outages, hosts, escape_for_chat, tombstones),
         more=outage_text.count_unnamed_checks(outages),
     )
 

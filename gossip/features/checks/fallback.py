@@ -39,7 +39,7 @@ from gossip.core.membership.feed import HostChange
 from gossip.core.settings import Settings
 from gossip.core.snapshot import CheckState
 from gossip.core.views.fallback import FallbackFailure, FallbackResults, Target
-from gossip.core.views.models import MemberView
+from gossip.core.views.models import FailedFallback, MemberView
 from gossip.core.views.selection import read_services
 from gossip.core.wire.address import Address
 from gossip.features.checks.rehearsal import Rehearsal, RehearsingNode
@@ -65,7 +65,9 @@ class CheckingNode(RehearsingNode, Protocol):
     @property
     def check_state(self) -> CheckState: ...
     def set_check_state(self, state: CheckState) -> None: ...
-    def store_fallback_results(self, host: Address, passing: Set[Target] | None) -> None: ...
+    def store_fallback_results(
+        self, host: Address, passing: Set[Target] | None, failed: Mapping[str, FailedFallback]
+    ) -> None: ...
     def find_host(self, host: HostId) -> MemberView | None: ...
     def list_hosts(self) -> Sequence[MemberView]: ...
     def emit(self, event: Event) -> None: ...
@@ -206,8 +208,19 @@ class FallbackChecker:
         if not checks:
             del self._checks[host]
         passing = {target for target, check in checks.items() if check.passes}
-        self._node.store_fallback_results(host, passing if checks else None)
+        self._node.store_fallback_results(host, passing if checks else None, self._find_failed(host, checks))
         self._announce_changes(host, passing)
+
+    def _find_failed(self, host: Address, checks: Mapping[Target, _Check]) -> dict[str, FailedFallback]:
+        """Return the services of which each instance on a host fails its check, or is no longer checked."""
+        failed: dict[str, FailedFallback] = {}
+        for target in self._node.fallback_results.list_targets(host):
+            running = [check for each, check in checks.items() if each.service == target.service]
+            if not running:
+                failed[target.service] = "abandoned"
+            elif all(check.reason for check in running):
+                failed[target.service] = "failing"
+        return failed
 
     def _keep_failures(self, host: Address, checks: Mapping[Target, _Check]) -> None:
         """Store why a host's instances fail, for as long as they need the check."""

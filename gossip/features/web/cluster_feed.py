@@ -17,6 +17,7 @@ from gevent.lock import Semaphore
 from msgspec.structs import replace
 
 from gossip.common.presentation import member_text, outage, outage_text
+from gossip.common.presentation.capacity import format_remaining_capacity
 from gossip.common.presentation.health_words import find_health_words
 from gossip.common.presentation.member_text import Label
 from gossip.common.presentation.outage import OutageKind
@@ -182,7 +183,7 @@ class ClusterFeed:
 
 
 def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[str, HostRow]:
-    """Return a row for each member and tombstone, by `HostId`, except those that left and are not overdue."""
+    """Return a row for each host of `_list_hosts`, by `HostId`."""
     in_outage = outage.infer_conditions(now.outages)
     hosts = dict[str, HostRow]()
     policy = node.status().policy
@@ -200,7 +201,7 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
             mark=member_text.choose_mark(condition.label),
             rank=member_text.LABELS_BY_SEVERITY.index(condition.label),
             is_unhealthy=condition.label in member_text.PROBLEM_LABELS,
-            is_in_service=find_tier(view, Query(), policy) is Tier.HEALTHY,
+            is_in_service=find_tier(view, Query(), policy) is Tier.HEALTHY or bool(view.fallback),
             since=None if since is None else round(since),
             note=condition.note,
             certified=view.certified_fields,
@@ -210,9 +211,10 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
 
 
 def _list_hosts(now: ClusterState) -> list[MemberView]:
-    """Return the members, the tombstones of hosts that did not leave gracefully, and the overdue hosts."""
+    """Return the members, and the tombstones. A host that left counts only if it is overdue or in service."""
     overdue = (view for each in now.outages if each.kind == OutageKind.ABSENT for view in each.hosts)
-    return [*now.members, *(view for view in now.tombstones if view.tombstone_status != "left"), *overdue]
+    former = (view for view in now.tombstones if view.tombstone_status != "left" or view.fallback)
+    return [*now.members, *{view.host_id: view for view in (*former, *overdue)}.values()]
 
 
 def build_service_rows(now: ClusterState) -> list[ServiceRow]:
@@ -288,7 +290,7 @@ def _summarize_outage(now: ClusterState, hosts: Mapping[str, HostRow]) -> Cluste
     detail = [
         _format_sentence(which, now),
         outage_text.format_host_details(first),
-        *outage_text.format_remaining_capacity(now.outages, views),
+        *format_remaining_capacity(now.outages, views, tombstones=now.tombstones),
         total if shows_total else "",
     ]
     counts = Counter(

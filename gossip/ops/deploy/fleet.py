@@ -96,6 +96,15 @@ class ProgressBoard:
                 self._finished_lines += [self._format_line(name, line).rstrip() for line in lines]
                 self._draw()
 
+    def print_note(self, text: str) -> None:
+        """Print a line on standard error, above the progress lines. This works without `is_visible` too."""
+        with self._lock:
+            if self._drawn_lines and not self._is_paused:
+                print_or_discard([_CURSOR_UP_AND_CLEAR.format(self._drawn_lines) + _CURSOR_UP_ONE])
+                self._drawn_lines = 0
+            print_note(text)
+            self._draw()
+
     @contextmanager
     def paused(self) -> Iterator[None]:
         """Suspend drawing for the `with` block, so that a prompt or notice is not overwritten."""

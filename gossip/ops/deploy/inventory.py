@@ -10,8 +10,10 @@ from typing import Any, Final
 from gossip.common.control.host_names import hostname_for_address
 from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.control.sockets import SocketError
+from gossip.common.presentation.outage_text import list_names
 from gossip.common.usage.arguments import CommandLineParser
-from gossip.common.util.terminal import print_lines
+from gossip.common.util.terminal import print_lines, print_note
+from gossip.core.text import printable
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.fleet import Fleet
 from gossip.ops.deploy.member_list import add_node_arguments, fetch_cluster_view, report_fetch_error
@@ -38,12 +40,14 @@ def inventory(argv: Sequence[str]) -> int:
     fleet = Fleet(show_progress=False)
     try:
         view = fetch_cluster_view(args.at, args.socket, fleet)
-        live, _ = members_from_view(view)
+        live, former = members_from_view(view)
         document = build_inventory(live, choose_routes(live, args.at, view, fleet))
     except (SocketError, DeployError) as error:
         return report_fetch_error(error)
     if args.host is not None:
         document = document["_meta"]["hostvars"].get(args.host, {})
+    elif serving := list_names([printable(member.name) for member in former if member.fallback]):
+        print_note(f"warning: omitting {serving}, which only a fallback check keeps in service")
     print_lines([json.dumps(document)])
     return 0
 

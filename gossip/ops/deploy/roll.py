@@ -25,8 +25,10 @@ from typing import Final
 
 from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember
+from gossip.common.control.rows import ClusterView
 from gossip.common.control.sockets import SocketError
 from gossip.common.presentation.member_text import join_with_and
+from gossip.common.presentation.outage_text import list_names
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.usage.selector import Selector, SelectorError
 from gossip.common.util.terminal import print_error, print_note
@@ -74,7 +76,7 @@ def roll(argv: Sequence[str]) -> int:
     try:
         view = fetch_cluster_view(args.at, args.socket, fleet)
         local_ip = "" if args.at else Address.parse(view.own.address).host
-        group, todo = _select_hosts(parser, args, read_members(view), local_ip)
+        group, todo = _select_hosts(parser, args, view, local_ip)
         remote = [member for member in todo if member.host != local_ip]
         routes = choose_routes(remote, args.at, view, fleet)
     except (SocketError, DeployError) as error:
@@ -94,16 +96,22 @@ def roll(argv: Sequence[str]) -> int:
 
 
 def _select_hosts(
-    parser: CommandLineParser, args: argparse.Namespace, members: Mapping[str, TemplateMember], local_ip: str
+    parser: CommandLineParser, args: argparse.Namespace, view: ClusterView, local_ip: str
 ) -> tuple[list[TemplateMember], list[TemplateMember]]:
     """Return the group in the order to which `--from` refers, and its hosts to update. May exit with 2."""
-    known = [member for member in members.values() if member.health != "left"]
+    members = read_members(view)
+    known = [member for member in members.values() if member.health != "left" or member.fallback]
     try:
         args.selector = args.selector.prepare_for_acting([*members.values()])
     except SelectorError as error:
         parser.error(str(error))
     group = order_by_rack(select_members(known, args.selector))
     _print_near_misses(known, args.selector)
+    away = [members[row.address] for row in view.rows if row.expected_back and not row.fallback]
+    if omitted := list_names([member.name for member in select_members(away, args.selector)]):
+        print_note(
+            printable(f"omitting {omitted}, which left the cluster and may still be serving or return")
+        )
     group.sort(key=lambda member: member.host == local_ip)  # last: its reboot would end this command
     skipped = list(takewhile(lambda member: args.first not in (None, member.name, member.id), group))
     if group and skipped == group:
@@ -112,6 +120,9 @@ def _select_hosts(
         )
     todo = [member for member in group[len(skipped) :] if member.health in LIVE_STATUSES]
     if not todo:
+        for member in group:
+            if member.fallback:
+                print_note(printable(f"{member.name} is {describe_outage(member)}"))
         hint = next(filter(None, map(find_filter_typo, args.group)), "run `gossipd members` to list them")
         parser.error(f"no live member matches {' '.join(args.group)}: {hint}")
     if note := args.selector.describe_idle_words(known):
@@ -231,6 +242,7 @@ class _RollingDeploy:
         if problem := self._fleet.capture_error(partial(self._require_safe, batches[0], members)):
             print_error(problem)
             return
+        self._control.warn_about_uninformed(self._control.view)
         print_or_discard(roll_report.format_plan(batches, as_json=self._args.json))
         self.has_succeeded = True
 

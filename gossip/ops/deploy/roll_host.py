@@ -19,11 +19,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from random import sample
-from threading import Event
+from threading import Event, Lock
 from typing import Final, TypeVar
 
 from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.control.rows import ClusterView, MemberRow, read_view
+from gossip.common.presentation.uninformed import describe_uninformed, is_uninformed
 from gossip.core.views.check_rules import is_failing
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.fleet import Fleet
@@ -68,6 +69,16 @@ class RollControl:
         self.owner = RollOwner.for_this_process()
         self.is_stopping = Event()
         self.has_failed = Event()
+        self._uninformed: set[str] = set()  # the addresses that a warning has named
+        self._mutex = Lock()
+
+    def warn_about_uninformed(self, view: ClusterView) -> None:
+        """Name the former members in `view` that cannot learn of a drain, each once. Thread-safe."""
+        with self._mutex:
+            rows = [row for row in view.rows if is_uninformed(row) and row.address not in self._uninformed]
+            self._uninformed.update(row.address for row in rows)
+        if rows:
+            self.fleet.board.print_note(f"warning: {describe_uninformed(rows)}")
 
 
 class HostUpdate:
@@ -128,7 +139,9 @@ class HostUpdate:
         A manually drained host stays drained. If a finished host fails before the command has started, or
         if discovery then still returns this host, it is left as it was.
         """
-        before = self._wait_for(self._read_own_row).drained
+        view = self._wait_for(self._read_view)
+        self._control.warn_about_uninformed(view)
+        before = view.own.drained
         if before in (None, DRAIN_REASON):
             self._drain()
             self._show_progress("waiting for open requests")
@@ -141,7 +154,9 @@ class HostUpdate:
             if exposure:
                 raise DeployError(f"not updated, because {exposure}; use --force to override")
             return
-        if self._wait_for(self._read_own_row).drained is None:
+        view = self._wait_for(self._read_view)
+        self._control.warn_about_uninformed(view)
+        if view.own.drained is None:
             self.is_drained = False
             raise DeployError("not updated, because someone else undrained the host")
         self._run_until_healthy()
@@ -159,15 +174,18 @@ class HostUpdate:
 
     # Draining.
 
+    def _read_view(self) -> ClusterView:
+        return read_view(self.node.request(do="look"))
+
     def _read_own_row(self) -> MemberRow:
         """Return the node's view of itself. Only the node knows for sure whether it is drained."""
-        return read_view(self.node.request(do="look")).own
+        return self._read_view().own
 
     def _find_exposure(self) -> str:
         """Return why the drained host still gets traffic, or "". Others may have failed during the drain."""
         if self._control.may_update_in_service:
             return ""
-        live, _ = members_from_view(read_view(self.node.request(do="look")))
+        live, _ = members_from_view(self._read_view())
         return find_exposure(live, [self.member], self._control.policy)
 
     def _drain(self) -> None:

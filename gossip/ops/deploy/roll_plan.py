@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -37,6 +37,20 @@ def read_members(view: ClusterView) -> dict[str, TemplateMember]:
         if member.id != view.own.address and (member.drained or "").startswith(_STARTING_PREFIX):
             members[member.id] = replace(member, drained=None, ill=member.drained or "")
     return members
+
+
+def keep_fallback(
+    members: Mapping[str, TemplateMember], selected_from: Iterable[TemplateMember]
+) -> dict[str, TemplateMember]:
+    """Return a later list of `members`, with the hosts that a fallback check listed in the first one.
+
+    Later lists come from the group's own nodes, which rarely have the check, and may have forgotten the host.
+    """
+    merged = dict(members)
+    for first in selected_from:
+        if first.fallback and first.health not in LIVE_STATUSES:
+            merged[first.id] = replace(members.get(first.id, first), fallback=first.fallback)
+    return merged
 
 
 def select_members(members: Iterable[TemplateMember], selector: Selector) -> list[TemplateMember]:
@@ -84,6 +98,9 @@ def is_broken(member: TemplateMember) -> bool:
 
 def describe_outage(member: TemplateMember) -> str:
     """Return why a member is down or broken, such as "dead" or "out of service: shop fails", or ""."""
+    if member.health not in LIVE_STATUSES and member.fallback:
+        state = "without a running gossipd" if member.health == "left" else member.health
+        return f"{state}, but still gets traffic by a fallback check"
     if member.health not in LIVE_STATUSES:
         return "no longer a member" if member.health == "left" else member.health
     return f"out of service: {member.ill}" if is_broken(member) else ""

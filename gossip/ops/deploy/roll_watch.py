@@ -15,7 +15,7 @@ from gossip.common.control.members import TemplateMember
 from gossip.common.control.rows import read_view
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.roll_host import HostUpdate, RollControl
-from gossip.ops.deploy.roll_plan import describe_outage, read_members
+from gossip.ops.deploy.roll_plan import describe_outage, keep_fallback, read_members
 
 _WATCH_INTERVAL_S: Final = 1.0
 _RETRY_INTERVAL_S: Final = 0.25
@@ -34,6 +34,7 @@ class GroupWatch:
     ) -> None:
         self._control = control
         self._updates = updates
+        self._first_members = read_members(control.view).values()
         self._on_failure = on_failure
         self._sources = deque(reversed(updates))  # the last host stays undisturbed longest
         self._mutex = Lock()
@@ -67,7 +68,7 @@ class GroupWatch:
         while True:
             attempts += 1
             try:
-                return self._read_once()
+                return keep_fallback(self._read_once(), self._first_members)
             except DeployError as error:
                 is_late = time.monotonic() > deadline and attempts >= min(_SOURCES_MIN, len(self._sources))
                 if is_late or self._control.fleet.stopped.wait(_RETRY_INTERVAL_S):

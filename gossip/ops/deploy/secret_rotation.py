@@ -369,7 +369,7 @@ class SecretRotation:
         self._offline_members = [
             member.name
             for member in unlisted
-            if member.health == "dead"
+            if (member.health == "dead" or (member.health == "left" and member.fallback))
             and not matches_host(destinations, member.name, member.host)
             and member.name not in listed_names
         ]

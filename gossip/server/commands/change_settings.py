@@ -91,7 +91,9 @@ def _settings_change_result(change: ConfigChange, json: bool, error_prefix: str 
             {"setting": key, "previous": redact_setting(previous), "value": redact_setting(value)}
             for key, previous, value in change.changed
         ]
-        fields = {"changed": changed, "needs_restart": needs_restart}
+        fields: as_json.JsonObject = {"changed": changed, "needs_restart": needs_restart}
+        if change.warnings:
+            fields["warnings"] = [*change.warnings]
         return CommandResult((as_json.encode_line(fields),))
     lines = [*map(as_text.format_setting_change, change.changed)]
     lines += [

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import reduce
 
+from gossip.common.presentation.outage_text import format_host_name, list_names
+from gossip.common.presentation.phrases import escape_text
 from gossip.common.usage.selector import Selector, has_wildcard, parse_selector, select_named
 from gossip.core.host import DisplacedHost, HostId, address_of
 from gossip.core.text import format_count, normalize_text
@@ -26,6 +28,7 @@ from gossip.server.commands.registry import (
     UsageError,
     command,
 )
+from gossip.server.problems.cluster_state import report_services
 
 _TIMEOUT_S = 5.0
 
@@ -53,8 +56,8 @@ _TIMEOUT_S = 5.0
 def _retire(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> CommandResult:
     """Run `retire`: query all members to forget the selected hosts, and report how many members did.
 
-    Patterns and tags skip hosts that are alive or banned. Raise CommandError if a host that is named exactly
-    is alive, or if nothing matches.
+    Patterns and tags skip hosts that are alive, banned or still in service. Raise CommandError if a host that
+    is named exactly is alive, or if nothing matches.
     """
     if not args and not tag:
         raise UsageError("expected a member, a pattern such as 'web-*', or a tag such as role=web")
@@ -72,14 +75,40 @@ def _retire(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> Comma
     departed = [view.host_id for view in matching if view.status in ("dead", "left")]
     skipped = format_count(len(matching) - len(departed), "host that is", "hosts that are")
     notes = [f"skipped {skipped} alive or banned"] if len(matching) > len(departed) else []
+    if serving := _find_serving(node, [view for view in matching if view.host_id not in named]):
+        departed = [host for host in departed if host not in serving]
+        notes.append(
+            f"skipped {list_names([*serving.values()])}, which a fallback check keeps in service; "
+            "to retire such a host, give its exact name"
+        )
     hosts = list(
         dict.fromkeys([*departed, *([] if selector.tags else named)])
     )  # only other nodes may know it
     if not hosts:
         wanted = " ".join(map(escape_input, [*args, *tag]))
-        raise CommandError("; ".join([f"no dead or departed host matches {wanted}", *notes]))
+        why = "no host was retired" if serving else f"no dead or departed host matches {wanted}"
+        raise CommandError("; ".join([why, *notes]))
     notes += filter(None, [selector.describe_idle_words(known)])
     return _retire_everywhere(node, hosts, format_count(len(hosts), "host", "hosts"), notes)
+
+
+def _find_serving(node: NodeApi, hosts: Sequence[MemberView]) -> dict[HostId, str]:
+    """Return the names of those former members among `hosts` that a service with a fallback check lists.
+
+    That includes a host that has only just left, if discovery fails open to it and the check will take over.
+    """
+    former = {view.address: view for view in hosts if view.tombstone_status and not view.displaced}
+    serving = {}
+    for report in report_services(node):
+        if not node.config.current.services.get(report.name, {}).get("fallback_check"):
+            continue
+        for instance in report.instances:
+            view = former.get(instance.member)
+            if view is None or not instance.is_listed:
+                continue
+            if instance.is_fallback or (view.expected_back and not view.fallback_failed):
+                serving[view.host_id] = format_host_name(view, escape_text)
+    return serving
 
 
 def _select_hosts(known: list[MemberView], selector: Selector, named: set[HostId]) -> list[MemberView]:

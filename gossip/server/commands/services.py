@@ -17,7 +17,7 @@ from gossip.server.api import NodeApi
 from gossip.server.commands import as_json, as_text
 from gossip.server.commands.as_text import StyledLine, escape_input
 from gossip.server.commands.registry import CommandError, CommandResult
-from gossip.server.directory import ALL_HOSTS
+from gossip.server.directory import ALL_HOSTS, Index
 
 
 def show_services(node: NodeApi, names: Sequence[str], *, json: bool) -> CommandResult:
@@ -42,7 +42,9 @@ def show_services(node: NodeApi, names: Sequence[str], *, json: bool) -> Command
     lines: list[str] = [StyledLine(each, as_text.SUSPECT) for each in waiting]
     live = [view for view in node.directory.list_hosts(ALL_HOSTS) if view.tombstone_status is None]
     for service, report in zip(services, reports, strict=True):
-        lines += [*_format_service(report), *dict.fromkeys(_format_near_misses(service, live))]
+        hosts = node.directory.list_hosts((Index.SERVICE, service.name))
+        hosts += node.directory.list_hosts((Index.FORMER, service.name))
+        lines += [*_format_service(report, hosts), *dict.fromkeys(_format_near_misses(service, live))]
     return CommandResult(tuple(lines))
 
 
@@ -56,8 +58,8 @@ def _format_near_misses(service: Service, members: Sequence[MemberView]) -> Iter
                 )
 
 
-def _format_service(report: ServiceReport) -> Iterator[str]:
-    """Yield a heading for a service, and a line for each instance."""
+def _format_service(report: ServiceReport, hosts: Sequence[MemberView]) -> Iterator[str]:
+    """Yield a heading for a service, and a line for each instance. `hosts` have or had one."""
     heading = f"{report.name} ({escape_text(report.query)}): {report.summary}"
     yield StyledLine(heading, "" if report.healthy else as_text.BAD)
     rows = [
@@ -71,8 +73,10 @@ def _format_service(report: ServiceReport) -> Iterator[str]:
     ]
     for instance, line in zip(report.instances, align_columns(rows), strict=True):
         yield StyledLine(f"  {line}", "" if instance.health == "healthy" else as_text.SUSPECT)
+    abandoned = {view.address for view in hosts if report.name in view.abandoned_services}
     for failure in in_slices(report.fallback_failures):
-        text = f"{failure.name} fails the fallback check at {failure.address}: {failure.reason}"
+        verb = "failed" if failure.member in abandoned else "fails"
+        text = f"{failure.name} {verb} the fallback check for {failure.address}: {failure.reason}"
         yield StyledLine(f"  {escape_cause(text)}", as_text.SUSPECT)
-    if advice := advise_on_lost_nodes(report):
+    if advice := advise_on_lost_nodes(report, hosts):
         yield f"  {advice}"

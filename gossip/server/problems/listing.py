@@ -17,6 +17,7 @@ from gossip.common.presentation import member_text, outage_text
 from gossip.common.presentation.member_text import Label
 from gossip.common.presentation.outage import Outage, OutageKind
 from gossip.common.presentation.phrases import escape_cause, escape_text
+from gossip.common.presentation.uninformed import describe_uninformed, is_uninformed
 from gossip.common.util.program import operator_command
 from gossip.common.util.slices import in_slices
 from gossip.core.membership.bindings import CONTRADICTS_CERTIFICATE
@@ -163,7 +164,7 @@ def _find_service_problems(state: ClusterState) -> Iterator[Problem]:
     """Yield a problem for each service that has no healthy instance, or depends on its fallback check."""
     for report in state.services:
         if not report.healthy:
-            yield _describe_unhealthy_service(report)
+            yield _describe_unhealthy_service(report, state.tombstones)
         elif report.fallback:
             instances = format_count(report.fallback, "instance", "instances")
             summary = f"Service {report.name} lists {instances} only by its fallback check"
@@ -176,14 +177,17 @@ def _find_service_problems(state: ClusterState) -> Iterator[Problem]:
             yield Problem("service_fallback", "warning", report.name, summary, detail, remedy)
 
 
-def _describe_unhealthy_service(report: ServiceReport) -> Problem:
+def _describe_unhealthy_service(report: ServiceReport, tombstones: Sequence[MemberView]) -> Problem:
     from gossip.common.presentation.service_report import advise_on_lost_nodes  # most nodes have no service
 
     detail = report.summary
-    if advice := advise_on_lost_nodes(report):
+    see_instances = f"{quote_command(f'services {report.name}')} shows what is wrong with each instance"
+    if advice := advise_on_lost_nodes(report, tombstones):
         remedy = advice
+        if any(each.health not in ("left", "dead") for each in report.instances):
+            remedy = f"{see_instances}; {advice}"
     elif report.instances:
-        remedy = f"{quote_command(f'services {report.name}')} shows what is wrong with each instance"
+        remedy = see_instances
     elif report.former:
         remedy = f"{quote_command('members')} shows what has happened to each host"
     else:
@@ -217,6 +221,15 @@ def _describe_outage(outage: Outage, own: MemberView, own_reasons: Mapping[str, 
     if kind in ("member_dead", "member_absent") and len(outage.hosts) == 1:
         # By address, because a name is not safe to paste.
         remedy += f"; if it will not return, run {quote_command(f'retire {outage.hosts[0].address}')}"
+        if outage.hosts[0].fallback:
+            remedy += ", which also ends the traffic that it gets by a fallback check"
+    if abandoned := [view for view in outage.hosts if view.abandoned_services]:
+        names = outage_text.abbreviate_names(
+            [outage_text.format_host_name(view, escape_text) for view in abandoned]
+        )
+        remedy += (
+            f"; the fallback check of {names} was given up, so only a node's return brings its host back"
+        )
     if any(view.blacklisted == CONTRADICTS_CERTIFICATE for view in outage.hosts):
         remedy = "treat the host as compromised, unless it runs 0.8.0 or older with settings that need fixing"
     subject = outage.check or outage_text.format_affected(outage)
@@ -252,9 +265,12 @@ def _describe_effect(check: FailingCheck) -> str:
     return f"this host is out of service for {member_text.join_with_and(check.affects)}"
 
 
-def list_drain_warnings(members: Sequence[MemberView], tombstones: Sequence[MemberView] = ()) -> list[str]:
-    """Say what happens to the traffic that only this host can serve, as a drained node sees it."""
-    warnings = [member_text.describe_remaining_traffic(members)]
+def list_drain_warnings(
+    members: Sequence[MemberView], tombstones: Sequence[MemberView] = (), drained_s: float = 0.0
+) -> list[str]:
+    """Say which traffic a drain that is `drained_s` old does not move, as the drained node sees it."""
+    uninformed = [view for view in tombstones if is_uninformed(view, drained_s)]
+    warnings = [member_text.describe_remaining_traffic(members), describe_uninformed(uninformed)]
     if any(view.services for view in members if view.is_own):
         from gossip.common.presentation.service_report import describe_unserved
 
@@ -264,7 +280,10 @@ def list_drain_warnings(members: Sequence[MemberView], tombstones: Sequence[Memb
 
 def _describe_own_drain(own: MemberView, state: ClusterState) -> Problem:
     """Describe the drain of this host, and whether the host still gets traffic."""
-    traffic = "; ".join(list_drain_warnings(state.members, state.tombstones))
+    # Beside a check that does not pass, the view does not say when the drain began.
+    has_checks = own.failing or own.starting or own.more_failing
+    drained_s = 0.0 if has_checks else state.wall - (own.unhealthy_since or state.wall)
+    traffic = "; ".join(list_drain_warnings(state.members, state.tombstones, drained_s))
     effect = f"it causes no alerts, but {traffic}" if traffic else "it gets no traffic and causes no alerts"
     summary = f"This host is drained ({escape_text(own.drained)})" if own.drained else "This host is drained"
     remedy = f"when the work is done, run {quote_command('undrain')}"

@@ -1,5 +1,6 @@
 """Fallback checks on real daemons: when they run, what removes an instance, and what a restart keeps."""
 
+import json
 from contextlib import ExitStack
 from math import inf
 from types import SimpleNamespace
@@ -12,7 +13,9 @@ from gossip.core.fallback_events import FallbackAbandoned, FallbackFailed
 from gossip.features.checks import fallback
 from gossip.process.wiring import open_checks
 from gossip.server import snapshot_store
+from gossip.server.commands.registry import run_command
 from gossip.server.problems.cluster_state import report_services
+from gossip.server.problems.listing import read_problems
 from tests.support.application import Application
 from tests.support.peers import ON_LOOPBACK, free_addresses
 from tests.support.polling import wait_until
@@ -272,3 +275,66 @@ def test_a_check_on_another_port_decides_about_the_instance(site):
     manager.status = 503
     site.wait_for("ended")
     assert (site.count_listed(), {*manager.paths}) == (0, {"/primary"})
+
+
+def test_commands_say_that_a_check_was_given_up_until_the_node_returns(site, monkeypatch):
+    def count_mentions():
+        commands = ("status", "services", "explain web")
+        texts = [run_command(site.lb.daemon, each).lines for each in commands]
+        return sum("given up" in str(each) for each in (*texts, read_problems(site.lb.daemon)))
+
+    site.crash_web()
+    assert "still gets traffic for shop" in str(run_command(site.lb.daemon, "explain web").lines)
+    site.app.status = 500
+    site.wait_for("ended")
+    assert site.lb.daemon.find_host(site.web.address).fallback_failed == {"shop": "failing"}
+    assert count_mentions() == 0
+    monkeypatch.setattr(fallback, "_ABANDON_S", 0.0)
+    site.wait_for("abandoned")
+    assert count_mentions() == 4
+    site.restart_balancer()
+    assert count_mentions() == 4
+    site.start_web()
+    assert count_mentions() == 0
+
+
+@pytest.mark.parametrize("selector", ["w*", "http=*"])
+def test_only_its_exact_name_retires_a_host_in_service(site, selector):
+    site.crash_web()
+    result = run_command(site.lb.daemon, f"retire {selector}")
+    assert "skipped web, which a fallback check keeps in service" in result.lines[0]
+    assert (result.ok, site.count_listed()) == (False, 1)
+    assert run_command(site.lb.daemon, f"retire {selector} web").ok
+    assert site.count_listed() == 0
+
+
+def test_a_pattern_retires_a_host_that_has_just_left_only_once_its_check_fails(site):
+    site.web.shut_down()
+    wait_until(lambda: site.web.address in site.lb.blacklisted())
+    assert not run_command(site.lb.daemon, "retire w*").ok
+    site.app.status = 500
+    wait_until(lambda: site.lb.daemon.find_host(site.web.address).fallback_failed)
+    assert run_command(site.lb.daemon, "retire w*").ok
+
+
+@pytest.mark.parametrize("has_node", [True, False])
+def test_a_narrower_allow_list_names_what_it_removes(site, has_node):
+    site.web.vanish()
+    site.addresses[1] = site.addresses[1]._replace(host="127.0.0.2")
+    site.app = site.stack.enter_context(Application(host="127.0.0.2"))
+    site.wait_for("listed")
+    site.start_web()
+    site.wait_for("ended")
+    if not has_node:
+        site.crash_web()
+    assert site.lb.daemon.config.change("gossip.allow=127.0.0.0/8").warnings == ()
+    (warning,) = json.loads(run_command(site.lb.daemon, "set --json gossip.allow 127.0.0.1/32").lines[0])[
+        "warnings"
+    ]
+    assert "removed web from this node's members, which leaves no instance of shop" in warning
+
+
+def test_the_removal_of_a_check_names_the_hosts_that_depend_on_it(site):
+    site.crash_web()
+    (warning,) = site.lb.daemon.config.change("services.shop.fallback_check=").warnings
+    assert "only this check kept web in service" in warning

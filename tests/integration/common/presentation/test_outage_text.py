@@ -117,7 +117,7 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
         (dead(5, why="refused"), f"gossipd on m5 has been dead {T}", ["The host is still up."]),
         (dead(5, 6, 7, 8), f"Rack b has been unresponsive {T}", ["m5, m6, m7, m8."]),
         (dead(5, 6, 7, 8, why="reset"), f"Rack b has been dead {T}", ["m5, m6, m7, m8."]),
-        (dead(3, 4), f"2 of 12 hosts have been dead {T}", ["m3, m4", "No healthy db hosts remain."]),
+        (dead(3, 4), f"2 of 12 hosts have been dead {T}", ["m3, m4", "No db host is known to be healthy."]),
         (
             dead(5, 6, 7, 8, 12),
             f"5 of 12 hosts have been dead {T}",

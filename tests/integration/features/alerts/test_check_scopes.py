@@ -42,7 +42,7 @@ def test_an_alert_names_the_affected_services(site, check, ending):
     [
         ("cache", "Still healthy: db 1/2."),
         ("disk", "Still healthy: db 1/2."),
-        ("pg", "No healthy db hosts remain."),
+        ("pg", "No db host is known to be healthy."),
     ],
 )
 def test_a_surviving_host_counts_unless_its_failure_affects_the_role(site, earlier, capacity):

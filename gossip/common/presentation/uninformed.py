@@ -1,0 +1,50 @@
+"""The former members that cannot learn of a drain, for `drain`, `status` and `roll`.
+
+A load balancer keeps sending traffic while its node is cut off or stopped: by its fallback check, or from the
+file that `follow` wrote last. Services are not gossiped, so any former member may be such a balancer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final, Protocol
+
+from gossip.common.presentation.outage_text import list_names
+from gossip.core.text import printable
+from gossip.core.views.selection import Condition
+
+if TYPE_CHECKING:
+    from msgspec import UnsetType
+
+# A member that was lost this long after a drain began has applied it. A death is noticed late.
+_INFORMED_AFTER_S: Final = {"left": 5.0, "dead": 60.0}
+
+
+class _Host(Condition, Protocol):
+    """A `MemberView` or a `MemberRow`."""
+
+    @property
+    def address(self) -> str: ...
+    @property
+    def name(self) -> str | None: ...
+    @property
+    def state(self) -> int | None: ...
+    @property
+    def expected_back(self) -> bool | UnsetType: ...
+
+
+def is_uninformed(host: _Host, drained_s: float = 0.0) -> bool:
+    """Return whether a former member may be at work, without knowing of a drain that is `drained_s` old."""
+    if host.state is None or host.displaced or host.drained is not None:
+        return False
+    if host.status != "dead" and not host.expected_back:
+        return False
+    return drained_s - (host.tombstone_age_s or 0.0) < _INFORMED_AFTER_S[host.status]
+
+
+def describe_uninformed(hosts: Sequence[_Host]) -> str:
+    """Return the warning about these former members, or "" if there are none."""
+    if not hosts:
+        return ""
+    names = list_names([f"{printable(each.name or each.address)} ({each.status})" for each in hosts])
+    return f"{names} cannot learn of the drain, so any load balancer there keeps sending traffic"

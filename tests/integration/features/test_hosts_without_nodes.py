@@ -1,0 +1,88 @@
+"""What messages say about simulated hosts that may be at work although their nodes are gone."""
+
+import pytest
+
+from gossip.features.alerts.formatting import AlertContext, compose_alert
+from gossip.features.alerts.incidents import Incident
+from gossip.features.alerts.scheduler import PendingAlert
+from gossip.lab.sim.world import SimulatedWorld
+from gossip.server.problems.cluster_state import read_alerting_state
+from gossip.server.problems.listing import find_host_problems
+from tests.integration.features.test_fallback_answers import ONE, TWO, Site
+from tests.integration.server.test_directory import OWN, act
+
+
+def read_wall(site):
+    return site.world.read_clock(site.world.nodes[OWN]).wall
+
+
+def describe_drain(site):
+    problems = find_host_problems(read_alerting_state(site, read_wall(site)))
+    return next(each.detail for each in problems if each.kind == "drained")
+
+
+@pytest.mark.parametrize(("end", "status"), [(SimulatedWorld.kill, "dead"), (SimulatedWorld.stop, "left")])
+def test_a_drain_names_a_member_only_while_it_cannot_know(end, status):
+    site = Site()
+    act(site.world, TWO, "drain", "planned downtime")
+    site.world.run_until(41)
+    end(site.world, ONE)
+    end(site.world, TWO)
+    site.world.run_until(50)
+    act(site.world, OWN, "drain", "")
+    site.world.run_until(200)
+    assert f"but one ({status}) cannot learn of the drain" in describe_drain(site)
+    site.world.restart(ONE, keep_snapshot=True)
+    site.world.run_until(210)
+    assert describe_drain(site).startswith("it gets no traffic")
+    end(site.world, ONE)
+    site.world.run_until(220)
+    assert describe_drain(site).startswith("it gets no traffic")
+
+
+def test_a_drain_does_not_name_a_member_that_has_left_for_good():
+    site = Site()
+    actor = site.world.nodes[ONE]
+    site.world.apply_output(actor, actor.node.handle_stop(site.world.read_clock(actor), is_final=True))
+    site.world.kill(ONE)
+    site.world.run_until(50)
+    act(site.world, OWN, "drain", "")
+    assert describe_drain(site).startswith("it gets no traffic")
+
+
+@pytest.mark.parametrize("other_has_left", [False, True])
+def test_an_alert_claims_only_what_its_sender_knows(other_has_left):
+    def compose():
+        incident = Incident(TWO, "", True, 0.0, read_wall(site), 0.0, 1)
+        context = AlertContext(site.members(), read_wall(site), site.blacklist())
+        return compose_alert(PendingAlert("lost", [incident]), context).text
+
+    site = Site()
+    site.world.kill(TWO, silent=True)
+    if other_has_left:
+        site.world.stop(ONE)
+    else:
+        site.world.kill(ONE, silent=True)
+    site.world.run_until(70)
+    assert compose().endswith("No web host is known to be healthy.")
+    site.run_checks()
+    assert compose().endswith("Still healthy: web 2/2.")
+    site.results.store(TWO, set())
+    site.results.store_failed(TWO, {"shop": "failing"})
+    assert compose().endswith("Still healthy: web 1/2.")
+    site.results.store(ONE, None)
+    assert compose().endswith("No web host is known to be healthy.")
+    site.results.store_failed(ONE, {"shop": "abandoned"})
+    assert compose().endswith("No healthy web hosts remain.")
+
+
+def test_the_web_ui_counts_the_hosts_that_a_fallback_check_lists():
+    site = Site()
+    site.world.kill(ONE)
+    site.world.stop(TWO)
+    site.watch(12)
+    rows = site.read_all()["page"]
+    assert [(rows[str(host)].health_text, rows[str(host)].is_in_service) for host in (ONE, TWO)] == [
+        ("dead", True),
+        ("left", True),
+    ]
