@@ -13,7 +13,8 @@ def test_no_command_overlooks_a_host_that_serves_without_its_node(spawn, tmp_pat
         return main(["roll", *words, "--", "touch", str(tmp_path / "done")]), *capfd.readouterr()
 
     first, *ports = free_ports(4)
-    shop = settings(services__shop="{port_tag='http', fallback_check='http://{address}/'}")
+    # The applications cannot answer while `main` runs in this process, but the kernel accepts connections.
+    shop = settings(services__shop="{port_tag='http', fallback_check='tcp://{address}'}")
     lb = spawn(HeadlessNode, first, *shop, *LONG_TIMEOUTS)
     with Application() as shared, Application() as app:
         webs = [
