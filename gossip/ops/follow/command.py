@@ -408,11 +408,14 @@ class Follower:
         except FollowError as problem:
             if isinstance(problem, RejectedError) and problem.is_unproven:
                 self._marker.is_unapplied = True
+                self._command.cancel_retry()
             self._marker.set_problem(Stage.WRITE, problem.summary)
             if isinstance(problem, RejectedError) and not problem.is_unproven:
                 self._marker.set_command_owed(was_owed)
             raise
-        self._marker.is_unapplied = False
+        if self._marker.is_unapplied:
+            self._command.mark_pending()
+            self._marker.is_unapplied = False
         self._marker.set_problem(Stage.WRITE, "")
         return is_written
 

@@ -48,13 +48,14 @@ class FollowCommand:
         self._retry_at: float | None = None
         if not (words or is_once):
             marker.set_command_owed(False)  # left by a run with `--exec`
-        if marker.is_unapplied or not (is_once or marker.is_writable):
+        if not (is_once or marker.is_writable):
             self.mark_pending()
 
     @property
     def is_left_over(self) -> bool:
         """Whether a run is owed but not scheduled, as after a restart of `follow` or a failed write."""
-        return bool(self._words) and self._marker.is_command_owed and self._retry_at is None
+        is_owed = self._marker.is_command_owed or self._marker.is_unapplied
+        return bool(self._words) and is_owed and self._retry_at is None
 
     @property
     def retry_in_s(self) -> float | None:
@@ -65,6 +66,10 @@ class FollowCommand:
         """Record that a run is owed. Call this before writing the output."""
         if self._words:
             self._marker.set_command_owed(True)
+
+    def cancel_retry(self) -> None:
+        """Leave a failed command owed, but not scheduled, because the output must not be applied now."""
+        self._retry_at = None
 
     def run(self) -> None:
         """Run the command now. If it fails, schedule the retry and raise ExecError."""

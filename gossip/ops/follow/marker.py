@@ -1,7 +1,7 @@
 """The file `.NAME.pending` beside the output of `follow`, which exists while the output is not in effect.
 
 A health check can test for the marker, and show the reason in its first line. A restarted `follow` learns
-from the marker that the `--exec` command is still owed, unless the last line says otherwise. So an empty
+from the marker that the `--exec` command is still owed, unless the last line is `_NOT_OWED`. So an empty
 marker, as left by a crash or a full disk, means that the command must run.
 
 Each line begins with `# `, because some programs read every file in their configuration directory.
@@ -44,8 +44,8 @@ class PendingMarker:
         self.is_unapplied = False
         if self._path is not None and (text := _read_marker(self._path)) is not None:
             lines = text.splitlines() or [""]
-            self.is_command_owed = lines[-1] not in (_NOT_OWED, _UNAPPLIED)
-            self.is_unapplied = lines[-1] == _UNAPPLIED
+            self.is_command_owed = lines[-1] != _NOT_OWED
+            self.is_unapplied = _UNAPPLIED in lines
             self._problems[Stage.WRITE] = lines[0].removeprefix("# ")  # a restart alone is no recovery
 
     @property
@@ -73,7 +73,9 @@ class PendingMarker:
         if reason := self.problem:
             text = f"# {printable(reason, _REASON_CHARS_MAX)}\n"
             if not self.is_command_owed:
-                text += f"{_UNAPPLIED if self.is_unapplied else _NOT_OWED}\n"
+                if self.is_unapplied:
+                    text += f"{_UNAPPLIED}\n"
+                text += f"{_NOT_OWED}\n"  # releases up to 0.14.0 read only the last line
         with suppress(OSError):
             if not reason and not self.is_command_owed:
                 self._path.unlink()

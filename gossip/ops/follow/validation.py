@@ -83,7 +83,7 @@ class Validator:
         except ExecError as problem:
             outcome = "was not created" if previous is None else "keeps its previous content"
             if previous is None and problem.has_exited and not _names_only_output(self._output, self._words):
-                outcome = _STAYS if self._keep_if_not_at_fault(data, when_unsure=False) else outcome
+                outcome = _STAYS if self._keep_if_not_at_fault(data, is_new=True) else outcome
             elif previous is not None and self.is_unproven:
                 outcome = self._review_unproven(previous, data, problem)
             error = RejectedError(
@@ -111,7 +111,7 @@ class Validator:
             if result is _Result.PASSES:
                 self._mark.clear(neighbours)
             elif result is _Result.FAILS and self.is_unproven:
-                if not self._keep_if_not_at_fault(successor, when_unsure=True):
+                if not self._keep_if_not_at_fault(successor, is_new=False):
                     return "was removed"
                 content = successor
         if not self.is_unproven:
@@ -120,19 +120,20 @@ class Validator:
             return _STAYS
         return "keeps its first version, which fails too; delete it to start afresh"
 
-    def _keep_if_not_at_fault(self, content: bytes, *, when_unsure: bool) -> bool:
+    def _keep_if_not_at_fault(self, content: bytes, *, is_new: bool) -> bool:
         """Remove the file, and return whether `content` was put there again, because that did not help.
 
         A configuration that includes the file by name always fails without it. So an empty one is tried too.
+        Without a clear result, only a new file is dropped. Therefore only its tests may end at a stop.
         """
         self._seen_neighbours |= self._mark.list_neighbours()
-        should_stay = when_unsure
+        should_stay = not is_new
         try:
             undo_log.restore(self._output, None)
-            result = self._test()
+            result = self._test(ends_at_stop=is_new)
             if result is _Result.FAILS:
                 with undo_log.on_trial(self._output, b"", None):
-                    result = self._test()
+                    result = self._test(ends_at_stop=is_new)
                 undo_log.restore(self._output, None)
             if result is not _Result.UNSURE:
                 should_stay = result is _Result.FAILS
@@ -145,13 +146,13 @@ class Validator:
         self._review_at = monotonic() + _REVIEW_S
         return should_stay
 
-    def _test(self) -> _Result:
+    def _test(self, *, ends_at_stop: bool = False) -> _Result:
         """Run the command on the files as they are. A failure during another follower's trial does not count.
 
         Otherwise two followers with bad first versions would each blame the other's, and both would stay.
         """
         deadline = monotonic() + _TRIAL_WAIT_S
-        while monotonic() < deadline and not self._is_stopping():
+        while monotonic() < deadline and not (ends_at_stop and self._is_stopping()):
             if undo_log.is_other_on_trial(self._output):
                 sleep(_TRIAL_POLL_S)
                 continue
@@ -175,13 +176,8 @@ def _names_only_output(output: Path, words: Sequence[str]) -> bool:
         for name in ([word] if os.path.realpath(word) == own else _SHELL_WORD.findall(word))
         if "/" in name or name.endswith(output.suffix or output.name)
     }
-    return own in paths and not any(
-        _may_need_first_version(Path(path), output.suffix) for path in paths - {own}
-    )
+    return own in paths and not any(_needs_first_version(Path(path)) for path in paths - {own})
 
 
-def _may_need_first_version(path: Path, suffix: str) -> bool:
-    """An empty file counts only with the output's `suffix`, because locks and logs are often empty."""
-    if not os.path.isfile(path):
-        return not os.path.exists(path)
-    return (path.suffix == suffix and path.stat().st_size == 0) or is_unproven(path)
+def _needs_first_version(path: Path) -> bool:
+    return is_unproven(path) if os.path.isfile(path) else not os.path.exists(path)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import fcntl
 import os
 import shlex
+import time
 from contextlib import suppress
 from itertools import count
 
 import pytest
 
-from gossip.ops.follow import FollowError, undo_log, validation
+from gossip.ops.follow import FollowError, exec_command, undo_log, validation
 from gossip.ops.follow.unproven import UnprovenMark
 from tests.support.follow_bench import THREE, TWO, Bench, look
 
@@ -281,7 +282,7 @@ def test_a_server_of_another_user_can_read_the_mark_like_the_output(tmp_path):
         ("false -f {0}/a.cfg -f {0}/elsewhere/a.cfg", "stays"),
         ("false a.cfg missing.cfg", "stays"),
         ("flock {0}/check.lock false a.cfg", "was not created"),
-        ("false a.cfg empty.cfg", "stays"),
+        ("false a.cfg empty.cfg", "was not created"),
         ("false a.cfg unproven.cfg", "stays"),
         ("false {0}", "stays"),
     ],
@@ -387,4 +388,30 @@ def test_a_stop_does_not_wait_for_the_further_tests_of_a_first_version(tmp_path)
     runs = tmp_path / "runs"
     validator = validation.Validator(["sh", "-c", f"echo >>{runs}; false"], tmp_path / "out", runs.exists)
     reject(validator, b"good", None, "was not created")
+    assert runs.read_text() == "\n"
+
+
+def test_a_stop_still_removes_an_unproven_version_that_is_the_only_fault(tmp_path):
+    path = tmp_path / "out"
+    reject(validation.Validator(["false"], path), b"typo", None, "stays")
+    validator = validation.Validator(["sh", "-c", f"! grep -qs typo {path}"], path, lambda: True)
+    reject(validator, b"typo", b"typo", "was removed")
+
+
+def test_a_version_that_stayed_without_a_command_leaves_none_owed(tmp_path):
+    Bench(tmp_path, "--validate", "false", "--exec", "").show(look(TWO))
+    Bench(tmp_path, "--once")  # has a command, but finds no node
+    assert (tmp_path / ".out.pending").read_text().endswith("\n# exec=done\n")  # all that 0.14.0 reads
+
+
+def test_a_failed_command_is_not_retried_for_an_unproven_version(tmp_path, monkeypatch):
+    runs, broken = tmp_path / "attempts", tmp_path / "broken"
+    check = f"sh -c 'cd {tmp_path}; test ! -e broken'"
+    bench = Bench(tmp_path, "--validate", check, "--exec", f"sh -c 'echo >>{runs}; false'")
+    bench.show(look(TWO))
+    broken.touch()
+    bench.path.unlink()
+    assert bench.show(look(TWO)) == ["5001,5002"]
+    monkeypatch.setattr(exec_command, "monotonic", lambda: time.monotonic() + 600)
+    bench.show(look(TWO), look(TWO))
     assert runs.read_text() == "\n"
