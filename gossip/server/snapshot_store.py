@@ -108,8 +108,6 @@ class SnapshotStore:
             raise SnapshotStoreError(f"{other.path}: cannot be renamed ({error.strerror})") from None
         with suppress(OSError):  # not synced: if a power cut undoes the rename, the next start repeats it
             other.path.with_suffix(".lock").unlink()
-        with suppress(OSError):  # a new address is no reboot
-            os.replace(other.path.with_suffix(".boot"), self.path.with_suffix(".boot"))
 
     def save(self, snapshot: Snapshot, on_progress: Callable[[], None] = lambda: None) -> None:
         """Write the snapshot atomically and durably, or raise OSError. This blocks; use a thread."""
