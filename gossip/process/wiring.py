@@ -284,8 +284,7 @@ def open_checks(daemon: Daemon, settings: Settings) -> None:
         checks.start(settings.checks, settings.health, marker, names, daemon.check_state.starting)
     else:
         _save_starting_checks(daemon, frozenset())
-        if settings.node.data_dir:
-            _locate_boot_marker(daemon, settings).set_started()
+        _watch_for_first_tags(daemon, settings)
 
     def apply_settings(changed: Settings) -> None:
         nonlocal checks
@@ -299,6 +298,23 @@ def open_checks(daemon: Daemon, settings: Settings) -> None:
 
 def _save_starting_checks(daemon: Daemon, names: frozenset[str]) -> None:
     daemon.set_check_state(replace(daemon.check_state, starting=names))
+
+
+def _watch_for_first_tags(daemon: Daemon, settings: Settings) -> None:
+    """Record that a host which started without checks is in service, once its settings have tags.
+
+    A package starts gossipd without any, and the restart that adds them may precede the application.
+    """
+    is_recorded = not settings.node.data_dir
+
+    def apply_settings(changed: Settings) -> None:
+        nonlocal is_recorded
+        if changed.tags and not is_recorded:
+            is_recorded = True
+            _locate_boot_marker(daemon, settings).set_started()
+
+    apply_settings(settings)
+    daemon.register(Feature(on_settings=apply_settings))
 
 
 def _locate_boot_marker(daemon: Daemon, settings: Settings) -> BootMarker:

@@ -18,10 +18,10 @@ from gossip.common.util.slices import in_slices
 from gossip.core.events import MemberUnhealthy
 from gossip.core.membership.tombstones import LEFT, TombstoneStatus
 from gossip.core.text import format_count, printable
-from gossip.core.views.check_rules import is_failing, is_only_starting, list_unexcused_checks
+from gossip.core.views.check_rules import is_failing, list_unexcused_checks
 from gossip.core.views.history import DAY_S
 from gossip.core.views.models import HistoryEntry, HistoryKind, MemberReport, MemberView, find_policy
-from gossip.core.views.selection import Policy, find_left_to_starting, find_served
+from gossip.core.views.selection import Policy, find_served
 from gossip.core.wire.health_tags import FailingCheck, describe_starting
 
 UNNAMED_CHECK: Final = "a service"  # stands in for check names that did not fit in the record
@@ -349,8 +349,7 @@ def describe_remaining_traffic(members: Sequence[MemberView]) -> str:
     own = next(view for view in members if view.is_own)
     services = join_with_and([printable(str(each)) for each in find_served(own, members, Policy())])
     if not services:
-        service = find_left_to_starting(own, members, Policy(), is_only_starting)
-        return f"the other hosts for {printable(str(service))} are still starting" if service else ""
+        return ""
     policy = find_policy(members)
     is_listed = policy.fail_open or policy.keep_ill
     effect = "this host still gets that traffic" if is_listed else "service discovery returns no host"

@@ -14,7 +14,6 @@ from gossip.common.presentation import member_text
 from gossip.common.presentation.outage_text import abbreviate_names, format_host_name
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.slices import in_slices
-from gossip.core.views.check_rules import list_unexcused_checks
 from gossip.core.views.fallback import FallbackFailure
 from gossip.core.views.models import MemberView, find_policy
 from gossip.core.views.selection import Policy, Query, Service, Tier
@@ -158,8 +157,6 @@ def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[
             return "flapping", "keeps dying or pausing"
         case Tier.DEGRADED:
             return "unreachable", "no direct connection from this node"
-        case Tier.UNHEALTHY if view.restarted and _is_starting_for(view, query):
-            return _describe_start(view, query)
         case Tier.UNHEALTHY:
             failing = {
                 check.name: check.why for check in view.failing if query.is_affected(check.affects, view.tags)
@@ -171,22 +168,12 @@ def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[
         case Tier.DRAINED:
             return "drained", view.drained or ""
         case Tier.EXCLUDED:
-            return _describe_start(view, query)
-
-
-def _is_starting_for(view: MemberView, query: Query) -> bool:
-    overdue = {check.name for check in list_unexcused_checks(view)}
-    waiting = (check for check in view.starting if check.name not in overdue)
-    return any(query.is_affected(check.affects, view.tags) for check in waiting)
-
-
-def _describe_start(view: MemberView, query: Query) -> tuple[str, str]:
-    names = [
-        check.name or "health checks"
-        for check in view.starting
-        if query.is_affected(check.affects, view.tags)
-    ]
-    return "starting", f"waiting for {member_text.join_with_and(names)}"
+            names = [
+                check.name or "health checks"
+                for check in view.starting
+                if query.is_affected(check.affects, view.tags)
+            ]
+            return "starting", f"waiting for {member_text.join_with_and(names)}"
 
 
 def _name_node_condition(view: MemberView) -> str:

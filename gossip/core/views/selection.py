@@ -12,7 +12,7 @@ The library imports this module, so it must stay light.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
@@ -35,10 +35,10 @@ class Tier(IntEnum):
 
     HEALTHY = 1
     DEGRADED = 2  # healthy, but flapping or unreachable from this node
-    UNHEALTHY = 3  # also if starting after a restart of gossipd alone, or beyond `health.startup_s`
+    UNHEALTHY = 3  # including a member that is still starting after `health.startup_s`
     DEPARTED = 4  # it left within `DEPARTED_S`, and was not drained
     DRAINED = 5
-    EXCLUDED = 6  # never returned: starting after a boot, unconfirmed, dead, banned or long gone
+    EXCLUDED = 6  # starting, unconfirmed, dead, banned or long gone; returned only as `_rank` says
 
 
 class Service(NamedTuple):
@@ -105,10 +105,23 @@ Impairment.__qualname__ = "Problem"
 
 
 class Availability(NamedTuple):
-    """The facts that decide a member's tier: its connectivity (`base`), and its reported impairments."""
+    """The facts that decide a member's tier: its connectivity (`base`), and its reported impairments.
+
+    `is_restart` is true if the member is not drained, and is starting after a restart of gossipd alone.
+    """
 
     base: Tier = Tier.HEALTHY
     problems: tuple[Impairment, ...] = ()  # the name is in the released signature of `gossip.Member`
+    is_restart: bool = False
+
+    def __repr__(self) -> str:
+        """Omit the default of `is_restart`, as `Policy` does with its services."""
+        restart = ", is_restart=True" if self.is_restart else ""
+        return f"Availability(base={self.base!r}, problems={self.problems}{restart})"
+
+    def __reduce__(self) -> tuple[type[Availability], tuple[Tier, tuple[Impairment, ...]]]:
+        """Omit `is_restart` from pickles, because released versions must be able to read them."""
+        return Availability, (self.base, self.problems)
 
     def with_drain(self) -> Availability:
         """Return what the availability of a live member will be once it is drained."""
@@ -193,22 +206,41 @@ def select(members: Iterable[_Member], query: Query, policy: Policy) -> list[_Me
         if query.matches(member.tags):
             tiers.setdefault(_rank(member, query, policy), []).append(member)
     best = min(tiers, default=Tier.EXCLUDED)
-    return tiers[best] if best <= (Tier.DRAINED if policy.fail_open else Tier.HEALTHY) else []
+    if best > (Tier.DRAINED if policy.fail_open else Tier.HEALTHY):
+        return []
+    if all(find_tier(each, query, policy) is Tier.EXCLUDED for each in tiers[best]):
+        # A starting host's application may be down, so a drained host that passes its checks is safer.
+        passing = [each for each in tiers.get(Tier.DRAINED, ()) if not _is_failing(each, query)]
+        return passing or tiers[best]
+    return tiers[best]
 
 
 def _rank(member: Selectable, query: Query, policy: Policy) -> float:
-    """Return a member's tier, except that one which was healthy when it left ranks above failing members."""
-    base, impairments = member.availability
-    if base is Tier.DEPARTED and not any(
-        query.is_affected(each.affects, member.tags) for each in impairments
-    ):
+    """Return a member's tier, with two exceptions.
+
+    A member that was healthy when it left ranks above failing members. One that is starting after a restart
+    of gossipd alone ranks with them, because its application probably runs, and its check may be mistyped.
+    """
+    base, _, is_restart = member.availability
+    if base is Tier.DEPARTED and not _is_failing(member, query):
         return (Tier.DEGRADED + Tier.UNHEALTHY) / 2
-    return find_tier(member, query, policy)
+    tier = find_tier(member, query, policy)
+    if is_restart and tier is Tier.EXCLUDED:
+        return max(base, Tier.UNHEALTHY)
+    return tier
+
+
+def _is_failing(member: Selectable, query: Query) -> bool:
+    """Return whether a check that affects `query` is failing or starting."""
+    return any(
+        tier is not Tier.DRAINED and query.is_affected(affects, member.tags)
+        for tier, affects in member.availability.problems
+    )
 
 
 def find_tier(member: Selectable, query: Query, policy: Policy) -> Tier:
     """Return the tier of a member that matches `query`. Its worst relevant impairment decides."""
-    base, impairments = member.availability
+    base, impairments, _ = member.availability
     if policy.keep_ill or not impairments:
         return base
     return max([base, *(tier for tier, affects in impairments if query.is_affected(affects, member.tags))])
@@ -238,17 +270,6 @@ def find_served(member: Selectable, members: Sequence[Selectable], policy: Polic
         if not is_implied and any(each is member for each in select(members, query, policy)):
             served.append(query)
     return served
-
-
-def find_left_to_starting(
-    member: _Member, members: Sequence[_Member], policy: Policy, is_starting: Callable[[_Member], bool]
-) -> Query | None:
-    """Return a service of the drained `member` for which discovery fails open to starting hosts alone."""
-    for query in list_services(member.tags):
-        listed = select(members, query, policy)
-        if listed and find_tier(listed[0], query, policy) is Tier.UNHEALTHY and all(map(is_starting, listed)):
-            return query
-    return None
 
 
 # Reading a node's member rows.
@@ -326,8 +347,9 @@ def find_departure_left_s(view: Condition) -> float:
 def find_availability(view: Condition) -> Availability:
     """Return the availability of a member or tombstone."""
     if find_departure_left_s(view):
-        failed = tuple(Impairment(Tier.UNHEALTHY, scope) for scope in view.failed_scopes or ())
-        return Availability(Tier.DEPARTED, failed)
+        tier = Tier.EXCLUDED if view.starting else Tier.UNHEALTHY
+        failed = tuple(Impairment(tier, scope) for scope in view.failed_scopes or ())
+        return Availability(Tier.DEPARTED, failed, is_restart=bool(view.starting))
     if view.unconfirmed or view.status not in ("ok", "suspect"):
         # An instance that a fallback check lists keeps these, because a further filter may name one.
         scopes = view.failed_scopes if view.fallback else ()
@@ -336,7 +358,8 @@ def find_availability(view: Condition) -> Availability:
         return AVAILABLE
     impairments = tuple(_find_impairments(view))
     is_unstable = view.unreachable_s is not None or view.flapping_s is not None
-    return Availability(Tier.DEGRADED if is_unstable or not impairments else Tier.HEALTHY, impairments)
+    base = Tier.DEGRADED if is_unstable or not impairments else Tier.HEALTHY
+    return Availability(base, impairments, is_restart=bool(view.restarted) and view.drained is None)
 
 
 def _find_impairments(view: Condition) -> Iterator[Impairment]:
@@ -344,9 +367,7 @@ def _find_impairments(view: Condition) -> Iterator[Impairment]:
     failing = {check.name: check.affects for check in list_unexcused_checks(view)}
     starting = [check.affects for check in view.starting if check.name not in failing]
     yield from (Impairment(Tier.UNHEALTHY, scope) for scope in failing.values())
-    # After a restart of gossipd alone, the application probably runs, and the check may be mistyped.
-    starting_tier = Tier.UNHEALTHY if view.restarted else Tier.EXCLUDED
-    yield from (Impairment(starting_tier, scope) for scope in starting)
+    yield from (Impairment(Tier.EXCLUDED, scope) for scope in starting)
     if view.drained is not None:
         yield Impairment(Tier.DRAINED)
     if view.more_failing or (view.unhealthy_reason and not (failing or starting) and view.drained is None):

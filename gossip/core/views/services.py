@@ -87,12 +87,12 @@ def _apply_scopes(member: Selectable, query: Query) -> Availability:
 
     The other problems keep their scopes, because a further filter may name them.
     """
-    base, problems = member.availability
+    base, problems, is_restart = member.availability
     widened = (
         each._replace(affects=None) if query.is_affected(each.affects, member.tags) else each
         for each in problems
     )
-    return Availability(base, tuple(widened))
+    return Availability(base, tuple(widened), is_restart)
 
 
 def select_instances(

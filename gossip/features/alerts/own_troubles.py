@@ -133,7 +133,7 @@ class TroubleFinder:
             for kind in ("service_unhealthy", "service_fallback"):
                 yield Trouble(name_problem(kind, service.name), "", inf, _UNREPAIRED)
             yield Trouble(name_problem("fallback_broken", service.name), "", inf, _UNREPAIRED, _REHEARSAL_S)
-            if not self._is_drained(service):
+            if not (_is_left_to_starting(report) or self._is_drained(service)):
                 after_s = _AFTER_S["service_unhealthy"] if service.name in self._has_served else _BOOT_S
                 yield Trouble(name_problem("service_unhealthy", service.name), report.summary, after_s)
         # The death of a node has had its alert.
@@ -156,3 +156,8 @@ class TroubleFinder:
         if any(view.drained is None for view in current):
             return False
         return {view.host_id for view in former}.isdisjoint(view.host_id for view in self._node.absent())
+
+
+def _is_left_to_starting(report: ServiceReport) -> bool:
+    """Return whether discovery lists only starting hosts, which cause no alert within `health.startup_s`."""
+    return {each.health for each in report.instances if each.is_listed} == {"starting"}

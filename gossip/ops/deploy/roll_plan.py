@@ -13,16 +13,7 @@ from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.control.rows import ClusterView
 from gossip.common.presentation.member_text import join_with_and
 from gossip.common.usage.selector import Selector
-from gossip.core.views.selection import (
-    Policy,
-    Query,
-    Tier,
-    find_left_to_starting,
-    find_served,
-    find_tier,
-    list_services,
-    select,
-)
+from gossip.core.views.selection import Policy, Query, Tier, find_served, find_tier, list_services, select
 
 DRAIN_REASON: Final = "gossipd roll"  # `roll` undrains only hosts drained with this reason
 _RACK_TAG: Final = "rack"  # the tag that names a failure domain
@@ -156,7 +147,6 @@ def _find_lost_service(batch: Sequence[TemplateMember], others: Sequence[Templat
 def find_exposure(members: Iterable[TemplateMember], batch: Sequence[TemplateMember], policy: Policy) -> str:
     """Return why service discovery would return a host of `batch` in spite of its drain, or "".
 
-    It is no better if the host's traffic would go to hosts that are still starting, unless it is one of them.
     `members` is the whole cluster. Members that have just left do not count, because they soon drop out.
     """
     names = {member.id: member.name for member in batch}
@@ -170,13 +160,4 @@ def find_exposure(members: Iterable[TemplateMember], batch: Sequence[TemplateMem
             services = join_with_and([*map(str, served)])
             why = "health.keep_ill is set" if policy.keep_ill else "no other host can take over"
             return f"service discovery would still return {names[member.id]} for {services} ({why})"
-    for member in after:
-        if member.id not in names or _is_only_starting(member):
-            continue
-        if service := find_left_to_starting(member, after, policy, _is_only_starting):
-            return f"only hosts that are still starting could take over {service} from {names[member.id]}"
     return ""
-
-
-def _is_only_starting(member: TemplateMember) -> bool:
-    return member.is_starting and not member.is_overdue

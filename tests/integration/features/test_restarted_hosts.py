@@ -30,13 +30,23 @@ def test_a_mistyped_check_is_rolled_out_and_corrected(is_restart, fail_open, lis
     assert site.watch(2) == ["1"]
 
 
-def test_the_only_host_in_service_stays_listed_through_a_second_restart():
-    site = Site()
+@pytest.mark.parametrize("is_restarting_again", [False, True])
+def test_a_drained_host_comes_first_only_while_it_passes_its_checks(is_restarting_again):
+    site = Site("services.shop.fallback_check=")
     act(site.world, TWO, "drain", "")
     fail_at_start(site, ONE)
+    if is_restarting_again:
+        site.world.stop(ONE)
+    assert site.watch(2) == ["2"]
+    act(site.world, TWO, "set_health_check_result", "app", "refuses connections")
     assert site.watch(2) == ["1"]
-    site.world.stop(ONE)
-    assert site.watch(8) == ["1"]
+
+
+def test_an_unhealthy_host_does_not_get_all_the_traffic_of_a_starting_one():
+    site = Site()
+    act(site.world, TWO, "set_health_check_result", "app", "refuses connections")
+    fail_at_start(site, ONE)
+    assert site.watch(2) == ["12"]
 
 
 def test_starting_hosts_do_not_make_a_drain_safe():
@@ -45,11 +55,11 @@ def test_starting_hosts_do_not_make_a_drain_safe():
     fail_at_start(site, TWO)
     site.world.run_until(41)
     hosts = read_members(decode_view(site.view))
-    assert "still starting" in find_exposure(hosts.values(), [hosts[str(OWN)]], Policy())
+    assert "would still return" in find_exposure(hosts.values(), [hosts[str(OWN)]], Policy())
+    starting = [hosts[str(ONE)], hosts[str(TWO)]]
+    assert find_exposure(starting, starting, Policy()) == ""  # so a roll can repair them
     act(site.world, OWN, "drain", "")
-    assert describe_remaining_traffic(site.members()) == "the other hosts for role=web are still starting"
-    hosts = read_members(decode_view(site.view))
-    assert find_exposure(hosts.values(), [hosts[str(ONE)]], Policy()) == ""  # so a roll can repair them
+    assert describe_remaining_traffic(site.members()).endswith("this host still gets that traffic")
 
 
 @pytest.mark.parametrize("drain", [None, FailingCheck("", 5, "gossipd roll")])

@@ -262,3 +262,15 @@ def test_a_round_notices_a_problem_and_an_empty_service(site, monkeypatch):
     web.daemon.set_check_result("shop", "HTTP 500")
     wait_for(f"gossipd:{EMPTY}")
     site.lb.daemon.features.close()
+
+
+@pytest.mark.parametrize(("is_restart", "announced"), [(True, []), (False, [EMPTY])])
+def test_a_service_that_fails_open_to_starting_hosts_is_announced_only_later(site, is_restart, announced):
+    web = site.start_web()
+    assert site.after(1) == []
+    web.daemon.set_starting_checks({"app": "HTTP 404"}, is_restart=is_restart)
+    site.wait_for("web", "starting")
+    assert site.after(50) == announced
+    web.daemon.set_check_result("app", "HTTP 404")
+    site.wait_for("web", "unhealthy")
+    assert site.after(21) == [EMPTY]
