@@ -23,7 +23,7 @@ _POLL_INTERVAL_S: Final = 0.1
 
 
 def list_checks_to_watch(settings: Settings) -> set[str]:
-    """Return the checks in the new `settings` that should pass: all but those that do not pass now.
+    """Return the checks in the new `settings` that pass on the running node.
 
     A `follow:` check is left out, because it fails until `follow` has connected again.
     """
@@ -34,11 +34,12 @@ def list_checks_to_watch(settings: Settings) -> set[str]:
     try:
         with _connect() as node:
             own = read_view(node.request(do="look")).own
-            results = run_json_command(node, "status --json").get("check_results")
+            status = run_json_command(node, "status --json")
     except SocketError:
         return set()
     not_passing = {check.name for check in (*own.failing, *own.starting)}
-    if results is not None:
+    names.intersection_update(status.get("checks", ()))
+    if (results := status.get("check_results")) is not None:
         return names - not_passing - {name for name, why in results.items() if why is not None}
     # A node up to 0.14.0 has only its record, which may have no room for the names.
     has_unnamed = own.more_failing or not_passing & {"", OTHER_CHECKS}

@@ -27,16 +27,17 @@ def test_only_checks_that_newly_fail_are_named(spawn, tmp_path_factory, monkeypa
         "checks.shop=exec:false",
         "checks.disk={run='exec:false', affects=[]}",
         "checks.slow=exec:sleep 600",
+        "checks.new=exec:false",
     ]
     settings = load_settings(None, same + edited)
     assert restart_checks.list_checks_to_watch(settings) == set()  # as at the first installation
 
-    node = start(version, [*same[:2], "checks.shop=exec:true", "checks.slow=exec:true"])
+    node = start(version, [*same[:2], *(f"checks.{name}=exec:true" for name in ("shop", "disk", "slow"))])
     wait_until(lambda: len(json.loads(node.ask("members --json")[0])[0]["starting"]) == 1)
     watched = restart_checks.list_checks_to_watch(settings)
     assert node.stop() == 0
     node = start(Node, same + edited)
-    wait_until(lambda: len(json.loads(node.ask("status --json")[0])["check_results"]) == 5)
+    wait_until(lambda: len(json.loads(node.ask("status --json")[0])["check_results"]) == 6)
     warnings = restart_checks.describe_broken_checks(watched, names_host=True)
     assert [each.partition(";")[0] for each in warnings] == [
         f"health check {name} fails on web-1 after the restart: exit status 1" for name in ("disk", "shop")
