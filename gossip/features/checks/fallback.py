@@ -29,7 +29,6 @@ from gevent.lock import Semaphore
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gossip.common.config.checks import parse_fallback_check
 from gossip.common.util.child_process import SpawnResourceError
 from gossip.common.util.slices import enable_time_slicing, yield_if_due
 from gossip.core.events import Event
@@ -43,7 +42,7 @@ from gossip.core.views.models import FailedFallback, MemberView
 from gossip.core.views.selection import read_services
 from gossip.core.wire.address import Address
 from gossip.features.checks.rehearsal import Rehearsal, RehearsingNode
-from gossip.features.checks.runner import STALE_RESULT_S, run_check
+from gossip.features.checks.runner import STALE_RESULT_S, run_fallback_check
 from gossip.server.api import Problem
 from gossip.server.net.outbound.http_client import HttpClient
 
@@ -298,7 +297,7 @@ class FallbackChecker:
             timeout_s = min(_TIMEOUT_S, round(check.success_s + _RETRY_MARGIN_S, 1))
         began = monotonic()
         try:
-            reason = run_check(parse_fallback_check(check.url, target.address), timeout_s)
+            reason = run_fallback_check(check.url, target.address, timeout_s)
         except SpawnResourceError as missing:  # a local problem, not a failure of the application
             self._node.report_exhaustion(missing.resource)
             if check.passes is None or monotonic() >= check.ran_at + STALE_RESULT_S:

@@ -13,12 +13,11 @@ import gevent
 from gevent.event import Event as Flag
 from gevent.lock import Semaphore
 
-from gossip.common.config.checks import parse_fallback_check
 from gossip.common.util.child_process import SpawnResourceError
 from gossip.common.util.slices import enable_time_slicing
 from gossip.core.views.fallback import FallbackFailure
 from gossip.core.wire.address import Address
-from gossip.features.checks.runner import run_check
+from gossip.features.checks.runner import run_fallback_check
 from gossip.server.api import Problem
 from gossip.server.directory import Directory, Index
 from gossip.server.problems.own_problems import describe_broken_fallback
@@ -118,8 +117,7 @@ class Rehearsal:
         """Return the failures before the first success. Raises SpawnResourceError."""
         failures = []
         for each in instances:
-            check = parse_fallback_check(self._url, Address.parse(each.address))
-            reason = run_check(check, self._timeout_s)
+            reason = run_fallback_check(self._url, Address.parse(each.address), self._timeout_s)
             if reason is None:
                 break
             failures.append(FallbackFailure(each.name, each.member, each.address, reason))

@@ -10,11 +10,12 @@ from urllib.parse import urlsplit
 
 from gevent import Timeout
 
-from gossip.common.config.checks import CheckSpec
+from gossip.common.config.checks import CheckSpec, parse_fallback_check
 from gossip.common.util.child_process import SpawnResourceError, run_program
 from gossip.common.util.exhaustion import exhausted_resource
 from gossip.core.redaction import redact_secrets
 from gossip.core.text import MAX_CAUSE_CHARS, printable, shorten_middle
+from gossip.core.wire.address import Address
 from gossip.features.checks.output import OUTPUT_BYTES, decode_output, find_reason
 from gossip.features.checks.sandbox import explain_failure, read_sandbox
 from gossip.server.net.outbound.dial import connect_to_any, lookup_addresses
@@ -76,6 +77,16 @@ def run_check(
             raise SpawnResourceError(missing) from None
         hint = _CERTIFICATE_HINTS.get(getattr(error.__cause__, "verify_code", 0))
         return hint or describe_request_error(error)
+
+
+def run_fallback_check(url: str, instance: Address, timeout_s: float) -> str | None:
+    """Run a service's fallback check on an instance, as `run_check` does. A reason names any other port."""
+    check = parse_fallback_check(url, instance)
+    reason = run_check(check, timeout_s)
+    if reason is None or "{address}" in url:
+        return reason
+    port = urlsplit(f"//{check.target}" if check.kind == "tcp" else check.target).port
+    return f"port {port}: {reason}"
 
 
 def _describe_timeout(timeout_s: float, lookup_s: float) -> str:

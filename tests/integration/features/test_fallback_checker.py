@@ -10,7 +10,7 @@ import pytest
 
 from gossip.common.util.child_process import SpawnResourceError
 from gossip.core.fallback_events import FallbackAbandoned, FallbackFailed
-from gossip.features.checks import fallback
+from gossip.features.checks import fallback, runner
 from gossip.process.wiring import open_checks
 from gossip.server import snapshot_store
 from gossip.server.commands.registry import run_command
@@ -144,7 +144,7 @@ def test_one_slow_answer_is_forgiven_and_a_hang_takes_at_most_five_seconds(site,
         gevent.sleep(0.01)
 
     monkeypatch.undo()
-    monkeypatch.setattr(fallback, "run_check", answer)
+    monkeypatch.setattr(runner, "run_check", answer)
     monkeypatch.setattr(fallback, "monotonic", lambda: clock.now)
     monkeypatch.setattr(fallback, "gevent", SimpleNamespace(**vars(gevent) | {"sleep": sleep}))
     site.web.vanish()
@@ -260,7 +260,7 @@ def test_a_local_shortage_keeps_the_last_result_for_a_while(site, monkeypatch):
         raise SpawnResourceError("descriptors")
 
     site.crash_web()
-    monkeypatch.setattr(fallback, "run_check", run_out)
+    monkeypatch.setattr(runner, "run_check", run_out)
     wait_until(lambda: len(attempts) > 3)
     assert site.count_listed() == 1
     monkeypatch.setattr(fallback, "STALE_RESULT_S", 0.0)
@@ -275,6 +275,7 @@ def test_a_check_on_another_port_decides_about_the_instance(site):
     manager.status = 503
     site.wait_for("ended")
     assert (site.count_listed(), {*manager.paths}) == (0, {"/primary"})
+    assert site.lb.log.of_type(FallbackFailed)[0].reason.startswith(f"port {manager.server_port}: ")
 
 
 def test_commands_say_that_a_check_was_given_up_until_the_node_returns(site, monkeypatch):
@@ -308,13 +309,13 @@ def test_only_its_exact_name_retires_a_host_in_service(site, selector):
     assert site.count_listed() == 0
 
 
-def test_a_pattern_retires_a_host_that_has_just_left_only_once_its_check_fails(site):
+@pytest.mark.parametrize(("status", "listed"), [(200, 1), (500, 0)])
+def test_a_pattern_awaits_the_check_of_a_host_that_has_just_left(site, status, listed):
     site.web.shut_down()
     wait_until(lambda: site.web.address in site.lb.blacklisted())
-    assert not run_command(site.lb.daemon, "retire w*").ok
-    site.app.status = 500
-    wait_until(lambda: site.lb.daemon.find_host(site.web.address).fallback_failed)
-    assert run_command(site.lb.daemon, "retire w*").ok
+    site.app.status = status
+    assert run_command(site.lb.daemon, "retire w*").ok == (not listed)
+    assert site.count_listed() == listed
 
 
 @pytest.mark.parametrize("has_node", [True, False])
