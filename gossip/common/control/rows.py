@@ -60,7 +60,8 @@ class MemberRow:
         may_return = (
             self.status == self.blacklisted == "left" and self.drained is None and "successor" not in row
         )
-        self.expected_back: bool = row.get("expected_back", may_return)
+        # An older node does not say whether a leave was final, as that of a library without a name is.
+        self.expected_back: bool = row.get("expected_back", may_return and bool(row.get("name")))
         self.failing = _read_checks(row.get("failing"))
         self.starting = _read_checks(row.get("starting"))
         self.restarted: bool = row.get("restarted", False)

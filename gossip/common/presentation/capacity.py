@@ -1,7 +1,8 @@
 """How many hosts still provide the services that outages affect, for alerts and the web UI.
 
-A host can serve without its node. So a host whose node is lost counts as healthy if one of this node's
-fallback checks lists it, and as unhealthy only if that check fails. Otherwise its health is unknown.
+A host can serve without its node. So a host whose node is lost counts as healthy if this node's fallback
+checks list it, and as unhealthy only if one of them fails. Otherwise its health is unknown. A check counts
+only if its service is specific to the role or port: an exporter on every host says nothing about "web".
 """
 
 from __future__ import annotations
@@ -12,8 +13,9 @@ from gossip.common.presentation.outage import HostViews, Outage, OutageKind
 from gossip.common.presentation.outage_text import SERVICES_MAX, Escaper
 from gossip.core.host import HostId
 from gossip.core.text import printable
-from gossip.core.views.models import MemberView
+from gossip.core.views.models import MemberView, find_policy
 from gossip.core.views.selection import Query, Tier, is_tag_in_scope
+from gossip.core.views.services import list_instances
 from gossip.core.wire.address import parse_port
 
 
@@ -41,12 +43,13 @@ def format_remaining_capacity(
     exhausted = []
     remaining = []
     for service in sorted(services):
+        checked = _list_specific_services(service, [*hosts, *away])
         verdicts = [
-            _judge_health(view, service, lost.get(view.host_id, ()))
+            _judge_health(view, service, lost.get(view.host_id, ()), checked)
             for view in hosts
             if _provides(view, service)
         ]
-        uncounted = [_judge_health(view, service, ()) for view in away if _provides(view, service)]
+        uncounted = [_judge_health(view, service, (), checked) for view in away if _provides(view, service)]
         label = escape(service.removeprefix("role="))
         if any(verdicts):
             remaining.append(f"{label} {verdicts.count(True)}/{len(verdicts)}")
@@ -65,18 +68,37 @@ def _provides(view: MemberView, service: str) -> bool:
     return any(is_tag_in_scope(name, value, [service]) for name, value in view.tags.items())
 
 
-def _judge_health(view: MemberView, service: str, outages: Sequence[Outage]) -> bool | None:
-    """Return whether a host with these `outages` is healthy for `service`, or None if that is unknown."""
+def _list_specific_services(service: str, hosts: Sequence[MemberView]) -> list[str]:
+    """Return the named services that have fallback results, and run only on hosts that provide `service`."""
+    with_results = {
+        name for view in hosts for name in (*(view.fallback or ()), *(view.fallback_failed or ()))
+    }
+    return [
+        named.name
+        for named in find_policy(hosts).services
+        if named.name in with_results
+        and all(_provides(each.member, service) for each in list_instances(named, hosts))
+    ]
+
+
+def _judge_health(
+    view: MemberView, service: str, outages: Sequence[Outage], checked: Sequence[str]
+) -> bool | None:
+    """Return whether a host with these `outages` is healthy for `service`, or None if that is unknown.
+
+    `checked` names the services whose fallback checks count.
+    """
     tags = tuple(tag for tag in view.tags.items() if is_tag_in_scope(*tag, [service]))
-    base, impairments = view.availability
+    base, impairments, _ = view.availability
     scopes = [each.scopes.get(view.host_id) for each in outages if each.check]
     scopes += [each.affects for each in impairments]
     if view.drained is not None or any(Query(tags).is_affected(scope, view.tags) for scope in scopes):
         return False
     if base is Tier.HEALTHY and all(each.check for each in outages):
         return True
-    if view.fallback:  # a passing check of one port says nothing about another
-        ports = {name for name, value in tags if parse_port(value) is not None}
-        checked = {tag for port_tags in view.fallback.values() for tag in port_tags}
-        return True if ports <= checked else None
-    return False if view.fallback_failed else None
+    if any(name in (view.fallback_failed or ()) for name in checked):
+        return False
+    ports = {name for name, value in tags if parse_port(value) is not None}
+    passing = {tag for name in checked for tag in (view.fallback or {}).get(name, ())}
+    # A passing check of one port says nothing about another.
+    return True if passing and ports <= passing else None

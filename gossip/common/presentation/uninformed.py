@@ -1,12 +1,13 @@
 """The former members that cannot learn of a drain, for `drain`, `status` and `roll`.
 
 A load balancer keeps sending traffic while its node is cut off or stopped: by its fallback check, or from the
-file that `follow` wrote last. Services are not gossiped, so any former member may be such a balancer.
+file that `follow` wrote last. Services are not gossiped, so any former member may be such a balancer. The
+exception is a host of the drained one's role that left: that is a reboot or a scale-in, and ordinary work.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 
 from gossip.common.presentation.outage_text import list_names
@@ -28,16 +29,22 @@ class _Host(Condition, Protocol):
     @property
     def name(self) -> str | None: ...
     @property
+    def tags(self) -> Mapping[str, str]: ...
+    @property
     def state(self) -> int | None: ...
     @property
     def expected_back(self) -> bool | UnsetType: ...
 
 
-def is_uninformed(host: _Host, drained_s: float = 0.0) -> bool:
-    """Return whether a former member may be at work, without knowing of a drain that is `drained_s` old."""
+def is_uninformed(host: _Host, role: str | None, drained_s: float = 0.0) -> bool:
+    """Return whether a former member may be at work, without knowing that a host with this `role` is drained.
+
+    The drain began `drained_s` ago.
+    """
     if host.state is None or host.displaced or host.drained is not None:
         return False
-    if host.status != "dead" and not host.expected_back:
+    is_same_role = role is not None and host.tags.get("role") == role
+    if host.status != "dead" and (is_same_role or not host.expected_back):
         return False
     return drained_s - (host.tombstone_age_s or 0.0) < _INFORMED_AFTER_S[host.status]
 

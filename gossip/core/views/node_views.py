@@ -122,6 +122,7 @@ class NodeViews:
             policy=self.policy,
             seed_failures=dict(self._join_schedule.failures),
             allowance_s=membership.detector.allowance_s,
+            drained_since=self._local.drained_since,
         )
 
     def stats(self, clients: int, accepted: int) -> NodeStats:

@@ -191,6 +191,7 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
         condition = in_outage.get(view.host_id) or member_text.describe_condition(view)
         key = str(view.host_id)
         since = member_text.find_condition_start(view, node.history.healthy_since(view.host_id), wall)
+        passes_fallback = bool(view.fallback) and not view.fallback_failed
         hosts[key] = HostRow(
             address=key,
             name=view.name or view.address,
@@ -201,7 +202,7 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
             mark=member_text.choose_mark(condition.label),
             rank=member_text.LABELS_BY_SEVERITY.index(condition.label),
             is_unhealthy=condition.label in member_text.PROBLEM_LABELS,
-            is_in_service=find_tier(view, Query(), policy) is Tier.HEALTHY or bool(view.fallback),
+            is_in_service=find_tier(view, Query(), policy) is Tier.HEALTHY or passes_fallback,
             since=None if since is None else round(since),
             note=condition.note,
             certified=view.certified_fields,

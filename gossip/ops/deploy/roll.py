@@ -76,7 +76,8 @@ def roll(argv: Sequence[str]) -> int:
     try:
         view = fetch_cluster_view(args.at, args.socket, fleet)
         local_ip = "" if args.at else Address.parse(view.own.address).host
-        group, todo = _select_hosts(parser, args, view, local_ip)
+        group, todo = _select_hosts(parser, args, read_members(view), local_ip)
+        _print_absent(view, args.selector)
         remote = [member for member in todo if member.host != local_ip]
         routes = choose_routes(remote, args.at, view, fleet)
     except (SocketError, DeployError) as error:
@@ -96,10 +97,9 @@ def roll(argv: Sequence[str]) -> int:
 
 
 def _select_hosts(
-    parser: CommandLineParser, args: argparse.Namespace, view: ClusterView, local_ip: str
+    parser: CommandLineParser, args: argparse.Namespace, members: Mapping[str, TemplateMember], local_ip: str
 ) -> tuple[list[TemplateMember], list[TemplateMember]]:
     """Return the group in the order to which `--from` refers, and its hosts to update. May exit with 2."""
-    members = read_members(view)
     known = [member for member in members.values() if member.health != "left" or member.fallback]
     try:
         args.selector = args.selector.prepare_for_acting([*members.values()])
@@ -107,11 +107,6 @@ def _select_hosts(
         parser.error(str(error))
     group = order_by_rack(select_members(known, args.selector))
     _print_near_misses(known, args.selector)
-    away = [members[row.address] for row in view.rows if row.expected_back and not row.fallback]
-    if omitted := list_names([member.name for member in select_members(away, args.selector)]):
-        print_note(
-            printable(f"omitting {omitted}, which left the cluster and may still be serving or return")
-        )
     group.sort(key=lambda member: member.host == local_ip)  # last: its reboot would end this command
     skipped = list(takewhile(lambda member: args.first not in (None, member.name, member.id), group))
     if group and skipped == group:
@@ -130,6 +125,16 @@ def _select_hosts(
     if (args.first or args.force) and (others := [member.name for member in group if member not in todo]):
         print_note(f"skipping {join_with_and(others)}")
     return group, todo
+
+
+def _print_absent(view: ClusterView, selector: Selector) -> None:
+    """Name the selected hosts that left and are expected back, unless the group has them."""
+    members = read_members(view)
+    away = [members[row.address] for row in view.rows if row.expected_back and not row.fallback]
+    if omitted := list_names([member.name for member in select_members(away, selector)]):
+        print_note(
+            printable(f"omitting {omitted}, which left the cluster and may still be serving or return")
+        )
 
 
 def _print_near_misses(members: Sequence[TemplateMember], selector: Selector) -> None:
@@ -242,7 +247,8 @@ class _RollingDeploy:
         if problem := self._fleet.capture_error(partial(self._require_safe, batches[0], members)):
             print_error(problem)
             return
-        self._control.warn_about_uninformed(self._control.view)
+        for update in self._updates.values():
+            self._control.warn_about_uninformed(self._control.view, update.member)
         print_or_discard(roll_report.format_plan(batches, as_json=self._args.json))
         self.has_succeeded = True
 

@@ -72,10 +72,11 @@ class RollControl:
         self._uninformed: set[str] = set()  # the addresses that a warning has named
         self._mutex = Lock()
 
-    def warn_about_uninformed(self, view: ClusterView) -> None:
-        """Name the former members in `view` that cannot learn of a drain, each once. Thread-safe."""
+    def warn_about_uninformed(self, view: ClusterView, drained: TemplateMember) -> None:
+        """Name the former members in `view` that cannot learn of a host's drain, each once. Thread-safe."""
+        rows = [row for row in view.rows if is_uninformed(row, drained.tags.get("role"))]
         with self._mutex:
-            rows = [row for row in view.rows if is_uninformed(row) and row.address not in self._uninformed]
+            rows = [row for row in rows if row.address not in self._uninformed]
             self._uninformed.update(row.address for row in rows)
         if rows:
             self.fleet.board.print_note(f"warning: {describe_uninformed(rows)}")
@@ -140,7 +141,7 @@ class HostUpdate:
         if discovery then still returns this host, it is left as it was.
         """
         view = self._wait_for(self._read_view)
-        self._control.warn_about_uninformed(view)
+        self._control.warn_about_uninformed(view, self.member)
         before = view.own.drained
         if before in (None, DRAIN_REASON):
             self._drain()
@@ -155,7 +156,7 @@ class HostUpdate:
                 raise DeployError(f"not updated, because {exposure}; use --force to override")
             return
         view = self._wait_for(self._read_view)
-        self._control.warn_about_uninformed(view)
+        self._control.warn_about_uninformed(view, self.member)
         if view.own.drained is None:
             self.is_drained = False
             raise DeployError("not updated, because someone else undrained the host")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from functools import partial
+from time import time
 
 from msgspec.structs import replace
 
@@ -196,7 +197,10 @@ def _drain(node: NodeApi, args: list[str]) -> CommandResult:
         raise CommandError("the tags leave no room to announce the drain; remove one with `tags KEY=`")
     text = f"{local_display_name(node)} is drained; undrain returns it to service"
     result = _change_result(False, text, {}, unsaved=node.save())
-    warnings = (f"warning: {each}" for each in list_drain_warnings(node.members(), node.blacklist()))
+    drained_s = time() - (node.status().drained_since or time())
+    warnings = (
+        f"warning: {each}" for each in list_drain_warnings(node.members(), node.blacklist(), drained_s)
+    )
     return replace(result, lines=(*result.lines, *warnings))
 
 

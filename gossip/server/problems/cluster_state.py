@@ -32,6 +32,7 @@ class ClusterState(NamedTuple):
     wall: float
     services: Sequence[ServiceReport] = ()
     own_checks: Sequence[FailingCheck] = ()  # this host's that do not pass, with their latest, whole reasons
+    drained_since: int | None = None  # as in `NodeStatus`
 
 
 def read_cluster_state(node: NodeApi, wall: float) -> ClusterState:
@@ -61,12 +62,15 @@ def report_services(node: NodeApi) -> list[ServiceReport]:
 def _derive_state(node: NodeApi, hosts: Sequence[MemberView], wall: float) -> ClusterState:
     members = [view for view in hosts if view.tombstone_status is None]
     tombstones = filter_former_members(view for view in hosts if view.tombstone_status)
+    status = node.status()
     outages = detect_outages(
-        members, tombstones, wall, node.history.entries_for, is_partitioned=node.status().is_partitioned
+        members, tombstones, wall, node.history.entries_for, is_partitioned=status.is_partitioned
     )
     health = node.health_failure
     own_checks = () if health is None else (*health.failing, *health.excused)
-    return ClusterState(members, tombstones, outages, wall, own_checks=own_checks)
+    return ClusterState(
+        members, tombstones, outages, wall, own_checks=own_checks, drained_since=status.drained_since
+    )
 
 
 def _find_overdue(node: NodeApi) -> list[MemberView]:

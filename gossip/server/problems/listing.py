@@ -269,7 +269,8 @@ def list_drain_warnings(
     members: Sequence[MemberView], tombstones: Sequence[MemberView] = (), drained_s: float = 0.0
 ) -> list[str]:
     """Say which traffic a drain that is `drained_s` old does not move, as the drained node sees it."""
-    uninformed = [view for view in tombstones if is_uninformed(view, drained_s)]
+    role = next(view.tags.get("role") for view in members if view.is_own)
+    uninformed = [view for view in tombstones if is_uninformed(view, role, drained_s)]
     warnings = [member_text.describe_remaining_traffic(members), describe_uninformed(uninformed)]
     if any(view.services for view in members if view.is_own):
         from gossip.common.presentation.service_report import describe_unserved
@@ -280,9 +281,7 @@ def list_drain_warnings(
 
 def _describe_own_drain(own: MemberView, state: ClusterState) -> Problem:
     """Describe the drain of this host, and whether the host still gets traffic."""
-    # Beside a check that does not pass, the view does not say when the drain began.
-    has_checks = own.failing or own.starting or own.more_failing
-    drained_s = 0.0 if has_checks else state.wall - (own.unhealthy_since or state.wall)
+    drained_s = state.wall - (state.drained_since or state.wall)
     traffic = "; ".join(list_drain_warnings(state.members, state.tombstones, drained_s))
     effect = f"it causes no alerts, but {traffic}" if traffic else "it gets no traffic and causes no alerts"
     summary = f"This host is drained ({escape_text(own.drained)})" if own.drained else "This host is drained"

@@ -2,6 +2,7 @@
 
 import pytest
 
+from gossip.common.control.rows import MemberRow
 from gossip.features.alerts.formatting import AlertContext, compose_alert
 from gossip.features.alerts.incidents import Incident
 from gossip.features.alerts.scheduler import PendingAlert
@@ -38,6 +39,25 @@ def test_a_drain_names_a_member_only_while_it_cannot_know(end, status):
     end(site.world, ONE)
     site.world.run_until(220)
     assert describe_drain(site).startswith("it gets no traffic")
+    act(site.world, OWN, "set_health_check_result", "app", "stopped for the maintenance")
+    act(site.world, OWN, "drain", "another reason")
+    assert describe_drain(site).startswith("it gets no traffic")
+
+
+def test_a_drain_does_not_name_a_host_of_its_own_role_that_reboots():
+    site = Site("tags.role=web")
+    site.world.stop(ONE)
+    site.world.run_until(50)
+    act(site.world, OWN, "drain", "")
+    assert describe_drain(site).startswith("it gets no traffic")
+
+
+def test_an_older_nodes_client_without_a_name_is_not_expected_back():
+    site = Site()
+    site.world.stop(ONE)
+    site.world.run_until(50)
+    row = {key: value for key, value in site.view["rows"][-1].items() if key != "expected_back"}
+    assert [MemberRow(row | {"name": name}).expected_back for name in ("one", None)] == [True, False]
 
 
 def test_a_drain_does_not_name_a_member_that_has_left_for_good():
@@ -50,13 +70,31 @@ def test_a_drain_does_not_name_a_member_that_has_left_for_good():
     assert describe_drain(site).startswith("it gets no traffic")
 
 
+def describe_loss(site):
+    incident = Incident(TWO, "", True, 0.0, read_wall(site), 0.0, 1)
+    context = AlertContext(site.members(), read_wall(site), site.blacklist())
+    return compose_alert(PendingAlert("lost", [incident]), context).text
+
+
+@pytest.mark.parametrize(
+    ("own_tag", "ending"), [("redis", "No web host is known to be healthy."), ("other", "web 2/2.")]
+)
+def test_a_check_counts_only_for_a_role_that_all_its_hosts_have(own_tag, ending):
+    site = Site("services.exporter={port_tag='redis', fallback_check='tcp://{address}'}", f"tags.{own_tag}=1")
+    site.results.services = [site.status().policy.find_service("exporter")]
+    site.world.kill(ONE, silent=True)
+    site.world.kill(TWO, silent=True)
+    site.world.run_until(70)
+    site.run_checks()
+    assert describe_loss(site).endswith(ending)
+    for host in (ONE, TWO):
+        site.results.store_failed(host, {"shop": "failing"})
+    assert describe_loss(site).endswith("No healthy web hosts remain.")
+    assert not site.read_all()["page"][str(ONE)].is_in_service
+
+
 @pytest.mark.parametrize("other_has_left", [False, True])
 def test_an_alert_claims_only_what_its_sender_knows(other_has_left):
-    def compose():
-        incident = Incident(TWO, "", True, 0.0, read_wall(site), 0.0, 1)
-        context = AlertContext(site.members(), read_wall(site), site.blacklist())
-        return compose_alert(PendingAlert("lost", [incident]), context).text
-
     site = Site()
     site.world.kill(TWO, silent=True)
     if other_has_left:
@@ -64,16 +102,16 @@ def test_an_alert_claims_only_what_its_sender_knows(other_has_left):
     else:
         site.world.kill(ONE, silent=True)
     site.world.run_until(70)
-    assert compose().endswith("No web host is known to be healthy.")
+    assert describe_loss(site).endswith("No web host is known to be healthy.")
     site.run_checks()
-    assert compose().endswith("Still healthy: web 2/2.")
+    assert describe_loss(site).endswith("Still healthy: web 2/2.")
     site.results.store(TWO, set())
     site.results.store_failed(TWO, {"shop": "failing"})
-    assert compose().endswith("Still healthy: web 1/2.")
+    assert describe_loss(site).endswith("Still healthy: web 1/2.")
     site.results.store(ONE, None)
-    assert compose().endswith("No web host is known to be healthy.")
+    assert describe_loss(site).endswith("No web host is known to be healthy.")
     site.results.store_failed(ONE, {"shop": "abandoned"})
-    assert compose().endswith("No healthy web hosts remain.")
+    assert describe_loss(site).endswith("No healthy web hosts remain.")
 
 
 def test_the_web_ui_counts_the_hosts_that_a_fallback_check_lists():

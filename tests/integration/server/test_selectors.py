@@ -20,6 +20,7 @@ from gossip.core.wire.record import matches_tags
 from gossip.features.shell.watch_view import WatchState, filter_and_sort_rows
 from gossip.ops.deploy.roll import _select_hosts
 from gossip.ops.deploy.roll_options import build_parser, parse_arguments
+from gossip.ops.deploy.roll_plan import read_members
 from gossip.ops.follow.command import describe_idle_tags
 from gossip.ops.follow.templates import Template, TemplateError
 from gossip.server.commands import selection
@@ -86,10 +87,10 @@ def ask(options):
 
 def roll(words):
     parser = build_parser()
-    view = decode_view({"rows": to_builtins(HOSTS)})
+    known = read_members(decode_view({"rows": to_builtins(HOSTS)}))
     try:
         args = parse_arguments(parser, [*words.split(), "--", "true"])
-        return join_names(_select_hosts(parser, args, view, "")[1])
+        return join_names(_select_hosts(parser, args, known, "")[1])
     except SystemExit:
         return ""
 

@@ -15,7 +15,7 @@ def test_no_command_overlooks_a_host_that_serves_without_its_node(spawn, tmp_pat
     first, *ports = free_ports(4)
     # The applications cannot answer while `main` runs in this process, but the kernel accepts connections.
     shop = settings(services__shop="{port_tag='http', fallback_check='tcp://{address}'}")
-    lb = spawn(HeadlessNode, first, *shop, *LONG_TIMEOUTS)
+    lb = spawn(HeadlessNode, first, "--name=lb", *shop, *LONG_TIMEOUTS)
     with Application() as shared, Application() as app:
         webs = [
             spawn(
@@ -43,9 +43,15 @@ def test_no_command_overlooks_a_host_that_serves_without_its_node(spawn, tmp_pat
 
         status, output, errors = roll(webs[0], "--json")  # this node has no fallback check
         assert (status, [json.loads(line)["name"] for line in output.splitlines()]) == (0, ["web-1", "web-2"])
-        assert errors.count("omitting web-3") == errors.count("web-3 (left) cannot learn of the drain") == 1
+        assert (errors.count("omitting web-3"), "cannot learn" in errors) == (1, False)
 
         assert main(["inventory", "--socket", lb.address]) == 0
         assert "omitting web-3" in capfd.readouterr().err
+
+        assert lb.stop() == 0
+        for node in webs[:2]:
+            node.wait_event("member_blacklisted", member=lb.address)
+        status, _, errors = roll(webs[0])
+        assert (status, errors.count("lb (left) cannot learn of the drain")) == (0, 1)
         assert main(["drain", "--socket", webs[0].address]) == 0
-        assert "warning: web-3 (left) cannot learn of the drain" in "".join(capfd.readouterr())
+        assert "warning: lb (left) cannot learn of the drain" in "".join(capfd.readouterr())
