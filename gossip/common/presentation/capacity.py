@@ -7,14 +7,14 @@ only if its service is specific to the role or port: an exporter on every host s
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Set
 
 from gossip.common.presentation.outage import HostViews, Outage, OutageKind
 from gossip.common.presentation.outage_text import SERVICES_MAX, Escaper
 from gossip.core.host import HostId
 from gossip.core.text import printable
 from gossip.core.views.models import MemberView, find_policy
-from gossip.core.views.selection import Query, Tier, is_tag_in_scope
+from gossip.core.views.selection import Query, Service, Tier, is_tag_in_scope
 from gossip.core.views.services import list_instances
 from gossip.core.wire.address import parse_port
 
@@ -43,13 +43,13 @@ def format_remaining_capacity(
     exhausted = []
     remaining = []
     for service in sorted(services):
-        checked = _list_specific_services(service, [*hosts, *away])
+        specific = _list_specific_services(service, [*hosts, *away])
         verdicts = [
-            _judge_health(view, service, lost.get(view.host_id, ()), checked)
+            _judge_health(view, service, lost.get(view.host_id, ()), specific)
             for view in hosts
             if _provides(view, service)
         ]
-        uncounted = [_judge_health(view, service, (), checked) for view in away if _provides(view, service)]
+        uncounted = [_judge_health(view, service, (), specific) for view in away if _provides(view, service)]
         label = escape(service.removeprefix("role="))
         if any(verdicts):
             remaining.append(f"{label} {verdicts.count(True)}/{len(verdicts)}")
@@ -68,26 +68,21 @@ def _provides(view: MemberView, service: str) -> bool:
     return any(is_tag_in_scope(name, value, [service]) for name, value in view.tags.items())
 
 
-def _list_specific_services(service: str, hosts: Sequence[MemberView]) -> list[str]:
-    """Return the named services that have fallback results, and run only on hosts that provide `service`."""
-    with_results = {
-        name for view in hosts for name in (*(view.fallback or ()), *(view.fallback_failed or ()))
-    }
+def _list_specific_services(service: str, hosts: Sequence[MemberView]) -> list[Service]:
+    """Return the named services that run only on hosts that provide `service`."""
+    if not any(view.fallback or view.fallback_failed for view in hosts):  # then they decide nothing
+        return []
     return [
-        named.name
+        named
         for named in find_policy(hosts).services
-        if named.name in with_results
-        and all(_provides(each.member, service) for each in list_instances(named, hosts))
+        if all(_provides(each.member, service) for each in list_instances(named, hosts))
     ]
 
 
 def _judge_health(
-    view: MemberView, service: str, outages: Sequence[Outage], checked: Sequence[str]
+    view: MemberView, service: str, outages: Sequence[Outage], specific: Sequence[Service]
 ) -> bool | None:
-    """Return whether a host with these `outages` is healthy for `service`, or None if that is unknown.
-
-    `checked` names the services whose fallback checks count.
-    """
+    """Return whether a host with these `outages` is healthy for `service`, or None if that is unknown."""
     tags = tuple(tag for tag in view.tags.items() if is_tag_in_scope(*tag, [service]))
     base, impairments, _ = view.availability
     scopes = [each.scopes.get(view.host_id) for each in outages if each.check]
@@ -96,9 +91,23 @@ def _judge_health(
         return False
     if base is Tier.HEALTHY and all(each.check for each in outages):
         return True
-    if any(name in (view.fallback_failed or ()) for name in checked):
+    return _judge_by_fallback(view, specific, {name for name, value in tags if parse_port(value) is not None})
+
+
+def _judge_by_fallback(view: MemberView, services: Sequence[Service], port_tags: Set[str]) -> bool | None:
+    """Judge a host by its instances of `services`, or only by those at `port_tags` if there are any.
+
+    Each port must pass some check, because one port says nothing about another.
+    """
+    instances = [
+        (named.name, each)
+        for named in services
+        for each in list_instances(named, [view])
+        if each.port_tag in port_tags or (each.port_tag and not port_tags)
+    ]
+    if any(name in (view.fallback_failed or ()) for name, _ in instances):
         return False
-    ports = {name for name, value in tags if parse_port(value) is not None}
-    passing = {tag for name in checked for tag in (view.fallback or {}).get(name, ())}
-    # A passing check of one port says nothing about another.
-    return True if passing and ports <= passing else None
+    passing = {each.port_tag for _, each in instances if each.is_fallback}
+    if passing and all(each.port_tag in passing for _, each in instances):
+        return True
+    return None

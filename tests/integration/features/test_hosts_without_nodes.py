@@ -76,20 +76,23 @@ def describe_loss(site):
     return compose_alert(PendingAlert("lost", [incident]), context).text
 
 
-@pytest.mark.parametrize(
-    ("own_tag", "ending"), [("redis", "No web host is known to be healthy."), ("other", "web 2/2.")]
-)
-def test_a_check_counts_only_for_a_role_that_all_its_hosts_have(own_tag, ending):
+@pytest.mark.parametrize(("own_tag", "with_shop"), [("redis", "web 2/2."), ("other", "known to be healthy.")])
+def test_a_role_is_judged_by_all_services_that_only_its_hosts_have(own_tag, with_shop):
+    def describe_checked(*services):
+        site.results.services = [*map(site.status().policy.find_service, services)]
+        site.run_checks()
+        return describe_loss(site)
+
     site = Site("services.exporter={port_tag='redis', fallback_check='tcp://{address}'}", f"tags.{own_tag}=1")
-    site.results.services = [site.status().policy.find_service("exporter")]
     site.world.kill(ONE, silent=True)
     site.world.kill(TWO, silent=True)
     site.world.run_until(70)
-    site.run_checks()
-    assert describe_loss(site).endswith(ending)
+    assert describe_checked("exporter").endswith("No web host is known to be healthy.")
+    assert describe_checked("shop").endswith(with_shop)
+    assert describe_checked("shop", "exporter").endswith("Still healthy: web 2/2.")
     for host in (ONE, TWO):
         site.results.store_failed(host, {"shop": "failing"})
-    assert describe_loss(site).endswith("No healthy web hosts remain.")
+    assert describe_checked("exporter").endswith("No healthy web hosts remain.")
     assert not site.read_all()["page"][str(ONE)].is_in_service
 
 
