@@ -83,7 +83,7 @@ class Validator:
         except ExecError as problem:
             outcome = "was not created" if previous is None else "keeps its previous content"
             if previous is None and problem.has_exited and not _names_only_output(self._output, self._words):
-                outcome = _STAYS if self._keep_if_not_at_fault(data, is_new=True) else outcome
+                outcome = _STAYS if self._keep_if_not_at_fault(data, when_unsure=False) else outcome
             elif previous is not None and self.is_unproven:
                 outcome = self._review_unproven(previous, data, problem)
             error = RejectedError(
@@ -108,10 +108,11 @@ class Validator:
         successor = rejected if neighbours else content
         if problem.has_exited and (is_due or successor != content):
             result = self._test()
+            has_failed = result is _Result.FAILS or (content == rejected and self._is_stopping())
             if result is _Result.PASSES:
                 self._mark.clear(neighbours)
-            elif result is _Result.FAILS and self.is_unproven:
-                if not self._keep_if_not_at_fault(successor, is_new=False):
+            elif has_failed and self.is_unproven:
+                if not self._keep_if_not_at_fault(successor, when_unsure=True):
                     return "was removed"
                 content = successor
         if not self.is_unproven:
@@ -120,22 +121,22 @@ class Validator:
             return _STAYS
         return "keeps its first version, which fails too; delete it to start afresh"
 
-    def _keep_if_not_at_fault(self, content: bytes, *, is_new: bool) -> bool:
+    def _keep_if_not_at_fault(self, content: bytes, *, when_unsure: bool) -> bool:
         """Remove the file, and return whether `content` was put there again, because that did not help.
 
         A configuration that includes the file by name always fails without it. So an empty one is tried too.
-        Without a clear result, only a new file is dropped. Therefore only its tests may end at a stop.
+        A stop ends these tests and leaves no file, because `content` might keep a server from starting.
         """
         self._seen_neighbours |= self._mark.list_neighbours()
-        should_stay = not is_new
+        should_stay = when_unsure
         try:
             undo_log.restore(self._output, None)
-            result = self._test(ends_at_stop=is_new)
+            result = self._test()
             if result is _Result.FAILS:
                 with undo_log.on_trial(self._output, b"", None):
-                    result = self._test(ends_at_stop=is_new)
+                    result = self._test()
                 undo_log.restore(self._output, None)
-            if result is not _Result.UNSURE:
+            if result is not _Result.UNSURE or self._is_stopping():
                 should_stay = result is _Result.FAILS
         finally:  # also after Ctrl-C
             if should_stay:
@@ -146,13 +147,13 @@ class Validator:
         self._review_at = monotonic() + _REVIEW_S
         return should_stay
 
-    def _test(self, *, ends_at_stop: bool = False) -> _Result:
+    def _test(self) -> _Result:
         """Run the command on the files as they are. A failure during another follower's trial does not count.
 
         Otherwise two followers with bad first versions would each blame the other's, and both would stay.
         """
         deadline = monotonic() + _TRIAL_WAIT_S
-        while monotonic() < deadline and not (ends_at_stop and self._is_stopping()):
+        while monotonic() < deadline and not self._is_stopping():
             if undo_log.is_other_on_trial(self._output):
                 sleep(_TRIAL_POLL_S)
                 continue

@@ -391,11 +391,12 @@ def test_a_stop_does_not_wait_for_the_further_tests_of_a_first_version(tmp_path)
     assert runs.read_text() == "\n"
 
 
-def test_a_stop_still_removes_an_unproven_version_that_is_the_only_fault(tmp_path):
-    path = tmp_path / "out"
+def test_a_stop_removes_a_failing_unproven_version_without_further_tests(tmp_path):
+    path, runs = tmp_path / "out", tmp_path / "runs"
     reject(validation.Validator(["false"], path), b"typo", None, "stays")
-    validator = validation.Validator(["sh", "-c", f"! grep -qs typo {path}"], path, lambda: True)
+    validator = validation.Validator(["sh", "-c", f"echo >>{runs}; false"], path, runs.exists)
     reject(validator, b"typo", b"typo", "was removed")
+    assert (runs.read_text(), path.exists(), list_hidden(tmp_path)) == ("\n", False, [])
 
 
 def test_a_version_that_stayed_without_a_command_leaves_none_owed(tmp_path):
