@@ -20,6 +20,7 @@ from gossip.common.util.program import operator_command
 from gossip.core.events import Event, MemberUnhealthy
 from gossip.core.settings import Settings
 from gossip.core.user_messages import MAX_ANSWER_BYTES, describe_size_error
+from gossip.core.views.selection import list_services
 from gossip.core.wire.address import Address, is_in_networks
 from gossip.features.systemd import SystemdNotifier, pop_service_manager
 from gossip.process.banner import join_command
@@ -301,15 +302,15 @@ def _save_starting_checks(daemon: Daemon, names: frozenset[str]) -> None:
 
 
 def _watch_for_first_tags(daemon: Daemon, settings: Settings) -> None:
-    """Record that a host which started without checks is in service, once its settings have tags.
+    """Record that a host which started without checks is in service, once it has a role or a port.
 
-    A package starts gossipd without any, and the restart that adds them may precede the application.
+    A package starts gossipd without these tags, and the restart that adds them may precede the application.
     """
     is_recorded = not settings.node.data_dir
 
     def apply_settings(changed: Settings) -> None:
         nonlocal is_recorded
-        if changed.tags and not is_recorded:
+        if not is_recorded and any(list_services(changed.tags)):
             is_recorded = True
             _locate_boot_marker(daemon, settings).set_started()
 

@@ -21,7 +21,7 @@ from gossip.core.text import format_count, printable
 from gossip.core.views.check_rules import is_failing, list_unexcused_checks
 from gossip.core.views.history import DAY_S
 from gossip.core.views.models import HistoryEntry, HistoryKind, MemberReport, MemberView, find_policy
-from gossip.core.views.selection import Policy, find_served
+from gossip.core.views.selection import Policy, Query, Tier, find_served, find_tier, list_services, select
 from gossip.core.wire.health_tags import FailingCheck, describe_starting
 
 UNNAMED_CHECK: Final = "a service"  # stands in for check names that did not fit in the record
@@ -349,11 +349,21 @@ def describe_remaining_traffic(members: Sequence[MemberView]) -> str:
     own = next(view for view in members if view.is_own)
     services = join_with_and([printable(str(each)) for each in find_served(own, members, Policy())])
     if not services:
-        return ""
+        unready = next(
+            (each for each in list_services(own.tags) if _is_left_to_starting(each, members)), None
+        )
+        return f"no other host is ready to serve {printable(str(unready))}" if unready else ""
     policy = find_policy(members)
     is_listed = policy.fail_open or policy.keep_ill
     effect = "this host still gets that traffic" if is_listed else "service discovery returns no host"
     return f"no other host can serve {services}, so {effect}"
+
+
+def _is_left_to_starting(query: Query, members: Sequence[MemberView]) -> bool:
+    """Return whether hosts for `query` are starting after a restart, and discovery returns no others."""
+    if not any(view.restarted and query.matches(view.tags) for view in members):
+        return False
+    return all(find_tier(view, query, Policy()) is Tier.EXCLUDED for view in select(members, query, Policy()))
 
 
 def find_condition_start(view: MemberView, healthy_since: float | None, wall: float) -> float | None:

@@ -159,5 +159,7 @@ class TroubleFinder:
 
 
 def _is_left_to_starting(report: ServiceReport) -> bool:
-    """Return whether discovery lists only starting hosts, which cause no alert within `health.startup_s`."""
-    return {each.health for each in report.instances if each.is_listed} == {"starting"}
+    """Return whether failing open bridges a host's start-up, which must cause no alert."""
+    listed = {each.health for each in report.instances if each.is_listed}
+    has_starting = any(each.health == "starting" for each in report.instances)
+    return has_starting and bool(listed) and listed <= {"starting", "drained"}

@@ -4,7 +4,7 @@ A reboot also restarts the services, so their earlier health says nothing. A res
 them running. The node therefore records, in a file beside its snapshot, the boot in which all of its health
 checks have passed. They are then presumed to pass after a restart.
 
-A host can also be in service without that: it has tags but no checks yet, or a check that always fails, as on
+A host can also be in service without that: it has a role but no checks yet, or one that always fails, as on
 a replica. The file then says only that the start-up has ended, which is enough for discovery to fail open to
 the host. Versions up to 0.14.0 take that text for another boot.
 """

@@ -133,6 +133,8 @@ def find_blocker(group: Sequence[TemplateMember], batch: Sequence[TemplateMember
 def _find_lost_service(batch: Sequence[TemplateMember], others: Sequence[TemplateMember]) -> str:
     """Describe a service that is healthy in `batch` and unhealthy on all `others` that offer it, or ""."""
 
+    others = [*map(_without_restart, others)]
+
     def is_healthy(member: TemplateMember, service: Query) -> bool:
         return find_tier(member, service, Policy()) < Tier.UNHEALTHY
 
@@ -152,7 +154,7 @@ def find_exposure(members: Iterable[TemplateMember], batch: Sequence[TemplateMem
     names = {member.id: member.name for member in batch}
     after = [
         replace(member, availability=member.availability.with_drain()) if member.id in names else member
-        for member in members
+        for member in map(_without_restart, members)
         if member.health in LIVE_STATUSES
     ]
     for member in after:
@@ -161,3 +163,8 @@ def find_exposure(members: Iterable[TemplateMember], batch: Sequence[TemplateMem
             why = "health.keep_ill is set" if policy.keep_ill else "no other host can take over"
             return f"service discovery would still return {names[member.id]} for {services} ({why})"
     return ""
+
+
+def _without_restart(member: TemplateMember) -> TemplateMember:
+    """Discovery may fail open to a starting host, but a deploy must not count on it to take over."""
+    return replace(member, availability=member.availability._replace(is_restart=False))

@@ -6,7 +6,7 @@ from gossip.common.presentation.member_text import describe_remaining_traffic
 from gossip.core.views.selection import Policy
 from gossip.core.wire.health_tags import FailingCheck, build_health_failure, parse_health_tags
 from gossip.core.wire.record import add_metadata
-from gossip.ops.deploy.roll_plan import find_exposure, read_members
+from gossip.ops.deploy.roll_plan import find_blocker, find_exposure, read_members
 from tests.integration.features.test_fallback_answers import ONE, TWO, Site
 from tests.integration.server.test_directory import OWN, act
 from tests.support.rows import decode_view
@@ -74,3 +74,31 @@ def test_the_mark_displaces_neither_a_scope_nor_the_reason_of_a_drain(drain):
         marked, plain = announce(size, True), announce(size, False)
         assert ({*marked.scopes.values()}, marked.drained) == ({*plain.scopes.values()}, plain.drained)
         assert marked.is_restart or size > 360
+
+
+def test_a_starting_host_takes_over_from_no_unhealthy_one():
+    site = Site("tags.role=web", "checks.app=exec:true")
+    act(site.world, OWN, "set_health_check_result", "app", "HTTP 404")
+    fail_at_start(site, ONE)
+    fail_at_start(site, TWO)
+    site.world.run_until(41)
+    hosts = read_members(decode_view(site.view))
+    assert "would still return" in find_exposure(hosts.values(), [hosts[str(OWN)]], Policy())
+    act(site.world, OWN, "drain", "")
+    assert describe_remaining_traffic(site.members()) == "no other host is ready to serve role=web"
+
+
+def test_the_drain_of_the_only_host_warns_while_it_is_starting():
+    site = Site("tags.role=db")
+    fail_at_start(site, OWN)
+    act(site.world, OWN, "drain", "")
+    assert describe_remaining_traffic(site.members()) == "no other host is ready to serve role=db"
+
+
+def test_a_starting_host_does_not_keep_a_replica_from_its_update():
+    site = Site()
+    act(site.world, ONE, "set_health_check_result", "cache", "is a replica")
+    fail_at_start(site, TWO)
+    site.world.run_until(41)
+    hosts = read_members(decode_view(site.view))
+    assert find_blocker([hosts[str(ONE)], hosts[str(TWO)]], [hosts[str(ONE)]]) == ""

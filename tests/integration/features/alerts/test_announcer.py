@@ -274,3 +274,13 @@ def test_a_service_that_fails_open_to_starting_hosts_is_announced_only_later(sit
     web.daemon.set_check_result("app", "HTTP 404")
     site.wait_for("web", "unhealthy")
     assert site.after(21) == [EMPTY]
+
+
+def test_a_drained_host_that_stands_in_for_a_starting_one_is_no_problem(site):
+    web = site.start_web()
+    site.start_web("spare", 81).daemon.drain("")
+    assert site.after(1) == []
+    web.daemon.set_starting_checks({"app": "HTTP 404"}, is_restart=True)
+    site.wait_for("web", "starting")
+    site.wait_for("spare", "drained")
+    assert site.after(50) == []
