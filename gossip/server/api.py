@@ -178,6 +178,9 @@ class NodeApi(Protocol):
     def run_health_checks(self) -> Mapping[str, str | None]:
         """Run all local health checks now. Map each name to its failure, or to None if it passes."""
 
+    def run_fallback_checks(self, instances: Iterable[tuple[str, str]]) -> list[tuple[str, str]]:
+        """Check these instances now, each a service's name and an address. Return those that pass."""
+
     def rehearse_fallback_checks(self) -> None:
         """Try each fallback check on healthy instances now, and wait. A broken one is then a problem."""
 

@@ -515,6 +515,9 @@ class Daemon:
     def list_fallback_failures(self, service: str) -> Sequence[FallbackFailure]:
         return () if self.fallback_checker is None else self.fallback_checker.list_failures(service)
 
+    def run_fallback_checks(self, instances: Iterable[tuple[str, str]]) -> list[tuple[str, str]]:
+        return [] if self.fallback_checker is None else self.fallback_checker.find_passing(instances)
+
     def rehearse_fallback_checks(self) -> None:
         if self.fallback_checker is not None:
             self.fallback_checker.rehearse()

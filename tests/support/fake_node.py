@@ -157,6 +157,9 @@ class FakeNodeApi:
     def list_fallback_failures(self, service):
         return ()
 
+    def run_fallback_checks(self, instances):
+        return []
+
     def rehearse_fallback_checks(self):
         pass
 

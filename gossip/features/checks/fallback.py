@@ -15,7 +15,7 @@ minutes. If every restart checked such a host again, a stranger that answers wou
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from hashlib import sha256
 from math import inf
 from random import uniform
@@ -148,6 +148,26 @@ class FallbackChecker:
     def rehearse(self) -> None:
         """Try every check on healthy instances now, and wait for the results."""
         gevent.joinall([gevent.spawn(each.try_now) for each in self._rehearsals.values()])
+
+    def find_passing(self, instances: Iterable[tuple[str, str]]) -> list[tuple[str, str]]:
+        """Check these instances now, each a service's name and an address. Return those that pass.
+
+        The results are not stored. An instance fails if its service has no check.
+        """
+
+        def passes(url: str, address: str) -> bool:
+            try:
+                with self._slots:
+                    return run_fallback_check(url, Address.parse(address), _TIMEOUT_S) is None
+            except SpawnResourceError:  # a local problem, so the application may well be at work
+                return True
+
+        runs = {
+            (service, address): gevent.spawn(passes, self._urls[service], address)
+            for service, address in instances
+            if service in self._urls
+        }
+        return [instance for instance, run in runs.items() if run.get()]
 
     def list_problems(self) -> Iterator[Problem]:
         """Yield a problem for each check that is broken."""

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import reduce
-from time import monotonic
-
-from gevent import sleep
 
 from gossip.common.presentation.outage_text import format_host_name, list_names
 from gossip.common.presentation.phrases import escape_text
@@ -15,7 +12,7 @@ from gossip.core.host import DisplacedHost, HostId, address_of
 from gossip.core.text import format_count, normalize_text
 from gossip.core.user_messages import MAX_TEXT_BYTES, RETIRE_QUERY, RETIRE_UNKNOWN
 from gossip.core.views.models import MemberView, filter_former_members
-from gossip.core.views.selection import DEPARTED_S, find_departure_left_s
+from gossip.core.views.selection import find_departure_left_s
 from gossip.core.wire.address import Address
 from gossip.server.api import NodeApi, QueryResponse
 from gossip.server.commands import completion
@@ -35,7 +32,6 @@ from gossip.server.commands.registry import (
 from gossip.server.problems.cluster_state import report_services
 
 _TIMEOUT_S = 5.0
-_POLL_S = 0.25
 
 
 @command(
@@ -66,7 +62,8 @@ def _retire(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> Comma
     """
     if not args and not tag:
         raise UsageError("expected a member, a pattern such as 'web-*', or a tag such as role=web")
-    names = {view.name for view in _list_known(node)}
+    known = [*node.members(), *filter_former_members(node.blacklist())]
+    names = {view.name for view in known}
     texts = [*map(normalize_text, args)]
     exact = [text for text in texts if text in names or not ("=" in text or has_wildcard(text))]
     selector = parse_selector([text for text in texts if text not in exact], tag)
@@ -75,17 +72,12 @@ def _retire(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> Comma
         ((host, text),) = named.items()
         return _retire_everywhere(node, [host], _format_label(address_of(host), text))
 
-    _await_fallback_checks(node, selector, {*named})
-    known = _list_known(node)
     matching = _select_hosts(known, selector, {*named})
     departed = [view.host_id for view in matching if view.status in ("dead", "left")]
     skipped = format_count(len(matching) - len(departed), "host that is", "hosts that are")
     notes = [f"skipped {skipped} alive or banned"] if len(matching) > len(departed) else []
-    serving = {
-        view.host_id: format_host_name(view, escape_text)
-        for view in matching
-        if view.fallback and view.host_id in departed and view.host_id not in named
-    }
+    unnamed = [view for view in matching if view.tombstone_status and view.host_id not in named]
+    serving = {view.host_id: format_host_name(view, escape_text) for view in _find_serving(node, unnamed)}
     if serving:
         departed = [host for host in departed if host not in serving]
         notes.append(
@@ -103,36 +95,21 @@ def _retire(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> Comma
     return _retire_everywhere(node, hosts, format_count(len(hosts), "host", "hosts"), notes)
 
 
-def _await_fallback_checks(node: NodeApi, selector: Selector, named: set[HostId]) -> None:
-    """Wait while discovery fails open to a selected host that has just left, and its check has not failed.
+def _find_serving(node: NodeApi, hosts: Sequence[MemberView]) -> list[MemberView]:
+    """Return those former members among `hosts` that a fallback check keeps in service.
 
-    Such a host carries traffic, but may be shutting down. After `DEPARTED_S`, its fallback check decides.
+    That includes a host that has only just left, if discovery fails open to it and its check will take over.
+    Its application may have stopped a moment ago too, so that check runs now, and may block for seconds.
     """
-    deadline = monotonic() + DEPARTED_S
-    while monotonic() < deadline:
-        selected = _select_hosts(_list_known(node), selector, named)
-        if not _lists_any(node, {each.address for each in selected if _is_undecided(each, named)}):
-            return
-        sleep(_POLL_S)
-
-
-def _is_undecided(view: MemberView, named: set[HostId]) -> bool:
-    has_just_left = view.expected_back and find_departure_left_s(view) > 0
-    return bool(has_just_left) and not view.fallback_failed and view.host_id not in named
-
-
-def _lists_any(node: NodeApi, members: set[str]) -> bool:
-    """Return whether a service with a fallback check lists any of the members with these addresses."""
-    return bool(members) and any(
-        instance.is_listed and instance.member in members
-        for report in report_services(node)
-        if node.config.current.services.get(report.name, {}).get("fallback_check")
+    just_left = {view.address for view in hosts if view.expected_back and find_departure_left_s(view)}
+    listed = {
+        (report.name, instance.address): instance.member
+        for report in (report_services(node) if just_left else ())
         for instance in report.instances
-    )
-
-
-def _list_known(node: NodeApi) -> list[MemberView]:
-    return [*node.members(), *filter_former_members(node.blacklist())]
+        if instance.is_listed and instance.member in just_left
+    }
+    passing = {listed[each] for each in node.run_fallback_checks(listed)} if listed else set()
+    return [view for view in hosts if view.fallback or (view.address in passing and not view.displaced)]
 
 
 def _select_hosts(known: list[MemberView], selector: Selector, named: set[HostId]) -> list[MemberView]:

@@ -310,12 +310,22 @@ def test_only_its_exact_name_retires_a_host_in_service(site, selector):
 
 
 @pytest.mark.parametrize(("status", "listed"), [(200, 1), (500, 0)])
-def test_a_pattern_awaits_the_check_of_a_host_that_has_just_left(site, status, listed):
+def test_a_pattern_runs_the_check_of_a_host_that_has_just_left(site, status, listed):
     site.web.shut_down()
     wait_until(lambda: site.web.address in site.lb.blacklisted())
     site.app.status = status
     assert run_command(site.lb.daemon, "retire w*").ok == (not listed)
     assert site.count_listed() == listed
+
+
+def test_the_failing_check_of_another_service_lets_no_pattern_retire_a_host(site):
+    exporter = site.stack.enter_context(Application())
+    exporter.status = 500
+    check = f"http://{{host}}:{exporter.server_port}/"
+    configure(site.lb, f"services.exporter={{port_tag='http', fallback_check='{check}'}}")
+    site.web.shut_down()
+    site.wait_for("failed")
+    assert not run_command(site.lb.daemon, "retire w*").ok
 
 
 @pytest.mark.parametrize("has_node", [True, False])
