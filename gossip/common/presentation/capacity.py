@@ -1,21 +1,21 @@
 """How many hosts still provide the services that outages affect, for alerts and the web UI.
 
 A host can serve without its node. So a host whose node is lost counts as healthy if this node's fallback
-checks list it, and as unhealthy only if one of them fails. Otherwise its health is unknown. A check counts
-only if its service is specific to the role or port: an exporter on every host says nothing about "web".
+checks list it at all its ports, and as unhealthy only if they all fail. Otherwise its health is unknown, and
+a further sentence says what the checks do list.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence, Set
+from collections import Counter
+from collections.abc import Iterable, Sequence
 
 from gossip.common.presentation.outage import HostViews, Outage, OutageKind
 from gossip.common.presentation.outage_text import SERVICES_MAX, Escaper
 from gossip.core.host import HostId
-from gossip.core.text import printable
+from gossip.core.text import format_count, printable
 from gossip.core.views.models import MemberView, find_policy
 from gossip.core.views.selection import Query, Service, Tier, is_tag_in_scope
-from gossip.core.views.services import list_instances
 from gossip.core.wire.address import parse_port
 
 
@@ -40,16 +40,17 @@ def format_remaining_capacity(
         if _provides(view, service)
     }
     away = [view for view in tombstones if view.expected_back]
+    named = find_policy(hosts).services
+    unknown: dict[HostId, MemberView] = {}
     exhausted = []
     remaining = []
     for service in sorted(services):
-        specific = _list_specific_services(service, [*hosts, *away])
-        verdicts = [
-            _judge_health(view, service, lost.get(view.host_id, ()), specific)
-            for view in hosts
-            if _provides(view, service)
-        ]
-        uncounted = [_judge_health(view, service, (), specific) for view in away if _provides(view, service)]
+        providers = [view for view in hosts if _provides(view, service)]
+        verdicts = [_judge_health(view, service, lost.get(view.host_id, ()), named) for view in providers]
+        for view, verdict in zip(providers, verdicts, strict=True):
+            if verdict is None:
+                unknown[view.host_id] = view
+        uncounted = [_judge_health(view, service, (), named) for view in away if _provides(view, service)]
         label = escape(service.removeprefix("role="))
         if any(verdicts):
             remaining.append(f"{label} {verdicts.count(True)}/{len(verdicts)}")
@@ -60,7 +61,7 @@ def format_remaining_capacity(
     sentences = exhausted[:SERVICES_MAX]
     if remaining:
         sentences.append(f"Still healthy: {', '.join(remaining[:SERVICES_MAX])}.")
-    return sentences
+    return sentences + _describe_listed(unknown.values(), escape)
 
 
 def _provides(view: MemberView, service: str) -> bool:
@@ -68,19 +69,8 @@ def _provides(view: MemberView, service: str) -> bool:
     return any(is_tag_in_scope(name, value, [service]) for name, value in view.tags.items())
 
 
-def _list_specific_services(service: str, hosts: Sequence[MemberView]) -> list[Service]:
-    """Return the named services that run only on hosts that provide `service`."""
-    if not any(view.fallback or view.fallback_failed for view in hosts):  # then they decide nothing
-        return []
-    return [
-        named
-        for named in find_policy(hosts).services
-        if all(_provides(each.member, service) for each in list_instances(named, hosts))
-    ]
-
-
 def _judge_health(
-    view: MemberView, service: str, outages: Sequence[Outage], specific: Sequence[Service]
+    view: MemberView, service: str, outages: Sequence[Outage], named: Sequence[Service]
 ) -> bool | None:
     """Return whether a host with these `outages` is healthy for `service`, or None if that is unknown."""
     tags = tuple(tag for tag in view.tags.items() if is_tag_in_scope(*tag, [service]))
@@ -91,23 +81,26 @@ def _judge_health(
         return False
     if base is Tier.HEALTHY and all(each.check for each in outages):
         return True
-    return _judge_by_fallback(view, specific, {name for name, value in tags if parse_port(value) is not None})
+    return _judge_by_fallback(view, service, named)
 
 
-def _judge_by_fallback(view: MemberView, services: Sequence[Service], port_tags: Set[str]) -> bool | None:
-    """Judge a host by its instances of `services`, or only by those at `port_tags` if there are any.
+def _judge_by_fallback(view: MemberView, service: str, named: Sequence[Service]) -> bool | None:
+    """Judge a lost host. One port says nothing about another, nor an exporter about a role."""
+    if not view.fallback:
+        return False if view.fallback_failed else None
+    passing = {tag for port_tags in view.fallback.values() for tag in port_tags}
+    ports = {name for name, value in view.tags.items() if parse_port(value) is not None}
+    if in_scope := {name for name in ports if is_tag_in_scope(name, view.tags[name], [service])}:
+        return True if in_scope <= passing else None
+    filters = (tag for each in named if each.name in view.fallback for tag in each.tags)
+    is_selected = any(is_tag_in_scope(*tag, [service]) for tag in filters)
+    return True if is_selected and ports <= passing and not view.fallback_failed else None
 
-    Each port must pass some check, because one port says nothing about another.
-    """
-    instances = [
-        (named.name, each)
-        for named in services
-        for each in list_instances(named, [view])
-        if each.port_tag in port_tags or (each.port_tag and not port_tags)
+
+def _describe_listed(hosts: Iterable[MemberView], escape: Escaper) -> list[str]:
+    """Return a sentence on the services for which fallback checks list these hosts, if there are any."""
+    counts = Counter(name for view in hosts for name in view.fallback or ())
+    parts = [
+        f"{escape(name)} on {format_count(count, 'host', 'hosts')}" for name, count in sorted(counts.items())
     ]
-    if any(name in (view.fallback_failed or ()) for name, _ in instances):
-        return False
-    passing = {each.port_tag for _, each in instances if each.is_fallback}
-    if passing and all(each.port_tag in passing for _, each in instances):
-        return True
-    return None
+    return [f"Fallback checks still list {', '.join(parts[:SERVICES_MAX])}."] if parts else []
