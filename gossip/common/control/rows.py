@@ -56,6 +56,7 @@ class MemberRow:
         self.reported_reason: str = row.get("ill") or ""
         # An older node states no policy; its `keep_ill` shows only in `usable`.
         self.unhealthy_reason = self.reported_reason if "discovery" in row or not self.usable else ""
+        self.unhealthy_since: int | None = row.get("ill_since")
         self.drained: str | None = row.get("drained")
         may_return = (
             self.status == self.blacklisted == "left" and self.drained is None and "successor" not in row

@@ -2,7 +2,8 @@
 
 A load balancer keeps sending traffic while its node is cut off or stopped: by its fallback check, or from the
 file that `follow` wrote last. Services are not gossiped, so any former member may be such a balancer. The
-exception is a host of the drained one's role that left: that is a reboot or a scale-in, and ordinary work.
+exception is a host of the drained one's role that left: that is a reboot or a scale-in, and ordinary work,
+unless the drained node defines services, and so suggests that the role balances traffic too.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from gossip.common.presentation.outage_text import list_names
 from gossip.core.text import printable
-from gossip.core.views.selection import Condition
+from gossip.core.views.selection import Condition, Policy
 
 if TYPE_CHECKING:
     from msgspec import UnsetType
@@ -36,10 +37,15 @@ class _Host(Condition, Protocol):
     def expected_back(self) -> bool | UnsetType: ...
 
 
-def is_uninformed(host: _Host, role: str | None, drained_s: float = 0.0) -> bool:
-    """Return whether a former member may be at work, without knowing that a host with this `role` is drained.
+def find_backend_role(tags: Mapping[str, str], policy: Policy) -> str | None:
+    """Return the role of a host with these tags and this policy, unless it may be a load balancer."""
+    return None if policy.services else tags.get("role")
 
-    The drain began `drained_s` ago.
+
+def is_uninformed(host: _Host, role: str | None, drained_s: float) -> bool:
+    """Return whether a former member may be at work, without knowing of a drain that is `drained_s` old.
+
+    `role` is the drained host's `find_backend_role`.
     """
     if host.state is None or host.displaced or host.drained is not None:
         return False

@@ -78,8 +78,6 @@ class LocalNode:
         self.secret = saved.secret if saved else signatures.new_secret()
         self._overrides = dict(saved.overrides) if saved else {}
         self._drop_stale_overrides()
-        drain = self._read_drain()
-        self.drained_since = drain.since if drain else None  # unlike the record's, not of a repeated drain
         failing = saved.failing if saved else ()
         self._failing = {each.name: each for each in failing if each.name in settings.current.checks}
         self._starting: dict[str, str] = {}
@@ -173,13 +171,10 @@ class LocalNode:
 
     def drain(self, why: str | None, now: Instant) -> bool:
         """Store the reason for draining this host, or undrain it for None. Return whether to announce."""
-        was_drained = _DRAINED in self._overrides
-        self._set_override(_DRAINED, "" if why is None else f"{int(now.wall)} {why}")
-        if why is None:
-            self.drained_since = None
-        elif not was_drained:
-            self.drained_since = int(now.wall)
-        return was_drained or why is not None
+        before = self.read_drain()
+        since = int(now.wall) if before is None else before.since  # another reason is no new drain
+        self._set_override(_DRAINED, "" if why is None else f"{since} {why}")
+        return before is not None or why is not None
 
     def refute(self, seen_ms: int, now: Instant) -> Record:
         """Return a new record with an incarnation above `seen_ms`, which a peer holds for this node."""
@@ -249,7 +244,7 @@ class LocalNode:
         """The host's health problems, or None. Unlike the record's, this value is never truncated."""
         starting = [FailingCheck(name, self._started_at, why) for name, why in self._starting.items()]
         failure = build_health_failure(
-            [*self._failing.values()], self._read_drain(), starting, is_restart=self._is_restart
+            [*self._failing.values()], self.read_drain(), starting, is_restart=self._is_restart
         )
         if failure is None:
             return None
@@ -258,7 +253,8 @@ class LocalNode:
         former = self._announced_health.scopes if self._announced_health else {}
         return failure.with_scopes({**former, **{name: check.affects for name, check in checks.items()}})
 
-    def _read_drain(self) -> FailingCheck | None:
+    def read_drain(self) -> FailingCheck | None:
+        """Return when and why this host was drained, or None."""
         if _DRAINED not in self._overrides:
             return None
         since, _, why = self._overrides[_DRAINED].value.partition(" ")

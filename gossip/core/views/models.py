@@ -161,7 +161,7 @@ class NodeStatus(Struct, frozen=True):
     policy: Policy = Policy()  # of its service discovery
     seed_failures: Mapping[str, JoinFailed] = {}  # the latest of each failing entry of `node.join`
     allowance_s: float = 0.0  # the extra time that it allows a silent member, because of its own lag
-    drained_since: int | None = None  # in Unix seconds; a repeated drain does not change it
+    drained_since: int | None = None  # in Unix seconds
 
     @property
     def blacklisted(self) -> int:

@@ -103,6 +103,7 @@ class NodeViews:
         own = self._membership.table.local_record
         listed = [each.state for each in membership.tombstones if each.state not in _UNCOUNTED]
         displaced = [each.state for each in membership.hosts.displaced if each.state not in _UNCOUNTED]
+        drain = self._local.read_drain()
         return NodeStatus(
             own=own.entry,
             round=self._requests.rounds,
@@ -122,7 +123,7 @@ class NodeViews:
             policy=self.policy,
             seed_failures=dict(self._join_schedule.failures),
             allowance_s=membership.detector.allowance_s,
-            drained_since=self._local.drained_since,
+            drained_since=None if drain is None else drain.since,
         )
 
     def stats(self, clients: int, accepted: int) -> NodeStats:

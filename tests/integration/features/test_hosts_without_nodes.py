@@ -10,7 +10,7 @@ from gossip.lab.sim.world import SimulatedWorld
 from gossip.server.problems.cluster_state import read_alerting_state
 from gossip.server.problems.listing import find_host_problems
 from tests.integration.features.test_fallback_answers import ONE, TWO, Site
-from tests.integration.server.test_directory import OWN, act
+from tests.integration.server.test_directory import OWN, act, make_settings
 
 
 def read_wall(site):
@@ -42,14 +42,22 @@ def test_a_drain_names_a_member_only_while_it_cannot_know(end, status):
     act(site.world, OWN, "set_health_check_result", "app", "stopped for the maintenance")
     act(site.world, OWN, "drain", "another reason")
     assert describe_drain(site).startswith("it gets no traffic")
+    site.world.stop(OWN)
+    site.world.restart(OWN, keep_snapshot=True)
+    site.observe()
+    site.world.run_until(240)
+    assert describe_drain(site).startswith("it gets no traffic")
 
 
-def test_a_drain_does_not_name_a_host_of_its_own_role_that_reboots():
+@pytest.mark.parametrize("has_services", [False, True])
+def test_a_drain_names_a_departed_host_of_its_role_only_if_that_has_services(has_services):
     site = Site("tags.role=web")
+    if not has_services:
+        act(site.world, OWN, "apply_settings", make_settings(OWN, "tags.role=web"))
     site.world.stop(ONE)
     site.world.run_until(50)
     act(site.world, OWN, "drain", "")
-    assert describe_drain(site).startswith("it gets no traffic")
+    assert ("one (left) cannot learn" in describe_drain(site)) == has_services
 
 
 def test_an_older_nodes_client_without_a_name_is_not_expected_back():
@@ -76,29 +84,29 @@ def describe_loss(site):
     return compose_alert(PendingAlert("lost", [incident]), context).text
 
 
-@pytest.mark.parametrize(("own_tag", "with_shop"), [("redis", "web 2/2."), ("other", "known to be healthy.")])
-def test_a_role_is_judged_by_all_services_that_only_its_hosts_have(own_tag, with_shop):
+def test_a_role_is_healthy_only_if_a_check_for_it_and_all_its_ports_pass():
     def describe_checked(*services):
         site.results.services = [*map(site.status().policy.find_service, services)]
         site.run_checks()
         return describe_loss(site)
 
-    site = Site("services.exporter={port_tag='redis', fallback_check='tcp://{address}'}", f"tags.{own_tag}=1")
+    unknown = "No web host is known to be healthy. Fallback checks still list"
+    site = Site("services.exporter={port_tag='redis', fallback_check='tcp://{address}'}")
     site.world.kill(ONE, silent=True)
     site.world.kill(TWO, silent=True)
     site.world.run_until(70)
-    assert describe_checked("exporter").endswith("No web host is known to be healthy.")
-    assert describe_checked("shop").endswith(with_shop)
+    assert describe_checked("exporter").endswith(f"{unknown} exporter on 2 hosts.")
+    assert describe_checked("exporter", "other").endswith(f"{unknown} exporter on 2 hosts, other on 2 hosts.")
     assert describe_checked("shop", "exporter").endswith("Still healthy: web 2/2.")
     for host in (ONE, TWO):
-        site.results.store_failed(host, {"shop": "failing"})
-    assert describe_checked("exporter").endswith("No healthy web hosts remain.")
+        site.results.store_failed(host, {"exporter": "failing"})
+    assert describe_checked("shop").endswith(f"{unknown} shop on 2 hosts.")
     assert not site.read_all()["page"][str(ONE)].is_in_service
 
 
 @pytest.mark.parametrize("other_has_left", [False, True])
 def test_an_alert_claims_only_what_its_sender_knows(other_has_left):
-    site = Site()
+    site = Site("services.shop.port_tag=['http', 'redis']")
     site.world.kill(TWO, silent=True)
     if other_has_left:
         site.world.stop(ONE)
