@@ -1,8 +1,8 @@
 """How many hosts still provide the services that outages affect, for alerts and the web UI.
 
 A host can serve without its node. So a host whose node is lost counts as healthy if this node's fallback
-checks list it at all its ports, and as unhealthy only if they all fail. Otherwise its health is unknown, and
-a further sentence says what the checks do list.
+checks list it at all its ports, and as unhealthy only if they all fail. Otherwise its health is unknown. A
+further sentence names the checked services, because tags cannot tell an application from its exporter.
 """
 
 from __future__ import annotations
@@ -41,15 +41,11 @@ def format_remaining_capacity(
     }
     away = [view for view in tombstones if view.expected_back]
     named = find_policy(hosts).services
-    unknown: dict[HostId, MemberView] = {}
     exhausted = []
     remaining = []
     for service in sorted(services):
         providers = [view for view in hosts if _provides(view, service)]
         verdicts = [_judge_health(view, service, lost.get(view.host_id, ()), named) for view in providers]
-        for view, verdict in zip(providers, verdicts, strict=True):
-            if verdict is None:
-                unknown[view.host_id] = view
         uncounted = [_judge_health(view, service, (), named) for view in away if _provides(view, service)]
         label = escape(service.removeprefix("role="))
         if any(verdicts):
@@ -61,7 +57,8 @@ def format_remaining_capacity(
     sentences = exhausted[:SERVICES_MAX]
     if remaining:
         sentences.append(f"Still healthy: {', '.join(remaining[:SERVICES_MAX])}.")
-    return sentences + _describe_listed(unknown.values(), escape)
+    listed = [view for view in hosts if view.fallback and any(_provides(view, each) for each in services)]
+    return sentences + _describe_listed(listed, escape)
 
 
 def _provides(view: MemberView, service: str) -> bool:
@@ -85,22 +82,31 @@ def _judge_health(
 
 
 def _judge_by_fallback(view: MemberView, service: str, named: Sequence[Service]) -> bool | None:
-    """Judge a lost host. One port says nothing about another, nor an exporter about a role."""
-    if not view.fallback:
-        return False if view.fallback_failed else None
+    """Judge a lost host by the checks of those `named` services that select the role or port `service`."""
+    if not (view.fallback or view.fallback_failed):
+        return None
+    tags = {name for name, value in view.tags.items() if is_tag_in_scope(name, value, [service])}
+    relevant = {each.name for each in named if tags & {*each.port_tags, *dict(each.tags)}}
+    has_failed = not relevant.isdisjoint(view.fallback_failed or ())
+    if not view.fallback or relevant.isdisjoint(view.fallback):
+        return False if has_failed else None
     passing = {tag for port_tags in view.fallback.values() for tag in port_tags}
     ports = {name for name, value in view.tags.items() if parse_port(value) is not None}
-    if in_scope := {name for name in ports if is_tag_in_scope(name, view.tags[name], [service])}:
-        return True if in_scope <= passing else None
-    filters = (tag for each in named if each.name in view.fallback for tag in each.tags)
-    is_selected = any(is_tag_in_scope(*tag, [service]) for tag in filters)
-    return True if is_selected and ports <= passing and not view.fallback_failed else None
+    needed = ports & tags or ports  # one port says nothing about another
+    return True if needed <= passing and not has_failed else None
+
+
+def is_healthy_by_fallback(view: MemberView, named: Sequence[Service]) -> bool:
+    """Return whether a lost host counts as healthy for its role, or without one, for all that is checked."""
+    if role := view.tags.get("role"):
+        return _judge_by_fallback(view, f"role={role}", named) is True
+    return bool(view.fallback) and not view.fallback_failed
 
 
 def _describe_listed(hosts: Iterable[MemberView], escape: Escaper) -> list[str]:
     """Return a sentence on the services for which fallback checks list these hosts, if there are any."""
-    counts = Counter(name for view in hosts for name in view.fallback or ())
-    parts = [
-        f"{escape(name)} on {format_count(count, 'host', 'hosts')}" for name, count in sorted(counts.items())
-    ]
-    return [f"Fallback checks still list {', '.join(parts[:SERVICES_MAX])}."] if parts else []
+    counts = sorted(Counter(name for view in hosts for name in view.fallback or ()).items())
+    parts = [f"{escape(name)} on {format_count(count, 'host', 'hosts')}" for name, count in counts]
+    if len(parts) > SERVICES_MAX:
+        parts[SERVICES_MAX:] = [f"and {len(parts) - SERVICES_MAX} more"]
+    return [f"Fallback checks still list {', '.join(parts)}."] if parts else []

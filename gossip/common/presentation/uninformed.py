@@ -2,8 +2,7 @@
 
 A load balancer keeps sending traffic while its node is cut off or stopped: by its fallback check, or from the
 file that `follow` wrote last. Services are not gossiped, so any former member may be such a balancer. The
-exception is a host of the drained one's role that left: that is a reboot or a scale-in, and ordinary work,
-unless the drained node defines services, and so suggests that the role balances traffic too.
+exception is a host of the drained one's role that left: that is a reboot or a scale-in, and ordinary work.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from gossip.common.presentation.outage_text import list_names
 from gossip.core.text import printable
-from gossip.core.views.selection import Condition, Policy
+from gossip.core.views.selection import Condition
 
 if TYPE_CHECKING:
     from msgspec import UnsetType
@@ -37,15 +36,10 @@ class _Host(Condition, Protocol):
     def expected_back(self) -> bool | UnsetType: ...
 
 
-def find_backend_role(tags: Mapping[str, str], policy: Policy) -> str | None:
-    """Return the role of a host with these tags and this policy, unless it may be a load balancer."""
-    return None if policy.services else tags.get("role")
-
-
 def is_uninformed(host: _Host, role: str | None, drained_s: float) -> bool:
     """Return whether a former member may be at work, without knowing of a drain that is `drained_s` old.
 
-    `role` is the drained host's `find_backend_role`.
+    `role` is that of the drained host.
     """
     if host.state is None or host.displaced or host.drained is not None:
         return False

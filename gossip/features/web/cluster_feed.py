@@ -17,7 +17,7 @@ from gevent.lock import Semaphore
 from msgspec.structs import replace
 
 from gossip.common.presentation import member_text, outage, outage_text
-from gossip.common.presentation.capacity import format_remaining_capacity
+from gossip.common.presentation.capacity import format_remaining_capacity, is_healthy_by_fallback
 from gossip.common.presentation.health_words import find_health_words
 from gossip.common.presentation.member_text import Label
 from gossip.common.presentation.outage import OutageKind
@@ -191,7 +191,7 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
         condition = in_outage.get(view.host_id) or member_text.describe_condition(view)
         key = str(view.host_id)
         since = member_text.find_condition_start(view, node.history.healthy_since(view.host_id), wall)
-        passes_fallback = bool(view.fallback) and not view.fallback_failed
+        passes_fallback = is_healthy_by_fallback(view, policy.services)
         hosts[key] = HostRow(
             address=key,
             name=view.name or view.address,

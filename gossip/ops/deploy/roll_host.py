@@ -24,7 +24,7 @@ from typing import Final, TypeVar
 
 from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.control.rows import ClusterView, MemberRow, read_view
-from gossip.common.presentation.uninformed import describe_uninformed, find_backend_role, is_uninformed
+from gossip.common.presentation.uninformed import describe_uninformed, is_uninformed
 from gossip.core.views.check_rules import is_failing
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.fleet import Fleet
@@ -78,8 +78,7 @@ class RollControl:
         drained_s = 0.0
         if host.drained is not None and host.unhealthy_since:
             drained_s = max(0.0, time.time() - host.unhealthy_since)
-        role = find_backend_role(host.tags, host.policy)
-        rows = [row for row in view.rows if is_uninformed(row, role, drained_s)]
+        rows = [row for row in view.rows if is_uninformed(row, host.tags.get("role"), drained_s)]
         with self._mutex:
             rows = [row for row in rows if row.address not in self._uninformed]
             self._uninformed.update(row.address for row in rows)

@@ -17,12 +17,12 @@ from gossip.common.presentation import member_text, outage_text
 from gossip.common.presentation.member_text import Label
 from gossip.common.presentation.outage import Outage, OutageKind
 from gossip.common.presentation.phrases import escape_cause, escape_text
-from gossip.common.presentation.uninformed import describe_uninformed, find_backend_role, is_uninformed
+from gossip.common.presentation.uninformed import describe_uninformed, is_uninformed
 from gossip.common.util.program import operator_command
 from gossip.common.util.slices import in_slices
 from gossip.core.membership.bindings import CONTRADICTS_CERTIFICATE
 from gossip.core.text import format_count
-from gossip.core.views.models import MemberView, find_policy
+from gossip.core.views.models import MemberView
 from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck
 from gossip.core.wire.record import check_health_room
 from gossip.server.api import NodeApi, Problem, ProblemSeverity
@@ -269,7 +269,7 @@ def list_drain_warnings(
     members: Sequence[MemberView], tombstones: Sequence[MemberView] = (), drained_s: float = 0.0
 ) -> list[str]:
     """Say which traffic a drain that is `drained_s` old does not move, as the drained node sees it."""
-    role = find_backend_role(next(view.tags for view in members if view.is_own), find_policy(members))
+    role = next(view.tags.get("role") for view in members if view.is_own)
     uninformed = [view for view in tombstones if is_uninformed(view, role, drained_s)]
     warnings = [member_text.describe_remaining_traffic(members), describe_uninformed(uninformed)]
     if any(view.services for view in members if view.is_own):

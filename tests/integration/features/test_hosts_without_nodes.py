@@ -10,7 +10,7 @@ from gossip.lab.sim.world import SimulatedWorld
 from gossip.server.problems.cluster_state import read_alerting_state
 from gossip.server.problems.listing import find_host_problems
 from tests.integration.features.test_fallback_answers import ONE, TWO, Site
-from tests.integration.server.test_directory import OWN, act, make_settings
+from tests.integration.server.test_directory import OWN, act
 
 
 def read_wall(site):
@@ -49,15 +49,12 @@ def test_a_drain_names_a_member_only_while_it_cannot_know(end, status):
     assert describe_drain(site).startswith("it gets no traffic")
 
 
-@pytest.mark.parametrize("has_services", [False, True])
-def test_a_drain_names_a_departed_host_of_its_role_only_if_that_has_services(has_services):
+def test_a_drain_does_not_name_a_host_of_its_own_role_that_reboots():
     site = Site("tags.role=web")
-    if not has_services:
-        act(site.world, OWN, "apply_settings", make_settings(OWN, "tags.role=web"))
     site.world.stop(ONE)
     site.world.run_until(50)
     act(site.world, OWN, "drain", "")
-    assert ("one (left) cannot learn" in describe_drain(site)) == has_services
+    assert describe_drain(site).startswith("it gets no traffic")
 
 
 def test_an_older_nodes_client_without_a_name_is_not_expected_back():
@@ -96,12 +93,13 @@ def test_a_role_is_healthy_only_if_a_check_for_it_and_all_its_ports_pass():
     site.world.kill(TWO, silent=True)
     site.world.run_until(70)
     assert describe_checked("exporter").endswith(f"{unknown} exporter on 2 hosts.")
+    assert not site.read_all()["page"][str(ONE)].is_in_service
     assert describe_checked("exporter", "other").endswith(f"{unknown} exporter on 2 hosts, other on 2 hosts.")
-    assert describe_checked("shop", "exporter").endswith("Still healthy: web 2/2.")
+    assert "Still healthy: web 2/2. Fallback checks still list exp" in describe_checked("shop", "exporter")
     for host in (ONE, TWO):
         site.results.store_failed(host, {"exporter": "failing"})
     assert describe_checked("shop").endswith(f"{unknown} shop on 2 hosts.")
-    assert not site.read_all()["page"][str(ONE)].is_in_service
+    assert describe_checked().endswith("No web host is known to be healthy.")
 
 
 @pytest.mark.parametrize("other_has_left", [False, True])
@@ -115,10 +113,10 @@ def test_an_alert_claims_only_what_its_sender_knows(other_has_left):
     site.world.run_until(70)
     assert describe_loss(site).endswith("No web host is known to be healthy.")
     site.run_checks()
-    assert describe_loss(site).endswith("Still healthy: web 2/2.")
+    assert describe_loss(site).endswith("Still healthy: web 2/2. Fallback checks still list shop on 2 hosts.")
     site.results.store(TWO, set())
     site.results.store_failed(TWO, {"shop": "failing"})
-    assert describe_loss(site).endswith("Still healthy: web 1/2.")
+    assert describe_loss(site).endswith("Still healthy: web 1/2. Fallback checks still list shop on 1 host.")
     site.results.store(ONE, None)
     assert describe_loss(site).endswith("No web host is known to be healthy.")
     site.results.store_failed(ONE, {"shop": "abandoned"})
@@ -126,7 +124,7 @@ def test_an_alert_claims_only_what_its_sender_knows(other_has_left):
 
 
 def test_the_web_ui_counts_the_hosts_that_a_fallback_check_lists():
-    site = Site()
+    site = Site("services.shop.port_tag=['http', 'redis']")
     site.world.kill(ONE)
     site.world.stop(TWO)
     site.watch(12)
