@@ -108,10 +108,9 @@ class Validator:
         successor = rejected if neighbours else content
         if problem.has_exited and (is_due or successor != content):
             result = self._test()
-            has_failed = result is _Result.FAILS or (content == rejected and self._is_stopping())
             if result is _Result.PASSES:
                 self._mark.clear(neighbours)
-            elif has_failed and self.is_unproven:
+            elif (result is _Result.FAILS or self._is_stopping()) and self.is_unproven:
                 if not self._keep_if_not_at_fault(successor, when_unsure=True):
                     return "was removed"
                 content = successor

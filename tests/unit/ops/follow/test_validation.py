@@ -391,11 +391,12 @@ def test_a_stop_does_not_wait_for_the_further_tests_of_a_first_version(tmp_path)
     assert runs.read_text() == "\n"
 
 
-def test_a_stop_removes_a_failing_unproven_version_without_further_tests(tmp_path):
+@pytest.mark.parametrize("rendered", [b"typo", b"typo, with a new member"])
+def test_a_stop_removes_an_unproven_version_without_further_tests(tmp_path, rendered):
     path, runs = tmp_path / "out", tmp_path / "runs"
     reject(validation.Validator(["false"], path), b"typo", None, "stays")
     validator = validation.Validator(["sh", "-c", f"echo >>{runs}; false"], path, runs.exists)
-    reject(validator, b"typo", b"typo", "was removed")
+    reject(validator, rendered, b"typo", "was removed")
     assert (runs.read_text(), path.exists(), list_hidden(tmp_path)) == ("\n", False, [])
 
 
