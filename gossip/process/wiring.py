@@ -20,7 +20,6 @@ from gossip.common.util.program import operator_command
 from gossip.core.events import Event, MemberUnhealthy
 from gossip.core.settings import Settings
 from gossip.core.user_messages import MAX_ANSWER_BYTES, describe_size_error
-from gossip.core.views.selection import list_services
 from gossip.core.wire.address import Address, is_in_networks
 from gossip.features.systemd import SystemdNotifier, pop_service_manager
 from gossip.process.banner import join_command
@@ -285,7 +284,7 @@ def open_checks(daemon: Daemon, settings: Settings) -> None:
         checks.start(settings.checks, settings.health, marker, names, daemon.check_state.starting)
     else:
         _save_starting_checks(daemon, frozenset())
-        _watch_for_first_tags(daemon, settings)
+        _record_started(daemon, settings)
 
     def apply_settings(changed: Settings) -> None:
         nonlocal checks
@@ -301,18 +300,15 @@ def _save_starting_checks(daemon: Daemon, names: frozenset[str]) -> None:
     daemon.set_check_state(replace(daemon.check_state, starting=names))
 
 
-def _watch_for_first_tags(daemon: Daemon, settings: Settings) -> None:
-    """Record that a host which started without checks is in service, once it has a role or a port.
-
-    A package starts gossipd without these tags, and the restart that adds them may precede the application.
-    """
-    is_recorded = not settings.node.data_dir
+def _record_started(daemon: Daemon, settings: Settings) -> None:
+    """Record that a host which started without checks is in service with its tags, also after a reload."""
+    recorded: Mapping[str, str] = {}
 
     def apply_settings(changed: Settings) -> None:
-        nonlocal is_recorded
-        if not is_recorded and any(list_services(changed.tags)):
-            is_recorded = True
-            _locate_boot_marker(daemon, settings).set_started()
+        nonlocal recorded
+        if changed.tags != recorded and changed.node.data_dir:
+            recorded = changed.tags
+            _locate_boot_marker(daemon, changed).set_started()
 
     apply_settings(settings)
     daemon.register(Feature(on_settings=apply_settings))
@@ -321,7 +317,7 @@ def _watch_for_first_tags(daemon: Daemon, settings: Settings) -> None:
 def _locate_boot_marker(daemon: Daemon, settings: Settings) -> BootMarker:
     from gossip.features.checks.boot import BootMarker
 
-    return BootMarker(settings.node.data_dir, daemon.address)
+    return BootMarker(settings.node.data_dir, daemon.address, settings.tags)
 
 
 def _register_checker(daemon: Daemon, *, is_restart: bool = False) -> HealthChecker:

@@ -348,15 +348,15 @@ def describe_remaining_traffic(members: Sequence[MemberView]) -> str:
     """
     own = next(view for view in members if view.is_own)
     services = join_with_and([printable(str(each)) for each in find_served(own, members, Policy())])
-    if not services:
-        unready = next(
-            (each for each in list_services(own.tags) if _is_left_to_starting(each, members)), None
-        )
-        return f"no other host is ready to serve {printable(str(unready))}" if unready else ""
-    policy = find_policy(members)
-    is_listed = policy.fail_open or policy.keep_ill
-    effect = "this host still gets that traffic" if is_listed else "service discovery returns no host"
-    return f"no other host can serve {services}, so {effect}"
+    phrases = []
+    if services:
+        policy = find_policy(members)
+        is_listed = policy.fail_open or policy.keep_ill
+        effect = "this host still gets that traffic" if is_listed else "service discovery returns no host"
+        phrases.append(f"no other host can serve {services}, so {effect}")
+    if unready := [each for each in list_services(own.tags) if _is_left_to_starting(each, members)]:
+        phrases.append(f"no other host is ready to serve {printable(str(unready[0]))}")
+    return "; ".join(phrases)
 
 
 def _is_left_to_starting(query: Query, members: Sequence[MemberView]) -> bool:

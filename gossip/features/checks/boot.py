@@ -4,14 +4,17 @@ A reboot also restarts the services, so their earlier health says nothing. A res
 them running. The node therefore records, in a file beside its snapshot, the boot in which all of its health
 checks have passed. They are then presumed to pass after a restart.
 
-A host can also be in service without that: it has a role but no checks yet, or one that always fails, as on
-a replica. The file then says only that the start-up has ended, which is enough for discovery to fail open to
-the host. Versions up to 0.14.0 take that text for another boot.
+A host can also be in service without that: it has no checks yet, or one that always fails, as on a replica.
+The file then says only that the start-up has ended, which is enough for discovery to fail open to the host.
+That holds only for the same tags, because a restart that gives a new host its role may precede the
+application. Versions up to 0.14.0 take that text for another boot.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
+from hashlib import sha256
 from pathlib import Path
 
 from gossip.common.config.data_dir import quarantine_file
@@ -21,7 +24,6 @@ from gossip.core.wire.address import Address
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _INIT_STAT = Path("/proc/1/stat")
 _MARKER_MAX_BYTES = 1024
-_ONLY_STARTED = b" started"
 _START_TIME_FIELD = 19  # counted from the field after the program's name; see proc_pid_stat(5)
 
 
@@ -44,9 +46,11 @@ class BootMarker:
     reboot. That is the safe side, and the snapshot writer already reports an unusable directory.
     """
 
-    def __init__(self, data_dir: str, address: Address) -> None:
+    def __init__(self, data_dir: str, address: Address, tags: Mapping[str, str] = {}) -> None:
         self._boot = identify_boot().encode() if data_dir else b""
         self._path = Path(data_dir).expanduser() / f"{address.file_name}.boot"
+        digest = sha256(ascii(sorted(tags.items())).encode()).hexdigest()
+        self._started = self._boot + f" started {digest}".encode()
         self._has_set_started = False
 
     def is_set(self) -> bool:
@@ -54,8 +58,8 @@ class BootMarker:
         return self._has_text(self._boot)
 
     def has_started(self) -> bool:
-        """Return whether `set` or `set_started` was called since the host booted."""
-        return self._has_text(self._boot, self._boot + _ONLY_STARTED)
+        """Return whether `set`, or `set_started` with the same tags, was called since the host booted."""
+        return self._has_text(self._boot, self._started)
 
     def _has_text(self, *texts: bytes) -> bool:
         if not self._boot:
@@ -74,7 +78,7 @@ class BootMarker:
         """Record that each check, if there is any, has passed or counts as failing."""
         if not self._has_set_started:
             self._has_set_started = True
-            self._save(self._boot + _ONLY_STARTED)
+            self._save(self._started)
 
     def _save(self, text: bytes) -> None:
         if self._boot:

@@ -77,15 +77,16 @@ def test_the_mark_displaces_neither_a_scope_nor_the_reason_of_a_drain(drain):
 
 
 def test_a_starting_host_takes_over_from_no_unhealthy_one():
-    site = Site("tags.role=web", "checks.app=exec:true")
+    site = Site("tags.role=web", "tags.admin=9000", "checks.app=exec:true")
     act(site.world, OWN, "set_health_check_result", "app", "HTTP 404")
     fail_at_start(site, ONE)
     fail_at_start(site, TWO)
     site.world.run_until(41)
     hosts = read_members(decode_view(site.view))
-    assert "would still return" in find_exposure(hosts.values(), [hosts[str(OWN)]], Policy())
+    assert "for role=web" in find_exposure(hosts.values(), [hosts[str(OWN)]], Policy())
     act(site.world, OWN, "drain", "")
-    assert describe_remaining_traffic(site.members()) == "no other host is ready to serve role=web"
+    first, second = describe_remaining_traffic(site.members()).split("; ")
+    assert ("port admin" in first, second) == (True, "no other host is ready to serve role=web")
 
 
 def test_the_drain_of_the_only_host_warns_while_it_is_starting():

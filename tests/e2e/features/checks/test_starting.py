@@ -125,7 +125,7 @@ def test_discovery_fails_open_after_a_restart_but_not_after_a_reboot(
 def test_a_host_that_gets_its_role_by_a_restart_is_not_listed_before_it_passes(spawn, tmp_path):
     port, http = free_ports(2)
     own = settings(node__data_dir=tmp_path, http__listen=f":{http}")
-    bare = spawn(Node, port, *own, "--tag", "rack=a")
+    bare = spawn(Node, port, *own, "--tag", "rack=3")
     bare.wait_event("control_opened")
     assert bare.stop() == 0
     checks = settings(checks__web="exec:false", health__startup_s=3600)
