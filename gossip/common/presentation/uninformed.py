@@ -36,14 +36,17 @@ class _Host(Condition, Protocol):
     def expected_back(self) -> bool | UnsetType: ...
 
 
-def is_uninformed(host: _Host, role: str | None, drained_s: float) -> bool:
+def is_uninformed(host: _Host, tags: Mapping[str, str], drained_s: float) -> bool:
     """Return whether a former member may be at work, without knowing of a drain that is `drained_s` old.
 
-    `role` is that of the drained host.
+    `tags` are those of the drained host. If it has no role, hosts with the same tag names share its job.
     """
     if host.state is None or host.displaced or host.drained is not None:
         return False
-    is_same_role = role is not None and host.tags.get("role") == role
+    if "role" in tags:
+        is_same_role = host.tags.get("role") == tags["role"]
+    else:
+        is_same_role = host.tags.keys() == tags.keys()
     if host.status != "dead" and (is_same_role or not host.expected_back):
         return False
     return drained_s - (host.tombstone_age_s or 0.0) < _INFORMED_AFTER_S[host.status]

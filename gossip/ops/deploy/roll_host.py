@@ -78,7 +78,7 @@ class RollControl:
         drained_s = 0.0
         if host.drained is not None and host.unhealthy_since:
             drained_s = max(0.0, time.time() - host.unhealthy_since)
-        rows = [row for row in view.rows if is_uninformed(row, host.tags.get("role"), drained_s)]
+        rows = [row for row in view.rows if is_uninformed(row, host.tags, drained_s)]
         with self._mutex:
             rows = [row for row in rows if row.address not in self._uninformed]
             self._uninformed.update(row.address for row in rows)

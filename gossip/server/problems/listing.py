@@ -269,8 +269,8 @@ def list_drain_warnings(
     members: Sequence[MemberView], tombstones: Sequence[MemberView] = (), drained_s: float = 0.0
 ) -> list[str]:
     """Say which traffic a drain that is `drained_s` old does not move, as the drained node sees it."""
-    role = next(view.tags.get("role") for view in members if view.is_own)
-    uninformed = [view for view in tombstones if is_uninformed(view, role, drained_s)]
+    tags = next(view.tags for view in members if view.is_own)
+    uninformed = [view for view in tombstones if is_uninformed(view, tags, drained_s)]
     warnings = [member_text.describe_remaining_traffic(members), describe_uninformed(uninformed)]
     if any(view.services for view in members if view.is_own):
         from gossip.common.presentation.service_report import describe_unserved

@@ -49,8 +49,12 @@ def test_a_drain_names_a_member_only_while_it_cannot_know(end, status):
     assert describe_drain(site).startswith("it gets no traffic")
 
 
-def test_a_drain_does_not_name_a_host_of_its_own_role_that_reboots():
-    site = Site("tags.role=web")
+@pytest.mark.parametrize("role", ["web", ""])
+def test_a_drain_does_not_name_a_host_of_its_own_role_that_reboots(role):
+    site = Site()
+    act(site.world, OWN, "set_tags", {"role": role, "http": "81", "redis": "6379"})
+    act(site.world, ONE, "set_tags", {"role": role})
+    site.world.run_until(41)
     site.world.stop(ONE)
     site.world.run_until(50)
     act(site.world, OWN, "drain", "")
