@@ -140,6 +140,7 @@ def test_everything_in_the_api_is_readable_or_known_to_act() -> None:
         "rehearse_fallback_checks",
         "resolve",
         "retire",
+        "run_fallback_checks",
         "run_health_checks",
         "save",
         "send_event",
