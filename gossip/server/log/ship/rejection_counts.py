@@ -6,6 +6,8 @@ There is no standard, but the names are alike:
     {"status": [{"successful": 1, "failed": 2}]}     OpenObserve
     {"num_ingested_docs": 1, "num_rejected_docs": 2} Quickwit
     {"successful_rows": 1, "quarantined_rows": 2}    Tinybird
+
+Elasticsearch's bulk API, which other collectors imitate, has `"errors": true` and a result for each event.
 """
 
 from __future__ import annotations
@@ -69,10 +71,20 @@ def is_echo(body: bytes) -> bool:
 def _read_count(fields: object) -> int:
     if not isinstance(fields, dict) or _is_event(fields):
         return 0
+    if fields.get("errors") is True and fields.keys() & {"items", "took"}:
+        return _count_failed_items(fields.get("items")) or 1  # the list may have been cut off
     count = _find_largest(fields, _DISCARDED)
     if not count and reports_storage(fields):  # otherwise errors may be about the request, as for a bad token
         return _find_largest(fields, _ERRORS)
     return count
+
+
+def _count_failed_items(items: object) -> int:
+    """Count the failures in a bulk answer's list, where each looks like `{"index": {"error": …}}`."""
+    if not isinstance(items, list):
+        return 0
+    results = (result for item in items if isinstance(item, dict) for result in item.values())
+    return sum(isinstance(result, dict) and bool(result.get("error")) for result in results)
 
 
 def _find_largest(fields: Mapping[str, object], names: re.Pattern[str]) -> int:

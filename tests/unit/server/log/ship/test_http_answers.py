@@ -8,6 +8,7 @@ from contextlib import closing
 
 import pytest
 
+from gossip.server.log.ship.rejection_counts import count_rejected
 from tests.support.log.collectors import event_numbers, sample_events, send_all, shipping_logs
 from tests.support.log.tcp_collector import Collector, view
 from tests.support.log.web_collector import Reply, web_collectors
@@ -69,6 +70,8 @@ def test_events_wait_behind_a_refusal(connect, scheme, reply):
         {"accepted": 4, "errors": [{"line": 3}]},
         {"failed": [{"line": 1}]},
         {"failed": "1"},
+        {"errors": True, "items": [{"index": {"status": 400, "error": {"type": "parse_exception"}}}]},
+        {"took": 3, "errors": True, "items": [{"index": {"status": 201}}] * 5000},
     ],
     ids=lambda answer: "-".join(answer),
 )
@@ -84,6 +87,13 @@ def test_a_batch_with_failed_events_is_kept_and_not_repeated(connect, answer, tm
     assert event_numbers([each.body for each in collector.requests]) == [0, 1]
     (refused,) = tmp_path.glob("*.refused.jsonl")
     assert event_numbers(refused.read_bytes().splitlines()) == [0]
+
+
+def test_a_bulk_answer_counts_only_its_failed_items():
+    stored, failed = {"index": {"status": 201}}, {"create": {"status": 400, "error": {"type": "x"}}}
+    assert count_rejected({"errors": True, "items": [stored, failed, stored, failed]}) == 2
+    assert count_rejected({"errors": False, "items": [stored, stored]}) == 0
+    assert count_rejected({"errors": True, "message": "bad token"}) == 0  # the events wait
 
 
 @pytest.mark.parametrize(
