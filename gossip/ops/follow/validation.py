@@ -174,9 +174,15 @@ def _names_only_output(output: Path, words: Sequence[str]) -> bool:
         os.path.realpath(name)
         for word in words
         for name in ([word] if os.path.realpath(word) == own else _SHELL_WORD.findall(word))
-        if "/" in name or name.endswith(output.suffix or output.name)
+        if name.endswith(output.suffix or output.name) or _is_in_directory(name)
     }
     return own in paths and not any(_needs_first_version(Path(path)) for path in paths - {own})
+
+
+def _is_in_directory(name: str) -> bool:
+    """Return whether `name` begins with a real directory, unlike a URL or a pattern such as `/server/`."""
+    directory = os.path.dirname(name.rstrip("/"))
+    return bool(directory.strip("/")) and os.path.isdir(directory)
 
 
 def _needs_first_version(path: Path) -> bool:

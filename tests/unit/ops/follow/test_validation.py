@@ -285,6 +285,10 @@ def test_a_server_of_another_user_can_read_the_mark_like_the_output(tmp_path):
         ("false a.cfg empty.cfg", "was not created"),
         ("false a.cfg unproven.cfg", "stays"),
         ("false {0}", "stays"),
+        ("false a.cfg {0}/missing.map", "stays"),
+        ("awk '/server/ {{ n++ }} END {{ exit n < 2 }}' a.cfg", "was not created"),
+        ("grep -q https://shop/cart a.cfg", "was not created"),
+        ("grep -q -e /health -e text/html a.cfg", "was not created"),
     ],
 )
 def test_a_command_that_names_only_this_file_rejects_a_first_version(tmp_path, monkeypatch, command, outcome):
