@@ -10,7 +10,7 @@ import gevent
 from gossip.common.config.receivers import ReceiverSpec, parse_receiver
 from gossip.common.util.program import adapt_references
 from gossip.core.settings import Settings
-from gossip.core.text import format_count
+from gossip.core.text import format_count, printable
 from gossip.ops.doctor.findings import Finding
 from gossip.server.api import Problem
 from gossip.server.net.outbound.http_client import HttpClient
@@ -23,9 +23,17 @@ class _Connected(Exception):
     """Cancels a request once its connection is established."""
 
 
-def confirm_checks_pass(checks: Sequence[str], problems: Sequence[Problem]) -> Iterator[Finding]:
-    """Confirm that a running node's health checks pass, unless one of its `problems` says otherwise."""
-    if checks and not any(each.kind in ("check_failing", "starting") for each in problems):
+def confirm_checks_pass(
+    checks: Sequence[str], results: Mapping[str, str | None], problems: Sequence[Problem]
+) -> Iterator[Finding]:
+    """Confirm that a running node's checks pass, unless its `problems` or latest `results` say otherwise."""
+    if not checks or any(each.kind in ("check_failing", "starting") for each in problems):
+        return
+    failures = {name: why for name, why in results.items() if why is not None}
+    for name, why in failures.items():
+        found = f"health check {name} has just failed, but does not count as failing yet: {why}"
+        yield Finding("note", "health", printable(found))
+    if not failures:
         yield Finding("ok", "health", format_count(len(checks), "check passes", "checks pass"))
 
 

@@ -134,6 +134,7 @@ class RunningNodeStatus(NamedTuple):
     certificate_rejection: str | None = None  # why peers reject its certificate
     live: Sequence[MemberView] = ()  # its rows in `members`, including its own
     checks: Sequence[str] = ()  # the names of its health checks; empty for older versions
+    check_results: Mapping[str, str | None] = {}  # why each check last failed, or None if it passed
     failing_receivers: Mapping[str, str] = {}  # why the latest alert to each was not delivered
     redirected_checks: Mapping[str, str] = {}  # the redirect that each of these checks saw last
     dead: Mapping[Address, str] = {}  # the members that it considers dead, each with the reason
@@ -280,6 +281,7 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         certificate_rejection=status.get("refused"),
         live=live,
         checks=status.get("checks", ()),
+        check_results=status.get("check_results", {}),
         redirected_checks=status.get("redirected_checks", {}),
         failing_receivers=status.get("failing_receivers", {}),
         setting_warnings=status.get("setting_warnings", ()),
@@ -397,7 +399,7 @@ def _run_tests(
     # `_check_security` covers open_to_all.
     yield from (report_problem(each) for each in predicted if each.kind not in {*kinds, "open_to_all"})
     if running is not None:
-        yield from confirm_checks_pass(running.checks, problems)
+        yield from confirm_checks_pass(running.checks, running.check_results, problems)
         yield from check_redirects(running.redirected_checks)
         yield from check_alerts(
             settings,

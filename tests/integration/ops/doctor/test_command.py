@@ -259,6 +259,14 @@ def test_the_health_of_an_older_node_is_read_from_its_row(fields, severity, text
     assert finding.severity == severity and text in finding.message
 
 
+def test_a_check_whose_failure_is_still_excused_is_not_said_to_pass():
+    results = {"web": None, "nginx": "no follow has reported"}
+    running = RunningNodeStatus(1, [], checks=[*results], check_results=results, problems=[])
+    (finding,) = (each for each in examine(load_settings(), running) if each.topic == "health")
+    assert finding.severity == "note"
+    assert "nginx" in finding.message and finding.message.endswith("no follow has reported")
+
+
 def test_a_dead_member_that_refuses_connections_shows_that_the_network_works() -> None:
     own, dead = free_addresses(2)
     running = RunningNodeStatus(1, [], 1, dead={dead: "timeout"})
