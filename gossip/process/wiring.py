@@ -383,6 +383,7 @@ def open_problem_announcer(daemon: Daemon, settings: Settings) -> None:
     Call this before the daemon starts, so that its first record has the problems from before the restart.
     """
     announcer: ProblemAnnouncer | None = None
+    log_settings = settings.log
 
     def close() -> None:
         nonlocal announcer
@@ -395,7 +396,7 @@ def open_problem_announcer(daemon: Daemon, settings: Settings) -> None:
             announcer.handle_round(problems)
 
     def apply_settings(changed: Settings) -> None:
-        nonlocal announcer
+        nonlocal announcer, log_settings
         if not changed.notify.problems:
             close()
             if daemon.check_state.problems:
@@ -404,6 +405,9 @@ def open_problem_announcer(daemon: Daemon, settings: Settings) -> None:
             from gossip.features.alerts.announcer import ProblemAnnouncer
 
             announcer = ProblemAnnouncer(daemon)
+        elif changed.log != log_settings:
+            announcer.handle_new_sinks()
+        log_settings = changed.log
 
     apply_settings(settings)
     daemon.register(Feature(on_settings=apply_settings, on_round=handle_round, close=close))

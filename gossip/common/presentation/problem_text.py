@@ -57,7 +57,7 @@ _TEMPLATES: Final[Mapping[AnnouncedKind, ProblemText]] = {
     ),
     "log_loss": ProblemText(
         "log events for {} were lost",
-        "repair that destination, or raise log.level",
+        "repair that destination; the node's log has the details",
         "log events for {} are no longer being lost",
     ),
     "reload_refused": ProblemText(

@@ -8,6 +8,7 @@ from gossip.core.membership.table import MemberTable
 from gossip.core.problem_events import ProblemAnnounced, ProblemWithdrawn
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
+from gossip.core.wire.problem_names import UNCONFIRMED
 from gossip.core.wire.record import Record
 
 
@@ -61,7 +62,7 @@ def health_events(before: Record | None, record: Record) -> list[ev.Event]:
 
 
 def _compare_problems(before: Record | None, record: Record) -> list[ev.Event]:
-    previous = [each.name for each in before.problems] if before is not None else []
+    previous = {each.name: each.why for each in before.problems} if before is not None else {}
     current = {each.name: each for each in record.problems}
     name = record_name(record)
     return [
@@ -69,7 +70,7 @@ def _compare_problems(before: Record | None, record: Record) -> list[ev.Event]:
         *(
             ProblemAnnounced(record.address, each.name, each.why, each.since, name)
             for each in current.values()
-            if each.name not in previous
+            if each.name not in previous or previous[each.name] == UNCONFIRMED != each.why
         ),
     ]
 

@@ -5,6 +5,7 @@ on, the senders, budgets, reminders and recovery alerts are those of every other
 
 The announced problems are saved in the snapshot. A restarted node keeps announcing them until it has had time
 to find them again. Otherwise a restart would cause a recovery alert, and the same alert some minutes later.
+But they count as unconfirmed until they have lasted again, or a power-on would report the site's shutdown.
 """
 
 from __future__ import annotations
@@ -16,9 +17,11 @@ from typing import Final, NamedTuple, Protocol
 
 import gevent
 from gevent.event import Event as Flag
+from msgspec.structs import replace
 
 from gossip.core.snapshot import CheckState
 from gossip.core.wire.health_tags import FailingCheck
+from gossip.core.wire.problem_names import UNCONFIRMED, parse_problem_name
 from gossip.features.alerts.own_troubles import TroubledNode, TroubleFinder
 from gossip.server.api import Problem
 
@@ -48,13 +51,14 @@ class ProblemAnnouncer:
     def __init__(self, node: AnnouncingNode) -> None:
         self._node = node
         self._finder = TroubleFinder(node)
-        until = monotonic() + _REDISCOVERY_S
-        # By the problem's name and `Trouble.part`, which is None for a problem from before the restart.
-        self._sightings: dict[tuple[str, str | None], _Sighting] = {
-            (each.name, None): _Sighting(each, -inf, until) for each in node.check_state.problems
-        }
+        # By the problem's name and `Trouble.part`, which is None for a problem that awaits its rediscovery.
+        self._sightings: dict[tuple[str, str | None], _Sighting] = {}
+        for each in node.check_state.problems:
+            self._await_rediscovery(each)
         if self._sightings:
-            node.announce_problems(node.check_state.problems)
+            node.announce_problems(
+                tuple(replace(each, why=UNCONFIRMED) for each in node.check_state.problems)
+            )
         self._needs_poll = Flag()
         self._greenlet = gevent.spawn(self._run)
 
@@ -62,6 +66,15 @@ class ProblemAnnouncer:
         """Look closer if anything may be wrong. A poll in every round cost an idle node 14 % more CPU."""
         if self._sightings or self._finder.may_find_troubles(problems):
             self._needs_poll.set()
+
+    def handle_new_sinks(self) -> None:
+        """Give the log sinks that a reload has replaced time to fail again."""
+        for each in self._node.check_state.problems:
+            if (name := parse_problem_name(each.name)) and name.kind == "log_sink":
+                self._await_rediscovery(each)
+
+    def _await_rediscovery(self, problem: FailingCheck) -> None:
+        self._sightings[problem.name, None] = _Sighting(problem, inf, monotonic() + _REDISCOVERY_S)
 
     def close(self) -> None:
         """Stop watching. The node keeps announcing what it has announced."""
@@ -95,7 +108,9 @@ class ProblemAnnouncer:
         announced = {each.name: each for each in self._node.check_state.problems if each.name in present}
         for each in sightings.values():
             if each.due_at <= now:
-                announced.setdefault(each.problem.name, each.problem)
+                first = announced.setdefault(each.problem.name, each.problem)
+                if first.why == UNCONFIRMED:
+                    announced[first.name] = replace(first, why=each.problem.why)
         if (*announced.values(),) != self._node.check_state.problems:
             self._node.announce_problems((*announced.values(),))
         return min([_POLL_S, *(each.due_at - now for each in sightings.values() if each.due_at > now)])

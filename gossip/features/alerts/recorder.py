@@ -28,7 +28,7 @@ from gossip.core.states import Cause
 from gossip.core.views.check_rules import list_unexcused_checks
 from gossip.core.views.models import MemberReport, MemberView, find_successor
 from gossip.core.wire.health_tags import FailingCheck
-from gossip.core.wire.problem_names import parse_problem_name
+from gossip.core.wire.problem_names import UNCONFIRMED, parse_problem_name
 from gossip.features.alerts.incidents import IncidentTracker
 
 _DAY_S = 86_400.0
@@ -68,7 +68,10 @@ class IncidentRecorder:
                 return self._handle_change(event, now)
             case ev.MemberUnhealthy(member) | ev.MemberHealthy(member):
                 self._handle_health_change(self._node.explain(member), event, now)
-            case ProblemAnnounced(member) | ProblemWithdrawn(member):
+            case ProblemAnnounced(member, problem) | ProblemWithdrawn(member, problem):
+                # A problem is announced anew after a restart, by when its incident may have expired.
+                known = self._failing.get(member, {})
+                self._failing[member] = {name: count for name, count in known.items() if name != problem}
                 report = self._node.explain(member)
                 if report.row is not None and report.row.tombstone_status is None:
                     self._handle_health_change(report, report.row, now)
@@ -219,11 +222,13 @@ def _update_checks(
 def _read_checks(source: _HealthSource, row: MemberView | None) -> _CheckStates:
     """Return the states of a member's checks, among which the problems in its `row` count as failing.
 
-    Starting checks are undecided, as is everything on a drained host.
+    Starting checks and unconfirmed problems are undecided, as is everything on a drained host.
     """
-    problems = {each.name: 1 for each in (row and row.problems) or ()}
+    announced = (row and row.problems) or ()
+    unconfirmed = {each.name for each in announced if each.why == UNCONFIRMED}
+    problems = {each.name: 1 for each in announced if each.name not in unconfirmed}
     if isinstance(source, ev.MemberHealthy):
-        return _CheckStates(problems, ())
+        return _CheckStates(problems, unconfirmed)
     if isinstance(source, MemberView):
         failing = {each.name: 1 for each in list_unexcused_checks(source)}
         starting = {each.name for each in source.starting}
@@ -232,7 +237,7 @@ def _read_checks(source: _HealthSource, row: MemberView | None) -> _CheckStates:
         starting = {*source.starting}
     if source.more_failing:
         failing[member_text.UNNAMED_CHECK] = source.more_failing
-    undecided = None if "" in starting else starting  # "" stands for omitted names
+    undecided = None if "" in starting else starting | unconfirmed  # "" stands for omitted names
     checks = _CheckStates(failing | problems, undecided)
     return checks if source.drained is None else checks.silence()
 

@@ -7,6 +7,7 @@ import pytest
 
 from gossip.core.fallback_events import FallbackListed
 from gossip.core.views import fallback as fallback_views
+from gossip.core.wire.problem_names import UNCONFIRMED
 from gossip.features.alerts import announcer
 from gossip.features.alerts.announcer import ProblemAnnouncer
 from gossip.process.wiring import open_checks, open_problem_announcer
@@ -220,6 +221,29 @@ def test_a_restart_is_no_recovery(site, is_found_again):
     assert site.after(44) == announced == ["log_sink:tcp://log"]
     site.problems = problems * is_found_again
     assert site.after(2) == announced * is_found_again
+
+
+def test_a_restored_problem_is_unconfirmed_until_it_has_lasted_again(site):
+    assert site.after(180) == [EMPTY]
+    (before,) = site.lb.daemon.check_state.problems
+    site.lb.shut_down()
+    site.start_balancer()
+    for seconds, why in ((179, UNCONFIRMED), (1, before.why)):
+        site.after(seconds)
+        (problem,) = site.lb.daemon.member(site.lb.address).problems
+        assert (problem.why, problem.since) == (why, before.since)
+
+
+@pytest.mark.parametrize("fails_again", [True, False])
+def test_a_sink_that_a_reload_has_replaced_gets_time_to_fail_again(site, fails_again):
+    configure(site.lb, "services.shop=")
+    site.problems = problems = [*own_problems.describe_faults("", {"tcp://log": "timeout"}, {})]
+    announced = site.after(600)
+    site.problems = []
+    site.announcer.handle_new_sinks()
+    assert site.after(44) == announced == ["log_sink:tcp://log"]
+    site.problems = problems * fails_again
+    assert site.after(2) == announced * fails_again
 
 
 def test_the_setting_ends_an_announcement_which_changes_no_answer(site):

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from gossip.core.wire.health_tags import FailingCheck
-from gossip.core.wire.problem_names import name_problem
+from gossip.core.wire.problem_names import UNCONFIRMED, name_problem
 from gossip.features.alerts.claims import incident_fingerprint
 from tests.support.alerts.simulated_cluster import AlertingCluster
 
@@ -14,8 +14,8 @@ COLLECTOR = name_problem("log_sink", "the collector")
 UNSAVED = name_problem("unsaved")
 
 
-def announce(site, number, *names, since_s=20):
-    problems = tuple(FailingCheck(name, int(site.instant().wall - since_s), "broken", ()) for name in names)
+def announce(site, number, *names, since_s=20, why="broken"):
+    problems = tuple(FailingCheck(name, int(site.instant().wall - since_s), why, ()) for name in names)
     site.do(number, "set_problems", problems)
 
 
@@ -147,6 +147,52 @@ def test_a_drained_host_causes_no_alert_until_its_drain_ends(monkeypatch):
     site.do(2, "drain", None)
     site.wait(20)
     assert list_subjects(site) == ["m2: gossipd cannot save its state"]
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("lasts", [True, False])
+def test_a_problem_from_before_a_power_on_alerts_only_once_it_is_confirmed(monkeypatch, size, lasts):
+    site = AlertingCluster(monkeypatch, size)
+    announce(site, size, SHOP, since_s=3600, why=UNCONFIRMED)
+    site.wait(170)
+    assert not site.chat()
+    announce(site, size, *[SHOP] * lasts, since_s=3770)
+    site.wait(60)
+    assert list_subjects(site) == [f"m{size}: service shop has no healthy instance"] * lasts
+
+
+@pytest.mark.parametrize("lasts", [True, False])
+@pytest.mark.parametrize("wait_s", [45, 700])
+def test_a_restart_keeps_an_unreported_problem_silent_until_it_is_confirmed(monkeypatch, lasts, wait_s):
+    site = AlertingCluster(monkeypatch, 2)
+    site.do(2, "drain", "work")
+    announce(site, 2, COLLECTOR)
+    site.wait(60)
+    announce(site, 2, COLLECTOR, why=UNCONFIRMED)
+    site.do(2, "drain", None)
+    site.wait(wait_s)
+    assert not site.chat()
+    announce(site, 2, *[COLLECTOR] * lasts)
+    site.wait(60)
+    assert list_subjects(site) == ["m2: the collector is not accepting log events"] * lasts
+
+
+@pytest.mark.parametrize("is_confirmed", [True, False])
+def test_a_reported_problem_gets_one_recovery_alert_after_a_restart(monkeypatch, is_confirmed):
+    site = AlertingCluster(monkeypatch, 3)
+    announce(site, 2, SHOP)
+    site.wait(30)
+    site.stop(2)
+    site.revive(2)
+    announce(site, 2, SHOP, why=UNCONFIRMED)
+    site.wait(180)
+    if is_confirmed:
+        announce(site, 2, SHOP)
+        site.wait(30)
+    assert list_subjects(site) == ["m2: service shop has no healthy instance"]
+    announce(site, 2)
+    site.wait(40)
+    assert list_subjects(site)[1:] == ["m2: service shop no longer lacks a healthy instance"]
 
 
 def test_a_problem_that_a_real_check_displaces_has_not_recovered(monkeypatch):
