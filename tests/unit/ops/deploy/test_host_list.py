@@ -33,6 +33,8 @@ def read(tmp_path, capsys):
         'log.fields={release="1.10"}',
         'checks."a b"={ run = "exec:a b", every_s = 2, affects = ["http"] }',
         'services.shop={ tags = { role = "web" }, fail_open = false }',
+        r"""checks.db={ run = '''exec:grep -q 'state\s*ok' /run/db''', affects = ["db"] }""",
+        r'''hooks.run=["""/bin/sh -c "a b" c"""]''',
         "health.fail_open=false",
         "gossip.interval_s=1.5",
     ],
