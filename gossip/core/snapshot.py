@@ -224,9 +224,14 @@ def _read_state(persisted: PersistedTombstone) -> MemberState:
 
 def _to_persisted_record(record: Record | None) -> Record | None:
     """Return a record with its health reduced to the fields that older releases can decode."""
-    if record is None or record.health_failure is None:
+    if record is None:
+        return None
+    if record.health_failure is not None:
+        health = _PersistedHealth(record.health_failure.since, record.health_failure.why)
+    elif record.problems:  # older releases find these only if a health makes them parse the line again
+        health = _PersistedHealth(record.problems[0].since, "")
+    else:
         return record
-    health = _PersistedHealth(record.health_failure.since, record.health_failure.why)
     return record._replace(health_failure=health)  # type: ignore[arg-type]
 
 

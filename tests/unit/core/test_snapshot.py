@@ -31,6 +31,7 @@ from gossip.core.snapshot import (
 )
 from gossip.core.user_messages import UserMessages
 from gossip.core.wire.entry import Entry
+from gossip.core.wire.health_tags import FailingCheck
 from tests.support.core.harness import (
     ED,
     OWN,
@@ -99,6 +100,20 @@ def test_health_is_stored_in_a_form_that_older_releases_read() -> None:
     world.node = world.new_node(saved=msgspec.json.decode(snapshot, type=Snapshot))
     (_, view) = world.node.views.members(world.now)
     assert [each.name for each in view.failing] == ["web", "db"]
+
+
+def test_a_problem_is_stored_so_that_older_releases_parse_its_record_again():
+    world = NodeHarness()
+    other = NodeHarness(own=A)
+    problems = (FailingCheck("gossipd:unsaved", 9, "full", ()),)
+    other.node.set_problems(problems, other.now)
+    world.connect_and_reply(A, other.node.local_record)
+    snapshot = msgspec.json.encode(world.node.snapshot(world.now))
+    (member,) = json.loads(snapshot)["members"]
+    assert [9, ""] in member["word"]
+    world.node = world.new_node(saved=msgspec.json.decode(snapshot, type=Snapshot))
+    (_, view) = world.node.views.members(world.now)
+    assert (view.problems, view.unhealthy_since) == (problems, None)
 
 
 def test_reserved_tags_stored_by_an_older_release_are_parsed_again() -> None:
