@@ -94,6 +94,8 @@ class ProblemAnnouncer:
         troubles = self._finder.find_troubles()
         now = monotonic()
         sightings = {key: each for key, each in self._sightings.items() if each.counts_until > now}
+        for name in self._finder.list_disproved():
+            sightings.pop((name, None), None)
         for trouble in troubles:
             key = trouble.name, trouble.part
             earlier = self._sightings.get(key)

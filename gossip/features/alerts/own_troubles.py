@@ -84,6 +84,10 @@ class TroubleFinder:
         """Return the current troubles. May yield to other greenlets."""
         return [*self._find_in_services(), *self._find_in_own_problems(), *self._find_expiry()]
 
+    def list_disproved(self) -> list[str]:
+        """Return the problems from before a restart that have certainly ended, if they were announced."""
+        return [name_problem("service_unhealthy", service) for service in self._has_served]
+
     def _find_in_own_problems(self) -> Iterator[Trouble]:
         for problem in self._node.own_problems():
             name = name_problem(problem.kind, problem.subject)

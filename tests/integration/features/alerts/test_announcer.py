@@ -234,6 +234,15 @@ def test_a_restored_problem_is_unconfirmed_until_it_has_lasted_again(site):
         assert (problem.why, problem.since) == (why, before.since)
 
 
+def test_a_healthy_instance_ends_a_restored_problem_at_once(site):
+    assert site.after(180) == [EMPTY]
+    site.lb.shut_down()
+    site.start_balancer()
+    assert site.after(1) == [EMPTY]
+    site.start_web()
+    assert site.after(0) == []
+
+
 @pytest.mark.parametrize("fails_again", [True, False])
 def test_a_sink_that_a_reload_has_replaced_gets_time_to_fail_again(site, fails_again):
     configure(site.lb, "services.shop=")
