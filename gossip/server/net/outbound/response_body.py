@@ -18,7 +18,7 @@ from gossip.server.net.outbound.http_messages import Response
 _FAILURE_STATUS: Final = re.compile(r"error|fail(ed|ure)?|invalid.*|false", re.IGNORECASE)
 _HTTP_ERROR: Final = re.compile(r"[45]\d\d")
 _SUCCESS_MESSAGE: Final = re.compile(r"\b(ok|success\w*|accepted|queued|sent)\W*$|成功", re.IGNORECASE)
-_NO_ERROR: Final = re.compile(r"0|false|no|none|null|no error|ok|success", re.IGNORECASE)
+_NO_ERROR: Final = re.compile(r"0|false|no|none|null|<nil>|no error|ok|success", re.IGNORECASE)
 _REFUSALS: Final = "unauthori[sz]ed|forbidden|(access|permission) denied|not found"
 _ZERO_COUNT: Final = r"\w* ?[:=] ?0($|[,;]? \w+ ?[:=] ?\d)"  # as in "failed=0 stored=5"
 _FAILURE_TEXT: Final = re.compile(
@@ -106,6 +106,8 @@ def _is_error(value: object) -> bool:
     """Return whether a field such as `error` holds an error. Some services send the field on success too."""
     if isinstance(value, dict):  # Go encodes an absent error as an object with empty fields
         return value.get("code", value.get("Code")) not in (0, 200) and any(value.values())
+    if isinstance(value, list):  # a result for each item
+        return any(value)
     return bool(value) and not _NO_ERROR.fullmatch(str(value))
 
 

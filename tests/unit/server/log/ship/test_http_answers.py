@@ -104,6 +104,8 @@ def test_a_bulk_answer_counts_only_its_failed_items():
         Reply(200, b'{"ingested": 3, "failed": 0, "failures": []}'),
         Reply(200, b'{"text": "Success", "code": 0}'),
         Reply(200, b'{"errors": false, "error": null}'),
+        Reply(200, b'{"error": "<nil>"}'),
+        Reply(200, b'{"errors": [null, null]}'),
         Reply(201, b'{"result": "created", "_shards": {"successful": 1, "failed": 1}}'),
         Reply(200, b'{"accepted": 3, "dropped_total": 17}'),
         Reply(200, b"failed=0 stored=3"),
