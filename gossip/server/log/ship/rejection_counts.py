@@ -23,6 +23,7 @@ _ERRORS: Final = re.compile(r"(num)?errors|errorcount")
 _STORED: Final = re.compile(
     rf"(num)?(accepted|indexed|ingested|inserted|ok|stored|succeeded|success|successful|written){_UNIT}"
 )
+_BUSY_STATUS: Final = re.compile(r"429|5\d\d")
 _ENVELOPES: Final = frozenset({"data", "partialsuccess", "result", "status", "summary"})
 
 
@@ -72,7 +73,7 @@ def _read_count(fields: object) -> int:
     if not isinstance(fields, dict) or _is_event(fields):
         return 0
     if fields.get("errors") is True and fields.keys() & {"items", "took"}:
-        return _count_failed_items(fields.get("items")) or 1  # the list may have been cut off
+        return _count_failed_items(fields.get("items"))
     count = _find_largest(fields, _DISCARDED)
     if not count and reports_storage(fields):  # otherwise errors may be about the request, as for a bad token
         return _find_largest(fields, _ERRORS)
@@ -80,11 +81,17 @@ def _read_count(fields: object) -> int:
 
 
 def _count_failed_items(items: object) -> int:
-    """Count the failures in a bulk answer's list, where each looks like `{"index": {"error": …}}`."""
-    if not isinstance(items, list):
+    """Count the failures, such as `{"index": {"error": …}}`, in a bulk answer that reports some.
+
+    Return 0 if the collector was only too busy for all events, so that they are sent again.
+    """
+    if not isinstance(items, list):  # it was cut off
+        return 1
+    values = (value for item in items if isinstance(item, dict) for value in item.values())
+    results = [value for value in values if isinstance(value, dict)]
+    if results and all(_BUSY_STATUS.fullmatch(str(each.get("status"))) for each in results):
         return 0
-    results = (result for item in items if isinstance(item, dict) for result in item.values())
-    return sum(isinstance(result, dict) and bool(result.get("error")) for result in results)
+    return max(1, sum(bool(each.get("error")) for each in results))
 
 
 def _find_largest(fields: Mapping[str, object], names: re.Pattern[str]) -> int:

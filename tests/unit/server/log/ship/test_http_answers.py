@@ -94,6 +94,9 @@ def test_a_bulk_answer_counts_only_its_failed_items():
     assert count_rejected({"errors": True, "items": [stored, failed, stored, failed]}) == 2
     assert count_rejected({"errors": False, "items": [stored, stored]}) == 0
     assert count_rejected({"errors": True, "message": "bad token"}) == 0  # the events wait
+    busy = {"index": {"status": 429, "error": {"type": "x"}}}
+    assert count_rejected({"errors": True, "items": [busy, busy]}) == 0  # likewise
+    assert count_rejected({"errors": True, "items": [busy, stored]}) == 1
 
 
 @pytest.mark.parametrize(
