@@ -11,7 +11,7 @@ from typing import Final, Literal, NamedTuple, cast, get_args
 from gossip.core.text import normalize_text, shorten_middle
 
 PROBLEM_PREFIX: Final = "gossipd:"
-# The reason of a problem from before a restart that has not lasted again yet. It neither alerts nor recovers.
+# The reason of a problem from before a restart that has not lasted again yet. It causes no new alert.
 UNCONFIRMED: Final = "not confirmed yet"
 _NAME_CHARS_MAX: Final = 64  # as for a check
 

@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from gossip.core.text import normalize_text, shorten_middle
 from gossip.core.wire.health_tags import (
     ADVISORY,
@@ -21,9 +23,10 @@ from gossip.core.wire.health_tags import (
     read_advisory_rows,
     read_health_start,
 )
-from gossip.core.wire.problem_names import parse_problem_name
+from gossip.core.wire.problem_names import UNCONFIRMED, parse_problem_name
 
 _REASON_SIZES: Final = (MAX_REASON_CHARS, 60, 40, 20)
+_UNCONFIRMED_MARK: Final = "?"  # stands for that reason, and is never dropped
 _Fits = Callable[[Mapping[str, str]], bool]
 
 
@@ -38,7 +41,7 @@ def add_problem_rows(
         return tags  # older versions would take these rows for the host's only failures
     chosen: list[FailingCheck] = []
     for problem in sorted(problems, key=lambda each: -each.since):
-        if fits(_append_rows(tags, [*chosen, problem], 0)):
+        if _has_room(tags, [*chosen, problem], fits):
             chosen.append(problem)
     if not chosen:
         return tags
@@ -51,7 +54,12 @@ def has_room_for_problem(tags: Mapping[str, str], problem: FailingCheck, fits: _
     bare = {name: value for name, value in tags.items() if name != FAILING_TAG}
     if checks := ";".join(row for row in rows if not parse_problem_name(row.partition(",")[0])):
         bare[FAILING_TAG] = checks
-    return fits(_append_rows(bare, [*parse_problem_rows(tags), problem], 0))
+    return _has_room(bare, [*parse_problem_rows(tags), problem], fits)
+
+
+def _has_room(tags: Mapping[str, str], problems: Sequence[FailingCheck], fits: _Fits) -> bool:
+    """Return whether the problems fit without reasons, also when a restart has made them unconfirmed."""
+    return fits(_append_rows(tags, [replace(each, why=UNCONFIRMED) for each in problems], 0))
 
 
 def _append_rows(tags: Mapping[str, str], problems: Sequence[FailingCheck], size: int) -> dict[str, str]:
@@ -59,7 +67,10 @@ def _append_rows(tags: Mapping[str, str], problems: Sequence[FailingCheck], size
     start = read_health_start(tags)
     rows = [tags[FAILING_TAG]] if FAILING_TAG in tags else []
     for problem in problems:
-        reason = shorten_middle(normalize_text(problem.why), size) if size else ""
+        if problem.why == UNCONFIRMED:
+            reason = _UNCONFIRMED_MARK
+        else:
+            reason = shorten_middle(normalize_text(problem.why), size) if size else ""
         offset = max(0, problem.since - start)
         rows.append(f"{escape_field(problem.name)},{offset},{escape_field(reason)},{ADVISORY}")
     return {**tags, FAILING_TAG: ";".join(rows)}
@@ -68,4 +79,6 @@ def _append_rows(tags: Mapping[str, str], problems: Sequence[FailingCheck], size
 def parse_problem_rows(tags: Mapping[str, str]) -> tuple[FailingCheck, ...]:
     """Return the problems in a record's untrusted tags."""
     by_name = {row.name: row for row in read_advisory_rows(tags) if parse_problem_name(row.name)}
-    return tuple(by_name.values())
+    return tuple(
+        replace(row, why=UNCONFIRMED) if row.why == _UNCONFIRMED_MARK else row for row in by_name.values()
+    )

@@ -343,12 +343,19 @@ class IncidentTracker:
         incident.suspected_at = None
 
     def update_checks(
-        self, member: HostId, now: Instant, failing: Collection[str], undecided: Collection[str] | None
+        self,
+        member: HostId,
+        now: Instant,
+        failing: Collection[str],
+        undecided: Collection[str] | None,
+        unconfirmed: Collection[str] = (),
     ) -> None:
         """Bring the existing incidents of a member's checks up to date. Opens no incident.
 
         The checks in `failing` may cause alerts. Those in `undecided` neither cause alerts nor count as
         passing; None stands for all that are not in `failing`. Every other check passes or was removed.
+        An `unconfirmed` problem is undecided, unless it has had its failure alert. Then it stays active, so
+        that a rolling restart does not split the nodes that share a problem, with a reminder for each.
         """
         for check, incident in self._by_member.get(member, {}).items():
             if not check or "back" in incident.deliveries:
@@ -357,7 +364,10 @@ class IncidentTracker:
                 if incident.left_at is not None:
                     incident.recovered_at = None
                     incident.resume(now.mono)
-            elif undecided is None or check in undecided:
+            elif check in unconfirmed and "lost" in incident.deliveries:
+                incident.recovered_at = None
+                incident.resume(now.mono)
+            elif undecided is None or check in undecided or check in unconfirmed:
                 if incident.recovery_group is not None:
                     incident.recovered_at = None  # it must pass again,
                     incident.is_stable = True  # but that is no flapping

@@ -194,12 +194,13 @@ class _CheckStates(NamedTuple):
 
     failing: Mapping[str, int]
     undecided: Collection[str] | None
+    unconfirmed: Collection[str] = ()
 
     def silence(self) -> _CheckStates:
         """Return these states with the failing checks as undecided, so that they cause no alert."""
         if self.undecided is None or member_text.UNNAMED_CHECK in self.failing:
             return _CheckStates({}, None)
-        return _CheckStates({}, {*self.failing, *self.undecided})
+        return _CheckStates({}, {*self.failing, *self.undecided, *self.unconfirmed})
 
 
 def _update_checks(
@@ -216,19 +217,19 @@ def _update_checks(
             and (record is None or not record.has_room_for(FailingCheck(name, int(now.wall))))
         ]
         undecided = {*undecided, *omitted}
-    incidents.update_checks(host, now, checks.failing, undecided)
+    incidents.update_checks(host, now, checks.failing, undecided, checks.unconfirmed)
 
 
 def _read_checks(source: _HealthSource, row: MemberView | None) -> _CheckStates:
     """Return the states of a member's checks, among which the problems in its `row` count as failing.
 
-    Starting checks and unconfirmed problems are undecided, as is everything on a drained host.
+    Starting checks are undecided, as is everything on a drained host.
     """
     announced = (row and row.problems) or ()
     unconfirmed = {each.name for each in announced if each.why == UNCONFIRMED}
     problems = {each.name: 1 for each in announced if each.name not in unconfirmed}
     if isinstance(source, ev.MemberHealthy):
-        return _CheckStates(problems, unconfirmed)
+        return _CheckStates(problems, (), unconfirmed)
     if isinstance(source, MemberView):
         failing = {each.name: 1 for each in list_unexcused_checks(source)}
         starting = {each.name for each in source.starting}
@@ -237,8 +238,8 @@ def _read_checks(source: _HealthSource, row: MemberView | None) -> _CheckStates:
         starting = {*source.starting}
     if source.more_failing:
         failing[member_text.UNNAMED_CHECK] = source.more_failing
-    undecided = None if "" in starting else starting | unconfirmed  # "" stands for omitted names
-    checks = _CheckStates(failing | problems, undecided)
+    undecided = None if "" in starting else starting  # "" stands for omitted names
+    checks = _CheckStates(failing | problems, undecided, unconfirmed)
     return checks if source.drained is None else checks.silence()
 
 

@@ -195,6 +195,24 @@ def test_a_reported_problem_gets_one_recovery_alert_after_a_restart(monkeypatch,
     assert list_subjects(site)[1:] == ["m2: service shop no longer lacks a healthy instance"]
 
 
+def test_a_rolling_restart_during_a_shared_problem_causes_one_reminder(monkeypatch):
+    site = AlertingCluster(monkeypatch, 5)
+    for number in range(1, 6):
+        announce(site, number, COLLECTOR, since_s=600)
+    site.wait(40)
+    for number in range(1, 6):
+        site.stop(number)
+        site.revive(number)
+        announce(site, number, COLLECTOR, since_s=700, why=UNCONFIRMED)
+        site.wait(20)
+    site.wait(500)
+    for number in range(1, 6):
+        announce(site, number, COLLECTOR, since_s=1200)
+        site.wait(30)
+    site.wait(400)
+    assert [text.startswith("Unresolved") for text in site.chat()] == [False, True]
+
+
 def test_a_problem_that_a_real_check_displaces_has_not_recovered(monkeypatch):
     site = AlertingCluster(monkeypatch, 2)
     site.do(2, "set_tags", {"filler": "x" * 300})

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.core.wire.health_tags import FailingCheck, build_health_failure
-from gossip.core.wire.problem_names import name_problem, parse_problem_name
+from gossip.core.wire.problem_names import UNCONFIRMED, name_problem, parse_problem_name
 from gossip.core.wire.record import parse_record, sign_record
 from tests.support.core.harness import ED, A
 
@@ -46,6 +46,16 @@ def sign(problems, filler=0, health=None):
 
 def empty_service(number, since=NOW):
     return FailingCheck(name_problem("service_unhealthy", f"s{number}"), since, "0 of 3 healthy", ())
+
+
+@pytest.mark.parametrize("filler", range(0, 400, 11))
+def test_a_full_record_keeps_its_problems_and_marks_them_after_a_restart(filler):
+    problems = [empty_service(number) for number in range(12)]
+    before = sign(problems, filler).problems
+    after = sign([FailingCheck(each.name, each.since, UNCONFIRMED, ()) for each in problems], filler).problems
+    assert before and [(each.name, each.why) for each in after] == [
+        (each.name, UNCONFIRMED) for each in before
+    ]
 
 
 @given(
