@@ -26,7 +26,7 @@ from gossip.core.wire.health_tags import (
 from gossip.core.wire.problem_names import UNCONFIRMED, parse_problem_name
 
 _REASON_SIZES: Final = (MAX_REASON_CHARS, 60, 40, 20)
-_UNCONFIRMED_MARK: Final = "?"  # stands for that reason, and is never dropped
+_UNCONFIRMED_MARK: Final = "?"  # stands for that reason if no reasons fit
 _Fits = Callable[[Mapping[str, str]], bool]
 
 
@@ -67,10 +67,10 @@ def _append_rows(tags: Mapping[str, str], problems: Sequence[FailingCheck], size
     start = read_health_start(tags)
     rows = [tags[FAILING_TAG]] if FAILING_TAG in tags else []
     for problem in problems:
-        if problem.why == UNCONFIRMED:
-            reason = _UNCONFIRMED_MARK
+        if size:
+            reason = shorten_middle(normalize_text(problem.why), size)
         else:
-            reason = shorten_middle(normalize_text(problem.why), size) if size else ""
+            reason = _UNCONFIRMED_MARK if problem.why == UNCONFIRMED else ""
         offset = max(0, problem.since - start)
         rows.append(f"{escape_field(problem.name)},{offset},{escape_field(reason)},{ADVISORY}")
     return {**tags, FAILING_TAG: ";".join(rows)}

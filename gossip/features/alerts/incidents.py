@@ -83,6 +83,7 @@ class Incident(Struct, eq=False):
         name: The host's name, or "" if it has none. None if an older version saved the incident.
         is_displaced: Another host has taken the address `member`.
         is_merged: No failure alert has named this problem; `deliveries` began as a copy of another member's.
+        is_unconfirmed: The member has restarted, and has not confirmed this problem since.
     """
 
     # The encoded names are part of the snapshot format.
@@ -107,6 +108,7 @@ class Incident(Struct, eq=False):
     name: str | None = field(default=None, name="name")
     is_displaced: bool = field(default=False, name="is_displaced")
     is_merged: bool = field(default=False, name="is_merged")
+    is_unconfirmed: bool = field(default=False, name="is_unconfirmed")
 
     @property
     def host(self) -> HostId:
@@ -203,6 +205,14 @@ class Incident(Struct, eq=False):
         if self.left_at is not None and self.recovered_at is None and not self.deliveries:
             self.detected_at = now
         self.left_at = None
+
+    def forget_deliveries(self, now: float) -> None:
+        """Count the failure as unreported after all, and as detected now."""
+        self.deliveries = {}
+        self.is_merged = False
+        self.detected_at = now
+        if self.is_unconfirmed:
+            self.suspend(now)
 
     def shift_times(self, by_s: float) -> Incident:
         """Return a copy with `by_s` added to all monotonic times, and with no suspicion.
@@ -360,14 +370,15 @@ class IncidentTracker:
         for check, incident in self._by_member.get(member, {}).items():
             if not check or "back" in incident.deliveries:
                 continue
+            incident.is_unconfirmed = check in unconfirmed
             if check in failing:
                 if incident.left_at is not None:
                     incident.recovered_at = None
                     incident.resume(now.mono)
-            elif check in unconfirmed and "lost" in incident.deliveries:
+            elif incident.is_unconfirmed and "lost" in incident.deliveries:
                 incident.recovered_at = None
                 incident.resume(now.mono)
-            elif undecided is None or check in undecided or check in unconfirmed:
+            elif undecided is None or check in undecided or incident.is_unconfirmed:
                 if incident.recovery_group is not None:
                     incident.recovered_at = None  # it must pass again,
                     incident.is_stable = True  # but that is no flapping
@@ -443,9 +454,7 @@ class IncidentTracker:
             open_alerts = {each.deliveries["lost"].at for each in named}
             for each in active:
                 if each.is_merged and each.deliveries["lost"].at not in open_alerts:
-                    each.is_merged = False
-                    each.deliveries = {}
-                    each.detected_at = now
+                    each.forget_deliveries(now)
             _merge_into_latest([each for each in named if each.is_active(now)], active)
 
     def is_other_failure(self, incident: Incident, sender: Address, sent_at: float) -> bool:
@@ -514,9 +523,7 @@ class IncidentTracker:
         """Reopen incidents whose presumed alert was never confirmed, and delete those that ended long ago."""
         for incident in [*self]:
             if now >= incident.presumption_expires_at:
-                incident.deliveries = {}  # the peers were down too
-                incident.is_merged = False
-                incident.detected_at = now
+                incident.forget_deliveries(now)  # the peers were down too
             if incident.recovery_group is None:
                 ended = (at for at in (incident.recovered_at, incident.left_at) if at is not None)
                 keep_until = min(ended, default=inf) + _RETENTION_S

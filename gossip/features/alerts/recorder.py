@@ -69,7 +69,7 @@ class IncidentRecorder:
             case ev.MemberUnhealthy(member) | ev.MemberHealthy(member):
                 self._handle_health_change(self._node.explain(member), event, now)
             case ProblemAnnounced(member, problem) | ProblemWithdrawn(member, problem):
-                # A problem is announced anew after a restart, by when its incident may have expired.
+                # A problem is announced again after a restart, by when its incident may have expired.
                 known = self._failing.get(member, {})
                 self._failing[member] = {name: count for name, count in known.items() if name != problem}
                 report = self._node.explain(member)

@@ -297,7 +297,8 @@ class AlertScheduler:
     def _next_reminder(self, now: float, view: SenderView) -> PendingAlert | None:
         """Return a reminder, if one is due and it is this node's turn. The first claim may be false."""
         active = [each for each in self.incidents if {*each.deliveries} == {"lost"} and each.is_active(now)]
-        reported = [(each.deliveries["lost"], each) for each in active]
+        confirmed = {each.check for each in active if not each.is_unconfirmed}  # by any member
+        reported = [(each.deliveries["lost"], each) for each in active if each.check in confirmed]
         if not reported:
             return None
         first = min(sent for sent, _ in reported)

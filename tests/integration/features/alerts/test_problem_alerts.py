@@ -213,6 +213,38 @@ def test_a_rolling_restart_during_a_shared_problem_causes_one_reminder(monkeypat
     assert [text.startswith("Unresolved") for text in site.chat()] == [False, True]
 
 
+def test_a_problem_that_a_restart_has_repaired_gets_no_reminder(monkeypatch):
+    site = AlertingCluster(monkeypatch, 3)
+    announce(site, 1, COLLECTOR)
+    site.wait(290)
+    site.stop(1)
+    site.revive(1)
+    announce(site, 1, COLLECTOR, why=UNCONFIRMED)
+    site.wait(45)
+    announce(site, 1)
+    site.wait(60)
+    assert list_subjects(site) == [
+        "m1: the collector is not accepting log events",
+        "m1: the collector no longer refuses log events",
+    ]
+
+
+@pytest.mark.parametrize("lasts", [True, False])
+def test_a_merged_problem_gets_its_own_alert_only_once_it_is_confirmed(monkeypatch, lasts):
+    site = AlertingCluster(monkeypatch, 3)
+    for number in (1, 2):
+        announce(site, number, COLLECTOR, since_s=600)
+        site.wait(40)
+    site.stop(2)
+    site.revive(2)
+    announce(site, 2, COLLECTOR, since_s=640, why=UNCONFIRMED)
+    announce(site, 1)
+    site.wait(200)
+    announce(site, 2, *[COLLECTOR] * lasts, since_s=840)
+    site.wait(60)
+    assert list_subjects(site)[2:] == ["m2: the collector is not accepting log events"] * lasts
+
+
 def test_a_problem_that_a_real_check_displaces_has_not_recovered(monkeypatch):
     site = AlertingCluster(monkeypatch, 2)
     site.do(2, "set_tags", {"filler": "x" * 300})
