@@ -1,6 +1,6 @@
 """What programs around gossipd rely on, as one finds it from outside: in help, answers and signatures.
 
-`released/promises.json` records what version 0.14.0 (commit d4577183) offers, which includes everything that
+`released/promises.json` records what version 0.15.0 (commit 9e268b56) offers, which includes everything that
 the earlier releases did. To record a release, copy this file into a checkout of that release and run
 `python -m tests.compat.promises > promises.json` there. Never record it from unreleased code.
 

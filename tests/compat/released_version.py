@@ -141,6 +141,13 @@ class Version0140(Released):
     program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
+class Version0150(Released):
+    """A node of version 0.15.0."""
+
+    commit = "9e268b56"
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
+
+
 ALL_RELEASED = (
     Released,
     LaterReleased,
@@ -154,6 +161,7 @@ ALL_RELEASED = (
     Version0120,
     Version0130,
     Version0140,
+    Version0150,
 )
 PREVIOUS = ALL_RELEASED[-1]
 # The appendix of PROTOCOL.md has rules for "X and earlier", which any older release exercises too. Only
