@@ -286,13 +286,17 @@ def _queue_trace_lines(client: ControlClient, queue: Queue[Sequence[str]]) -> No
 def _print_result(outcome: dict[str, Any]) -> None:
     """Print an `outcome` message: to standard output if it succeeded or has data, else to standard error.
 
-    For a terminal, the rows of long-departed members are folded.
+    For a terminal, the rows of long-departed members are folded, and long cells of tables are broken.
     """
-    is_result = outcome["ok"] or "data" in outcome["kinds"].values()
-    lines = outcome["lines"]
-    if sys.stdout is not None and sys.stdout.isatty():
+    has_data = "data" in outcome["kinds"].values()
+    stream = sys.stdout if outcome["ok"] or has_data else sys.stderr
+    lines: Sequence[str] = [*map(printable, outcome["lines"])]
+    if sys.stdout is not None and sys.stdout.isatty() and not has_data:
+        from gossip.common.util.long_cells import fit_to_terminal
+
         lines = fold_departed(lines, [outcome["kinds"].get(str(number), "") for number in range(len(lines))])
-    print_lines_to(sys.stdout if is_result else sys.stderr, map(printable, lines))
+        lines = fit_to_terminal(lines, stream)
+    print_lines_to(stream, lines)
 
 
 def _print_lines(lines: Iterable[str]) -> None:

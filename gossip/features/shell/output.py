@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
+from gossip.common.util.long_cells import break_long_cells
 from gossip.common.util.tables import display_width
+from gossip.common.util.wrapping import INDENT, break_line, index_at_column, wrap_words
 from gossip.server.commands.as_text import DATA, HEADER, StyledLine, line_kind
 
 # Only ANSI colours, which follow the user's theme, and only the two that are legible on white and black.
@@ -35,9 +37,6 @@ def has_colours(environment: Mapping[str, str]) -> bool:
     return has_some and not environment.get("NO_COLOR")
 
 
-_COLUMN_GAP = re.compile(r" {2,}(?=\S)")
-_CONTINUATION_MIN = 24  # columns that the continuation of a line needs
-_INDENT = 2
 _TOOLBAR_SEPARATOR = " | "
 _ELLIPSIS = "..."
 _ABBREVIATED_MIN = 7  # columns that an abbreviated part keeps, as for `drained`
@@ -46,32 +45,23 @@ _LAST_COLUMN_MIN = 12  # columns that the last column of a table needs
 _SHELL_COMMAND = re.compile(r"gossipd(?:\.py)? (?:call|attach|--)")
 
 
-def wrap_line(line: str, columns: int) -> str:
-    """Wrap a line between words to `columns`, indenting continuations under a table column if possible.
+def fit_tables(lines: Sequence[str], columns: int) -> Sequence[str]:
+    """Fit the tables in a command's output to `columns`. The lines still need `wrap_line`."""
+    if DATA in map(line_kind, lines):
+        return lines
+    broken = [
+        StyledLine(part, line_kind(line))
+        for line, parts in zip(lines, break_long_cells(lines, columns), strict=True)
+        for part in parts
+    ]
+    return wrap_tags(narrow_table(broken, columns), columns)
 
-    An overlong word is not broken. Data lines and lines with a `gossipd` command stay whole, because users
-    copy them.
-    """
-    if display_width(line) <= columns or line_kind(line) == DATA or _SHELL_COMMAND.search(line):
+
+def wrap_line(line: str, columns: int) -> str:
+    """Apply `wrap_words`, except to data and to a line with a `gossipd` command, which users copy."""
+    if line_kind(line) == DATA or _SHELL_COMMAND.search(line):
         return line
-    margin = len(line) - len(line.lstrip(" "))
-    gaps = list(_COLUMN_GAP.finditer(line, margin))
-    starts = [display_width(line[: gap.end()]) for gap in gaps]
-    roomy = [start for start in starts if start <= columns - _CONTINUATION_MIN]
-    if roomy:
-        indent = roomy[-1]
-    elif margin > columns - _CONTINUATION_MIN:
-        indent = _INDENT
-    elif gaps:  # the continuation must not look like a row's first cell
-        indent = margin + _INDENT
-    else:
-        indent = max(margin, _INDENT)
-    if len(gaps) == 1 and not roomy:  # a term, and a description that has no room beside it
-        term = _break_line(line[: gaps[0].start()], columns, indent)
-        rows = [*term, *_break_line(line[gaps[0].end() :], max(1, columns - indent), 0)]
-    else:
-        rows = _break_line(line, columns, indent)
-    return ("\n" + " " * indent).join(rows)
+    return wrap_words(line, columns)
 
 
 def wrap_tags(lines: Sequence[str], columns: int) -> Sequence[str]:
@@ -85,35 +75,16 @@ def wrap_tags(lines: Sequence[str], columns: int) -> Sequence[str]:
         return lines
     wrapped: list[str] = []
     for line in lines:
-        start = _index_at_column(line, heading.start())
+        start = index_at_column(line, heading.start())
         widest = max(map(display_width, line[start:].split()), default=0)
         if not widest or line[start - 2 : start] != "  ":
             wrapped.append(line)
             continue
-        indent = heading.start() if heading.start() + widest <= columns else _INDENT
-        first, *rest = _break_line(line, columns, indent)
-        parts = [first.rstrip(), *(" " * indent + part.strip() for part in rest if part.strip())]
-        wrapped += [StyledLine(part, line_kind(line)) for part in parts]
+        indent = heading.start() if heading.start() + widest <= columns else INDENT
+        first, *rest = break_line(line, columns, indent)
+        parts = [first.rstrip(), *(" " * indent + part.strip() for part in rest)]
+        wrapped += [StyledLine(part, line_kind(line)) for part in parts if part.strip()]
     return wrapped
-
-
-def _break_line(line: str, columns: int, indent: int) -> list[str]:
-    """Split a line between words into parts that fit `columns` once all but the first are indented."""
-    rows: list[str] = []
-    room = columns
-    first = _index_at_column(line, indent)
-    while display_width(line) > room:
-        end = _index_at_column(line, room)
-        cut = line.rfind(" ", first, end + 1)
-        if cut < 0:  # a word wider than the terminal
-            cut = line.find(" ", end)
-        if cut < 0:
-            break
-        rows.append(line[:cut])
-        line = line[cut + 1 :]
-        room = max(1, columns - indent)
-        first = 1
-    return [*rows, line]
 
 
 def narrow_table(lines: Sequence[str], columns: int) -> Sequence[str]:
@@ -121,6 +92,8 @@ def narrow_table(lines: Sequence[str], columns: int) -> Sequence[str]:
 
     Only a table in which every row has a name is narrowed. Other lines are returned unchanged.
     """
+    if all(display_width(line) <= columns for line in lines):
+        return lines
     is_named = (
         bool(lines) and lines[0].startswith("name ") and not any(line.startswith("- ") for line in lines)
     )
@@ -133,17 +106,10 @@ def narrow_table(lines: Sequence[str], columns: int) -> Sequence[str]:
 
 def _remove_cell(line: str, start: int, end: int) -> str:
     """Remove the terminal columns `start` to `end` from a table row. Return any other line unchanged."""
-    first = _index_at_column(line, start)
-    last = _index_at_column(line, end)
+    first = index_at_column(line, start)
+    last = index_at_column(line, end)
     is_row = line[first - 2 : first] == line[last - 2 : last] == "  "
     return StyledLine(line[:first] + line[last:], line_kind(line)) if is_row else line
-
-
-def _index_at_column(line: str, room: int) -> int:
-    """Return the index at which a line reaches the terminal column `room`, allowing for wide characters."""
-    if line.isascii():
-        return room
-    return next(end for end in range(min(room, len(line)), -1, -1) if display_width(line[:end]) <= room)
 
 
 def shorten_toolbar(text: str, columns: int) -> str:
@@ -165,7 +131,7 @@ def fit_parts(parts: Sequence[str], expendable: Sequence[str], columns: int, sep
         if spare := [part for part in expendable if part in remaining]:
             remaining.remove(spare[0])
         elif room >= _ABBREVIATED_MIN:
-            remaining[remaining.index(longest)] = longest[: _index_at_column(longest, room)] + _ELLIPSIS
+            remaining[remaining.index(longest)] = longest[: index_at_column(longest, room)] + _ELLIPSIS
         else:
             del remaining[0]
     return separator.join(remaining)

@@ -497,7 +497,7 @@ class Prompt:
         lines = result.lines
         if not parsed.operator:
             folded = fold_departed(lines, [*map(as_text.line_kind, lines)])
-            lines = tuple(output.wrap_tags(output.narrow_table(folded, size.columns), size.columns))
+            lines = tuple(output.fit_tables(folded, size.columns))
             wrapped = [output.wrap_line(line, size.columns) for line in lines]
             is_long = "\n".join(wrapped).count("\n") + 1 >= size.rows
             may_page = not (toolkit.is_dumb_terminal() or toolkit.has_typeahead(self._session.input))

@@ -16,6 +16,7 @@ from msgspec import Struct
 from gossip.common.presentation.health_words import STATE_WORDS, find_health_words, is_short_for_name
 from gossip.common.presentation.phrases import format_duration, format_tombstone_counts
 from gossip.common.usage.selector import SelectorError
+from gossip.common.util.long_cells import ORDINARY_CELL_MAX
 from gossip.core.text import escape_invisible, format_count, isolate_rtl, printable
 from gossip.core.views.models import ConvergenceView, MemberView
 from gossip.features.shell.output import fit_parts
@@ -327,10 +328,7 @@ def _column_widths(rows: Sequence[MemberView], width: int, view: WatchState) -> 
     room -= address - columns["address"]
     columns["address"] = address
     if has_tags and room > 0:
-        healths = (
-            _width(_escape(_health_text(row, is_long=False))) for row in rows[view.top :][: view.height]
-        )
-        columns["health"] += min(room, max(0, max(healths, default=0) - columns["health"]))
+        columns["health"] = _widen_health(rows[view.top :][: view.height], columns["health"], room)
     room += _TAGS_PREFERRED_WIDTH if has_tags else 0
     if has_tags and room < _TAGS_MIN_WIDTH:  # the health takes the place of the tags
         room += columns.pop("health") + 2 - _HEALTH_MIN
@@ -338,6 +336,18 @@ def _column_widths(rows: Sequence[MemberView], width: int, view: WatchState) -> 
         if room < 0:
             room += columns.pop(name) + 2
     return columns
+
+
+def _widen_health(visible: Sequence[MemberView], width: int, room: int) -> int:
+    """Return the width of the health column, which has `width` and may take up to `room` from the tags.
+
+    A long reason gets only the room that no visible row needs for its tags.
+    """
+    healths = [_width(_escape(_health_text(row, is_long=False))) for row in visible]
+    tags_width = max((_width(as_text.format_tags(row.tags)) for row in visible), default=0)
+    unused = room + _TAGS_PREFERRED_WIDTH - tags_width
+    limit = min(width + room, max(ORDINARY_CELL_MAX, width + unused))
+    return max(width, min(limit, max(healths, default=0)))
 
 
 def _render_row(row: MemberView, view: WatchState, widths: Mapping[str, int], width: int) -> ScreenLine:

@@ -14,6 +14,7 @@ import fcntl
 import os
 import resource
 import signal
+import sys
 import termios
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -31,6 +32,7 @@ from gossip.common.presentation.member_text import join_with_and
 from gossip.common.presentation.outage_text import list_names
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.usage.selector import Selector, SelectorError
+from gossip.common.util.long_cells import fit_to_terminal
 from gossip.common.util.terminal import print_error, print_note
 from gossip.common.util.typos import find_filter_typo
 from gossip.core.text import printable
@@ -249,7 +251,8 @@ class _RollingDeploy:
             return
         drained = [update.member for update in self._updates.values()]
         self._control.warn_about_uninformed(self._control.view, *drained)
-        print_or_discard(roll_report.format_plan(batches, as_json=self._args.json))
+        plan = roll_report.format_plan(batches, as_json=self._args.json)
+        print_or_discard(fit_to_terminal(plan, sys.stdout))
         self.has_succeeded = True
 
     def _plan_batches(self, members: Mapping[str, TemplateMember]) -> list[list[HostUpdate]]:
@@ -311,7 +314,7 @@ class _RollingDeploy:
         if not self.has_succeeded:
             summary.append(roll_report.format_stop(updates, now))
         if not self._args.json:
-            print_or_discard([*summary, *left_out])
+            print_or_discard([*fit_to_terminal(summary, sys.stdout), *left_out])
             return
         for update in updates:
             self._print_json(update)

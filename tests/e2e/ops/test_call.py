@@ -34,6 +34,7 @@ from tests.support.polling import wait_until
 from tests.support.processes import (
     DEADLINE_S,
     GOSSIPD,
+    LONG_TIMEOUTS,
     RUNTIME,
     HeadlessNode,
     Node,
@@ -54,8 +55,8 @@ def terminal(tmp_path: Path) -> Iterator[Callable[..., Terminal]]:
     """Open terminals that close with the test."""
     opened: list[Terminal] = []
 
-    def open_one(*args: str) -> Terminal:
-        opened.append(Terminal(tmp_path, [*GOSSIPD, *args]))
+    def open_one(*args: str, **size: int) -> Terminal:
+        opened.append(Terminal(tmp_path, [*GOSSIPD, *args], **size))
         return opened[-1]
 
     yield open_one
@@ -281,6 +282,27 @@ def test_ctrl_c_ends_the_wait_for_an_answer(spawn: Spawn, silent: Peer, tmp_path
 
 def _progress_pattern(target: str) -> str:
     return re.escape(f"waiting for {target} to respond; press Ctrl-C to stop waiting")
+
+
+def test_a_failing_check_leaves_the_members_table_readable(spawn, terminal, tmp_path):
+    reason = "DISK CRITICAL - free space: /var 412 MiB (3% inode=81%)"
+    (tmp_path / "disk").write_text(f"echo '{reason}'; exit 2")
+    quick = settings(checks__disk="exec:sh disk", health__every_s=1, health__startup_s=1)
+    healthy = _ready(
+        spawn(HeadlessNode, free_ports(1)[0], "--name", "lb-1", "--tag", "role=lb", *LONG_TIMEOUTS)
+    )
+    spawn(HeadlessNode, free_ports(1)[0], "--name", "db-1", "--join", healthy.address, *quick, *LONG_TIMEOUTS)
+    members = ["members", "--socket", healthy.address]
+    wait_until(lambda: "disk fails" in launch.run([*GOSSIPD, *members]).stdout, "the failure")
+    assert len(launch.run([*GOSSIPD, *members]).stdout.splitlines()) == 3
+
+    shell = terminal("attach", healthy.address, columns=80)
+    shell.wait(lambda: shell.prompt() == "")
+    shell.type("members\r")
+    for screen in (shell, terminal(*members, columns=80)):
+        screen.wait_line(f"lb-1  {healthy.address}  0      healthy  role=lb")
+        screen.wait_line("name  address          state  health   tags")
+        assert reason in " ".join(" ".join(screen.lines()).split())
 
 
 def test_slow_command_prints_a_progress_note_at_a_terminal(

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.core.views.models import MemberView
-from gossip.features.shell.output import narrow_table, shorten_toolbar, wrap_line, wrap_tags
+from gossip.features.shell.output import fit_tables, narrow_table, shorten_toolbar, wrap_line, wrap_tags
 from gossip.server.commands import as_json, as_text
 from gossip.server.commands.as_text import format_member_table
 
@@ -103,3 +103,21 @@ def test_tags_continue_under_their_heading_or_at_the_margin(name_length):
     assert {len(line) - len(line.lstrip()) for line in rest} == {header.index("tags") if has_room else 2}
     assert " ".join([first, *rest]).split() == row.split()
     assert max(map(len, [first, *rest])) <= 80
+
+
+@pytest.mark.parametrize("columns", [40, 60, 80, 100])
+@pytest.mark.parametrize("length", range(5, 80, 3))
+def test_a_long_reason_leaves_the_other_rows_as_they_were(columns, length):
+    header = ("name", "address", "state", "health", "tags")
+    healthy = ("lb-1", "10.0.0.1:5001", "0", "healthy", "role=lb")
+    failing = ("db-1", "10.0.0.2:5001", "0", f"disk fails, since 15:04{' x' * length}", "role=db")
+    table = as_text.format_table(header, [failing, healthy], [as_text.SUSPECT])
+    first, *middle, last = fit_tables(table, columns)
+    if len(table[1]) <= columns:
+        assert [first, *middle, last] == table
+    else:
+        assert [first, last] == fit_tables(as_text.format_table(header, [healthy]), columns)
+    assert {*map(as_text.line_kind, middle)} == {as_text.SUSPECT}
+    wrapped = "\n".join(wrap_line(line, columns) for line in middle)
+    assert max(map(len, wrapped.splitlines())) <= columns
+    assert wrapped.split()[-1] == "role=db" and wrapped.count(" x") == length

@@ -131,6 +131,15 @@ def test_health_column_grows_into_the_available_space() -> None:
     assert "  drained: ~  role=web" in _text(WatchState(), shown, 60)[3]
 
 
+@pytest.mark.parametrize("width", [120, 140, 200])
+def test_a_long_reason_does_not_cut_the_tags_of_other_rows(width) -> None:
+    tags = {"role": "web", "version": "1.4.2", "zone": "eu-west-1"}
+    failing = _row("10.0.0.1:7000", unhealthy_reason="disk fails: " + "no room " * 20, unhealthy_since=1)
+    lines = _text(WatchState(), _overview(failing, _row("10.0.0.2:7000", tags=tags)), width)
+    assert "  disk fails: no room" in lines[3]
+    assert lines[5].rstrip().endswith("  role=web version=1.4.2 zone=eu-west-1")
+
+
 def test_names_of_any_script_keep_the_columns_in_their_places() -> None:
     named = [
         _row(f"10.0.0.{number}:7000", name=name) for number, name in enumerate(("東京-1", "München", "web"))
