@@ -161,8 +161,10 @@ class SettingType(Struct, frozen=True):
         Raises TypeError or ValueError, whose message states the expected form.
         """
         self.check_length(value)
+        if self.key.startswith(TAGS_PREFIX):
+            _reject_dotted_name(self.key.removeprefix(TAGS_PREFIX), value)
         if self.key.startswith(CHECKS_PREFIX) and isinstance(value, Mapping):
-            return _parse_keys(value, CHECK_KEYS, RUN_EXPECTED)
+            return _parse_check(self.key.removeprefix(CHECKS_PREFIX), value)
         if self.key.startswith(SERVICES_PREFIX):
             return _parse_service(self.key.removeprefix(SERVICES_PREFIX), value)
         if self.base is str:
@@ -241,6 +243,7 @@ class SettingType(Struct, frozen=True):
         item_type = SettingType(self.key, str, rule=TextRule(coerced_types=_SCALAR_TYPES))
         for name, item in value.items():
             try:
+                _reject_dotted_name(name, item)
                 self.rule.check(name)
                 table[self.rule.normalize_name(name)] = str(item_type.parse(item))
             except (TypeError, ValueError) as error:
@@ -286,6 +289,35 @@ def check_field_name(name: str) -> None:
         raise ValueError("expected a letter, followed by at most 63 letters, digits, '.', '_' and '-'")
     if name in _RESERVED_FIELDS:
         raise ValueError("this name is reserved; choose another")
+
+
+def _describe_dotted_name(name: str, value: object, keys: Container[str] = ()) -> str:
+    """Advise quotes if `value` looks like the rest of a dotted name, and otherwise return "".
+
+    TOML reads `app.version = 1` as the table `app = { version = 1 }`. A table with one of `keys` is a value.
+    """
+    parts = [name]
+    while isinstance(value, Mapping) and value and not any(key in keys for key in value):
+        part, value = next(iter(value.items()))
+        parts.append(str(part))
+    if len(parts) == 1:
+        return ""
+    return f"a name with a dot needs quotes, as in {format_value('.'.join(parts))}"
+
+
+def _reject_dotted_name(name: str, value: object) -> None:
+    if advice := _describe_dotted_name(name, value):
+        raise TypeError(advice)
+
+
+def _parse_check(name: str, table: Mapping[str, object]) -> dict[str, object]:
+    """Validate the table of [checks.NAME]. Raises ValueError."""
+    try:
+        return _parse_keys(table, CHECK_KEYS, RUN_EXPECTED)
+    except ValueError as error:
+        if advice := _describe_dotted_name(name, table, CHECK_KEYS):
+            raise ValueError(f"{error}; {advice}") from None
+        raise
 
 
 def _parse_service(name: str, value: object) -> object:
