@@ -23,14 +23,7 @@ from tests.support.processes import ROOT
 
 # By step and reason: the lines that only the release has (-), and those that only today's code has (+).
 # Each must occur, so empty this table when a release is frozen.
-INTENDED = {
-    "stop_hosts": {
-        "a host without checks records that it is in service, in case its first check is mistyped": [
-            "+ files: new: db-1/data/127.0.0.1_<db-1>.boot 644",
-            "+ files: new: lb-1/data/127.0.0.1_<lb-1>.boot 644",
-        ]
-    }
-}
+INTENDED = {}
 
 
 def rehearse(site):
