@@ -8,9 +8,9 @@ RUN ["python", "-I", "/clone/gossip/common/util/manifest.py", "/project"]
 FROM python:3.11-slim
 
 WORKDIR /opt/gossipd
-COPY requirements.txt ./
+COPY requirements/node.txt ./requirements/
 COPY requirements/dns.txt ./requirements/
-RUN ["pip", "install", "--no-cache-dir", "--disable-pip-version-check", "-r", "requirements.txt", "-r", "requirements/dns.txt"]
+RUN ["pip", "install", "--no-cache-dir", "--disable-pip-version-check", "-r", "requirements/node.txt", "-r", "requirements/dns.txt"]
 COPY --from=project /project ./
 RUN ["python", "-m", "compileall", "-q", "gossip"]
 # A fixed UID, so that volume ownership is predictable on the host.

@@ -58,38 +58,37 @@ run: $(VENV)/.installed-extras
 lesson: $(VENV)/.installed
 	@$(BIN)/python gossipd.py lesson $(ARGS)
 
-# A test's directory decides which target runs it. Test paths in ARGS replace these directories.
-# Tests that mostly wait come first, so that the run does not end with idle cores.
-FAST_TESTS := tests/smoke tests/integration tests/project tests/unit
+# A test's directory decides which target runs it. Test paths in ARGS replace these directories. `make test` is a bare
+# `pytest`, which takes its directories from pyproject.toml, and its processes from tests/support/plugins/parallel.py.
 SLOW_TESTS := tests/e2e tests/compat tests/slow
 unless_named = $(if $(findstring tests/,$(ARGS)),,$(1))
-# Use six processes, because many tests mostly wait. A module's tests stay together, as they may share a cluster.
-PARALLEL := --no-header -n 6 --dist loadfile --no-loadscope-reorder
+names_slow_tests = $(filter-out tests/smoke% tests/integration% tests/project% tests/unit%,$(foreach word,$(ARGS),$(if $(findstring tests/,$(word)),$(word))))
 
 # Compile first, regardless of the environment: otherwise each of the hundreds of nodes that the tests start could
 # compile its modules again.
+COMPILE := $(BIN)/python -m compileall -q -j 0 -x test_ gossip tools tests
 bytecode: $(VENV)/.installed-dev
-	@$(BIN)/python -m compileall -q -j 0 -x test_ gossip tools tests
+	@$(COMPILE)
 
-test: bytecode
+test: $(VENV)/.installed-$(if $(names_slow_tests),dev,test)
+	@$(COMPILE)
 	@echo "testing: about five minutes on two cores ..."
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest $(PARALLEL) $(call unless_named,$(FAST_TESTS)) $(ARGS)
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header $(ARGS)
 
 test-slow: bytecode
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest $(PARALLEL) $(call unless_named,$(SLOW_TESTS)) $(ARGS)
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header $(call unless_named,$(SLOW_TESTS)) $(ARGS)
 
 # Report even if tests fail: measuring slows the code down, which tests of speed and memory notice.
 coverage: bytecode
 	@rm -rf .coverage
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/coverage run -m pytest $(PARALLEL) \
-		$(call unless_named,$(SLOW_TESTS) $(FAST_TESTS)) $(ARGS); status=$$?; \
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/coverage run -m pytest --no-header $(call unless_named,tests) $(ARGS); status=$$?; \
 		$(BIN)/coverage combine -q && $(BIN)/coverage report && $(BIN)/coverage html && exit $$status
 
 # The core's tests always run, and load no gevent because the shared fixtures are left out. tools/select_tests.py
 # selects the tests of the files that changed, and names the files for which it found none.
 SINCE ?= main
 test-quick: $(VENV)/.installed-dev
-	PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest -q -n 2 --confcutdir=tests/unit/core tests/unit/core $(ARGS)
+	PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest -q -n 2 --dist load --confcutdir=tests/unit/core tests/unit/core $(ARGS)
 	@selected=$$($(BIN)/python -m tools.select_tests $(SINCE)) && if [ -n "$$selected" ]; then \
 		echo "testing" $$selected; \
 		PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest -q -n 2 --dist loadfile $$selected $(ARGS); fi
@@ -126,7 +125,7 @@ mutate: $(VENV)/.installed-mutate
 soak: $(VENV)/.installed
 	@$(BIN)/python -m tools.soak.runner $(ARGS)
 
-bench: $(VENV)/.installed $(RACE)/.installed
+bench: $(VENV)/.installed-locust $(RACE)/.installed
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m tools.bench $(ARGS)
 
 docs: $(VENV)/.installed
@@ -154,9 +153,8 @@ hosts: $(VENV)/.installed-dev $(RACE)/.installed
 outages: $(VENV)/.installed-dev
 	@$(BIN)/python -m tests.support.alerts.outage_table $(ARGS)
 
-# Run serially: some of these programs cannot run twice on a host.
 outside: $(VENV)/.installed-dev
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -v -rs --durations=10 $(call unless_named,tests/outside) $(ARGS)
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -v --durations=10 $(call unless_named,tests/outside) $(ARGS)
 
 hosts-install: $(VENV)/.installed-dev
 	@$(BIN)/python -m tests.support.deploy.install_scenario $(ARGS)
@@ -179,9 +177,9 @@ else
 endif
 	@$(PYTHON) -m venv $(if $(VENV_FAULT),--clear) $(VENV) || { echo "could not create a virtual environment; on Debian: apt-get install python3-venv"; rm -rf $(VENV); exit 1; }
 
-$(VENV)/.installed: requirements.txt | $(BIN)/python
+$(VENV)/.installed: requirements/node.txt | $(BIN)/python
 	@echo "installing into $(VENV) ..."
-	@$(BIN)/$(PIP) -r requirements.txt
+	@$(BIN)/$(PIP) -r requirements/node.txt
 	@touch $@
 
 $(VENV)/.installed-extras: requirements/dns.txt requirements/templates.txt $(VENV)/.installed
@@ -194,9 +192,19 @@ $(VENV)/.installed-gossipd: pyproject.toml $(VENV)/.installed-extras
 	@$(BIN)/$(PIP) --no-deps --editable .
 	@touch $@
 
+$(VENV)/.installed-test: requirements.txt $(VENV)/.installed
+	@echo "installing test dependencies, first run only ..."
+	@$(BIN)/$(PIP) -r requirements.txt
+	@touch $@
+
+$(VENV)/.installed-locust: requirements/locust.txt $(VENV)/.installed
+	@echo "installing Locust ..."
+	@$(BIN)/$(PIP) -r requirements/locust.txt
+	@touch $@
+
 # Most of these modules are never imported, so --no-compile saves a third of the installation time.
-$(VENV)/.installed-dev: requirements/dev.txt $(VENV)/.installed-extras | $(BIN)/python
-	@echo "installing test dependencies: a minute or two, first run only ..."
+$(VENV)/.installed-dev: requirements/dev.txt $(VENV)/.installed-test
+	@echo "installing development dependencies: a minute or two, first run only ..."
 	@$(BIN)/$(PIP) --no-compile -r requirements/dev.txt
 	@touch $@
 
@@ -216,7 +224,7 @@ $(RACE)/.installed: requirements/race.txt | $(BIN)/python
 	@touch $@
 
 # Install for Debian's Python, regardless of PYTHON. This environment has no pip, so use the one in .venv.
-$(DEB)/.installed: requirements.txt requirements/dns.txt requirements/templates.txt | $(BIN)/python
+$(DEB)/.installed: requirements/node.txt requirements/dns.txt requirements/templates.txt | $(BIN)/python
 	@$(DEB_PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "the package needs a Debian with Python 3.11 or later")'
 	@$(DEB_PYTHON) -m venv --clear --without-pip $(DEB)
 	@$(BIN)/python -m pip --python $(DEB)/bin/python install --quiet --disable-pip-version-check --no-compile $(patsubst %,-r %,$(filter %.txt,$^))

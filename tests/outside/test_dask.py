@@ -11,12 +11,14 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.lab.sim.test_workers import simulate
+from tests.support.plugins.missing_packages import require_module
 from tests.support.processes import HOST, ROOT, free_ports
 
 
 @pytest.fixture
 def scheduler(tmp_path: Path) -> Iterator[str]:
     """Run a Dask cluster of one worker; give the address of its scheduler."""
+    require_module("distributed")
     address = f"{HOST}:{free_ports(1)[0]}"
     where = ("--host", HOST, "--port", address.partition(":")[2], "--no-dashboard")
     commands = [("scheduler", *where), ("worker", address, "--no-nanny", "--nthreads", "2", "--no-dashboard")]

@@ -97,7 +97,7 @@ class Docker:
         base = self.home / "base"
         base.mkdir()
         (base / "Dockerfile").write_text(BASE)
-        needed = "-r requirements.txt -r requirements/dns.txt"
+        needed = "-r requirements/node.txt -r requirements/dns.txt"
         wheels = f"pip download -q --python-version 3.11 --only-binary=:all: -d {base}/wheels {needed}"
         self.do(f"python -m {wheels}")
         self.do(f"docker build -q -t python:3.11-slim {base}")

@@ -56,7 +56,6 @@ def package() -> Path:
     sources = [
         *list_installed_files().values(),
         *(ROOT / "deb").iterdir(),
-        *ROOT.glob("requirements*.txt"),
         *ROOT.glob("requirements/*.txt"),
     ]
     changed = max(path.stat().st_mtime for path in sources if path.is_file())
@@ -299,7 +298,7 @@ def copy_by_hand(machine: ContainerHost, source: Path) -> None:
 @pytest.mark.parametrize("way", ["over ssh", "package", "in place"])
 def test_an_upgrade_removes_the_secrets_that_0_11_0_copied(site, machine, package, tmp_path, way):
     old = shutil.copytree(unpack(Version0110.commit), tmp_path / "old")
-    shutil.copy(ROOT / "requirements.txt", old)
+    shutil.copy(ROOT / "requirements" / "node.txt", old / "requirements.txt")
     plant_secrets(old)
     site.run_as_operator(f"{sys.executable} {old}/gossipd.py install root@{machine.ip}")
     machine.run("gossipd call state 7")

@@ -21,7 +21,7 @@ def service(name: str, key: str) -> Any:
 
 def test_what_the_image_installs_is_pinned() -> None:
     files = re.findall(r"^COPY (requirements\S*) ", DOCKERFILE.read_text(), re.MULTILINE)
-    assert files == ["requirements.txt", "requirements/dns.txt"]
+    assert files == ["requirements/node.txt", "requirements/dns.txt"]
     for file in files:
         lines = (ROOT / file).read_text().splitlines()
         wanted = [line.partition(";")[0] for line in lines if line and not line.startswith(("#", "-r "))]

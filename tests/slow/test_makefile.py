@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.processes import ROOT
 
-INSTALLS = "pip install -r requirements.txt"
+INSTALLS = "pip install -r requirements/node.txt"
 
 
 def make(clone, *arguments, **variables):
@@ -87,3 +87,25 @@ def test_a_misspelt_python_fails_and_leaves_the_environment(clone):
 def test_the_demo_gets_the_packages_for_dns(clone):
     (clone / ".venv/.installed-extras").unlink()
     assert "-r requirements/dns.txt" in make(clone, "--dry-run", "run").stdout
+
+
+@pytest.mark.parametrize(
+    ("arguments", "is_for_development"),
+    [
+        (["test"], False),
+        (["test", "ARGS=-k tags tests/unit/core tests/smoke"], False),
+        (["test", "ARGS=tests/unit tests/e2e/features/web"], True),
+        (["test-slow"], True),
+        (["lint"], True),
+    ],
+)
+def test_only_the_slower_tests_and_the_tools_get_the_development_packages(
+    clone, arguments, is_for_development
+):
+    planned = make(clone, "--dry-run", *arguments).stdout
+    assert "-r requirements.txt" in planned
+    assert ("-r requirements/dev.txt" in planned) == is_for_development
+
+
+def test_a_node_gets_no_test_package(clone):
+    assert "requirements.txt" not in make(clone, "--dry-run", "--always-make", "install", "run", "deb").stdout

@@ -18,10 +18,11 @@ from packaging.utils import canonicalize_name
 from gossip.common.util.program import read_bundled_file
 from gossip.version import full_version
 from hatch_build import for_pypi
+from tests.support.plugins.missing_packages import require_module
 from tests.support.processes import HOST, ROOT, free_ports
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-NOT_EXTRAS = {"dev", "fuzz", "mutate", "race"}  # for those who change gossipd
+NOT_EXTRAS = {"node", "dev", "fuzz", "mutate", "race"}
 
 
 def pins(path: Path) -> dict[str, str]:
@@ -35,7 +36,7 @@ def test_the_pinned_versions_are_ones_that_the_package_takes() -> None:
     extras = PROJECT["optional-dependencies"]
     files = {path.stem: path for path in ROOT.glob("requirements/*.txt")}
     assert set(files) - NOT_EXTRAS <= set(extras)
-    wanted = {ROOT / "requirements.txt": PROJECT["dependencies"]}
+    wanted = {files["node"]: PROJECT["dependencies"]}
     wanted |= {files[name]: extras[name] for name in extras if name in files}
     for path, texts in wanted.items():
         pinned = pins(path)
@@ -95,6 +96,7 @@ def test_a_build_that_fails_leaves_the_debian_package_before_it(
 
 
 def test_type_checkers_find_misspelt_names(tmp_path: Path) -> None:
+    require_module("mypy")
     program = tmp_path / "program.py"
     program.write_text("from gossip import Cluster, Clustr\n")
     mypy = (sys.executable, "-m", "mypy", "--follow-imports=skip", f"--cache-dir={tmp_path}")

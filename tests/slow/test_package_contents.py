@@ -13,6 +13,7 @@ import pytest
 
 from tests.support import launch
 from tests.support.deploy.used_clone import TOKEN, WARNING, copy_project, find_secrets, plant_secrets
+from tests.support.plugins.missing_packages import require_module
 from tests.support.processes import GOSSIPD, ROOT, HeadlessNode, environment, free_ports
 
 ARCHIVE = """
@@ -25,6 +26,8 @@ FINGERPRINT = "from gossip.ops.deploy.program_files import program_fingerprint; 
 
 
 def python(directory, *arguments):
+    if "hatchling" in arguments:
+        require_module("hatchling")
     done = launch.run([sys.executable, *arguments], cwd=directory, env=environment(directory))
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
@@ -103,6 +106,8 @@ def test_each_way_names_the_modules_that_it_leaves_out(clone, tmp_path, way):
         "install": ["gossipd.py", *install_command(tmp_path), "--dry-run"],
         "ssh": ["gossipd.py", "install", "root@127.0.0.1"],
     }[way]
+    if "hatchling" in arguments:
+        require_module("hatchling")
     without_ssh = environment(clone) | {"PATH": str(tmp_path)}  # the warning precedes any connection
     done = launch.run([sys.executable, *arguments], cwd=clone, env=without_ssh)
     assert re.findall(r"(\S+) is left out", done.stdout + done.stderr) == ["gossip/site_settings.py"]

@@ -123,7 +123,7 @@ def gossipd_system(mode: str = "plaintext", options: Sequence[str] = ()) -> Syst
         return node_command(address, control=control, options=options, shell=True)
 
     source = (path for path in (GOSSIPD_SCRIPT.parent / "gossip").rglob("*") if path.suffix != ".pyc")
-    pins = (GOSSIPD_SCRIPT.parent / "requirements.txt").read_text("utf-8")
+    pins = (GOSSIPD_SCRIPT.parent / "requirements" / "node.txt").read_text("utf-8")
     packages = set(re.findall(r"^([\w.-]+)==", pins, re.MULTILINE))
     size = sum(path.stat().st_size for path in source if path.is_file())
     size += _package_bytes(sys.executable, packages)

@@ -189,7 +189,7 @@ def missing_module_hint(module: str) -> str:
     for extra, packages in EXTRAS.items():
         if package in packages.split():
             return install_extra_command(extra)
-    listed = _requirements_argument("requirements.txt")
+    listed = _requirements_argument("requirements/node.txt")
     return f"run `make install`, or `{_install_command(listed)}`" if listed else _install_command(package)
 
 

@@ -31,6 +31,8 @@ VERSION_FILE: Final = "gossipd.version"  # marks a directory as a copy, and hold
 _SOURCE_DIR: Final = ROOT / "gossip"
 _EXTRAS: Final = ("dns", "templates")  # included if installed here
 _REQUIREMENT_NAME: Final = re.compile(r"[\w.-]+")
+# Matches a requirement that only an extra needs, or only a Python before 3.11.
+_UNNEEDED: Final = re.compile(r"""extra ==|python_(full_)?version *< *['"]3\.(\d|10|11)['"]$""")
 _SKIPPED_DIRS: Final = {"__pycache__", "tests"}
 # These are specific to this host. RECORD stays, so that a copy can tell its own files from added ones.
 _SKIPPED_FILES: Final = {"INSTALLER", "REQUESTED", "direct_url.json"}
@@ -76,11 +78,14 @@ def _dependencies() -> dict[str, Distribution]:
     if (ROOT / VERSION_FILE).is_file():
         return {each.name: each for each in distributions(path=[str(ROOT)])}
     found: dict[str, Distribution] = {}
-    listed = ROOT / "requirements.txt"
+    listed = ROOT / "requirements" / "node.txt"
     if SHIPPED_DIR.parent != _SOURCE_DIR and listed.is_file():
         needed = [line for line in listed.read_text("utf-8").splitlines() if _REQUIREMENT_NAME.match(line)]
     else:
-        needed = distribution("gossipd").requires or []
+        try:
+            needed = distribution("gossipd").requires or []
+        except PackageNotFoundError:
+            raise DeployError(f"{listed} is missing; copy it from gossipd's source") from None
     waiting = [*_requirement_names(needed), *(EXTRAS[extra] for extra in _EXTRAS)]
     while waiting:
         name = waiting.pop().lower().replace("_", "-")
@@ -94,8 +99,8 @@ def _dependencies() -> dict[str, Distribution]:
 
 
 def _requirement_names(requirements: Iterable[str]) -> list[str]:
-    """Return the names of required packages, without those that only an extra needs."""
-    found = (_REQUIREMENT_NAME.match(each) for each in requirements if "extra ==" not in each)
+    """Return the names of required packages, without those that only an extra or an old Python needs."""
+    found = (_REQUIREMENT_NAME.match(each) for each in requirements if not _UNNEEDED.search(each))
     return [each[0] for each in found if each]
 
 

@@ -50,6 +50,7 @@ from tests.support.library import (
     patient_joins,
     run_async_in_thread,
 )
+from tests.support.plugins.missing_packages import require_module
 from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, HOST, ROOT, RUNTIME, free_ports
 
@@ -505,6 +506,8 @@ asyncio.run(main())
 def test_sigterm_makes_the_node_leave_and_then_ends_the_program(
     tolerant: Cluster, tmp_path: Path, text: str, nodes: int
 ) -> None:
+    if text is SERVED:
+        require_module("uvicorn")
     program = Program(tmp_path, text, tolerant.address, name := f"stopped-{nodes}")
     try:
         events = tolerant.events()

@@ -20,6 +20,7 @@ import gossip.aio
 from gossip import Cluster, MemberLeft, MemberUpdated, NodeGone
 from gossip.testing import World
 from tests.support.library import next_event_about, patient_joins, run_async_in_thread
+from tests.support.plugins.missing_packages import require_module
 from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, ROOT, free_ports
 
@@ -124,6 +125,8 @@ def test_cache_entries_live_on_their_owner_and_move_with_ownership() -> None:
 
 
 def test_caches_find_each_other(tmp_path: Path) -> None:
+    require_module("fastapi")
+    require_module("uvicorn")
     first, second = (f"127.{os.getpid() % 250}.{os.getpid() // 250 % 250}.{number}" for number in (1, 2))
     http_port, *gossip_ports = free_ports(9)  # the user's own node may listen on 5001 of every interface
     source, program = (EXAMPLES / "cache.py").read_text(), str(tmp_path / "cache.py")
@@ -195,6 +198,7 @@ def test_workers_publish_their_current_task(monkeypatch: pytest.MonkeyPatch) -> 
 def test_celery_workers_join_and_leave(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    require_module("celery")
     (tmp_path / "data_in").mkdir()
     (tmp_path / "data_out").symlink_to("data_in")  # the worker reads what the sender writes
     monkeypatch.chdir(tmp_path)

@@ -15,8 +15,11 @@ import pytest
 
 from gossip.common.config.secret_file import format_secrets, generate_secret
 from tests.e2e.lab.load.test_load import TABLE, TableServer, certificate_options
+from tests.support.plugins.missing_packages import require_module
 from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, ROOT, HeadlessNode, free_ports
+
+require_module("locust")
 
 # Runs Locust with short reporting intervals, so that its files are up to date.
 QUICK = """

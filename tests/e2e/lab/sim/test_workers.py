@@ -18,6 +18,7 @@ from gossip.lab.sim.results import RunResult
 from gossip.lab.sim.scenario import Scenario
 from gossip.lab.sim.simulation import run_scenario
 from tests.support import launch
+from tests.support.plugins.missing_packages import require_module
 from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD
 
@@ -66,6 +67,7 @@ def test_runs_after_a_violation_are_not_reported(
 
 
 def test_an_unreachable_dask_cluster_is_a_one_line_error() -> None:
+    require_module("distributed")
     command = [*GOSSIPD, *ARGV, "--dask", "nonsense"]
     ran = launch.run(command)
     assert ran.returncode == 2

@@ -26,6 +26,7 @@ from gossip.lab.sim.results import RunSummary, format_summary
 from gossip.lab.sim.scenario import Fault, Scenario, Stop, TargetedFault
 from gossip.lab.sim.simulation import run_scenario
 from tests.support.log.line_schema import schema_violation
+from tests.support.plugins.missing_packages import require_module
 
 ROOT = Path(__file__).resolve().parents[4]
 SMALL, SHORT = 12, 8.0
@@ -209,6 +210,7 @@ def test_a_chart_is_the_same_for_the_same_run(tmp_path: Path) -> None:
 
 
 def test_vary_runs_each_value_separately(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    require_module("matplotlib")
     chart = tmp_path / "chart.svg"
     argv = ["--nodes=9", "--rounds=9", "--vary", "streams.dialled=0,3", "--json", "--plot", str(chart)]
     assert main(argv) == 0
