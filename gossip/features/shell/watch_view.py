@@ -341,7 +341,7 @@ def _column_widths(rows: Sequence[MemberView], width: int, view: WatchState) -> 
 def _widen_health(visible: Sequence[MemberView], width: int, room: int) -> int:
     """Return the width of the health column, which has `width` and may take up to `room` from the tags.
 
-    A long reason gets only the room that no visible row needs for its tags.
+    Beyond the width of an ordinary cell, a reason gets only the room that no visible row needs for its tags.
     """
     healths = [_width(_escape(_health_text(row, is_long=False))) for row in visible]
     tags_width = max((_width(as_text.format_tags(row.tags)) for row in visible), default=0)

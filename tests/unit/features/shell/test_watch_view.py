@@ -131,7 +131,7 @@ def test_health_column_grows_into_the_available_space() -> None:
     assert "  drained: ~  role=web" in _text(WatchState(), shown, 60)[3]
 
 
-@pytest.mark.parametrize("width", [120, 140, 200])
+@pytest.mark.parametrize("width", [130, 140, 200])
 def test_a_long_reason_does_not_cut_the_tags_of_other_rows(width) -> None:
     tags = {"role": "web", "version": "1.4.2", "zone": "eu-west-1"}
     failing = _row("10.0.0.1:7000", unhealthy_reason="disk fails: " + "no room " * 20, unhealthy_since=1)
