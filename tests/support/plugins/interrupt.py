@@ -37,10 +37,30 @@ def _kill_marked_processes(mark):
         killed |= found
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_load_initial_conftests():
+    """Exit without a traceback if Ctrl-C comes while the fixtures are imported."""
+    try:
+        return (yield)
+    except KeyboardInterrupt:
+        raise SystemExit(pytest.ExitCode.INTERRUPTED) from None
+
+
 def pytest_configure(config):
     if not hasattr(config, "workerinput"):
         os.environ[_VARIABLE] = uuid4().hex
         config.stash[_MARK] = f"{_VARIABLE}={os.environ[_VARIABLE]}".encode()
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtestloop(session):
+    """After Ctrl-C, let a second one kill what the run is waiting for, instead of interrupting the summary."""
+    try:
+        return (yield)
+    except KeyboardInterrupt:
+        mark = session.config.stash.get(_MARK, None)
+        signal.signal(signal.SIGINT, lambda *_: mark and _kill_marked_processes(mark))
+        raise
 
 
 @pytest.hookimpl(wrapper=True, trylast=True)
@@ -49,7 +69,7 @@ def pytest_sessionfinish(session, exitstatus):
     if exitstatus != pytest.ExitCode.INTERRUPTED:
         return (yield)
     session.config.stash[_IS_INTERRUPTED] = True
-    with suppress(BaseException):  # includes a second Ctrl-C, which ends the wait for the workers
+    with suppress(BaseException):  # pytest's own failures are not Exceptions
         return (yield)
     return []
 
