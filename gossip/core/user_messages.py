@@ -66,7 +66,7 @@ _LINE = re.compile(
 )
 _REJECTIONS: Final = {
     "not_allowed": "this node's IP is not in its gossip.allow",
-    "blacklisted": "it has blocked or banned this node",
+    "blacklisted": "it has blocked or blacklisted this node",
     "forged_address": "this node connects from another IP than it advertises",
     "not_in_certificate": "this node's certificate does not list its advertised IP",
     "not_for_this_node": "it advertises another address",

@@ -180,7 +180,7 @@ def _finds_a_liar_and_blocks_it(user: TerminalUser, peer: Node, liar: Node) -> N
     screen.wait_line(rf"..:..:.. {bad} has a false entry for this node, state \d; refuted")
     user.run(
         f"explain {bad}",
-        rf"{bad} is distrusted\.",
+        rf"{bad} is misbehaving\.",
         r"  .* sent false information",
     )
     user.wait_for_event("own_entry_refuted", peer=bad)

@@ -91,6 +91,7 @@ BY_STATE = {
     "missing": "lost",
     "left": "late",
     "absent": "late",
+    "blacklisted": "evil",
     "banned": "evil",
     "misbehaving": "evil",
     "blocked": "shut",

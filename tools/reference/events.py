@@ -55,7 +55,7 @@ a table.
 | joined | [`member_added`](#member_added) |
 | is dead | [`member_blacklisted`](#member_blacklisted) with `"status":"dead"` |
 | left gracefully | [`member_blacklisted`](#member_blacklisted) with `"status":"left"` |
-| was banned | [`member_blacklisted`](#member_blacklisted) with `"status":"misbehaving"` |
+| misbehaved | [`member_blacklisted`](#member_blacklisted) with `"status":"misbehaving"` |
 | rejoined | [`member_forgiven`](#member_forgiven) |
 | is flapping | [`member_unsteady`](#member_unsteady) |
 | became unhealthy, or healthy again | [`member_ill`](#member_ill), [`member_well`](#member_well) |

@@ -24,13 +24,14 @@ STATES: Final = {
     "suspect": "not responding to probes",
     "unreachable": "only other members can reach it",
     "flapping": "keeps dying or pausing",
-    "distrusted": "sent false information",
+    "distrusted": "misbehaving, but still a member",
     "dead": "stopped responding",
     "missing": "dead, and known only from the snapshot",
     "left": "stopped gracefully, or was replaced",
     "absent": "left, and is overdue",
-    "banned": "ignored for sending false information",
-    "misbehaving": "the same as banned",
+    "blacklisted": "excluded for misbehaving",
+    "banned": "the same as blacklisted",
+    "misbehaving": "the same as blacklisted",
     "blocked": "blocked by an operator",
 }
 STATE_WORDS: Final = frozenset({*STATES, "ok", "unsteady"})  # with the former words for two states
@@ -42,6 +43,7 @@ def find_health_words(view: MemberView) -> Set[str]:
     if view.tombstone_status is not None:
         applies = {
             view.status: True,
+            "blacklisted": view.status == "misbehaving",
             "banned": view.status == "misbehaving",
             "missing": view.unconfirmed,
             "absent": bool(view.absent),

@@ -74,7 +74,8 @@ LABELS_BY_SEVERITY: Final = tuple(Label)
 _LABEL_WORDS: Final = {  # the other labels are shown as their values
     Label.UNRESPONSIVE: "dead",
     Label.PARTITIONED: "dead",
-    Label.BANNED: "banned",
+    Label.BANNED: "blacklisted",
+    Label.DISTRUSTED: "misbehaving",
     Label.UNHEALTHY: "unhealthy",
     Label.FLAPPING: "flapping",
     Label.UNREACHABLE: "unreachable",
@@ -83,6 +84,8 @@ _LABEL_WORDS: Final = {  # the other labels are shown as their values
     Label.ADVISORY: "healthy",
     Label.HEALTHY: "healthy",
 }
+# The released keys that differ from those words. The other labels have their word as their key.
+_LABEL_KEYS: Final = {Label.BANNED: "banned", Label.DISTRUSTED: "distrusted"}
 # The symbol, a colour and a shape, that the web UI draws for each label. The others get "other".
 _MARKS: Final = {
     **dict.fromkeys(_DOWN_LABELS, "dead"),
@@ -111,7 +114,7 @@ _MEANINGS: Final = {
 }
 _UNREACHABLE = "Other members can reach it, but this node cannot: check for a firewall or a broken link."
 _CONTRADICTS = "It claims a name or tags that its certificate forbids, so the host may be compromised."
-_BANNED = "It sent false information and is ignored: another program or an attacker may have its address."
+_BANNED = "It is misbehaving: it sent false information. Another program or an attacker may have its address."
 _DISTRUSTED = (
     "It sent false information: it is malicious or has a wrong clock. Its reports on others are ignored."
 )
@@ -123,7 +126,7 @@ _FLAPPING = "It keeps dying or pausing: check for a crash loop, a faulty link or
 _HISTORY_TEMPLATES: Final = {
     "started": "started",
     "joined": "joined",
-    "misbehaving": "{was} banned for sending false information",
+    "misbehaving": "{was} blacklisted for misbehaving",
     "left": "left",
     "back": "{is} back after {lasted}",
     "steady": "stopped flapping after {lasted}",
@@ -152,6 +155,11 @@ def format_label(label: Label) -> str:
     return _LABEL_WORDS.get(label, label.value)
 
 
+def format_label_key(label: Label) -> str:
+    """Return a label as a key of `health` in `status --json`. Scripts read these keys, so they never change."""
+    return _LABEL_KEYS.get(label) or format_label(label)
+
+
 def choose_mark(label: Label) -> str:
     """Return the web UI's symbol for a label: healthy, unhealthy, drained, dead or other."""
     return _MARKS.get(label, "other")
@@ -162,7 +170,7 @@ def describe_tombstone(status: TombstoneStatus, reason: str) -> Condition:
     if status == "misbehaving" and reason == "contradicts_certificate":
         return Condition(Label.BANNED, "its name or tags contradict its certificate", _CONTRADICTS)
     if status == "misbehaving":
-        return Condition(Label.BANNED, "it sent false information", _BANNED)
+        return Condition(Label.BANNED, "misbehaving (sent false information)", _BANNED)
     if status == "blocked":
         return Condition(Label.BLOCKED, "by an operator", "An operator blocked it.")
     why = printable(reason, _REASON_MAX)

@@ -20,7 +20,12 @@ from gossip.core.views.selection import Policy, Query, Service, Tier
 from gossip.core.views.services import Instance, list_instances, select_instances
 from gossip.core.wire.address import Address
 
-_REMOVALS: Final = {"left": "left", "dead": "died", "misbehaving": "been banned", "blocked": "been blocked"}
+_REMOVALS: Final = {
+    "left": "left",
+    "dead": "died",
+    "misbehaving": "been blacklisted",
+    "blocked": "been blocked",
+}
 
 
 class InstanceReport(Struct, frozen=True, omit_defaults=True):

@@ -148,7 +148,7 @@ def _format_member_summary(member: MemberView, wall: float) -> str:
     if identity := format_name_and_tags(member.name or "", member.tags):
         facts.append(identity)
     if member.distrusted_s is not None:
-        facts.append(f"distrusted for {format_duration(member.distrusted_s)}")
+        facts.append(f"reports ignored for {format_duration(member.distrusted_s)}")
     if member.strikes:
         facts.append(format_count(member.strikes, "strike", "strikes"))
     facts.append(

@@ -91,7 +91,7 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
         case events.MemberBlacklisted(reason=events.ADDRESS_TAKEN):
             return f"{_member_label(event.member, event.name)} is dead: another host has its address"
         case events.MemberBlacklisted():
-            what = "banned" if event.reason == "misbehaving" else "dead"
+            what = "blacklisted" if event.reason == "misbehaving" else "dead"
             cause = member_text.format_failure_cause(event.reason)
             why = f"{cause}; next retry in {format_duration(event.retry_in_s)}"
             return f"{_member_label(event.member, event.name)} is {what}: {why}"
@@ -153,7 +153,8 @@ def _misbehaviour_notice(event: events.Event, label_of: Callable[[Address], str]
         case events.StrikeGiven():
             return f"{label_of(event.peer)} misbehaved: {escape_text(event.reason)} (strike {event.strikes})"
         case events.PeerDistrusted():
-            return f"{label_of(event.peer)} is distrusted for {format_duration(event.for_s)}"
+            lasts = format_duration(event.for_s)
+            return f"{label_of(event.peer)} is misbehaving: its reports on others are ignored for {lasts}"
         case _:
             return _local_notice(event)
 

@@ -75,7 +75,7 @@ def _retire(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> Comma
     matching = _select_hosts(known, selector, {*named})
     departed = [view.host_id for view in matching if view.status in ("dead", "left")]
     skipped = format_count(len(matching) - len(departed), "host that is", "hosts that are")
-    notes = [f"skipped {skipped} alive or banned"] if len(matching) > len(departed) else []
+    notes = [f"skipped {skipped} alive, misbehaving or blocked"] if len(matching) > len(departed) else []
     unnamed = [view for view in matching if view.tombstone_status and view.host_id not in named]
     serving = {view.host_id: format_host_name(view, escape_text) for view in _find_serving(node, unnamed)}
     if serving:

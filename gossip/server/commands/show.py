@@ -317,7 +317,7 @@ def _watch(node: NodeApi, args: list[str]) -> CommandResult:
 
 @command(
     "blacklist",
-    "list dead, departed and banned nodes",
+    "list dead, departed and misbehaving nodes",
     options=(
         CommandOption("blocked", "only manually blocked nodes"),
         CommandOption("sort", "smallest, most recent or soonest first", "KEY", tuple(_BLACKLIST_KEYS)),

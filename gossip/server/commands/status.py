@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import msgspec
 
@@ -63,15 +63,14 @@ def format_status(node: NodeApi, state: ClusterState) -> list[str]:
 
 def _format_counts(views: Sequence[MemberView]) -> str:
     """Format the number of hosts in each condition: `3 healthy, 1 drained`."""
-    return ", ".join(f"{number} {health}" for health, number in _count_by_health(views).items())
+    counts = _count_by_health(views, member_text.format_label)
+    return ", ".join(f"{number} {health}" for health, number in counts.items())
 
 
-def _count_by_health(views: Sequence[MemberView]) -> dict[str, int]:
+def _count_by_health(views: Sequence[MemberView], word_of: Callable[[Label], str]) -> dict[str, int]:
     """Count current or former members by the word for their condition, the healthy ones first."""
-    words = Counter(
-        member_text.format_label(member_text.describe_condition(view).label) for view in in_slices(views)
-    )
-    order = map(member_text.format_label, (Label.HEALTHY, *Label))
+    words = Counter(word_of(member_text.describe_condition(view).label) for view in in_slices(views))
+    order = map(word_of, (Label.HEALTHY, *Label))
     return {word: words[word] for word in order if word in words}
 
 
@@ -106,13 +105,16 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
     )
     if state is not None and any(view.starting for view in state.members):
         outages = read_cluster_state(node, state.wall).outages  # as released: with checks that are starting
+    health = None
+    if state is not None:
+        health = _count_by_health([*state.members, *state.tombstones], member_text.format_label_key)
     return {
         **as_json.status_fields(status),
         "name": local_name(node) or None,
         "version": __version__,
         "is_ready": is_ready(node),
         "tls_mode": settings.tls.mode,
-        "health": None if state is None else _count_by_health([*state.members, *state.tombstones]),
+        "health": health,
         "problems": msgspec.to_builtins(problems),
         "setting_warnings": [*find_setting_warnings(settings, is_typed=node.config.is_typed)],
         "is_called": status.is_reachable,

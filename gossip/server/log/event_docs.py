@@ -32,7 +32,7 @@ MODULE_DOCS: Final[Mapping[Module, str]] = {
     "streams": "the long-lived connections that carry updates",
     "membership": "the members and their states",
     "hints": "unverified reports about members, and their verification",
-    "blacklist": "tombstones: members that are dead, have left or are banned",
+    "blacklist": "tombstones: members that are dead, have left or are misbehaving",
     "own": "this node's own record",
     "messages": "user events and queries",
     "listener": "inbound connections",
@@ -120,7 +120,7 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "through` the peer that relayed the member's signed record",
     "state": "the user-defined state, a digit from 0 to 9",
     "status": "`dead`: the member stopped answering; `left`: the member left gracefully; `misbehaving`: the "
-    "member was banned for sending invalid data",
+    "member was blacklisted for sending invalid data",
     "strategy": "the name of the attack, if there is one",
     "strikes": "how many strikes the peer has now",
     "tags": "the member's tags, by name",
@@ -188,7 +188,7 @@ _EVENT_FIELD_DOCS: Final[Mapping[str, str]] = {
     "member_blacklisted.reason": "`misbehaving`, `left`, `address_taken`, or why the pull failed",
     "member_missing.reason": "why the last probe failed",
     "caller_refused.reason": "`bad_hello`: the first line is malformed or names this node as the client; "
-    "`not_allowed`: the client's address is not in `gossip.allow`; `blacklisted`: the client is banned; "
+    "`not_allowed`: the client's address is not in `gossip.allow`; `blacklisted`: the client is misbehaving or blocked; "
     "`forged_address`: the client claims an IP other than its own; "
     "`not_in_certificate`: the client's certificate does not cover that IP; "
     "`bad_signature`; `not_for_this_node`: the request is stale or addressed to another node. For a query, "

@@ -173,7 +173,7 @@ def test_retire_with_a_pattern_removes_several_tombstones_everywhere(start: Star
         node.vanish()
     wait_until(lambda: all(set(node.blacklisted()) == set(gone) for node in nodes), "their deaths")
     lines = run_command(nodes[0].daemon, "retire 127.*").lines
-    assert lines == ("2 of 2 nodes forgot 2 hosts", "skipped 2 hosts that are alive or banned")
+    assert lines == ("2 of 2 nodes forgot 2 hosts", "skipped 2 hosts that are alive, misbehaving or blocked")
     assert not any(node.blacklisted() for node in nodes)
 
 

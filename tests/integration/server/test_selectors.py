@@ -1,6 +1,7 @@
 """The same words select the same hosts in every command."""
 
 import json
+import json
 import re
 from itertools import permutations
 from unittest.mock import patch
@@ -237,6 +238,16 @@ def test_a_literal_tag_stays_literal_while_its_host_is_down():
 def test_a_state_selects_exactly_its_hosts(words, names):
     node = build_node_with_states()
     assert list_names(node, f"members {words}") == watch(words, node) == names
+
+
+def test_status_keeps_the_released_keys_for_misbehaving_hosts():
+    node = build_node_with_states()
+    text = "\n".join(run_command(node, "status").lines)
+    assert "1 misbehaving" in text and "1 blacklisted" in text
+    assert "distrusted" not in text and "banned" not in text
+    health = json.loads(run_command(node, "status --json").lines[0])["health"]
+    assert health["distrusted"] == health["banned"] == 1
+    assert not health.keys() & {"misbehaving", "blacklisted"}
 
 
 def test_every_printed_state_is_tested_completed_and_documented():

@@ -20,7 +20,7 @@ const STATUS = {
   drained: "drained",
   suspect: "suspected (not responding)",
   liar: "lying",
-  misbehaving: "banned for lying",
+  misbehaving: "blacklisted for misbehaving",
   dead: "dead",
   left: "has left",
   unreachable: "unreachable from this node, but reachable by peers",
@@ -351,7 +351,7 @@ function drawLegend() {
   const colours = theme();
   const signs = [["ok", "healthy; the digit is the node’s state"], ["unhealthy", "unhealthy: a health check fails"], ["drained", "drained"],
     ["starting", "starting"], ["suspect", "suspected (not responding)"], ["dead", "dead"], ["left", "left"],
-    ["unreachable", "unreachable, but reachable by peers"], ["liar", "lying"], ["misbehaving", "banned for lying"],
+    ["unreachable", "unreachable, but reachable by peers"], ["liar", "lying"], ["misbehaving", "blacklisted for misbehaving"],
     ["invented", "invented by a liar; does not exist"]];
   $("legend").replaceChildren(
     ...signs.map(([status, meaning]) => {

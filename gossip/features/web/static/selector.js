@@ -1,7 +1,7 @@
 // Which hosts the filter selects. The rules are those of gossip/common/usage/selector.py, but ignore case.
 
 // As in gossip/common/presentation/health_words.py, which decides each host's `health_words`.
-const STATE_WORDS = "ok healthy unhealthy failing unsteady misbehaving starting drained suspect unreachable flapping distrusted dead left absent missing banned blocked".split(" ");
+const STATE_WORDS = "ok healthy unhealthy failing unsteady misbehaving starting drained suspect unreachable flapping distrusted dead left absent missing blacklisted banned blocked".split(" ");
 const HEALTHY_WORDS = ["ok", "healthy"];
 const ABBREVIATION_MIN = 3;
 

@@ -16,7 +16,7 @@ const SENTENCES = {
   member_ill: (name, line) => [line.member, `${name(line.member)} is ${healthOf(line)}`],
   member_well: (name, line) => [line.member, `${name(line.member)} is ${line.undrained ? "no longer drained" : "healthy"}`],
   member_blacklisted(name, line) {
-    const why = { left: "left", misbehaving: "was banned for lying" }[line.reason] ?? "is dead";
+    const why = { left: "left", misbehaving: "was blacklisted for misbehaving" }[line.reason] ?? "is dead";
     return [line.member, `${name(line.member)} ${why}`];
   },
   adversary_set: (name, line) => [

@@ -135,7 +135,7 @@ def test_a_lie_begins_on_the_page_and_is_seen_there(demo: Demo) -> None:
     demo.page.select_option("#attack", "garbage")
     demo.sees("#member-status", re.compile("In state ., lying"))
     demo.sees("#news", re.compile("db-1 sent false data"))
-    demo.sees("#news", re.compile("db-1 was banned for lying"))
+    demo.sees("#news", re.compile("db-1 was blacklisted for misbehaving"))
 
 
 def test_the_page_logs_no_errors_and_contacts_no_other_origin(demo: Demo) -> None:

@@ -190,7 +190,7 @@ def test_a_demo_catches_its_liar(terminal: Open) -> None:
     shell.wait_line(AT + rf"{liar} has joined with state \d")
     for strike in (1, 2, 3):
         shell.wait_line(AT + rf"{liar} misbehaved: rejected_lines \(strike {strike}\)")
-    shell.wait_line(AT + rf"{liar} is banned: misbehaving; next retry in \d+s")
+    shell.wait_line(AT + rf"{liar} is blacklisted: misbehaving; next retry in \d+s")
     shell.type("blacklist\r")
     shell.wait_line(rf"{liar}  misbehaving  \d+s +\d+s +\d+")
     shell.wait_line(_toolbar(own, members=4))

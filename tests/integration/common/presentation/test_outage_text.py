@@ -176,8 +176,8 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
         ),
         (
             [replace(view, status="misbehaving") for view in dead(5, why="misbehaving")],
-            f"m5 has been banned {T}",
-            ["it sent false information"],
+            f"m5 has been blacklisted {T}",
+            ["misbehaving (sent false information)"],
         ),
         (
             [

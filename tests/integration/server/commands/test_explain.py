@@ -86,8 +86,8 @@ def test_provenance_of_a_member(failures: int, contact_s: float | None, end: str
     ("strikes", "distrusted_s", "held"),
     [
         (1, None, "1 strike; "),
-        (0, 65.0, "distrusted for 1m05s; "),
-        (2, 3.0, "distrusted for 3s; 2 strikes; "),
+        (0, 65.0, "reports ignored for 1m05s; "),
+        (2, 3.0, "reports ignored for 3s; 2 strikes; "),
     ],
 )
 def test_strikes_and_distrust_come_first(strikes: int, distrusted_s: float | None, held: str) -> None:
@@ -230,8 +230,8 @@ def test_many_user_events_do_not_hide_the_hosts_condition() -> None:
         ({}, "is healthy."),
         ({"started": int(NOW) - 7200}, "has been healthy for 2 hours."),
         ({"failures": 2}, "is suspect. It is not responding to probes:"),
-        ({"strikes": 1}, "is distrusted. It sent false information:"),
-        ({"contradicts": True}, "is distrusted. It sent false information:"),
+        ({"strikes": 1}, "is misbehaving. It sent false information:"),
+        ({"contradicts": True}, "is misbehaving. It sent false information:"),
         (
             {"unreachable_s": 60.0},
             "has been unreachable for 1 minute. Other members can reach it,",

@@ -247,7 +247,7 @@ CASES = [
     ("partitioned", partition, "error", "note", "unable to reach 2 other hosts", "its network"),
     ("member_dead", Node.lose_peer, "error", "note", "gossipd on b has been dead", "start gossipd"),
     ("member_flapping", lambda node: node.change_peer(flapping_s=9.0), "error", "note", "flapping", "loop"),
-    ("member_banned", lambda node: node.lose_peer("misbehaving"), "error", "note", "banned", "program"),
+    ("member_banned", lambda node: node.lose_peer("misbehaving"), "error", "note", "blacklisted", "program"),
     ("member_unhealthy", lambda node: node.change_peer(failing=HTTP_503), "error", "note", "on b", "repair"),
     (
         "member_unreachable",

@@ -160,7 +160,7 @@ def test_toolbar() -> None:
         ),
         (
             events.MemberBlacklisted(A, "misbehaving", 10),
-            "127.0.0.1:5001 is banned: misbehaving; next retry in 10s",
+            "127.0.0.1:5001 is blacklisted: misbehaving; next retry in 10s",
         ),
         (events.MemberBlacklisted(A, "left", 10), "127.0.0.1:5001 has left"),
         (events.QueryReceived(A, "gossipd:retire", str(B)), "127.0.0.1:5001 is retiring [::1]:5002"),
@@ -269,7 +269,10 @@ def test_toolbar() -> None:
         (events.HookFinished("x", "member-join", A, 1.0, None), None),
         (events.SuspicionReceived(A, B), None),
         (events.ClientRefused("10.0.0.2", "bad_hello"), None),
-        (events.PeerDistrusted(B, 600), "[::1]:5002 is distrusted for 10m00s"),
+        (
+            events.PeerDistrusted(B, 600),
+            "[::1]:5002 is misbehaving: its reports on others are ignored for 10m00s",
+        ),
         (events.OwnStateSet(1, 2, 3), None),
         (events.MemberSuspected(A, 1), None),
         (events.MemberBlocked(A), None),

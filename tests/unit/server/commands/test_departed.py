@@ -82,7 +82,7 @@ def test_retire_selects_by_pattern_and_tag_in_few_queries(node: FakeNodeApi, sel
 def test_retire_skips_live_and_banned_hosts(node: FakeNodeApi) -> None:
     node.others = [MemberView(str(PEER), 0, 1, name="app-1")]
     node.blocked = [former(0, "app-2", "blocked"), former(1, "app-3")]
-    skipped = "skipped 2 hosts that are alive or banned"
+    skipped = "skipped 2 hosts that are alive, misbehaving or blocked"
     assert run_command(node, "retire app-*").lines == ("1 of 1 node forgot 1 host", skipped)
     assert [text for _, text, *_ in node.sent] == [str(nth_address(1))]
     assert run_command(node, "retire db-*").lines == ("no dead or departed host matches db-*",)
