@@ -156,7 +156,7 @@ def format_label(label: Label) -> str:
 
 
 def format_label_key(label: Label) -> str:
-    """Return a label as a key of `health` in `status --json`. Scripts read these keys, so they never change."""
+    """Return a label as a key of `health` in `status --json`. Unlike the words, the keys are released."""
     return _LABEL_KEYS.get(label) or format_label(label)
 
 

@@ -51,4 +51,6 @@ def format_clock_skew(ahead_s: float, subject: str = "this host's clock") -> str
 
 def format_tombstone_counts(counts: Mapping[TombstoneStatus, int]) -> str:
     """Format the number of tombstones per status, omitting zeros: `2 dead, 1 left`."""
-    return ", ".join(f"{counts[status]} {status}" for status in TOMBSTONE_STATUSES if counts.get(status))
+    words = {"misbehaving": "blacklisted"}  # `status` counts current members as misbehaving
+    present = [status for status in TOMBSTONE_STATUSES if counts.get(status)]
+    return ", ".join(f"{counts[status]} {words.get(status, status)}" for status in present)

@@ -188,7 +188,8 @@ _EVENT_FIELD_DOCS: Final[Mapping[str, str]] = {
     "member_blacklisted.reason": "`misbehaving`, `left`, `address_taken`, or why the pull failed",
     "member_missing.reason": "why the last probe failed",
     "caller_refused.reason": "`bad_hello`: the first line is malformed or names this node as the client; "
-    "`not_allowed`: the client's address is not in `gossip.allow`; `blacklisted`: the client is misbehaving or blocked; "
+    "`not_allowed`: the client's address is not in `gossip.allow`; "
+    "`blacklisted`: the client is misbehaving or blocked; "
     "`forged_address`: the client claims an IP other than its own; "
     "`not_in_certificate`: the client's certificate does not cover that IP; "
     "`bad_signature`; `not_for_this_node`: the request is stale or addressed to another node. For a query, "

@@ -1,7 +1,6 @@
 """The same words select the same hosts in every command."""
 
 import json
-import json
 import re
 from itertools import permutations
 from unittest.mock import patch
@@ -15,6 +14,7 @@ from msgspec.structs import replace
 from gossip import Refused
 from gossip.common.presentation.health_words import HEALTHY_WORDS, STATE_WORDS, STATES, find_health_words
 from gossip.common.presentation.member_text import Label, format_label
+from gossip.common.presentation.phrases import format_tombstone_counts
 from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.record import matches_tags
@@ -248,6 +248,10 @@ def test_status_keeps_the_released_keys_for_misbehaving_hosts():
     health = json.loads(run_command(node, "status --json").lines[0])["health"]
     assert health["distrusted"] == health["banned"] == 1
     assert not health.keys() & {"misbehaving", "blacklisted"}
+
+
+def test_the_status_line_counts_a_blacklisted_host_as_status_does():
+    assert format_tombstone_counts({"dead": 2, "misbehaving": 1}) == "2 dead, 1 blacklisted"
 
 
 def test_every_printed_state_is_tested_completed_and_documented():
