@@ -40,12 +40,20 @@ def describe_health_typos(node: NodeApi, words: Sequence[str]) -> Iterator[str]:
     if unknown:
         unknown -= _find_known_checks(node)
     for word in sorted(unknown):
-        problem = f"--health {escape_input(word)} is no state or known check"
+        problem = f"--health {escape_input(word)} is no health word or known check"
         similar = find_similar(word.lower(), STATES, _TYPO_SIMILARITY)
         if _LIST_PATTERN_OR_OPTION.search(word):
             yield f"{problem}; give one exact word for each option, as in --health dead --health left"
         elif similar and similar not in HEALTHY_WORDS:  # checks are often named `health` or `healthz`
             yield f"{problem}; {did_you_mean(similar)}"
+
+
+def suggest_health_option(value: str) -> str:
+    """Return the advice for a health word that was given to `--state`, or "" for any other value."""
+    word = value.lower()
+    if word not in STATE_WORDS:
+        return ""
+    return f"to select by health, use members --health {word}"
 
 
 def complete_health(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:

@@ -69,7 +69,8 @@ class CommandOption(Struct, frozen=True):
 
     The handler receives it as the keyword argument `name`: True, a string or, if `repeatable`, a tuple. The
     value must be one of `choices`. Without `choices`, any non-empty value is accepted and `completer`
-    suggests values. An option that `names_one_member` lifts its command's `needs_all_members`.
+    suggests values. An option that `names_one_member` lifts its command's `needs_all_members`. `advise`
+    receives a refused value, and returns what to type instead, or "".
     """
 
     name: str
@@ -79,6 +80,7 @@ class CommandOption(Struct, frozen=True):
     repeatable: bool = False
     completer: ArgumentCompleter | None = None
     names_one_member: bool = False
+    advise: Callable[[str], str] | None = None
 
     @property
     def usage(self) -> str:
@@ -506,7 +508,10 @@ def _check_option_value(option: CommandOption, value: str) -> str:
     if not is_valid:
         got = as_text.escape_input(value) if value else "nothing"
         choices = f", one of {', '.join(option.choices)}" if option.choices else ""
-        raise UsageError(f"expected {option.usage}{choices}; got {got}")
+        problem = f"expected {option.usage}{choices}; got {got}"
+        if option.advise is not None and (advice := option.advise(value)):
+            problem += f"; {advice}"
+        raise UsageError(problem)
     return value
 
 

@@ -62,7 +62,8 @@ def describe_empty_list(searched: int, words: Sequence[str]) -> str:
         return f"{note}; write alternatives as separate words, as in role=web role=db"
     others = [word for word in words if word.isalpha() and word not in STATE_WORDS]
     if others:
-        return f"{note}, taking {printable(' and '.join(others), 160)} for a name or check, not for a state"
+        unknown = printable(" and ".join(others), 160)
+        return f"{note}, taking {unknown} for a name or check, not for a health word"
     return note
 
 

@@ -19,7 +19,12 @@ from gossip.core.views.models import MemberView, filter_former_members
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_json, as_text, completion, explain
 from gossip.server.commands.arguments import resolve_host, resolve_node
-from gossip.server.commands.health_option import complete_health, describe_health_typos, filter_by_health
+from gossip.server.commands.health_option import (
+    complete_health,
+    describe_health_typos,
+    filter_by_health,
+    suggest_health_option,
+)
 from gossip.server.commands.registry import (
     ANY,
     ONE,
@@ -34,7 +39,12 @@ from gossip.server.problems.cluster_state import read_alerting_state
 
 _HISTORY_LINES = 20  # fits on most screens
 _STATE = CommandOption(
-    "state", "only nodes in this state; repeatable", "DIGIT", tuple("0123456789"), repeatable=True
+    "state",
+    "only nodes in this state; repeatable",
+    "DIGIT",
+    tuple("0123456789"),
+    repeatable=True,
+    advise=suggest_health_option,
 )
 _REVERSE = CommandOption("reverse", "reverse the order")
 
@@ -102,7 +112,7 @@ def _table(node: NodeApi, args: list[str], *, state: Sequence[str] = (), json: b
         ),
         CommandOption(
             "health",
-            "a state, such as dead, or a failing check; repeatable",
+            "a health word, such as dead, or a failing check; repeatable",
             "WORD",
             repeatable=True,
             completer=complete_health,

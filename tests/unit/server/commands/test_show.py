@@ -257,6 +257,11 @@ def test_fast_member_encoding_matches_the_general_encoder(fake_node: FakeNodeApi
         ("table --xyz", "table has no option --xyz; available options: --state, --json"),
         ("table --\x1b", r"table has no option --\x1b; available options: --state, --json"),
         ("members --state", "expected --state DIGIT, one of 0, 1, 2, 3, 4, 5, 6, 7, 8, 9; got nothing"),
+        (
+            "members --state dead",
+            "expected --state DIGIT, one of 0, 1, 2, 3, 4, 5, 6, 7, 8, 9; got dead; "
+            "to select by health, use members --health dead",
+        ),
         ("table --state ٣", "expected --state DIGIT, one of 0, 1, 2, 3, 4, 5, 6, 7, 8, 9; got ٣"),
         (
             "members --sort=size",
