@@ -180,15 +180,15 @@ def test_log_shipping_in_the_readme(tmp_path: Path) -> None:
     for state in (7, 8):
         change = f"until gossipd state {state}; do sleep 0.2; done &"  # once the control socket is open
         shipped = f'..."event":"own_state_set"..."state":{state}...'
-        stop = Step("kill %gossipd; wait %gossipd", ['..."event":"node_stopped"...', "..."])
+        stop = Step("kill %python; wait %python", ['..."event":"node_stopped"...', "..."])
         steps += [node, Step(change, [shipped, "..."]), stop]
     follow_in(tmp_path, steps)
 
 
 def test_the_cluster_of_the_readme(tmp_path: Path) -> None:
     text = part("README.md", "Inspect a cluster in the shell").partition("```")[0]
-    starts = re.findall(r"^    (gossipd .*)", text, re.MULTILINE)
-    (table,) = re.findall(r"(?:^    (?!gossipd ).*\n)+", text, re.MULTILINE)
+    starts = re.findall(r"^    (python .*)", text, re.MULTILINE)
+    (table,) = re.findall(r"(?:^    (?!python ).*\n)+", text, re.MULTILINE)
     started = "".join(f"    $ {start} &\n" for start in starts)
     met = "    web-1> status\n    ... 3 members ...\n    ...\n"
     killed = f"    $ kill -9 %3\n    web-1> members\n{table}"

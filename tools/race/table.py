@@ -67,7 +67,7 @@ _LIFECYCLE_ROWS: Final = {
     "mistakes": RaceRow("live nodes wrongly declared dead", "{:.0f}".format, (0, 0)),
 }
 # The README's rows.
-_SUMMARY_KEYS: Final = ("joined", "changed", "killed", "rss_mib")
+_SUMMARY_KEYS: Final = ("joined", "changed", "killed", "stopped", "rss_mib")
 _MASS_START_ROWS: Final = {
     "crowd_joined": RaceRow("convergence after the last start"),
     "crowd_cpu": RaceRow("CPU time of all nodes together"),

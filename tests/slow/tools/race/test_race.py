@@ -335,7 +335,7 @@ def test_writing_the_performance_page_updates_the_readme(tmp_path, monkeypatch):
         path.write_text(empty)
     monkeypatch.setattr(race_table, "PERFORMANCE_PAGE", page.resolve())
     monkeypatch.setattr(race_table, "README", readme)
-    measurements = {"changed": [0.01, 0.02, 0.5], "rss_mib": [44], "wake_ups": [2.5]}
+    measurements = {"changed": [0.01, 0.02, 0.5], "stopped": [6.3], "rss_mib": [44], "wake_ups": [2.5]}
     ours, rival = system("gossipd", 0), system("Serf 0.8")
     results = [
         RaceResult(ours, 20, measurements),
@@ -355,6 +355,7 @@ def test_writing_the_performance_page_updates_the_readme(tmp_path, monkeypatch):
         "| 20 nodes | gossipd | Serf 0.8 |",
         "| --- | --- | --- |",
         "| a change reaches all nodes | 0.02 s | - |",
+        "| frozen process: declared dead by all nodes | 6.3 s | - |",
         "| idle memory (RSS) | 44 MiB | 14 MiB |",
     ]
 
