@@ -189,7 +189,7 @@ def test_the_manual_names_all_fields_whose_names_with_dots_elasticsearch_may_ref
         name for name, field in fields.items() if field.get("propertyNames") == {"type": "string"}
     }
     (paragraph,) = re.findall(
-        r"\*\*Tags and .*with dots.*", (ROOT / "docs" / "LOGGING.md").read_text("utf-8")
+        r"\*\*Tags and .*with dots.*", (ROOT / "docs" / "internals" / "LOG-DELIVERY.md").read_text("utf-8")
     )
     assert named_by_users == set(re.findall(r'`"(\w+)"`', paragraph))
 
