@@ -21,7 +21,7 @@ from tests.support.processes import GOSSIPD, HOST, ROOT
 from tests.support.terminal.emulator import Terminal
 
 _NODES = 12
-_SIZE = {"width": 1200, "height": 700}
+_SIZE = {"width": 1200, "height": 740}
 
 
 def _save(page: Page, name: str) -> None:
