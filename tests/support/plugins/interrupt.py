@@ -54,12 +54,17 @@ def pytest_configure(config):
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtestloop(session):
-    """After Ctrl-C, let a second one kill what the run is waiting for, instead of interrupting the summary."""
+    """After Ctrl-C, let a second one kill what the run waits for, instead of interrupting the summary."""
+
+    def hurry(number, frame):
+        signal.signal(signal.SIGINT, signal.SIG_DFL)  # a third one ends pytest at once
+        if _MARK in session.config.stash:
+            _kill_marked_processes(session.config.stash[_MARK])
+
     try:
         return (yield)
     except KeyboardInterrupt:
-        mark = session.config.stash.get(_MARK, None)
-        signal.signal(signal.SIGINT, lambda *_: mark and _kill_marked_processes(mark))
+        signal.signal(signal.SIGINT, hurry)
         raise
 
 
