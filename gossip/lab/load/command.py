@@ -1,7 +1,7 @@
 """`python gossipd.py load`: run a load test, a ramp or a comparison of versions, and print the report.
 
 Exit status: 0 if no pull failed, 1 if some failed, a client process was killed or the node is unreachable,
-2 for invalid arguments, 3 if an `--expect` limit was missed or was given for a test that is incomplete.
+2 for invalid arguments, 3 if an `--expect` limit was missed or was given for a test that was interrupted.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import signal
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, NamedTuple
 
 import gevent
 from gevent.event import Event
@@ -22,7 +22,7 @@ from gossip.common.util.terminal import keep_output_after_interrupt, print_error
 from gossip.lab.load import compare, ramp, report
 from gossip.lab.load.measure import run_load
 from gossip.lab.load.options import parse_options
-from gossip.lab.load.summary import LoadOptions
+from gossip.lab.load.summary import LoadOptions, Verdict
 from gossip.lab.load.target import TargetError, find_listening_pid, spawn_node
 
 _OTHER_DESCRIPTORS = 64  # standard streams, the event loop, files of this program
@@ -43,7 +43,7 @@ def main(argv: Sequence[str]) -> int:
     handlers = catch_stop_signals(interrupted)
     try:
         run = _run_comparison if options.against else _run_load
-        status, json_report, lines = run(options, interrupted)
+        result = run(options, interrupted)
     except TargetError as error:
         print_error(error)
         return 1
@@ -51,8 +51,12 @@ def main(argv: Sequence[str]) -> int:
         for handler in handlers:
             handler.cancel()
     now = datetime.now(UTC).isoformat(timespec="seconds")
-    print_lines([json.dumps({"time": now, **json_report})] if options.as_json else lines)
-    return status
+    print_lines([json.dumps({"time": now, **result.json_report})] if options.as_json else result.lines)
+    if options.as_json:  # the report usually goes to a file, which would leave a CI log without the cause
+        for verdict in result.verdicts:
+            if not verdict.is_met:
+                print_error(verdict.format())
+    return result.exit_status
 
 
 def catch_stop_signals(interrupted: Event) -> list[gevent.signal_handler]:
@@ -68,7 +72,11 @@ def catch_stop_signals(interrupted: Event) -> list[gevent.signal_handler]:
     return [gevent.signal_handler(number, interrupt) for number in numbers]
 
 
-_CommandResult = tuple[int, Mapping[str, object], Sequence[str]]  # exit status, JSON report, text report
+class _CommandResult(NamedTuple):
+    exit_status: int
+    json_report: Mapping[str, object]
+    lines: Sequence[str]  # the text report
+    verdicts: Sequence[Verdict] = ()
 
 
 def _run_load(options: LoadOptions, interrupted: Event) -> _CommandResult:
@@ -81,9 +89,13 @@ def _run_load(options: LoadOptions, interrupted: Event) -> _CommandResult:
             result = ramp.run_ramp(options, lambda step: run_load(step, target, pid, interrupted))
             if result.error:
                 print_error(result.error)
-            return result.exit_status, result.to_json(), ramp.format_ramp(result)
+            return _CommandResult(
+                result.exit_status, result.to_json(), ramp.format_ramp(result), result.verdicts
+            )
         summary = run_load(options, target, pid, interrupted)
-    return summary.exit_status, report.summary_to_json(summary), report.format_summary(summary)
+    return _CommandResult(
+        summary.exit_status, report.summary_to_json(summary), report.format_summary(summary), summary.verdicts
+    )
 
 
 def _run_comparison(options: LoadOptions, interrupted: Event) -> _CommandResult:
@@ -96,12 +108,13 @@ def _run_comparison(options: LoadOptions, interrupted: Event) -> _CommandResult:
     paint(compare.ROUNDS, 0.0)
     if error:
         notes.insert(0, error)
-    return (
+    return _CommandResult(
         1 if error or errors.baseline or errors.current else 0,
         compare.comparison_to_json(options.against, comparisons, errors)
         | {"interrupted": interrupted.is_set(), "notes": notes},
         [
             *notes,
+            *report.format_setup(options),
             *compare.format_comparison(options.against, comparisons),
             *compare.format_failures(options.against, errors),
         ],

@@ -33,8 +33,9 @@ _CONNECT_TIMEOUT_S = 2.0  # for each address of a host name
 _DEFAULT_PULLS = 100_000
 _DEFAULT_MEMBERS = 250
 _EPILOG = f"""\
-A mix gives each kind of client a weight, as in honest=50,ask=20,pull=25,slow=1. honest reads the
-legacy table; ask and pull use the native protocol. Misbehaving clients: {", ".join(MISBEHAVING_CLIENTS)}."""
+A mix gives each kind of client a weight, as in honest=50,ask=20,pull=25,slow=1. honest, the
+default, reads the whole legacy table. gossipd nodes make the other two: pull compares digests, and
+ask requests one record. Misbehaving clients: {", ".join(MISBEHAVING_CLIENTS)}."""
 
 
 # The limits of `--expect`.
@@ -105,7 +106,7 @@ def _build_parser() -> argparse.ArgumentParser:
     add("--spawn", action="store_true", help="start a temporary node and test it")
     members = f"members in the spawned node's table (default {_DEFAULT_MEMBERS})"
     add("--members", type=bounded_int(1, 100_000), metavar="N", help=members)
-    clients = "number of concurrent clients (default 1000)"
+    clients = "number of concurrent clients; with --rate, the maximum (default 1000)"
     add("--clients", type=bounded_int(1, 1_000_000), default=1000, metavar="N", help=clients)
     length = parser.add_mutually_exclusive_group()
     length.add_argument(

@@ -14,8 +14,14 @@ from typing import Final, NamedTuple
 
 from gossip.core.text import format_significant
 from gossip.lab.load.notes import find_notes
-from gossip.lab.load.report import errors_to_json, format_errors, timeline_to_json
-from gossip.lab.load.summary import Expectation, LoadOptions, LoadSummary, Verdict
+from gossip.lab.load.report import (
+    errors_to_json,
+    format_errors,
+    format_setup,
+    setup_to_json,
+    timeline_to_json,
+)
+from gossip.lab.load.summary import LoadOptions, LoadSummary, Verdict
 from gossip.lab.load.target import TargetError
 
 _FIRST_RATE = 100.0
@@ -59,6 +65,7 @@ class RampStep(NamedTuple):
             "rate": self.rate,
             "answered": round(self.summary.pulls_per_s, 1),
             "p50": self.latency_ms(0.5),
+            "p95": self.latency_ms(0.95),
             "p99": self.latency_ms(0.99),
             "is_kept": self.is_sustained,
             "is_ours": self.summary.was_bottleneck,
@@ -72,10 +79,14 @@ class RampStep(NamedTuple):
 
 
 class Ramp(NamedTuple):
-    """The steps of a ramp, sorted by rate. `error` says why the target could not be tested further."""
+    """The steps of a ramp, sorted by rate, and the `options` of the first step.
+
+    `error` says why the target could not be tested further.
+    """
 
     steps: Sequence[RampStep]
-    expected: Sequence[Expectation]
+    options: LoadOptions
+    target: str = ""
     error: str = ""
     is_interrupted: bool = False
 
@@ -111,15 +122,16 @@ class Ramp(NamedTuple):
         if not self.steps:
             return []
         best = next((step for step in reversed(self.steps) if step.is_sustained), self.steps[0])
-        is_complete = best.summary.is_complete and not (
-            self.is_interrupted or self.error or self.has_lost_worker
-        )
+        has_ended_early = self.is_interrupted or bool(self.error) or self.has_lost_worker
+        is_cut_short = has_ended_early or not best.summary.is_complete
         verdicts = []
-        for limit in self.expected:
-            missed = (
-                step for step in self.steps if limit.metric == "failed" and not limit.holds(step.summary)
-            )
-            verdicts.append(Verdict(limit, next(missed, best).summary, is_complete))
+        for limit in self.options.expected:
+            deciding = best.summary
+            if limit.metric == "failed":  # the pulls that an overloaded step left unfinished do not count
+                summaries = (step.summary for step in self.steps)
+                missed = (each for each in summaries if not limit.allows(limit.measured_value(each)))
+                deciding = next(missed, deciding)
+            verdicts.append(Verdict(limit, deciding, is_cut_short))
         return verdicts
 
     @property
@@ -127,11 +139,12 @@ class Ramp(NamedTuple):
         """As for a single load test; also 1 if the target stopped answering."""
         if self.error or any(step.summary.exit_status == 1 for step in self.steps):
             return 1
-        return 0 if sum(each.is_met for each in self.verdicts) == len(self.expected) else 3
+        return 0 if sum(each.is_met for each in self.verdicts) == len(self.options.expected) else 3
 
     def to_json(self) -> dict[str, object]:
         """Return the JSON report. Its keys are a released interface."""
         return {
+            **setup_to_json(self.options, self.target),
             "kept_up_with": self.max_sustained_rate,
             "steps": [step.to_json() for step in self.steps],
             "failed": sum(step.summary.failed for step in self.steps),
@@ -147,12 +160,12 @@ def run_ramp(options: LoadOptions, run: Callable[[LoadOptions], LoadSummary]) ->
 
     Raise TargetError only if the target cannot be tested at all.
     """
-    ramp = Ramp([], options.expected)
     rate = options.rate or _FIRST_RATE
     bisections = 0
     each_step = replace(
         options, pulls=None, duration_s=options.duration_s or _STEP_S, warmup_s=options.warmup_s or _WARMUP_S
     )
+    ramp = Ramp([], replace(each_step, rate=rate))
     while bisections <= _BISECTION_STEPS:
         try:
             summary = run(replace(each_step, rate=rate))
@@ -160,6 +173,7 @@ def run_ramp(options: LoadOptions, run: Callable[[LoadOptions], LoadSummary]) ->
             if not ramp.steps:
                 raise
             return ramp._replace(error=str(error))
+        ramp = ramp._replace(target=summary.target)
         if summary.interrupted:
             return ramp._replace(is_interrupted=True)
         steps = [*ramp.steps, RampStep(round(rate, 1), summary)]
@@ -193,6 +207,7 @@ def format_ramp(ramp: Ramp) -> list[str]:
         )
     if scale:
         lines += [f"{'':{len(header)}} {line}" for line in scale.format_axis()]
+    lines += format_setup(ramp.options)
     if errors := sum((step.summary.total.errors for step in ramp.steps), Counter[tuple[str, str]]()):
         lines.append(f"errors: {format_errors(errors)}")
     return [*lines, *ramp.notes, _conclusion(ramp)]
@@ -239,7 +254,7 @@ def _conclusion(ramp: Ramp) -> str:
         if not ramp.max_sustained_rate:
             return f"The clients could not reach {first_missed.rate:,.0f} pulls/s; the node may be faster."
         return f"The clients could not exceed {sustained}; the node may be faster."
-    within = " within the limits" if any(limit.metric != "rate" for limit in ramp.expected) else ""
+    within = " within the limits" if any(limit.metric != "rate" for limit in ramp.options.expected) else ""
     if not ramp.max_sustained_rate:
         return f"The node does not keep up with {first_missed.rate:,.0f} pulls/s{within}; try a lower --rate."
     return f"The node keeps up with {sustained}{within}."

@@ -14,13 +14,19 @@ from gossip.lab.load.histogram import Histogram
 from gossip.lab.load.notes import find_notes
 from gossip.lab.load.summary import LoadOptions, LoadSummary
 from gossip.lab.load.tally import Second, Tally
+from gossip.lab.load.target import find_changed_settings
 from gossip.version import __version__
 
-QUANTILES = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "p99_9": 0.999}
+QUANTILES = {"p50": 0.5, "p90": 0.9, "p95": 0.95, "p99": 0.99, "p99_9": 0.999}
 _MIB = 1024 * 1024
 _WIDTH: Final = 60
 _COLUMNS_PER_SECOND_MAX: Final = 6
 _BARS: Final = ".▁▂▃▄▅▆▇█"  # the dot is exactly 0
+_REQUESTS: Final = {
+    "honest": "honest reads the whole legacy table, which is not the pull that gossipd nodes make",
+    "ask": "ask requests the node's own record, as a probe does",
+    "pull": "pull compares digests, as gossipd nodes do every round",
+}
 
 
 def summary_to_json(summary: LoadSummary) -> dict[str, Any]:
@@ -30,9 +36,7 @@ def summary_to_json(summary: LoadSummary) -> dict[str, Any]:
     options = summary.options
     used, waited = summary.generator_shares
     return {
-        "version": __version__,
-        "options": _options_to_json(options),
-        "target": summary.target,
+        **setup_to_json(options, summary.target),
         "clients": dict(options.clients),
         "rate": options.rate,
         "elapsed_s": round(total.elapsed_s, 3),
@@ -73,6 +77,34 @@ def summary_to_json(summary: LoadSummary) -> dict[str, Any]:
         "interrupted": summary.interrupted,
         "notes": list(find_notes(summary).values()),
     }
+
+
+def setup_to_json(options: LoadOptions, target: str) -> dict[str, Any]:
+    """Return the keys that say what a test or a ramp measured."""
+    return {
+        "version": __version__,
+        "options": _options_to_json(options),
+        "target": target,
+        "spawn_settings": _find_spawn_settings(options),
+    }
+
+
+def format_setup(options: LoadOptions) -> list[str]:
+    """Return the lines that say which requests were measured, and how a spawned node was set up."""
+    requests = [text for kind, text in _REQUESTS.items() if kind in options.mix]
+    if "honest" in options.mix and "pull" not in options.mix:
+        requests.append("to measure the pull between gossipd nodes, use --mix pull=1")
+    lines = [f"{'' if index else 'requests':12} {text}" for index, text in enumerate(requests)]
+    if options.target is None:
+        changed = [f"{key}={value:g}" for key, value in _find_spawn_settings(options).items()]
+        lines.append(f"spawned      {', '.join([f'{options.members:,} members', *changed])}")
+    return lines
+
+
+def _find_spawn_settings(options: LoadOptions) -> dict[str, float]:
+    if options.target is not None:
+        return {}
+    return find_changed_settings(options.members, options.total_clients, options.settings)
 
 
 def timeline_to_json(summary: LoadSummary) -> list[dict[str, Any]]:
@@ -152,6 +184,7 @@ def format_summary(summary: LoadSummary) -> list[str]:
         f"{summary.pulls_per_s:,.0f} pulls/s ({loop})",
         f"pulls        {_format_counts(report['outcomes'])}",
         f"clients      {_format_counts(summary.options.clients)}",
+        *format_setup(summary.options),
         f"concurrency  mean {format_significant(summary.mean_concurrency)}, "
         f"at most {total.peak_concurrency:,} pulls in progress at once",
         f"latency ms   {_format_latencies(report['latency_ms']) if total.pulls else 'none'}",

@@ -16,7 +16,7 @@ import gevent
 from gevent import Greenlet
 
 from gossip.lab.load.clients import PULLING_CLIENTS, LoadContext
-from gossip.lab.load.tally import BadReply, NodeActivity, Tally, error_reason
+from gossip.lab.load.tally import TIMEOUT_REASONS, BadReply, NodeActivity, Tally, error_reason
 from gossip.lab.load.usage import ProcessUsage, read_usage
 
 STALL_MIN_S: Final = 0.5  # a shorter silence of the node is not reported
@@ -77,6 +77,7 @@ class StallMonitor:
         elif self._was_pending and tally.unfinished:
             self._extend_silence(now, waited_s)
         self._was_pending = tally.unfinished > 0
+        tally.is_stalled = self._silent_s > STALL_MIN_S
 
     def _extend_silence(self, now: float, waited_s: float) -> None:
         """Count `waited_s` as the node's silence, and keep a canary in progress once that is long."""
@@ -105,7 +106,7 @@ class StallMonitor:
         try:
             uncounted.exchange(b"")
         except (OSError, BadReply) as error:
-            return error_reason(error) != "timeout"
+            return error_reason(error) not in TIMEOUT_REASONS
         return True
 
     def _stop_canary(self) -> None:
@@ -118,7 +119,7 @@ def _count_responses(tally: Tally) -> int:
     """Return how many pulls have ended in any other way than a timeout."""
     errors = tally.errors.items()
     return tally.pulls + sum(
-        n for (kind, reason), n in errors if kind in PULLING_CLIENTS and reason != "timeout"
+        n for (kind, reason), n in errors if kind in PULLING_CLIENTS and reason not in TIMEOUT_REASONS
     )
 
 

@@ -8,14 +8,17 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from math import inf
+from statistics import fmean
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from gossip.core.text import format_significant
 from gossip.core.wire.address import Address
+from gossip.lab.load.arrivals import Estimate, EvenArrivals
 from gossip.lab.load.clients import PULLING_CLIENTS
 from gossip.lab.load.histogram import Histogram
+from gossip.lab.load.outages import Outages
 from gossip.lab.load.stalls import STALL_MIN_S
-from gossip.lab.load.tally import LOCAL_REASONS, UNANSWERED, Tally
+from gossip.lab.load.tally import LOCAL_REASONS, TIMEOUT_REASONS, UNANSWERED, Tally
 
 if TYPE_CHECKING:
     from gossip.lab.load.tls_transport import ClientTls
@@ -62,64 +65,80 @@ class Expectation(NamedTuple):
             )
         return None if us is None else us / 1000 / MS_PER_UNIT[self.unit]
 
-    def holds(self, summary: LoadSummary) -> bool:
-        """Return whether the measured value is within the limit. A missing measurement is not."""
-        value = self.measured_value(summary)
+    def estimate(self, summary: LoadSummary) -> Estimate | None:
+        """Return what evenly arriving pulls would have seen, in the limit's unit.
+
+        Return None unless this is an upper limit on latency or failures.
+        """
+        if self.metric in ("rate", "cpu") or self.comparison.startswith(">"):
+            return None
+        arrivals = summary.even_arrivals
+        if self.metric == "failed":
+            share, reason = arrivals.estimate_failed_share()
+            value = 100 * share if self.unit == "%" else max(summary.failed, arrivals.due * share)
+        else:
+            if self.metric == "mean":
+                seconds, reason = arrivals.estimate_mean_s()
+            else:
+                quantile = 1.0 if self.metric == "max" else float(self.metric[1:]) / 100
+                seconds, reason = arrivals.estimate_quantile_s(quantile)
+            value = 1000 * seconds / MS_PER_UNIT[self.unit]
+        return Estimate(round(value, 9), reason)  # 100 * 0.07 is a little more than 7
+
+    def allows(self, value: float | None) -> bool:
+        """Return whether a value is within the limit. A missing measurement is not."""
         return value is not None and bool(_COMPARE[self.comparison](value, self.limit))
 
-    def is_broken_by_stalls(self, summary: LoadSummary) -> bool:
-        """Return whether the node's stalls alone would have exceeded this limit, had pulls kept arriving.
-
-        If a node hangs for 14 of 20 s, four waiting clients record a few slow pulls among thousands of fast
-        ones (coordinated omission). Of pulls that arrive evenly, 13.5 / 20 would take more than 500 ms, and
-        4 / 20 would reach a timeout of 10 s. By the same rule, one second in an hour does not affect p99.
-        """
-        stalls_s = summary.hidden_stalls_s
-        elapsed_s = summary.total.elapsed_s
-        if not stalls_s or self.metric in ("rate", "cpu") or self.comparison.startswith(">"):
-            return False
-
-        def share_slower_than(wait_s: float) -> float:
-            return sum(max(0.0, stall_s - wait_s) for stall_s in stalls_s) / elapsed_s
-
-        if self.metric == "failed":
-            whole = 100 if self.unit == "%" else summary.outcomes.due
-            return whole * share_slower_than(summary.options.timeout_s) > self.limit
-        limit_s = self.limit * MS_PER_UNIT[self.unit] / 1000
-        if self.metric == "max":
-            return max(stalls_s) > limit_s
-        if self.metric == "mean":  # a pull that arrives during a stall waits for half of it on average
-            return sum(stall_s / elapsed_s * stall_s / 2 for stall_s in stalls_s) > limit_s
-        return share_slower_than(limit_s) > 1 - float(self.metric[1:]) / 100
+    def holds(self, summary: LoadSummary) -> bool:
+        """Return whether the limit holds for evenly arriving pulls, or else for the measured value."""
+        value = self.measured_value(summary)
+        if value is not None and (estimate := self.estimate(summary)):
+            value = estimate.value
+        return self.allows(value)
 
 
 class Verdict(NamedTuple):
-    """An `--expect` limit, and the load test that decides it. An incomplete run meets no limit."""
+    """An `--expect` limit, and the load test that decides it. A test that was cut short meets no limit."""
 
     expectation: Expectation
     summary: LoadSummary
-    is_complete: bool
+    is_cut_short: bool
 
     @property
     def is_met(self) -> bool:
+        return not self.is_cut_short and self.expectation.holds(self.summary)
+
+    @property
+    def reason(self) -> str | None:
+        """Why the verdict differs from what the measured value suggests, or None if it does not."""
         limit = self.expectation
-        return self.is_complete and limit.holds(self.summary) and not limit.is_broken_by_stalls(self.summary)
+        if self.is_met == limit.allows(limit.measured_value(self.summary)):
+            return None
+        estimate = limit.estimate(self.summary)
+        if self.is_cut_short or estimate is None:
+            return "the test was incomplete"
+        if limit.metric != "failed":
+            return estimate.reason
+        failed = format_significant(estimate.value) + limit.unit
+        return f"{estimate.reason}, so {failed} of evenly arriving pulls count as failed"
 
     def format(self) -> str:
         """Return the report's line with the verdict and the measured value."""
         limit = self.expectation
         value = limit.measured_value(self.summary)
         formatted = "unknown" if value is None else f"{format_significant(value, 4)}{limit.unit}"
-        caveat = "" if self.is_complete else " in an incomplete test"
-        if limit.holds(self.summary) and limit.is_broken_by_stalls(self.summary):
-            stalled_s = sum(self.summary.hidden_stalls_s)
-            caveat += f", but the node stalled for {stalled_s:.1f} of {self.summary.total.elapsed_s:.1f} s"
+        caveat = ""
+        if self.is_cut_short:
+            caveat = " in an incomplete test"
+        elif self.reason:
+            caveat = f", but {self.reason}"
         return f"expected {limit.text}: {'yes' if self.is_met else 'NO'}, it was {formatted}{caveat}"
 
     def to_json(self) -> dict[str, object]:
         """Return the verdict as it appears in the JSON report."""
         limit = self.expectation
-        return {"limit": limit.text, "found": limit.measured_value(self.summary), "is_met": self.is_met}
+        found = limit.measured_value(self.summary)
+        return {"limit": limit.text, "found": found, "is_met": self.is_met, "reason": self.reason}
 
 
 class Outcomes(NamedTuple):
@@ -252,14 +271,18 @@ class LoadSummary:
         )
 
     @property
+    def is_cut_short(self) -> bool:
+        """Whether the test was interrupted, or lost a worker."""
+        return self.interrupted or bool(self.lost_workers)
+
+    @property
     def is_complete(self) -> bool:
         """Whether the test ran to its end, and neither skipped nor abandoned a pull."""
-        is_cut_short = self.interrupted or self.lost_workers
-        return not (is_cut_short or self.outcomes.unfinished or self.count_failed(UNANSWERED))
+        return not (self.is_cut_short or self.outcomes.unfinished or self.count_failed(UNANSWERED))
 
     @property
     def verdicts(self) -> list[Verdict]:
-        return [Verdict(each, self, self.is_complete) for each in self.options.expected]
+        return [Verdict(each, self, self.is_cut_short) for each in self.options.expected]
 
     @property
     def mean_concurrency(self) -> float:
@@ -388,11 +411,43 @@ class LoadSummary:
         return stall_s if stall_s > self._stall_min_s else 0.0
 
     @cached_property
-    def hidden_stalls_s(self) -> list[float]:
-        """The length of each stall of the node, unless an open loop had the clients to keep sending."""
+    def even_arrivals(self) -> EvenArrivals:
+        """The observations from which the verdicts estimate what evenly arriving pulls would have seen."""
+        options = self.options
+        duration_s = min(self.total.elapsed_s, options.duration_s or inf)
+        stalls_s: list[float] = []
+        final_stall_s = 0.0
+        outages = Outages()
+        if options.rate is None or self.ran_out_of_clients:  # otherwise the pulls did arrive evenly
+            stalls_s, final_stall_s = self._find_stalls_s()
+            outages = self._merge_outages()
+        return EvenArrivals(
+            latency_us=self.latency_us,
+            failed=self.failed,
+            timeouts=sum(map(self.count_failed, TIMEOUT_REASONS)),
+            unfinished=self.outcomes.unfinished,
+            timeout_s=options.timeout_s,
+            duration_s=duration_s,
+            stalls_s=stalls_s,
+            # No pull comes due while the test waits for the last ones.
+            final_stall_s=max(0.0, final_stall_s - (self.total.elapsed_s - duration_s)),
+            outages=outages,
+            is_closed_loop=options.rate is None,
+        )
+
+    def _find_stalls_s(self) -> tuple[list[float], float]:
+        """Return the length of each stall of the node that ended, and of the one that did not, or else 0."""
         longest_s = self.stall_s
-        if not longest_s or (self.options.rate is not None and not self.ran_out_of_clients):
-            return []
+        if not longest_s:
+            return [], 0.0
         shortest_s = self._stall_min_s
-        observed_s = max((tally.stalls_s for tally in self.worker_tallies), key=sum)
-        return [min(each, longest_s) for each in observed_s if each > shortest_s]
+        witness = max(self.worker_tallies, key=lambda tally: sum(tally.stalls_s))
+        stalls_s = [min(each, longest_s) for each in witness.stalls_s if each > shortest_s]
+        if witness.is_stalled and witness.stalls_s[-1] > shortest_s:
+            return stalls_s[:-1], stalls_s[-1]
+        return stalls_s, 0.0
+
+    def _merge_outages(self) -> Outages:
+        """Return the outages of all workers. Each worker sees the same ones, so their length is the mean."""
+        totals = [tally.outages.total for tally in self.worker_tallies]
+        return Outages(fmean(each.length_s for each in totals), sum(each.failures for each in totals))

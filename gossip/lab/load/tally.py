@@ -8,12 +8,14 @@ from typing import Literal
 
 from gossip.core.wire.reply import RequestFailure
 from gossip.lab.load.histogram import Histogram
+from gossip.lab.load.outages import OutageMeter
 from gossip.lab.load.usage import ProcessUsage
 from gossip.server.net.client import failure_from_error
 
 ERROR_PAUSE_S = 0.01  # don't hammer a target that refuses connections
 OVERLOADED = "overloaded"  # the reason for a pull whose TLS handshake the target shed
 UNANSWERED = "unanswered"  # the reason for a pull that was hanging when the test ended
+TIMEOUT_REASONS = ("timeout", "quiet", UNANSWERED)  # "quiet" is a reply that stopped halfway
 LOCAL_REASONS = ("no_descriptors", "no_local_port", "no_memory")  # the client's own host is at fault
 _SECOND_BITS = 5  # latencies accurate to 3 %, because a long test keeps a histogram for every second
 
@@ -53,6 +55,8 @@ class Tally:
     longest_stall_s, stall_activity: the longest time that the worker spent waiting for any response, and what
     the target's process did meanwhile.
     stalls_s: the length of every such wait that was long enough to report; not merged.
+    is_stalled: whether the last of those waits has not ended; not merged.
+    outages: the times during which every pull failed, other than by a timeout; not merged.
     longest_gap_s: the longest time without a response, for whatever reason.
     longest_pause_s: the longest stall of the worker's own event loop.
     cpu_s, wait_s: the worker's own CPU time, and its time spent waiting for a core.
@@ -75,6 +79,8 @@ class Tally:
     longest_stall_s: float = 0.0
     stall_activity: NodeActivity = "unknown"
     stalls_s: list[float] = field(default_factory=list)
+    is_stalled: bool = False
+    outages: OutageMeter = field(default_factory=OutageMeter)
     longest_gap_s: float = 0.0
     longest_pause_s: float = 0.0
     elapsed_s: float = 0.0

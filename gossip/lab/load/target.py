@@ -13,6 +13,7 @@ from functools import cache
 from glob import iglob
 from hashlib import sha256
 from ipaddress import ip_address
+from operator import attrgetter
 from pathlib import Path
 from time import monotonic, time
 
@@ -131,7 +132,8 @@ def spawn_node(
         arguments = ["--no-shell", "--listen", str(address), "--log-file", str(directory / "events.jsonl")]
         arguments += ["--config", os.devnull]  # the default file belongs to the user's daemon
         for setting in (
-            *_load_test_settings(directory, members, clients),
+            f"node.data_dir={directory}",
+            *(f"{key}={value}" for key, value in _load_test_settings(members, clients).items()),
             f"control.socket={control}",
             *settings,
         ):
@@ -153,17 +155,27 @@ def spawn_node(
             wait_or_kill(node, _STOP_TIMEOUT_S)
 
 
-def _load_test_settings(directory: Path, members: int, clients: int) -> list[str]:
-    """Return `--set` values with which a node keeps members that never answer, and accepts all clients."""
+def _load_test_settings(members: int, clients: int) -> dict[str, float]:
+    """Return the settings with which a node keeps members that never answer, and accepts all clients."""
     defaults = Settings()
-    return [
-        f"node.data_dir={directory}",
-        "node.shutdown_s=1.0",
-        "gossip.interval_s=3600.0",
-        f"gossip.max_members={max(defaults.gossip.max_members, members)}",
-        f"listener.backlog={min(_BACKLOG_MAX, max(defaults.listener.backlog, 2 * clients))}",
-        f"listener.max_callers={min(_CLIENTS_MAX, max(defaults.listener.max_callers, 2 * clients))}",
-    ]
+    return {
+        "node.shutdown_s": 1.0,
+        "gossip.interval_s": 3600.0,
+        "gossip.max_members": max(defaults.gossip.max_members, members),
+        "listener.backlog": min(_BACKLOG_MAX, max(defaults.listener.backlog, 2 * clients)),
+        "listener.max_callers": min(_CLIENTS_MAX, max(defaults.listener.max_callers, 2 * clients)),
+    }
+
+
+def find_changed_settings(members: int, clients: int, settings: Sequence[str]) -> dict[str, float]:
+    """Return the settings that `spawn_node` changes from their defaults, unless `settings` override them."""
+    defaults = Settings()
+    overridden = {text.partition("=")[0].strip() for text in settings}
+    return {
+        key: value
+        for key, value in _load_test_settings(members, clients).items()
+        if key not in overridden and value != attrgetter(key)(defaults)
+    }
 
 
 def synthetic_members(members: int, now: int) -> list[Entry]:

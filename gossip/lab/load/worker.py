@@ -19,14 +19,16 @@ from time import monotonic, process_time
 from typing import NamedTuple
 
 import gevent
-from gevent import GreenletExit, socket
+from gevent import Greenlet, GreenletExit, socket
+from gevent.event import Event
 
 from gossip.common.util.standard_ssl import restore_standard_ssl
 from gossip.core.wire.address import Address
 from gossip.lab.load.clients import MISBEHAVING_CLIENTS, PULLING_CLIENTS, LoadContext
+from gossip.lab.load.pool import ClientPool
 from gossip.lab.load.stalls import StallMonitor
 from gossip.lab.load.summary import LoadOptions
-from gossip.lab.load.tally import ERROR_PAUSE_S, UNANSWERED, BadReply, Tally, error_reason
+from gossip.lab.load.tally import ERROR_PAUSE_S, TIMEOUT_REASONS, UNANSWERED, BadReply, Tally, error_reason
 from gossip.lab.load.usage import read_run_queue_wait_s, read_usage
 
 _REPORT_EVERY_S = 0.1
@@ -83,6 +85,10 @@ class PullSchedule:
         self._taken += 1
         return due
 
+    def skip(self, count: int) -> None:
+        """Count pulls that are already in progress as taken."""
+        self._taken += count
+
     def count_due(self, now: float) -> int:
         """Return how many pulls have come due, taken or not. In a closed loop, all of them were taken."""
         if self._every_s is None:
@@ -104,24 +110,70 @@ def interleave_kinds(weights: Mapping[str, int]) -> Iterator[str]:
 
 
 class Worker:
-    """The clients of one process. Misbehaving clients start on construction, pulling clients in `run`.
+    """The clients of one process. Misbehaving clients start on construction, pulling clients later.
 
     A pulling client has no kind of its own. Each pull gets the next kind of the mix when it starts.
+
+    A closed loop starts all its clients at once. An open loop starts with one, and adds another whenever none
+    is left to wait for the next pull. Starting 10,000 idle clients would delay the first pulls by 50 ms.
     """
+
+    _schedule: PullSchedule  # the one that the clients follow now
 
     def __init__(self, job: WorkerJob) -> None:
         self._options = job.options
+        self._shard = job.shard
         self.load = LoadContext(job.target, self._options.timeout_s, Random(), self._options.tls)
         self._stopped = gevent.spawn(socket.wait_read, sys.stdin.fileno())  # finishes at EOF
         self._pid = job.pid
         weights = {kind: weight for kind, weight in self._options.mix.items() if kind in PULLING_CLIENTS}
         # Each worker starts at another kind, in case each makes only a few pulls.
         self._kinds = islice(interleave_kinds(weights), job.shard[0], None)
-        self._clients = list(Counter(self._options.clients).elements())
+        clients = list(Counter(self._options.clients).elements())
         self._misbehaving = [
-            gevent.spawn(self._misbehave, kind) for kind in self._clients if kind in MISBEHAVING_CLIENTS
+            gevent.spawn(self._misbehave, kind) for kind in clients if kind in MISBEHAVING_CLIENTS
         ]
+        self._pool = ClientPool(len(clients) - len(self._misbehaving), self._pull_repeatedly)
+        self._pulling: dict[Greenlet, str] = {}  # the kind of each pull in progress, by its client
+        self._waiting = 0  # the clients that wait for their pull to come due
+        self._warming: set[Greenlet] = set()  # the clients whose pull the warm-up still waits for
+        self._warmed = Event()
+        self._monitor = StallMonitor(self.load, self._pid)
         self._lag_when_on_time_s = 0.0  # the monitor's total when a pull last started on time
+
+    def warm_up(self) -> None:
+        """Run the clients for `warmup_s` and until their pending pulls have ended, and discard the tally.
+
+        The clients of a closed loop keep pulling, because a restart would send all their requests at once.
+        Their pulls in progress, which all began after `warmup_s`, move to the new tally.
+        """
+        options = self._options
+        if options.rate is None:
+            self._warm_up_closed_loop()
+        else:
+            self.run(PullSchedule(monotonic(), None, options.warmup_s, options.rate, self._shard))
+        self.load.tally = Tally()
+        for kind in self._pulling.values():
+            self.load.tally.count_start(kind)
+
+    def _warm_up_closed_loop(self) -> None:
+        self._start_clients(PullSchedule(monotonic(), pulls=None, duration_s=None, rate=None))
+        gevent.sleep(0)  # until every client has started its first pull
+        self._stopped.join(self._options.warmup_s)
+        self._warming = set(self._pulling)
+        if self._warming:
+            gevent.wait([self._warmed, self._stopped], _hang_limit_s(self.load.tally), count=1)
+        self._pool.kill(self._warming)  # `run` replaces them
+        self._warming.clear()
+
+    def _start_clients(self, schedule: PullSchedule) -> None:
+        """Make the clients follow `schedule`, and start those that it needs from the beginning."""
+        self._schedule = schedule
+        schedule.skip(len(self._pulling))
+        if self._options.rate is None:
+            self._pool.fill(self._options.pulls or self._pool.size)
+        else:
+            self._pool.fill(1)
 
     def run(self, schedule: PullSchedule) -> None:
         """Run the pulling clients until `schedule` is exhausted or standard input closes.
@@ -129,24 +181,18 @@ class Worker:
         After the duration, pending pulls get `_GRACE_S` to finish, and are then abandoned. Without pulling
         clients, only wait for the duration. Re-raise any unexpected exception of a client.
         """
-        monitor = StallMonitor(self.load, self._pid)
-        monitoring = gevent.spawn(monitor.run)
+        self._monitor = StallMonitor(self.load, self._pid)
+        monitoring = gevent.spawn(self._monitor.run)
         self._lag_when_on_time_s = 0.0
-        pullers = [
-            gevent.spawn(self._pull_repeatedly, schedule, monitor)
-            for kind in self._clients
-            if kind in PULLING_CLIENTS
-        ]
-        done = gevent.spawn(gevent.joinall, pullers, raise_error=True)
-        if not pullers:
-            done = gevent.spawn(self._stopped.join, schedule.remaining_s(monotonic()))
-        if not gevent.wait([done, self._stopped], schedule.remaining_s(monotonic()), count=1):
-            gevent.wait([done, self._stopped], _GRACE_S, count=1)
+        self._start_clients(schedule)
+        endings = [self._pool.finished, self._stopped]
+        if not gevent.wait(endings, schedule.remaining_s(monotonic()), count=1) and self._pool.size:
+            gevent.wait(endings, _GRACE_S, count=1)
         monitoring.kill()
-        gevent.killall(pullers)
-        for client in (done, monitoring, *self._misbehaving):
-            if client.exception is not None:  # a bug in the load tester, which invalidates the results
-                raise client.exception
+        self._pool.kill(self._pool.clients)
+        for error in (self._pool.error, *(each.exception for each in (monitoring, *self._misbehaving))):
+            if error is not None:  # a bug in the load tester, which invalidates the results
+                raise error
 
     def _misbehave(self, kind: str) -> None:
         """Run one misbehaving client for as long as the process lives."""
@@ -159,53 +205,78 @@ class Worker:
                 tally.errors[kind, error_reason(error)] += 1
                 gevent.sleep(ERROR_PAUSE_S)
 
-    def _pull_repeatedly(self, schedule: PullSchedule, monitor: StallMonitor) -> None:
-        """Run one pulling client until `schedule` is exhausted."""
+    def _pull_repeatedly(self) -> None:
+        """Run one pulling client until the schedule is exhausted."""
+        client = gevent.getcurrent()
         is_first = True
-        while (due := schedule.take_next(monotonic())) is not None:
+        while (due := self._schedule.take_next(monotonic())) is not None:
             if self._options.rate is not None:
-                due = self._wait_until_due(due, monitor, is_first=is_first)
+                due = self._wait_until_due(due, is_first=is_first)
+                if not self._waiting:
+                    self._pool.add_spare()
             is_first = False
-            if not self._pull(next(self._kinds), due):
+            is_answered = self._pull(client, next(self._kinds), due)
+            if client in self._warming:
+                self._warming.remove(client)
+                if not self._warming:
+                    self._warmed.set()
+            if not is_answered:
                 gevent.sleep(ERROR_PAUSE_S)
 
-    def _pull(self, kind: str, due: float) -> bool:
+    def _pull(self, client: Greenlet, kind: str, due: float) -> bool:
         """Make one pull, tally its outcome, and return whether it succeeded. Latency counts from `due`."""
-        tally = self.load.tally
-        tally.count_start(kind)
+        load = self.load  # the end of the warm-up may replace its tally during the pull
+        load.tally.count_start(kind)
+        self._pulling[client] = kind
         began = monotonic()
         try:
-            PULLING_CLIENTS[kind](self.load)
+            PULLING_CLIENTS[kind](load)
         except (OSError, BadReply) as error:
-            tally.count_error(kind, error_reason(error), monotonic())
+            self._count_failure(kind, error_reason(error))
             return False
         except GreenletExit:
-            if is_hanging(monotonic() - due, tally):
-                tally.count_error(kind, UNANSWERED, monotonic())
+            if is_hanging(monotonic() - due, load.tally):
+                self._count_failure(kind, UNANSWERED)
             raise
         finally:
             ended = monotonic()
-            tally.busy_s += ended - began
-        tally.count_answer(kind, ended - due, ended)
+            del self._pulling[client]
+            load.tally.busy_s += ended - max(began, load.tally.began)
+        load.tally.count_answer(kind, ended - due, ended)
+        load.tally.outages.end_run(began)
         return True
 
-    def _wait_until_due(self, due: float, monitor: StallMonitor, *, is_first: bool) -> float:
+    def _count_failure(self, kind: str, reason: str) -> None:
+        tally = self.load.tally
+        now = monotonic()
+        tally.count_error(kind, reason, now)
+        if reason in TIMEOUT_REASONS:  # the stall monitor accounts for that time
+            tally.outages.end_run(now)
+        else:
+            tally.outages.count_failure(now)
+
+    def _wait_until_due(self, due: float, *, is_first: bool) -> float:
         """Sleep until a pull is due, and return the time from which its latency counts.
 
         A start up to `_LATE_S` late is not charged to the target, because system timers fire up to a
-        millisecond late. A later start counts from `due`. It is the generator's delay if the client was free,
-        as it is before its first pull, or if the worker's own lag explains most of the backlog.
+        millisecond late. A later start counts from `due`. It is the generator's delay if a client was free
+        or yet to be started, or if the worker's own lag explains most of the backlog.
         """
         late_s = monotonic() - due
         was_free = late_s < 0
         if was_free:
-            gevent.sleep(-late_s)
+            self._waiting += 1
+            try:
+                gevent.sleep(-late_s)
+            finally:
+                self._waiting -= 1
             late_s = monotonic() - due
-        lag_s = monitor.lag_s(due + late_s)
+        lag_s = self._monitor.lag_s(due + late_s)
         if late_s <= _LATE_S:
             self._lag_when_on_time_s = lag_s
             return due + max(0.0, late_s)
-        if was_free or is_first or lag_s - self._lag_when_on_time_s > late_s / 2:
+        had_spare = was_free or is_first or not self._pool.is_full
+        if had_spare or lag_s - self._lag_when_on_time_s > late_s / 2:
             self.load.tally.generator_late += 1
         else:
             self.load.tally.clients_busy += 1
@@ -217,8 +288,12 @@ def is_hanging(waited_s: float, tally: Tally) -> bool:
 
     A slow or overloaded target always leaves some pulls pending, and those are merely unfinished.
     """
+    return waited_s > _hang_limit_s(tally)
+
+
+def _hang_limit_s(tally: Tally) -> float:
     slowest_us = max((latency.max for latency in tally.latency_us.values()), default=0)
-    return waited_s > max(_HANGS_S, 2 * slowest_us / 1_000_000)
+    return max(_HANGS_S, 2 * slowest_us / 1_000_000)
 
 
 class _Reporter:
@@ -276,13 +351,9 @@ def run_worker() -> None:
     options = job.options
     gc.disable()  # the clients create no reference cycles, and a collection would stall them all
     worker = Worker(job)
+    gevent.sleep(0)  # the misbehaving clients start before any pull is due
     if options.warmup_s:
-        worker.run(
-            PullSchedule(
-                monotonic(), pulls=None, duration_s=options.warmup_s, rate=options.rate, shard=job.shard
-            )
-        )
-        worker.load.tally = Tally()
+        worker.warm_up()
     schedule = PullSchedule(monotonic(), options.pulls, options.duration_s, options.rate, job.shard)
     reporter = _Reporter(worker.load.tally, schedule, job)
     reporting = gevent.spawn(reporter.report_periodically)

@@ -122,9 +122,10 @@ def run_load(*args: str) -> tuple[int, dict[str, Any]]:
     """Return the exit status and the report. Unless `args` set a timeout, a busy host fails no pull."""
     timeout = () if "--timeout-s" in args else ("--timeout-s", str(DEADLINE_S))
     status, out, err = end_load(start_load(*args, *timeout, "--json"))
-    assert err == ""
-    assert out.count("\n") == 1, out
+    assert out.count("\n") == 1, out + err
     report = json.loads(out)
+    missed = [f"gossipd: expected {each['limit']}" for each in report["expected"] if not each["is_met"]]
+    assert [line.partition(": NO, it was ")[0] for line in err.splitlines()] == missed
     due, *outcomes = report["outcomes"].values()
     assert due == sum(outcomes)
     return status, report
@@ -316,6 +317,25 @@ def test_a_closed_loop_does_not_pass_a_node_that_hung() -> None:
     assert (status, [each["is_met"] for each in report["expected"]]) == (3, [False, True])
 
 
+def test_a_closed_loop_does_not_pass_a_node_that_hangs_until_the_end() -> None:
+    def behave(conn: socket.socket, peer: peers.FakePeer) -> None:
+        if len(peer.client_ips) > 30:
+            peer.hold()
+        conn.sendall(TABLE)
+
+    with peers.FakePeer(behave) as node:
+        args = ("--clients", "1", "--duration-s", "4", "--expect", "failed<10%")
+        status, report = run_load(str(node.address), *args)
+    assert (status, report["failed"]) == (3, 1)
+
+
+def test_a_ramp_prints_its_missed_limit_beside_the_json() -> None:
+    with closing(TableServer(lambda nth: TABLE)) as node:
+        status, out, err = end_load(start_load(node.address, "--ramp", "--expect", "p50<1us", "--json"))
+    assert (status, json.loads(out)["target"]) == (3, node.address)
+    assert err.startswith("gossipd: expected p50<1us: NO")
+
+
 def test_a_pause_of_the_node_is_named_and_visible_in_its_second() -> None:
     def answer(nth: int) -> bytes:
         if nth == 20:
@@ -335,7 +355,10 @@ def test_a_target_that_hangs_does_not_prolong_the_test() -> None:
     with peers.FakePeer(lambda _, peer: peer.hold()) as node:  # not even the preflight pull is answered
         times = ("--duration-s", "500ms", "--timeout-s", "10min", "--rate", "1000")
         status, report = run_load(str(node.address), "--clients", "3", *times, "--expect", "failed<50")
-    assert (status, report["errors"]) == (3, {"honest": {"unanswered": 3}})  # incomplete, so no limit is met
+    assert (status, report["errors"]) == (
+        3,
+        {"honest": {"unanswered": 3}},
+    )  # pulls that never started count too
     assert (report["outcomes"]["due"], report["late"]["never_started"]) == (500, 497)
 
 

@@ -105,7 +105,7 @@ def summary(
 def test_the_summary_reports_quantiles_and_server_cost() -> None:
     report = summary_to_json(summary())
     times = {"p50": 50.015, "p90": 90.047, "p99": 99.007, "p99_9": 100.0, "max": 100.0, "mean": 50.5}
-    assert report["latency_ms"] == times
+    assert report["latency_ms"] == times | {"p95": 95.039}
     assert report["pulls_per_s"] == 50
     cost = {"cpu_us_per_pull": 100.0, "cpu_share": 0.005, "rss_bytes": 50 * 2**20, "rss_growth_bytes": 2**20}
     assert report["server"] == {"pid": 123} | cost

@@ -9,6 +9,7 @@ from gossip.lab.load.ramp import format_ramp, run_ramp
 from gossip.lab.load.summary import LoadSummary
 from gossip.lab.load.tally import Tally
 from gossip.lab.load.target import TargetError
+from gossip.version import __version__
 
 
 def node(limit=1000.0, *, slow_above=1000.0, failing_above=1e9, dies_above=1e9, interrupted=False):
@@ -40,7 +41,7 @@ def test_the_rate_rises_until_the_node_no_longer_keeps_up():
     lines = format_ramp(ramp)
     assert lines[-1] == f"The node keeps up with {ramp.max_sustained_rate:,.0f} pulls/s."
     assert lines[0].endswith("p99 ms, on a logarithmic scale")
-    *_, slowest, ticks, labels, _ = lines
+    slowest, ticks, labels = lines[len(ramp.steps) :][:3]
     assert labels.split() == ["1", "10", "100", "1,000", "10,000"]
     assert (len(lines[1]), len(slowest)) == (labels.index("1") + 1, labels.index("1,000") + 2)
     assert [ticks[labels.index(label)] for label in labels.split()] == ["+"] * 5
@@ -67,6 +68,25 @@ def test_an_incomplete_step_is_not_sustained_but_does_not_fail_the_ramp():
     ramp = ramp_of(run, "failed<1")
     assert 250 < ramp.max_sustained_rate <= 300
     assert ramp.exit_status == 0
+
+
+def test_a_step_whose_timeouts_reach_the_percentile_is_not_sustained():
+    def run(options):
+        summary = node()(options)
+        summary.worker_tallies[0].errors["honest", "timeout"] = 5 * (options.rate > 300)
+        return summary
+
+    assert ramp_of(run, "failed<10%", "p90<1s").max_sustained_rate > 900
+    assert 250 < ramp_of(run, "failed<10%", "p99<1s").max_sustained_rate <= 300
+
+
+def test_the_report_says_what_was_measured():
+    ramp = ramp_of(node(), "p99<1s")
+    report = ramp.to_json()
+    assert (report["version"], report["target"], report["steps"][0]["p95"]) == (__version__, "x", 1.0)
+    first_step = {"is_ramp": True, "rate": 100, "pulls": None, "duration_s": 0.5, "expected": ["p99<1s"]}
+    assert first_step.items() <= report["options"].items()
+    assert any("whole legacy table" in line for line in format_ramp(ramp))
 
 
 def test_failed_pulls_are_named_and_fail_the_ramp():

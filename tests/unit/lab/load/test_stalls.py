@@ -41,6 +41,9 @@ def test_a_node_that_answers_nobody_has_stalled(monitor):
     wait_until(lambda: tally.longest_stall_s, "the stall")
     assert tally.stall_activity == "asleep"
     assert tally.connections.total() == 1
+    assert tally.is_stalled
+    tally.count_answer("honest", 1.0)
+    wait_until(lambda: not tally.is_stalled, "the end of the stall")
 
 
 def test_a_node_that_answers_a_new_connection_has_not_stalled(monitor):

@@ -29,7 +29,10 @@ def test_which_thresholds_a_stall_fails(stalls_s, missed, met):
 
 def test_the_verdict_names_the_stall():
     (verdict,) = summary(stalled(14), args=("--expect", "failed<1%")).verdicts
-    assert verdict.format() == "expected failed<1%: NO, it was 0%, but the node stalled for 14.0 of 20.0 s"
+    assert verdict.format() == (
+        "expected failed<1%: NO, it was 0%, but the node stalled for 14.0 of 20.0 s, "
+        "so 20% of evenly arriving pulls count as failed"
+    )
 
 
 def test_an_open_loop_hides_a_stall_only_if_it_runs_out_of_clients():

@@ -96,6 +96,8 @@ def run_worker(monkeypatch):
     def run(*args, shard=(0, 1)):
         options = parse_options(["127.0.0.1:5001", *args])
         running = Worker(WorkerJob(options, options.target, shard, None))
+        if options.warmup_s:
+            running.warm_up()
         running.run(PullSchedule(monotonic(), options.pulls, None, options.rate))
         return running.load.tally
 
@@ -122,3 +124,66 @@ def test_a_backlog_after_a_pause_of_the_worker_is_not_the_nodes(run_worker, monk
     tally = run_worker("--clients", "2", "--rate", "100", "--pulls", "30")
     assert tally.generator_late >= 25
     assert tally.longest_pause_s > 0.3
+
+
+def test_an_open_loop_starts_at_most_one_spare_client_per_pull(run_worker, monkeypatch):
+    started = []
+    run_client = Worker._pull_repeatedly
+    monkeypatch.setattr(Worker, "_pull_repeatedly", lambda self: (started.append(1), run_client(self)))
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", lambda _: None)
+    tally = run_worker("--clients", "10000", "--rate", "1000", "--pulls", "5")
+    assert tally.pulls == 5 and len(started) <= 6
+
+
+@pytest.mark.parametrize("clients", [5, 50])
+def test_an_open_loop_adds_clients_up_to_its_limit(clients, run_worker, monkeypatch):
+    all_busy = Event()
+
+    def pull(load):
+        if load.tally.unfinished == min(clients, 20):
+            all_busy.set()
+        all_busy.wait()
+
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", pull)
+    tally = run_worker("--clients", str(clients), "--rate", "1000", "--pulls", "20")
+    assert (tally.pulls, tally.peak_concurrency) == (20, min(clients, 20))
+
+
+def test_a_late_pull_does_not_lack_a_client_while_more_may_start(run_worker, monkeypatch):
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", lambda _: block(0.003))
+    tally = run_worker("--clients", "100", "--rate", "100000", "--pulls", "8")
+    assert tally.generator_late > tally.clients_busy == 0
+
+
+def test_the_clients_of_a_closed_loop_start_in_the_warm_up_and_keep_pulling(run_worker, monkeypatch):
+    tallies_at_start = {}
+
+    def pull(load):
+        tallies_at_start.setdefault(gevent.getcurrent(), load.tally)
+        gevent.sleep(0)
+
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", pull)
+    monkeypatch.setattr(worker, "_HANGS_S", 600.0)
+    tally = run_worker("--clients", "50", "--warmup-s", "0.001", "--pulls", "200")
+    assert len(tallies_at_start) == 50 and not any(each is tally for each in tallies_at_start.values())
+    assert (tally.connections.total(), tally.pulls, tally.unfinished) == (200, 200, 0)
+
+
+def test_a_pull_that_hangs_in_the_warm_up_neither_counts_nor_blocks_its_client(run_worker, monkeypatch):
+    waits = iter([Event().wait])
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", lambda _: next(waits, gevent.sleep)())
+    monkeypatch.setattr(worker, "_HANGS_S", 0.0)
+    tally = run_worker("--clients", "1", "--warmup-s", "0.001", "--pulls", "3")
+    assert (tally.pulls, tally.errors.total(), tally.unfinished) == (3, 0, 0)
+
+
+@pytest.mark.parametrize(("error", "failures"), [(ConnectionRefusedError, 20), (TimeoutError, 0)])
+def test_a_run_of_failures_is_an_outage_unless_they_are_timeouts(error, failures, run_worker, monkeypatch):
+    numbers = count()
+
+    def pull(_):
+        if next(numbers) in range(5, 25):
+            raise error
+
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", pull)
+    assert run_worker("--clients", "1", "--pulls", "30").outages.total.failures == failures

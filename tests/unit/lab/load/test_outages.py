@@ -1,0 +1,35 @@
+"""Only a long run of failures, during which no pull started that was answered, is an outage."""
+
+import pytest
+
+from gossip.lab.load.outages import OutageMeter, Outages
+
+
+def fail(meter, began, ended, count):
+    for number in range(count):
+        meter.count_failure(began + (ended - began) * number / (count - 1))
+
+
+def test_outages_add_up_and_include_one_that_has_not_ended():
+    meter = OutageMeter()
+    fail(meter, 1.0, 3.0, 200)
+    meter.end_run(3.5)
+    meter.end_run(4.0)
+    fail(meter, 5.0, 6.0, 100)
+    assert meter.total == Outages(3.0, 300)
+
+
+@pytest.mark.parametrize(("length_s", "count"), [(5.0, 9), (0.05, 1000)], ids=["few", "brief"])
+def test_a_run_that_chance_explains_is_no_outage(length_s, count):
+    meter = OutageMeter()
+    for began in (0.0, 10.0):
+        fail(meter, began, began + length_s, count)
+        meter.end_run(began + 9)
+    assert meter.total == Outages()
+
+
+def test_a_node_that_fails_faster_than_it_answers_is_not_down():
+    meter = OutageMeter()
+    fail(meter, 1.0, 2.0, 500)
+    meter.end_run(1.01)
+    assert meter.total == Outages()
