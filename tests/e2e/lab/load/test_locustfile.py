@@ -83,7 +83,7 @@ def test_invalid_arguments_exit_before_any_connection(
     assert message in (tmp_path / "err").read_text().splitlines()[-1]
 
 
-def test_locust_still_has_the_internals_that_the_adapter_replaces() -> None:
+def test_locusts_tables_agree_with_its_csv_to_a_fraction_of_a_millisecond() -> None:
     program = """
 from locust import stats
 from locust.env import Environment
@@ -91,14 +91,29 @@ from gossip.lab.load.locust_precision import keep_fractions_of_milliseconds
 import csv, sys
 keep_fractions_of_milliseconds()
 environment = Environment()
-environment.stats.log_request("pull", "honest", 0.432, 1)
-print(*stats.get_percentile_stats_summary(environment.stats), sep="\\n")
-stats.StatsCSV(environment, [0.5]).requests_csv(csv.writer(sys.stdout))
+for number in range(1, 901):
+    environment.stats.log_request("pull", "honest", number / 1000, 1)
+print(*stats.get_stats_summary(environment.stats), sep="\\n", end="\\f")
+print(*stats.get_percentile_stats_summary(environment.stats)[1:], sep="\\n", end="\\f")
+stats.StatsCSV(environment, stats.PERCENTILES_TO_REPORT).requests_csv(csv.writer(sys.stdout))
 """
     done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
-    table, _, rows = done.stdout.partition("Type,Name")
-    hint = f"update gossip/lab/load/locust_precision.py for this version of Locust\n{done.stderr}"
-    assert " 0.432" in table and rows.splitlines()[1].endswith(",0.432"), hint
+    assert done.returncode == 0, f"update gossip/lab/load/locust_precision.py for this Locust\n{done.stderr}"
+    requests, percentiles, rows = done.stdout.split("\f")
+    in_csv = next(csv.DictReader(rows.splitlines()))
+    shares = {column: value for column, value in in_csv.items() if column.endswith("%")}
+    assert (shares["50%"], shares["100%"]) == ("0.451", "0.9")
+    assert read_first_row(percentiles) == {"Type": "pull", "Name": "honest", **shares, "#reqs": "900"}
+    row = read_first_row(requests)
+    for short, long in {"Avg": "Average", "Min": "Min", "Max": "Max", "Med": "Median"}.items():
+        assert float(row[short]) == pytest.approx(float(in_csv[f"{long} Response Time"]), rel=0.005)
+    assert row["#reqs"] == in_csv["Request Count"]
+
+
+def read_first_row(table: str) -> dict[str, str]:
+    """Return the cells of the first row in one of Locust's tables, by their headings."""
+    head, _, row, *_ = table.replace("# ", "#").replace("|", " ").splitlines()
+    return dict(zip(head.split(), row.split(), strict=True))
 
 
 @pytest.mark.parametrize("has_secret", [True, False], ids=["secret", "certificates"])
