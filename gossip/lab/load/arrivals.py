@@ -1,4 +1,4 @@
-"""Estimate what evenly arriving pulls would have seen. `--expect` judges upper limits by this. No I/O.
+"""Estimate what evenly arriving pulls would have seen. `--expect` judges limits by this. No I/O.
 
 The printed figures mislead in two ways. Latencies cover only the answered pulls, so they omit the slowest.
 And clients slow down when the node does (coordinated omission): if a node hangs for 14 of 20 s, four clients
@@ -54,6 +54,10 @@ class EvenArrivals:
     def due(self) -> int:
         return self.latency_us.count + self.failed + self.unfinished
 
+    @property
+    def unanswered(self) -> int:
+        return self.timeouts + self.unfinished
+
     def estimate_quantile_s(self, share: float) -> Estimate:
         """Return a quantile (0 to 1) of the latency, which is infinite if it falls on a timeout.
 
@@ -61,7 +65,7 @@ class EvenArrivals:
         would let a worse node pass. Other failures, such as a refused connection, have no latency.
         """
         answered = self.latency_us.count
-        rank = quantile_rank(share, answered + self._unanswered)
+        rank = quantile_rank(share, answered + self.unanswered)
         counted_s = inf if rank > answered else self.latency_us.quantile(rank / answered) / 1_000_000
         return max(
             Estimate(counted_s, self._describe_unanswered()),
@@ -83,12 +87,12 @@ class EvenArrivals:
 
     def estimate_mean_s(self) -> Estimate:
         """Return the mean latency. A timeout counts as `timeout_s`, so that one lost packet can pass."""
-        total_s = self.latency_us.total / 1_000_000 + self._unanswered * self.timeout_s
+        total_s = self.latency_us.total / 1_000_000 + self.unanswered * self.timeout_s
         # A pull that arrives during a stall waits for half of it on average.
         waited = sum(stall_s * stall_s / 2 for stall_s in self.stalls_s)
         waited += self.final_stall_s * max(self.timeout_s, self.final_stall_s / 2)
         return max(
-            Estimate(total_s / max(1, self.latency_us.count + self._unanswered), self._describe_unanswered()),
+            Estimate(total_s / max(1, self.latency_us.count + self.unanswered), self._describe_unanswered()),
             Estimate(self._share_of_time(waited), self._describe_stalls()),
         )
 
@@ -112,17 +116,13 @@ class EvenArrivals:
             Estimate(min(1.0, down + self._share_of_time(too_long_s)), " and ".join(outages + stalls)),
         )
 
-    @property
-    def _unanswered(self) -> int:
-        return self.timeouts + self.unfinished
-
     def _share_of_time(self, seconds: float) -> float:
         return seconds / self.duration_s if self.duration_s else 0.0
 
     def _describe_unanswered(self) -> str:
         fates = {"timed out": self.timeouts, "were unfinished": self.unfinished}
         fate = " or ".join(text for text, count in fates.items() if count)
-        return f"{self._unanswered:,} of {self.due:,} pulls {fate}"
+        return f"{self.unanswered:,} of {self.due:,} pulls {fate}"
 
     def _describe_stalls(self) -> str:
         stalled = f"the node stalled for {self._describe_time(sum(self.stalls_s) + self.final_stall_s)}"

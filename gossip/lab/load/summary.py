@@ -68,9 +68,12 @@ class Expectation(NamedTuple):
     def estimate(self, summary: LoadSummary) -> Estimate | None:
         """Return what evenly arriving pulls would have seen, in the limit's unit.
 
-        Return None unless this is an upper limit on latency or failures.
+        Return None unless this is an upper limit on latency or failures, or a lower limit on the rate.
         """
-        if self.metric in ("rate", "cpu") or self.comparison.startswith(">"):
+        is_lower_limit = self.comparison.startswith(">")
+        if self.metric == "rate":
+            return summary.estimate_rate() if is_lower_limit else None
+        if self.metric == "cpu" or is_lower_limit:
             return None
         arrivals = summary.even_arrivals
         if self.metric == "failed":
@@ -307,7 +310,26 @@ class LoadSummary:
 
         An open loop ends with its last reply, so N pulls may take only N - 1 intervals.
         """
-        measured = self.total.pulls / self.total.elapsed_s if self.total.elapsed_s else 0.0
+        return self._rate_within(self.total.elapsed_s)
+
+    def estimate_rate(self) -> Estimate | None:
+        """Return the rate without the final wait for pulls that got no reply, or None if there are none.
+
+        One lost packet prolongs a test of 3 s by a second, which would otherwise cost a quarter of the rate.
+        """
+        if not self.even_arrivals.unanswered:
+            return None
+        active_s = max(
+            self.options.duration_s or 0.0, *(each.active_at - each.began for each in self.worker_tallies)
+        )
+        active_s = min(active_s, self.total.elapsed_s)
+        reason = (
+            f"the last {self.total.elapsed_s - active_s:.1f} s were spent waiting for pulls that got no reply"
+        )
+        return Estimate(self._rate_within(active_s), reason)
+
+    def _rate_within(self, seconds: float) -> float:
+        measured = self.total.pulls / seconds if seconds > 0 else 0.0
         return min(measured, self.options.rate or measured)
 
     @property

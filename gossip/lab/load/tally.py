@@ -52,6 +52,7 @@ class Tally:
     peak_concurrency: the most pulls in progress at once; when merged, the sum of the workers' peaks.
     busy_s: the time for which pulls were in progress, summed over the pulls that have ended.
     seconds: the ended pulls again, by the whole seconds since the monotonic time `began`.
+    active_at: the monotonic time at which a pull last started or was answered; not merged.
     longest_stall_s, stall_activity: the longest time that the worker spent waiting for any response, and what
     the target's process did meanwhile.
     stalls_s: the length of every such wait that was long enough to report; not merged.
@@ -76,6 +77,7 @@ class Tally:
     busy_s: float = 0.0
     seconds: defaultdict[int, Second] = field(default_factory=lambda: defaultdict(Second))
     began: float = 0.0
+    active_at: float = 0.0
     longest_stall_s: float = 0.0
     stall_activity: NodeActivity = "unknown"
     stalls_s: list[float] = field(default_factory=list)

@@ -228,7 +228,7 @@ class Worker:
         load = self.load  # the end of the warm-up may replace its tally during the pull
         load.tally.count_start(kind)
         self._pulling[client] = kind
-        began = monotonic()
+        began = load.tally.active_at = monotonic()
         try:
             PULLING_CLIENTS[kind](load)
         except (OSError, BadReply) as error:
@@ -243,6 +243,7 @@ class Worker:
             del self._pulling[client]
             load.tally.busy_s += ended - max(began, load.tally.began)
         load.tally.count_answer(kind, ended - due, ended)
+        load.tally.active_at = ended
         load.tally.outages.end_run(began)
         return True
 

@@ -63,6 +63,20 @@ def test_one_lost_packet_misses_only_the_limits_that_allow_no_exception():
     assert_verdicts(tally, met="p99.9<2ms mean<3ms failed<0.1% failed<2", missed="max<1s failed<1")
 
 
+@pytest.mark.parametrize(
+    "args", [("--duration-s", "3"), ("--pulls", "300"), (*OPEN_LOOP, "--duration-s", "3")], ids=str
+)
+def test_the_wait_for_a_lost_pull_does_not_lower_the_rate(args):
+    tally = failing("unanswered", 1, pulls=297, elapsed_s=4.0, active_at=3.0)
+    assert_verdicts(tally, met="rate>=99", missed="rate>99", args=args)
+
+
+@pytest.mark.parametrize(("active_at", "rate"), [(4.0, 75), (1.0, 100)], ids=["backlog", "hang"])
+def test_the_rate_covers_the_whole_duration_and_every_reply(active_at, rate):
+    tally = worker(pulls=300, unfinished=4, elapsed_s=4.0, active_at=active_at)
+    assert_verdicts(tally, met=f"rate>={rate}", missed=f"rate>{rate}", args=("--duration-s", "3"))
+
+
 def test_scattered_failures_count_as_printed_and_have_no_latency():
     assert_verdicts(failing("reset", 7, pulls=93), met="failed<=7% failed<=7 max<2ms", missed="failed<7%")
 

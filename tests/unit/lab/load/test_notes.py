@@ -15,7 +15,7 @@ STALL = {"longest_stall_s": 2.0, "longest_gap_s": 2.0}
 
 
 def worker(latency_s=0.001, pulls=100, **fields):
-    tally = Tally(elapsed_s=2.0, busy_s=pulls * latency_s)
+    tally = Tally(elapsed_s=2.0, active_at=2.0, busy_s=pulls * latency_s)
     for _ in range(pulls):
         tally.count_start("honest")
         tally.count_answer("honest", latency_s)
