@@ -120,9 +120,9 @@ class EvenArrivals:
         return seconds / self.duration_s if self.duration_s else 0.0
 
     def _describe_unanswered(self) -> str:
-        fates = {"timed out": self.timeouts, "were unfinished": self.unfinished}
-        fate = " or ".join(text for text, count in fates.items() if count)
-        return f"{self.unanswered:,} of {self.due:,} pulls {fate}"
+        counts = {"timed out": self.timeouts, "were unfinished": self.unfinished}
+        outcome = " or ".join(text for text, count in counts.items() if count)
+        return f"{self.unanswered:,} of {self.due:,} pulls {outcome}"
 
     def _describe_stalls(self) -> str:
         stalled = f"the node stalled for {self._describe_time(sum(self.stalls_s) + self.final_stall_s)}"

@@ -21,7 +21,7 @@ class ClientPool:
         self.size = size
         self.clients: set[Greenlet] = set()
         self.finished = Event()
-        self.error: Exception | None = None
+        self.error: BaseException | None = None
         self._run_client = run_client
         self._newest: Greenlet | None = None  # only until it begins to run
         self._is_killing = False
@@ -34,6 +34,7 @@ class ClientPool:
         """Start clients until there are `count`, or the pool is full."""
         for _ in range(min(count, self.size) - len(self.clients)):
             self._newest = gevent.spawn(self._run)
+            self._newest.rawlink(self._remove)
             self.clients.add(self._newest)
             if self.error is None:
                 self.finished.clear()
@@ -50,18 +51,17 @@ class ClientPool:
         gevent.killall(victims)
         self._is_killing = False
         self._newest = None
-        self.clients.difference_update(victims)  # a greenlet that never ran has not removed itself
+        for client in victims:  # gevent notifies their links only later
+            client.unlink(self._remove)
+            self._remove(client)
 
     def _run(self) -> None:
-        client = gevent.getcurrent()
-        if client is self._newest:
+        if gevent.getcurrent() is self._newest:
             self._newest = None
-        try:
-            self._run_client()
-        except Exception as error:
-            self.error = self.error or error
-            raise
-        finally:
-            self.clients.remove(client)
-            if self.error or not self.clients:
-                self.finished.set()
+        self._run_client()
+
+    def _remove(self, client: Greenlet) -> None:
+        self.clients.discard(client)
+        self.error = self.error or client.exception
+        if self.error or not self.clients:
+            self.finished.set()

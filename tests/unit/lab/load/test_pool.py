@@ -33,6 +33,17 @@ def test_no_client_survives_a_kill_by_adding_another():
     assert not pool.clients and all(each.dead for each in started)
 
 
+def test_killed_clients_can_be_replaced_at_once():
+    pool = ClientPool(3, Event().wait)
+    pool.fill(3)
+    gevent.sleep(0)
+    pool.kill(pool.clients)
+    pool.fill(3)
+    gevent.idle()
+    assert len(pool.clients) == 3 and not pool.finished.is_set()
+    pool.kill(pool.clients)
+
+
 def test_the_exception_of_a_later_client_ends_the_wait(monkeypatch):
     monkeypatch.setattr(gevent.get_hub(), "handle_error", lambda *_: None)
     bug = KeyError()
