@@ -17,7 +17,7 @@ from time import monotonic
 from gossip.common.util import terminal
 from gossip.lab.load.target import TargetError
 from tools import doc_tables
-from tools.bench import discovery, events, fleet, idle, large_table, library, listener, relp, tls
+from tools.bench import calibration, discovery, events, fleet, idle, large_table, library, listener, relp, tls
 from tools.bench.rows import BenchRow, format_manual_table, format_misses, format_table
 from tools.bench.servers import BenchError, compile_program
 
@@ -57,6 +57,7 @@ def _measure_all() -> list[BenchRow]:
             "TLS": lambda: tls.measure(directory),
             "stalled clients": listener.measure_stalled_clients,
             "the load generator": lambda: [listener.measure_load_generator(client)],
+            "the accuracy of `load`": lambda: [*calibration.measure(), calibration.measure_ramp()],
             "logging": events.measure,
             "log shipping": lambda: events.measure_shipping(directory),
             "RELP": lambda: relp.measure(directory),

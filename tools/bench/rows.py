@@ -16,18 +16,22 @@ from tools.doc_tables import markdown_table
 
 _HEAD = ("measurement", "result", "compared with", "ratio (range)", "target", "")
 Formatter = Callable[[float], str]
+Sign = Literal["<=", ">=", "±"]
 
 
 @dataclass(frozen=True, slots=True)
 class BenchRow:
-    """One result. `ratios` has measurement / baseline per round; the goal is `median sign target`."""
+    """One result. `ratios` has measurement / baseline per round; the goal is `median sign target`.
+
+    With the sign ±, the median may differ from 1 by `target` in either direction.
+    """
 
     label: str
     measured: str
     baseline: str
     ratios: tuple[float, ...]
     target: float | None = None
-    sign: Literal["<=", ">="] = "<="
+    sign: Sign = "<="
     is_in_manual: bool = False
 
     @property
@@ -39,6 +43,8 @@ class BenchRow:
         """Whether the ratio meets the target; None without a target."""
         if self.target is None:
             return None
+        if self.sign == "±":
+            return abs(self.ratio - 1) <= self.target
         return self.ratio <= self.target if self.sign == "<=" else self.ratio >= self.target
 
     @property
@@ -46,10 +52,16 @@ class BenchRow:
         """The row's cells in the full table."""
         spread = f" ({min(self.ratios):.3g} to {max(self.ratios):.3g})" if len(self.ratios) > 1 else ""
         ratio = f"{self.ratio:.3g}{spread}" if self.baseline else ""
-        bound = "at most" if self.sign == "<=" else "at least"
-        target = "" if self.target is None else f"{bound} {self.target:g} times as much"
         verdict = {None: "", True: "met", False: "MISSED"}[self.is_met]
-        return (self.label, self.measured, self.baseline, ratio, target, verdict)
+        return (self.label, self.measured, self.baseline, ratio, self._format_target(), verdict)
+
+    def _format_target(self) -> str:
+        if self.target is None:
+            return ""
+        if self.sign == "±":
+            return f"within {self.target:.0%}"
+        bound = "at most" if self.sign == "<=" else "at least"
+        return f"{bound} {self.target:g} times as much"
 
 
 def row_without_target(label: str, samples: Sequence[float], formatter: Formatter) -> BenchRow:
@@ -64,7 +76,7 @@ def row_with_baseline(
     formatter: Formatter,
     baseline_name: str,
     target: float | None = None,
-    sign: Literal["<=", ">="] = "<=",
+    sign: Sign = "<=",
 ) -> BenchRow:
     """Return a row that compares `samples` with the `baseline` of the same rounds, pair by pair."""
     ratios = tuple(one / other for one, other in zip(samples, baseline, strict=True))

@@ -13,7 +13,7 @@ from gossip.lab.load.target import HOST
 from tests.support.log.collectors import HAS_RELP
 from tests.support.processes import ROOT
 from tools import doc_tables
-from tools.bench import discovery, events, fleet, idle, library, listener, relp, tls
+from tools.bench import calibration, discovery, events, fleet, idle, library, listener, relp, tls
 from tools.bench.__main__ import main
 from tools.bench.rows import BenchRow, for_manual, format_misses, format_table
 from tools.bench.servers import (
@@ -38,6 +38,12 @@ def test_a_row_is_judged_by_its_median_ratio() -> None:
     assert BenchRow("what", "3 µs", "2 µs", (3.1,), 3.0, ">=").is_met is True
     assert BenchRow("what", "3 µs", "2 µs", (2.9,), 3.0, ">=").is_met is False
     assert BenchRow("what", "3 µs", "2 µs", (2.9,)).is_met is None
+
+
+def test_a_reading_may_miss_the_truth_in_neither_direction() -> None:
+    rows = [BenchRow("what", "3 µs", "2 µs", (ratio,), 0.1, "±") for ratio in (0.85, 0.95, 1.05, 1.15)]
+    assert [row.is_met for row in rows] == [False, True, True, False]
+    assert rows[0].cells[-2:] == ("within 10%", "MISSED")
 
 
 def test_the_terminal_shows_each_row_with_its_range_and_verdict() -> None:
@@ -109,6 +115,18 @@ def test_node_and_c_server_send_the_same_bytes_and_use_cpu(tmp_path: Path) -> No
 def test_load_is_measured_beside_a_client_in_c(tmp_path: Path) -> None:
     row = listener.measure_load_generator(compile_program("client", tmp_path), rounds=1, for_s=0.1)
     assert row.ratio > 0 and not row.measured.startswith("0 ")
+
+
+def test_load_and_locust_never_read_the_known_server_as_faster_than_it_is() -> None:
+    """A busy host can only make the readings slower."""
+    rows = calibration.measure(for_s=2, many_clients=100)
+    assert sum("Locust" in row.label for row in rows) == 3
+    assert all(row.ratio > 0.9 for row in rows if row.label.startswith("p50"))
+    assert all(0 < row.ratio < 1.1 for row in rows if row.label.startswith("rate"))
+
+
+def test_a_ramp_finds_no_more_than_the_known_capacity() -> None:
+    assert calibration.measure_ramp(step_s=0.5).ratio < 1.11
 
 
 def test_cpu_and_memory_are_measured_in_a_synthetic_fleet(monkeypatch, tmp_path) -> None:

@@ -1,0 +1,125 @@
+"""Compare the readings of `load` with a known truth: `python -m tools.bench.calibration`.
+
+The truth is the delay or the capacity of `known_server.py`. Locust reads the same server as a second opinion:
+it runs the same clients, but has its own scheduling and statistics.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib.util import find_spec
+from statistics import fmean, quantiles
+from typing import Any, NamedTuple
+
+from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
+from gossip.common.util.terminal import print_lines
+from gossip.lab.load.target import HOST, free_ports
+from tools.bench.known_server import CAPACITY, DELAYS_S, SLOW_S, USUAL_S
+from tools.bench.rows import BenchRow, Formatter, format_misses, format_ms, format_table, row_with_baseline
+from tools.bench.servers import BenchError, run_helper_process
+
+_LOCUSTFILE = GOSSIPD_SCRIPT.parent / "gossip" / "lab" / "load" / "locustfile.py"
+_RATE = 200
+_FEW_CLIENTS = 20  # the rate keeps about five busy
+_MANY_CLIENTS = 10_000
+_format_rate = "{:,.0f} per second".format
+
+# The server's timer fires up to a millisecond late, and connecting takes time too. Both add to 20 ms.
+_TOLERANCE = 0.1
+# The last steps of a ramp are 11 % apart.
+_RAMP_TOLERANCE = 0.11
+
+
+class _Reading(NamedTuple):
+    p50_s: float
+    p99_s: float
+    pulls_per_s: float
+
+
+_TRUTH = _Reading(USUAL_S, SLOW_S, _FEW_CLIENTS / fmean(DELAYS_S))  # a closed loop's rate, by Little's law
+
+
+def measure(for_s: int = 5, many_clients: int = _MANY_CLIENTS) -> list[BenchRow]:
+    """Read the latency in an open and a closed loop, each for `for_s`. Raise BenchError without Locust."""
+    if find_spec("locust") is None:
+        raise BenchError("the calibration needs Locust; `make bench` installs it")
+    rows = []
+    with _run_known_server("delay") as address:
+        for clients in (_FEW_CLIENTS, many_clients):
+            reading = _read_with_load(address, for_s, f"--rate={_RATE}", f"--clients={clients}")
+            rows += _compare_latencies(f"`load --rate {_RATE}` with {clients:,} clients", reading)
+        closed_loops = {
+            "`load`": _read_with_load(address, for_s, f"--clients={_FEW_CLIENTS}"),
+            "Locust": _read_with_locust(address, for_s),
+        }
+    for tool, reading in closed_loops.items():
+        label = f"{tool} in a closed loop of {_FEW_CLIENTS} clients"
+        rows += _compare_latencies(label, reading)
+        rows.append(_compare(f"rate read by {label}", reading.pulls_per_s, _TRUTH.pulls_per_s, _format_rate))
+    return rows
+
+
+def measure_ramp(step_s: float = 1.0) -> BenchRow:
+    """Compare the result of a ramp with the server's capacity."""
+    with _run_known_server("capacity") as address:
+        found = _run_load(address, "--ramp", f"--duration-s={step_s}")["kept_up_with"]
+    return _compare("capacity found by `load --ramp`", found, CAPACITY, _format_rate, _RAMP_TOLERANCE)
+
+
+def _compare_latencies(label: str, reading: _Reading) -> list[BenchRow]:
+    return [
+        _compare(f"p50 read by {label}", reading.p50_s, _TRUTH.p50_s, format_ms),
+        _compare(f"p99 read by {label}", reading.p99_s, _TRUTH.p99_s, format_ms),
+    ]
+
+
+def _compare(
+    label: str, found: float, truth: float, formatter: Formatter, tolerance: float = _TOLERANCE
+) -> BenchRow:
+    return row_with_baseline(label, [found], [truth], formatter, "in truth", tolerance, sign="±")
+
+
+@contextmanager
+def _run_known_server(behaviour: str) -> Iterator[str]:
+    (port,) = free_ports(1)
+    with run_helper_process(sys.executable, "-m", "tools.bench.known_server", behaviour, str(port)):
+        yield f"{HOST}:{port}"
+
+
+def _read_with_load(address: str, for_s: int, *options: str) -> _Reading:
+    report = _run_load(address, f"--duration-s={for_s}", "--warmup-s=0.5", *options)
+    latency_ms = report["latency_ms"]
+    return _Reading(latency_ms["p50"] / 1000, latency_ms["p99"] / 1000, report["pulls_per_s"])
+
+
+def _read_with_locust(address: str, for_s: int) -> _Reading:
+    command = [sys.executable, "-m", "locust", f"--locustfile={_LOCUSTFILE}", f"--host={address}"]
+    command += [f"--users={_FEW_CLIENTS}", f"--spawn-rate={_FEW_CLIENTS}", f"--run-time={for_s}"]
+    (stats,) = _run_for_json(*command, "--headless", "--only-summary", "--json")
+    times_s = Counter({float(ms) / 1000: count for ms, count in stats["response_times"].items()})
+    percentiles = quantiles(times_s.elements(), n=100)
+    elapsed_s = stats["last_request_timestamp"] - stats["start_time"]
+    return _Reading(percentiles[49], percentiles[98], stats["num_requests"] / elapsed_s)
+
+
+def _run_load(address: str, *options: str) -> Any:
+    return _run_for_json(*gossipd_command("load", address, "--json", *options))
+
+
+def _run_for_json(*command: str) -> Any:
+    """Run a command and parse its standard output. Raise CalledProcessError if it fails."""
+    return json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
+
+
+def main() -> None:
+    rows = [*measure(), measure_ramp()]
+    print_lines([format_table(rows), "", format_misses(rows)])
+
+
+if __name__ == "__main__":
+    main()
