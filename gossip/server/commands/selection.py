@@ -64,6 +64,8 @@ def describe_empty_list(searched: int, words: Sequence[str]) -> str:
     if others:
         unknown = printable(" and ".join(others), 160)
         return f"{note}, taking {unknown} for a name or check, not for a health word"
+    if "misbehaving" in words:  # `status` says this of current members too, but the selection is released
+        return f"{note}; for misbehaving members that are not blacklisted yet, type members distrusted"
     return note
 
 

@@ -421,6 +421,7 @@ def test_an_empty_list_says_what_it_covered_only_at_a_terminal():
     assert (result.lines, result.warning) == (("no member matches",), "")
     assert result.hint.startswith("searched 4 hosts that this node knows, taking failed for a name or check")
     assert "separate words" in run_command(build_node(), ["members", "role=web|db"]).hint
+    assert run_command(build_node(), "members --health misbehaving").hint.endswith("type members distrusted")
 
 
 @pytest.mark.parametrize("value", ["db|lb", "(db|lb)", "^(db|lb)$", "d.*|l.*"])

@@ -3,6 +3,7 @@
 // As in gossip/common/presentation/health_words.py, which decides each host's `health_words`.
 const STATE_WORDS = "ok healthy unhealthy failing unsteady misbehaving starting drained suspect unreachable flapping distrusted dead left absent missing blacklisted banned blocked".split(" ");
 const HEALTHY_WORDS = ["ok", "healthy"];
+const FORMER_TEXTS = ["banned", "distrusted"]; // users may still type `ban` or `distr`
 const ABBREVIATION_MIN = 3;
 
 const searchText = ({ name, address, note, tags }) => [name, address, note, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
@@ -11,7 +12,8 @@ const splitWords = (text) => text.replace(/([a-z])([A-Z])/g, "$1 $2").toLowerCas
 
 /** Return whether a state's word begins a word of the host's name: `left` for db-left, not `ok` for broker-1. */
 const isShortForName = (state, { name }) => name.toLowerCase().split(/[^a-z]/).some((part) => part.startsWith(state));
-const hasHealth = (host, word) => host.health_words.includes(word) || host.health_text.startsWith(word);
+const abbreviable = (host) => [host.health_text, ...host.health_words.filter((each) => FORMER_TEXTS.includes(each))];
+const hasHealth = (host, word) => host.health_words.includes(word) || abbreviable(host).some((text) => text.startsWith(word));
 
 /**
  * Return the hosts in a state or, if there are none, those whose note has its word, as in `upstream unreachable`.

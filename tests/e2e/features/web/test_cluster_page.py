@@ -269,6 +269,17 @@ def test_the_filter_selects_as_the_commands_do_and_still_searches_the_text(page:
         assert sorted(page.locator("tbody tr[id] th").all_text_contents()) == names.split(), words
 
 
+@pytest.mark.parametrize(
+    ("typed", "text", "word"), [("ban", "blacklisted", "banned"), ("distr", "misbehaving", "distrusted")]
+)
+def test_the_filter_still_takes_an_abbreviation_of_a_former_word(page, typed, text, word):
+    host = {"name": "web-1", "address": "10.0.0.1:5001", "tags": {}, "note": ""}
+    liar = host | {"health_text": text, "health_words": [word]}
+    other = host | {"name": "web-2", "health_text": "healthy", "health_words": ["healthy"]}
+    select = "async ([hosts, word]) => (await import('/page/selector.js')).selectHosts(hosts, [word])"
+    assert page.evaluate(select, [[liar, other], typed]) == [liar]
+
+
 @pytest.mark.parametrize("page", [_WITH_NOTES], indirect=True)
 def test_a_state_that_no_host_is_in_is_searched_for_in_the_reasons(page: Page) -> None:
     searches = {
