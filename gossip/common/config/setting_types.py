@@ -291,23 +291,20 @@ def check_field_name(name: str) -> None:
         raise ValueError("this name is reserved; choose another")
 
 
-def _describe_dotted_name(name: str, value: object, keys: Container[str] = ()) -> str:
-    """Advise quotes if `value` looks like the rest of a dotted name, and otherwise return "".
+def _join_dotted_name(name: str, value: object, keys: Container[str] = ()) -> str:
+    """Return the dotted name that may have produced `value`, or `name` if there is none.
 
     TOML reads `app.version = 1` as the table `app = { version = 1 }`. A table with one of `keys` is a value.
     """
-    parts = [name]
     while isinstance(value, Mapping) and value and not any(key in keys for key in value):
         part, value = next(iter(value.items()))
-        parts.append(str(part))
-    if len(parts) == 1:
-        return ""
-    return f"a name with a dot needs quotes, as in {format_value('.'.join(parts))}"
+        name = f"{name}.{part}"
+    return name
 
 
 def _reject_dotted_name(name: str, value: object) -> None:
-    if advice := _describe_dotted_name(name, value):
-        raise TypeError(advice)
+    if (dotted := _join_dotted_name(name, value)) != name:
+        raise TypeError(f"a name with a dot needs quotes, as in {format_value(dotted)}")
 
 
 def _parse_check(name: str, table: Mapping[str, object]) -> dict[str, object]:
@@ -315,9 +312,10 @@ def _parse_check(name: str, table: Mapping[str, object]) -> dict[str, object]:
     try:
         return _parse_keys(table, CHECK_KEYS, RUN_EXPECTED)
     except ValueError as error:
-        if advice := _describe_dotted_name(name, table, CHECK_KEYS):
-            raise ValueError(f"{error}; {advice}") from None
-        raise
+        dotted = _join_dotted_name(name, table, CHECK_KEYS)
+        if len(table) > 1 or dotted == name:
+            raise
+        raise ValueError(f"{error}; if the check's name is {format_value(dotted)}, it needs quotes") from None
 
 
 def _parse_service(name: str, value: object) -> object:

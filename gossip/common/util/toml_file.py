@@ -26,7 +26,10 @@ _SYNTAX_HINTS: Final = (
     (r"Illegal character '\\n'.*\t", "the closing quote is missing"),
     (r"Unclosed array.*\t", "a comma or ] is missing before this position"),
     (r"twice.*\t", "put the settings of a section together"),
-    (r"Cannot overwrite.*\t\s*[\w-]+\.[\w.-]+ *=", "this key is defined twice, or needs quotes for its dot"),
+    (
+        r"Cannot overwrite.*\t\s*[\w-]+\.[\w.-]+ *=",
+        "this key is defined twice; a tag's name with a dot needs quotes",
+    ),
     (r"Cannot overwrite.*\t", "this key is defined twice"),
     (r"(?:Unescaped|hex value).*\t", "a string with \\ needs single quotes"),
     (r"= *‸[:/~$*]|=.*\d‸[.:/-]", "a string needs quotes"),  # an address, a path or a date

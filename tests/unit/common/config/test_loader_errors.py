@@ -84,11 +84,11 @@ def file(tmp_path: Path) -> Path:
         ("[tags]\na.b = 'c'", 'tags.a = { b = "c" }: a name with a dot needs quotes, as in "a.b"'),
         ("[tags]\nk8s.io.zone = 1", 'a name with a dot needs quotes, as in "k8s.io.zone"'),
         ("[tags]\na = {}", "tags.a = {}: expected a quoted string"),
-        ("[tags]\na = 1\na.b = 2\n", "this key is defined twice, or needs quotes for its dot"),
+        ("[tags]\na = 1\na.b = 2\n", "this key is defined twice; a tag's name with a dot needs quotes"),
         ("[log.fields]\nservice.name = 'x'", 'a name with a dot needs quotes, as in "service.name"'),
         ("[services.shop]\ntags.app.version = 1", 'a name with a dot needs quotes, as in "app.version"'),
-        ("[checks]\nweb.app = 'tcp://:80'", 'a name with a dot needs quotes, as in "web.app"'),
-        ("[checks.web.app]\nrun = 'tcp://:80'", 'a name with a dot needs quotes, as in "web.app"'),
+        ("[checks]\nweb.app = 'tcp://:80'", 'name is "web.app", it needs quotes'),
+        ("[checks.web.app]\nrun = 'tcp://:80'", 'name is "web.app", it needs quotes'),
         ('tags = "db"', 'tags = "db": expected a section, as [tags]'),
         ('[tags]\n"" = "x"', "tags.: unknown setting; expected the name of a tag, such as tags.role"),
         ('[tags]\na = "' + "x" * 511 + '"', "expected at most 512 bytes for all tags, not 513"),
@@ -312,3 +312,9 @@ def check_loads_or_is_one_line(text: str) -> None:
         load_settings(sets=[text])
     except ConfigError as error:
         assert str(error).startswith("--set ") and str(error).isprintable()
+
+
+def test_each_wrong_key_of_a_check_has_its_own_line_without_advice_on_quotes(file):
+    file.write_text('[checks.web]\nhttp = "http://:80"\ninterval = "10s"\ntimeout = "1s"\n')
+    message = error_of(file)
+    assert message.count("unknown key") == message.count(f"{file}: ") == 3 and "quotes" not in message
