@@ -21,7 +21,7 @@ from gossip.common.util.tables import display_width
 from gossip.common.util.wrapping import COLUMN_GAP, wrap_words
 
 ORDINARY_CELL_MAX = 24  # fits an IPv4 address with its port, and `unreachable for 12m05s`
-_WORD_EXCESS_MAX = 16  # by which an ordinary name or address may exceed the median of its column
+_NAME_EXCESS_MAX = 16  # by which an ordinary name or address may exceed the median of its column
 
 
 def break_long_cells(lines: Sequence[str], columns: int) -> list[list[str]]:
@@ -80,19 +80,20 @@ def _split_row(line: str, starts: Sequence[int]) -> list[str]:
     return [line.rstrip(), *reversed(cells)]
 
 
-def _measure_ordinary_cells(cells: Sequence[str]) -> int:
+def _measure_ordinary_cells(cells: Sequence[str], *, is_first: bool) -> int:
     """Return the width of a column without its long cells.
 
-    A single word is long only beside much shorter ones: if all hosts have long names, these are ordinary.
+    A row's first cell, or a single word, is long only beside much shorter ones: if all hosts have long names,
+    these are ordinary.
     """
     widths = [*map(display_width, cells)]
     median = sorted(widths)[len(widths) // 2]
-    word_max = max(ORDINARY_CELL_MAX, median + _WORD_EXCESS_MAX)
-    ordinary = (
-        width
-        for cell, width in zip(cells, widths, strict=True)
-        if width <= (ORDINARY_CELL_MAX if " " in cell.lstrip() else word_max)
-    )
+    name_max = max(ORDINARY_CELL_MAX, median + _NAME_EXCESS_MAX)
+    ordinary = []
+    for cell, width in zip(cells, widths, strict=True):
+        is_name = is_first or " " not in cell
+        if width <= (name_max if is_name else ORDINARY_CELL_MAX):
+            ordinary.append(width)
     return max(ordinary, default=ORDINARY_CELL_MAX)
 
 
@@ -100,7 +101,8 @@ def _lay_out(table: Sequence[str]) -> list[list[str]]:
     """Return the lines of each row, in the columns of the first row, sized for the ordinary cells."""
     starts = [column for column, _ in _find_cells(table[0])]
     rows = [_split_row(line, starts) for line in table]
-    widths = [_measure_ordinary_cells(cells) for cells in zip(*rows, strict=True)]
+    columns = enumerate(zip(*rows, strict=True))
+    widths = [_measure_ordinary_cells(cells, is_first=index == 0) for index, cells in columns]
     if len(rows) == 1 or all(
         display_width(cell) <= width for row in rows for cell, width in zip(row[:-1], widths, strict=False)
     ):

@@ -35,6 +35,8 @@ def wrap_words(line: str, columns: int) -> str:
         rows = [*term, *break_line(line[gaps[0].end() :], max(1, columns - indent), 0)]
     else:
         rows = break_line(line, columns, indent)
+    if not rows[0].strip():  # the first word has no room after the margin
+        return "\n".join(" " * indent + row.strip() for row in rows if row.strip())
     return ("\n" + " " * indent).join(rows)
 
 

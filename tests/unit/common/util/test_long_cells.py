@@ -67,6 +67,19 @@ def test_one_long_name_is_broken_but_names_that_are_all_long_are_not():
     assert fit(alike) == alike
 
 
+def test_tags_without_room_under_their_heading_leave_no_blank_line():
+    name = "ip-10-0-1-23.eu-west-1.compute.internal"
+    lines = align_columns([HEADER, (name, *FAILING[1:4], "zone=eu-west-1 role=db"), (name, *HEALTHY[1:])])
+    fitted = print_at_terminal(lines, 80)
+    assert "  zone=eu-west-1 role=db" in fitted and all(map(str.strip, fitted))
+
+
+def test_the_terms_of_a_help_page_stay_aligned():
+    terms = ("  members [NAME|KEY=VALUE ...]", "  explain ADDRESS", "  history [NAME ...]")
+    lines = align_columns([(term, "show membership changes of the last 24 hours") for term in terms])
+    assert fit(lines, 60) == lines
+
+
 def test_a_long_last_cell_changes_nothing():
     lines = align_columns([HEADER, (*HEALTHY[:4], "zone=eu " * 20 + "a=b"), HEALTHY])
     assert fit(lines) == lines
