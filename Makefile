@@ -61,8 +61,8 @@ lesson: $(VENV)/.installed
 # A test's directory decides which target runs it. Test paths in ARGS replace these directories. `make test` is a bare
 # `pytest`, which takes its directories from pyproject.toml, and its processes from tests/support/plugins/parallel.py.
 SLOW_TESTS := tests/e2e tests/compat tests/slow
-unless_named = $(if $(findstring tests/,$(ARGS)),,$(1))
-names_slow_tests = $(filter-out tests/smoke% tests/integration% tests/project% tests/unit%,$(foreach word,$(ARGS),$(if $(findstring tests/,$(word)),$(word))))
+unless_named = -o testpaths='$(1)'
+names_slow_tests = $(filter-out tests/smoke% tests/integration% tests/project% tests/unit%,$(foreach word,$(filter-out -%,$(ARGS)),$(if $(findstring tests,$(word)),$(word))))
 
 # Compile first, regardless of the environment: otherwise each of the hundreds of nodes that the tests start could
 # compile its modules again.

@@ -51,6 +51,9 @@ def pytest_configure(config: pytest.Config) -> None:
     if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
         signal.signal(signal.SIGHUP, signal.SIG_DFL)
     line_schema.check_all_rendered()
+    if config.args_source is pytest.Config.ArgsSource.TESTPATHS:  # `--ignore` spares pytest's own arguments
+        ignored = {Path(each).resolve() for each in config.getoption("ignore") or ()}
+        config.args = [each for each in config.args if Path(each).resolve() not in ignored]
 
 
 @pytest.fixture(autouse=True)

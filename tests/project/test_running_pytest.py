@@ -45,6 +45,8 @@ def project(tmp_path):
     """A project with this one's settings and plugins for pytest, and no tests."""
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
     shutil.copytree(ROOT / "tests/support/plugins", tmp_path / "tests/support/plugins")
+    for package in ("tests", "tests/support"):  # or an editable install would supply the real ones
+        (tmp_path / package / "__init__.py").touch()
     return tmp_path
 
 

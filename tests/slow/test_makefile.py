@@ -109,3 +109,14 @@ def test_only_the_slower_tests_and_the_tools_get_the_development_packages(
 
 def test_a_node_gets_no_test_package(clone):
     assert "requirements.txt" not in make(clone, "--dry-run", "--always-make", "install", "run", "deb").stdout
+
+
+@pytest.mark.parametrize(
+    ("arguments", "directories"),
+    [("--ignore=tests/e2e --ignore tests/slow", {"compat"}), ("tests/smoke", {"smoke"})],
+)
+def test_only_a_named_path_replaces_the_directories_of_a_target(clone, arguments, directories):
+    command = make(clone, "--dry-run", "test-slow", f"ARGS={arguments}").stdout.partition("-m pytest")[2]
+    collect = f"{sys.executable} -m pytest --collect-only -q {command}"
+    listed = subprocess.run(collect, shell=True, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    assert {line.split("/")[1] for line in listed.splitlines() if "::" in line} == directories
