@@ -104,8 +104,8 @@ def test_logrotate_decides_the_mode_only_if_it_creates_the_file(
         (None, ["log.rotate_max_age_s=7d", "log.sinks=stdout,file:/dev/stderr"], True),
         (None, ["log.rotate_max_age_s=7d", "log.sinks=file:agent.jsonl"], False),
         (None, ["log.rotate_max_bytes=4096", "log.sinks=stdout,file:agent.jsonl?level=error"], False),
-        (str(REFERENCE_FILE), [], False),
-        (str(REFERENCE_FILE), ["log.rotate_max_bytes=4096"], True),
+        pytest.param(str(REFERENCE_FILE), [], False, id="reference"),
+        pytest.param(str(REFERENCE_FILE), ["log.rotate_max_bytes=4096"], True, id="edited reference"),
     ],
 )
 def test_which_settings_name_a_limit(file: str | None, sets: list[str], rotates: bool) -> None:
