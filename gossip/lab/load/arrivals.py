@@ -37,6 +37,8 @@ class EvenArrivals:
     stalls_s: the stalls during which the clients sent too few pulls, except for `final_stall_s`.
     final_stall_s: such a stall that lasted until the end, so that it would have left its pulls unfinished.
     outages: likewise, only if the clients did not keep to a rate.
+    is_timed_closed_loop: whether the number of failures depends on the clients alone. With `--pulls`, the
+    failures of a dead node use up the pulls at once, so the outage's share of the time would be too small.
     """
 
     latency_us: Histogram
@@ -48,7 +50,7 @@ class EvenArrivals:
     stalls_s: list[float]
     final_stall_s: float
     outages: Outages
-    is_closed_loop: bool
+    is_timed_closed_loop: bool
 
     @property
     def due(self) -> int:
@@ -86,7 +88,7 @@ class EvenArrivals:
         return max([0.0, *((sum_s - allowed_s) / count for count, sum_s in enumerate(sums_s, 1))])
 
     def estimate_mean_s(self) -> Estimate:
-        """Return the mean latency. A timeout counts as `timeout_s`, so that one lost packet can pass."""
+        """Return the mean latency. A timeout counts as `timeout_s`, or one would make it infinite."""
         total_s = self.latency_us.total / 1_000_000 + self.unanswered * self.timeout_s
         # A pull that arrives during a stall waits for half of it on average.
         waited = sum(stall_s * stall_s / 2 for stall_s in self.stalls_s)
@@ -103,18 +105,32 @@ class EvenArrivals:
         """
         down = self._share_of_time(self.outages.length_s)
         outages = [f"every pull failed for {self._describe_time(self.outages.length_s)}"] if down else []
-        unfinished = [f"{self.unfinished:,} of {self.due:,} pulls were unfinished"] if self.unfinished else []
+        unfinished = [self._describe_unfinished()] if self.unfinished else []
         lost = self.failed + self.unfinished
         counted = lost / max(1, self.due)
-        if self.is_closed_loop and self.latency_us.count:
+        if self.is_timed_closed_loop and self.latency_us.count:
             while_up = (lost - self.outages.failures) / (self.due - self.outages.failures)
             counted = down + (1 - down) * while_up
-        too_long_s = self.final_stall_s + sum(max(0.0, each - self.timeout_s) for each in self.stalls_s)
-        stalls = [self._describe_stalls()] if too_long_s else []
+        timed_out = self._share_timed_out_in_stalls()
+        stalls = [self._describe_stalls()] if timed_out else []
         return max(
             Estimate(counted, " and ".join(outages + unfinished)),
-            Estimate(min(1.0, down + self._share_of_time(too_long_s)), " and ".join(outages + stalls)),
+            Estimate(min(1.0, down + timed_out), " and ".join(outages + stalls)),
         )
+
+    def estimate_failed_count(self) -> Estimate:
+        """Return the number of failed pulls, including those that a stall kept from being sent.
+
+        An outage counts only with its real failures. By time, a faster node would get a higher number.
+        """
+        return max(
+            Estimate(self.failed + self.unfinished, self._describe_unfinished()),
+            Estimate(self.due * self._share_timed_out_in_stalls(), self._describe_stalls()),
+        )
+
+    def _share_timed_out_in_stalls(self) -> float:
+        too_long_s = sum(max(0.0, each - self.timeout_s) for each in self.stalls_s)
+        return self._share_of_time(self.final_stall_s + too_long_s)
 
     def _share_of_time(self, seconds: float) -> float:
         return seconds / self.duration_s if self.duration_s else 0.0
@@ -123,6 +139,9 @@ class EvenArrivals:
         counts = {"timed out": self.timeouts, "were unfinished": self.unfinished}
         outcome = " or ".join(text for text, count in counts.items() if count)
         return f"{self.unanswered:,} of {self.due:,} pulls {outcome}"
+
+    def _describe_unfinished(self) -> str:
+        return f"{self.unfinished:,} of {self.due:,} pulls were unfinished"
 
     def _describe_stalls(self) -> str:
         stalled = f"the node stalled for {self._describe_time(sum(self.stalls_s) + self.final_stall_s)}"

@@ -69,6 +69,10 @@ class LoadContext:
         # Unlike a node, wait out a pause within a reply, and read a table of any number of lines.
         self._limits = PullSettings(quiet_s=timeout_s, max_bytes=_TABLE_MAX, max_lines=sys.maxsize)
 
+    def request_of(self, kind: str) -> bytes:
+        """Return what a pulling client of this kind would pass to `exchange` now."""
+        return {"honest": b"", "ask": ASK, "pull": self.pull_request}[kind]
+
     def exchange(self, request: bytes) -> bytes:
         """Send a request line, or b"" for the legacy table, and return the reply without validating it.
 

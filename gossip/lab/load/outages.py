@@ -25,6 +25,7 @@ class OutageMeter:
     _failures: int = 0  # of the current run
     _first_at: float = 0.0
     _last_at: float = 0.0
+    _ended_at: float = 0.0  # the last pull that was answered or timed out
 
     @property
     def total(self) -> Outages:
@@ -34,19 +35,24 @@ class OutageMeter:
             return self._past
         return Outages(self._past.length_s + length_s, self._past.failures + self._failures)
 
-    def count_failure(self, now: float) -> None:
-        """Start a run of failures, or extend it."""
+    def count_failure(self, began: float, now: float) -> None:
+        """Start a run of failures, or extend it, with a pull that began at `began`.
+
+        A run includes the wait for its first failure: a node that hangs until a watchdog kills it fails every
+        pull that arrived during the hang.
+        """
         if not self._failures:
-            self._first_at = now
+            self._first_at = max(began, self._ended_at)
         self._failures += 1
         self._last_at = now
 
-    def end_run(self, at: float) -> None:
+    def end_run(self, at: float, now: float) -> None:
         """End the current run, if any, no later than `at`.
 
         For an answered pull, pass the time of its start. A node that refuses half of the pulls at once, and
         answers the others after a second, sends only failures during that second, but it was never down.
         """
+        self._ended_at = now
         if self._failures:
             self._last_at = min(self._last_at, at)
             self._past = self.total

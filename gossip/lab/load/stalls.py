@@ -8,6 +8,7 @@ uncounted pull, the canary, because pending pulls may hang for reasons of their 
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from copy import copy
 from time import monotonic
 from typing import Final
@@ -26,9 +27,14 @@ _JITTER_S: Final = 0.03  # a tick may be this late on a healthy host
 
 
 class StallMonitor:
-    """Records the stalls of one worker and of its target in `load.tally`. `pid` is the target's, if known."""
+    """Records the stalls of one worker and of its target in `load.tally`.
 
-    def __init__(self, load: LoadContext, pid: int | None) -> None:
+    `pid` is the target's, if known. `pending` is a live view of the kinds of the pulls in progress, oldest
+    first. The canary makes the oldest kind, because a node may hang for only one kind of request.
+    """
+
+    def __init__(self, load: LoadContext, pid: int | None, pending: Collection[str] = ()) -> None:
+        self._pending = pending
         self._load = load
         self._pid = pid
         self._ticked_at = monotonic()
@@ -104,7 +110,7 @@ class StallMonitor:
         uncounted = copy(self._load)
         uncounted.tally = Tally()
         try:
-            uncounted.exchange(b"")
+            uncounted.exchange(uncounted.request_of(next(iter(self._pending), "honest")))
         except (OSError, BadReply) as error:
             return error_reason(error) not in TIMEOUT_REASONS
         return True

@@ -76,9 +76,11 @@ class Expectation(NamedTuple):
         if self.metric == "cpu" or is_lower_limit:
             return None
         arrivals = summary.even_arrivals
-        if self.metric == "failed":
+        if self.metric == "failed" and self.unit == "%":
             share, reason = arrivals.estimate_failed_share()
-            value = 100 * share if self.unit == "%" else max(summary.failed, arrivals.due * share)
+            value = 100 * share
+        elif self.metric == "failed":
+            value, reason = arrivals.estimate_failed_count()
         else:
             if self.metric == "mean":
                 seconds, reason = arrivals.estimate_mean_s()
@@ -454,7 +456,7 @@ class LoadSummary:
             # No pull comes due while the test waits for the last ones.
             final_stall_s=max(0.0, final_stall_s - (self.total.elapsed_s - duration_s)),
             outages=outages,
-            is_closed_loop=options.rate is None,
+            is_timed_closed_loop=options.rate is None and options.pulls is None,
         )
 
     def _find_stalls_s(self) -> tuple[list[float], float]:

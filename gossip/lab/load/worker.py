@@ -138,7 +138,8 @@ class Worker:
         self._waiting = 0  # the clients that wait for their pull to come due
         self._warming: set[Greenlet] = set()  # the clients whose pull the warm-up still waits for
         self._warmed = Event()
-        self._monitor = StallMonitor(self.load, self._pid)
+        self._may_pull = Event()  # cleared between the warm-up and the test
+        self._monitor = StallMonitor(self.load, self._pid, self._pulling.values())
         self._lag_when_on_time_s = 0.0  # the monitor's total when a pull last started on time
 
     def warm_up(self) -> None:
@@ -165,11 +166,15 @@ class Worker:
             gevent.wait([self._warmed, self._stopped], _hang_limit_s(self.load.tally), count=1)
         self._pool.kill(self._warming)  # `run` replaces them
         self._warming.clear()
+        # Read the replies that have already arrived. The test would count them without the node's work.
+        self._may_pull.clear()
+        gevent.spawn(gevent.idle).join(_GRACE_S)
 
     def _start_clients(self, schedule: PullSchedule) -> None:
         """Make the clients follow `schedule`, and start those that it needs from the beginning."""
         self._schedule = schedule
         schedule.skip(len(self._pulling))
+        self._may_pull.set()
         if self._options.rate is None:
             self._pool.fill(self._options.pulls or self._pool.size)
         else:
@@ -181,7 +186,7 @@ class Worker:
         After the duration, pending pulls get `_GRACE_S` to finish, and are then abandoned. Without pulling
         clients, only wait for the duration. Re-raise any unexpected exception of a client.
         """
-        self._monitor = StallMonitor(self.load, self._pid)
+        self._monitor = StallMonitor(self.load, self._pid, self._pulling.values())
         monitoring = gevent.spawn(self._monitor.run)
         self._lag_when_on_time_s = 0.0
         self._start_clients(schedule)
@@ -222,6 +227,7 @@ class Worker:
                     self._warmed.set()
             if not is_answered:
                 gevent.sleep(ERROR_PAUSE_S)
+            self._may_pull.wait()
 
     def _pull(self, client: Greenlet, kind: str, due: float) -> bool:
         """Make one pull, tally its outcome, and return whether it succeeded. Latency counts from `due`."""
@@ -232,11 +238,11 @@ class Worker:
         try:
             PULLING_CLIENTS[kind](load)
         except (OSError, BadReply) as error:
-            self._count_failure(kind, error_reason(error))
+            self._count_failure(kind, error_reason(error), began)
             return False
         except GreenletExit:
             if is_hanging(monotonic() - due, load.tally):
-                self._count_failure(kind, UNANSWERED)
+                self._count_failure(kind, UNANSWERED, began)
             raise
         finally:
             ended = monotonic()
@@ -244,17 +250,17 @@ class Worker:
             load.tally.busy_s += ended - max(began, load.tally.began)
         load.tally.count_answer(kind, ended - due, ended)
         load.tally.active_at = ended
-        load.tally.outages.end_run(began)
+        load.tally.outages.end_run(began, ended)
         return True
 
-    def _count_failure(self, kind: str, reason: str) -> None:
+    def _count_failure(self, kind: str, reason: str, began: float) -> None:
         tally = self.load.tally
         now = monotonic()
         tally.count_error(kind, reason, now)
         if reason in TIMEOUT_REASONS:  # the stall monitor accounts for that time
-            tally.outages.end_run(now)
+            tally.outages.end_run(now, now)
         else:
-            tally.outages.count_failure(now)
+            tally.outages.count_failure(max(began, tally.began), now)
 
     def _wait_until_due(self, due: float, *, is_first: bool) -> float:
         """Sleep until a pull is due, and return the time from which its latency counts.

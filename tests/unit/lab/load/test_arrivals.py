@@ -8,6 +8,7 @@ from gossip.lab.load.outages import OutageMeter
 from tests.unit.lab.load.test_notes import summary, worker
 from tests.unit.lab.load.test_summary import stalled
 
+TIMED = ("--duration-s", "9")
 OPEN_LOOP = ("--rate", "100")
 
 
@@ -18,7 +19,7 @@ def assert_verdicts(*workers, missed="", met="", args=()):
 
 
 def verdict_on(limit, *workers):
-    (verdict,) = summary(*workers, args=("--expect", limit)).verdicts
+    (verdict,) = summary(*workers, args=(*TIMED, "--expect", limit)).verdicts
     return verdict
 
 
@@ -30,7 +31,8 @@ def gone(for_s, failures, pulls, **fields):
     """Return the tally of a 9 s test whose node refused every pull for `for_s`."""
     outages = OutageMeter()
     for number in range(failures):
-        outages.count_failure(for_s * number / (failures - 1))
+        at = for_s * number / (failures - 1)
+        outages.count_failure(at, at)
     return failing("refused", failures, pulls=pulls, elapsed_s=9.0, outages=outages, **fields)
 
 
@@ -89,17 +91,25 @@ def test_the_errors_of_misbehaving_clients_do_not_count():
 @pytest.mark.parametrize(("failures", "pulls"), [(20, 1980), (1500, 500)], ids=["few clients", "many"])
 def test_an_outage_counts_by_its_time_however_fast_the_clients_failed(failures, pulls, workers):
     tallies = [gone(3.0, failures, pulls)] * workers
-    assert_verdicts(*tallies, missed="failed<25% failed<33% failed<600", met="failed<34% p99<2ms max<2ms")
+    assert_verdicts(*tallies, missed="failed<25% failed<33%", met="failed<34% p99<2ms max<2ms", args=TIMED)
 
 
-def test_a_limit_on_the_count_never_allows_more_than_really_failed():
-    assert_verdicts(gone(3.0, 1500, 500), missed="failed<1500", met="failed<=1500")
+@pytest.mark.parametrize(("failures", "pulls"), [(20, 1980), (1500, 500)], ids=["few clients", "many"])
+def test_a_limit_on_the_count_takes_the_real_failures_of_an_outage(failures, pulls):
+    tally = gone(3.0, failures, pulls)
+    assert_verdicts(tally, missed=f"failed<{failures}", met=f"failed<={failures}", args=TIMED)
+
+
+def test_a_node_that_dies_cannot_pass_by_using_up_the_pulls_quickly():
+    args = ("--pulls", "2000")
+    assert_verdicts(gone(0.9, 1500, 500), missed="failed<75%", met="failed<=75%", args=args)
+    assert_verdicts(gone(3.0, 20, 1980), missed="failed<33%", met="failed<34%", args=args)
 
 
 def test_failures_outside_an_outage_add_to_it():
     tally = gone(3.0, 20, 900)
     tally.errors["honest", "truncated"] = 100
-    assert_verdicts(tally, missed="failed<40%", met="failed<=40%")
+    assert_verdicts(tally, missed="failed<40%", met="failed<=40%", args=TIMED)
 
 
 def test_a_node_that_never_answered_failed_every_pull():

@@ -7,14 +7,15 @@ from gossip.lab.load.outages import OutageMeter, Outages
 
 def fail(meter, began, ended, count):
     for number in range(count):
-        meter.count_failure(began + (ended - began) * number / (count - 1))
+        at = began + (ended - began) * number / (count - 1)
+        meter.count_failure(at, at)
 
 
 def test_outages_add_up_and_include_one_that_has_not_ended():
     meter = OutageMeter()
     fail(meter, 1.0, 3.0, 200)
-    meter.end_run(3.5)
-    meter.end_run(4.0)
+    meter.end_run(3.5, 3.5)
+    meter.end_run(4.0, 4.0)
     fail(meter, 5.0, 6.0, 100)
     assert meter.total == Outages(3.0, 300)
 
@@ -24,12 +25,20 @@ def test_a_run_that_chance_explains_is_no_outage(length_s, count):
     meter = OutageMeter()
     for began in (0.0, 10.0):
         fail(meter, began, began + length_s, count)
-        meter.end_run(began + 9)
+        meter.end_run(began + 9, began + 9)
     assert meter.total == Outages()
 
 
 def test_a_node_that_fails_faster_than_it_answers_is_not_down():
     meter = OutageMeter()
     fail(meter, 1.0, 2.0, 500)
-    meter.end_run(1.01)
+    meter.end_run(1.01, 2.01)
     assert meter.total == Outages()
+
+
+def test_an_outage_includes_the_hang_before_it_but_not_the_time_before_the_last_answer():
+    meter = OutageMeter()
+    meter.end_run(1.5, 2.0)
+    meter.count_failure(1.0, 6.0)
+    fail(meter, 6.0, 7.0, 99)
+    assert meter.total == Outages(5.0, 100)

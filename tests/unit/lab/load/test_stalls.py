@@ -53,6 +53,19 @@ def test_a_node_that_answers_a_new_connection_has_not_stalled(monitor):
     assert tally.longest_stall_s == 0
 
 
+@pytest.mark.parametrize("kind", ["ask", "pull"])
+def test_a_node_that_hangs_only_for_the_pending_kind_has_stalled(kind, monkeypatch):
+    monkeypatch.setattr(LoadContext, "exchange", lambda _, request: request and Event().wait())
+    load = LoadContext(Address("127.0.0.1", 1), 60.0, Random())
+    load.tally.count_start(kind)
+    running = gevent.spawn(StallMonitor(load, None, [kind]).run)
+    try:
+        wait_until(lambda: load.tally.longest_stall_s, "the stall")
+    finally:
+        running.kill()
+    assert load.tally.is_stalled
+
+
 def test_a_stopped_worker_does_not_blame_the_node(monitor):
     tally = monitor(Event().wait).tally
     block(0.6)

@@ -187,3 +187,18 @@ def test_a_run_of_failures_is_an_outage_unless_they_are_timeouts(error, failures
 
     monkeypatch.setitem(PULLING_CLIENTS, "honest", pull)
     assert run_worker("--clients", "1", "--pulls", "30").outages.total.failures == failures
+
+
+def test_a_reply_that_arrived_in_the_warm_up_does_not_count(run_worker, monkeypatch):
+    counted_without_work = []
+
+    def pull(load):
+        tally = load.tally
+        gevent.sleep(0)  # the reply is there, but other clients come first
+        counted_without_work.append(load.tally is not tally)
+
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", pull)
+    monkeypatch.setattr(worker, "_HANGS_S", 600.0)
+    monkeypatch.setattr(worker, "_GRACE_S", 600.0)
+    assert run_worker("--clients", "50", "--warmup-s", "0.001", "--pulls", "50").pulls == 50
+    assert not any(counted_without_work)
