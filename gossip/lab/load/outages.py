@@ -35,16 +35,16 @@ class OutageMeter:
             return self._past
         return Outages(self._past.length_s + length_s, self._past.failures + self._failures)
 
-    def count_failure(self, began: float, now: float) -> None:
+    def count_failure(self, began: float) -> None:
         """Start a run of failures, or extend it, with a pull that began at `began`.
 
-        A run includes the wait for its first failure: a node that hangs until a watchdog kills it fails every
-        pull that arrived during the hang.
+        A run spans the starts of its pulls. So it includes a hang that ends with a reset, as from a watchdog,
+        but not the wait for a few slow failures at the end of a test.
         """
         if not self._failures:
             self._first_at = max(began, self._ended_at)
         self._failures += 1
-        self._last_at = now
+        self._last_at = max(self._last_at, began)
 
     def end_run(self, at: float, now: float) -> None:
         """End the current run, if any, no later than `at`.

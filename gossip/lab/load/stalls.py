@@ -8,7 +8,7 @@ uncounted pull, the canary, because pending pulls may hang for reasons of their 
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable
 from copy import copy
 from time import monotonic
 from typing import Final
@@ -29,12 +29,11 @@ _JITTER_S: Final = 0.03  # a tick may be this late on a healthy host
 class StallMonitor:
     """Records the stalls of one worker and of its target in `load.tally`.
 
-    `pid` is the target's, if known. `pending` is a live view of the kinds of the pulls in progress, oldest
-    first. The canary makes the oldest kind, because a node may hang for only one kind of request.
+    `pid` is the target's, if known. `choose_canary` returns the kind of the next canary.
     """
 
-    def __init__(self, load: LoadContext, pid: int | None, pending: Collection[str] = ()) -> None:
-        self._pending = pending
+    def __init__(self, load: LoadContext, pid: int | None, choose_canary: Callable[[], str]) -> None:
+        self._choose_canary = choose_canary
         self._load = load
         self._pid = pid
         self._ticked_at = monotonic()
@@ -110,7 +109,7 @@ class StallMonitor:
         uncounted = copy(self._load)
         uncounted.tally = Tally()
         try:
-            uncounted.exchange(uncounted.request_of(next(iter(self._pending), "honest")))
+            uncounted.exchange(uncounted.request_of(self._choose_canary()))
         except (OSError, BadReply) as error:
             return error_reason(error) not in TIMEOUT_REASONS
         return True

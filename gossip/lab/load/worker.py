@@ -139,7 +139,7 @@ class Worker:
         self._warming: set[Greenlet] = set()  # the clients whose pull the warm-up still waits for
         self._warmed = Event()
         self._may_pull = Event()  # cleared between the warm-up and the test
-        self._monitor = StallMonitor(self.load, self._pid, self._pulling.values())
+        self._monitor = StallMonitor(self.load, self._pid, self._choose_canary)
         self._lag_when_on_time_s = 0.0  # the monitor's total when a pull last started on time
 
     def warm_up(self) -> None:
@@ -186,7 +186,7 @@ class Worker:
         After the duration, pending pulls get `_GRACE_S` to finish, and are then abandoned. Without pulling
         clients, only wait for the duration. Re-raise any unexpected exception of a client.
         """
-        self._monitor = StallMonitor(self.load, self._pid, self._pulling.values())
+        self._monitor = StallMonitor(self.load, self._pid, self._choose_canary)
         monitoring = gevent.spawn(self._monitor.run)
         self._lag_when_on_time_s = 0.0
         self._start_clients(schedule)
@@ -198,6 +198,15 @@ class Worker:
         for error in (self._pool.error, *(each.exception for each in (monitoring, *self._misbehaving))):
             if error is not None:  # a bug in the load tester, which invalidates the results
                 raise error
+
+    def _choose_canary(self) -> str:
+        """Return the kind of pull that tells whether the node has stalled.
+
+        A node may hang for only one kind. That hides other pulls only if it has blocked every client.
+        """
+        if len(self._pulling) >= self._pool.size:
+            return next(iter(self._pulling.values()), "honest")
+        return max(PULLING_CLIENTS, key=lambda kind: self._options.mix.get(kind, 0))
 
     def _misbehave(self, kind: str) -> None:
         """Run one misbehaving client for as long as the process lives."""
@@ -260,7 +269,7 @@ class Worker:
         if reason in TIMEOUT_REASONS:  # the stall monitor accounts for that time
             tally.outages.end_run(now, now)
         else:
-            tally.outages.count_failure(max(began, tally.began), now)
+            tally.outages.count_failure(max(began, tally.began))
 
     def _wait_until_due(self, due: float, *, is_first: bool) -> float:
         """Sleep until a pull is due, and return the time from which its latency counts.

@@ -8,7 +8,7 @@ from gossip.lab.load.outages import OutageMeter, Outages
 def fail(meter, began, ended, count):
     for number in range(count):
         at = began + (ended - began) * number / (count - 1)
-        meter.count_failure(at, at)
+        meter.count_failure(at)
 
 
 def test_outages_add_up_and_include_one_that_has_not_ended():
@@ -39,6 +39,13 @@ def test_a_node_that_fails_faster_than_it_answers_is_not_down():
 def test_an_outage_includes_the_hang_before_it_but_not_the_time_before_the_last_answer():
     meter = OutageMeter()
     meter.end_run(1.5, 2.0)
-    meter.count_failure(1.0, 6.0)
+    meter.count_failure(1.0)
     fail(meter, 6.0, 7.0, 99)
     assert meter.total == Outages(5.0, 100)
+
+
+def test_slow_failures_after_the_last_answer_are_no_outage():
+    meter = OutageMeter()
+    meter.end_run(2.9, 3.0)
+    fail(meter, 1.0, 2.9, 100)
+    assert meter.total == Outages()

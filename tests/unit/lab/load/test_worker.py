@@ -8,7 +8,7 @@ from time import monotonic
 
 import gevent
 import pytest
-from gevent.event import Event
+from gevent.event import AsyncResult, Event
 from gevent.monkey import get_original
 
 from gossip.lab.load import worker
@@ -202,3 +202,16 @@ def test_a_reply_that_arrived_in_the_warm_up_does_not_count(run_worker, monkeypa
     monkeypatch.setattr(worker, "_GRACE_S", 600.0)
     assert run_worker("--clients", "50", "--warmup-s", "0.001", "--pulls", "50").pulls == 50
     assert not any(counted_without_work)
+
+
+@pytest.mark.parametrize(("clients", "canary"), [(2, b"ask"), (3, b"pull")])
+def test_a_rare_kind_decides_on_a_stall_only_if_it_blocks_every_client(
+    clients, canary, run_worker, monkeypatch
+):
+    sent = AsyncResult()
+    monkeypatch.setattr(LoadContext, "request_of", lambda _, kind: kind.encode())
+    monkeypatch.setattr(LoadContext, "exchange", lambda _, request: sent.ready() or sent.set(request))
+    monkeypatch.setitem(PULLING_CLIENTS, "pull", lambda _: None)
+    monkeypatch.setitem(PULLING_CLIENTS, "ask", lambda _: sent.wait())
+    run_worker("--mix", "pull=9,ask=1", "--clients", str(clients), "--pulls", "20")
+    assert sent.get() == canary
