@@ -204,13 +204,19 @@ def test_host_umask_does_not_affect_program_permissions(site: ContainerSite) -> 
         assert machine.run("find /opt /etc/gossipd /usr/local /var/lib/gossipd -perm -o+w -not -type l") == ""
 
 
-def test_a_full_disk_stops_an_upgrade_but_not_the_node(serving: ContainerHost, package: Path) -> None:
+def test_a_full_disk_stops_an_upgrade_but_not_the_node(
+    serving: ContainerHost, package: Path, tmp_path: Path
+) -> None:
+    newer = copy_project(tmp_path / "newer")  # the same program would not be uploaded
+    with (newer / "gossipd.py").open("a") as script:
+        script.write("# changed\n")
     settings = serving.run("cat /etc/gossipd/gossipd.toml")
     serving.run("systemctl restart gossipd; fallocate --length $(df --output=avail -B1 / | tail -1) /full")
     assert "the disk is full" in serving.run("gossipd install --name web-1", status=1)
     upgrade = f"{INSTALL} --reinstall /root/{package.name}"
     assert "No space left" in serving.run(upgrade, status=100)
-    assert "the disk is full" in serving.site.run_as_operator(f"gossipd install root@{serving.ip}", status=1)
+    over_ssh = f"{sys.executable} {newer}/gossipd.py install root@{serving.ip}"
+    assert "the disk is full" in serving.site.run_as_operator(over_ssh, status=1)
     serving.run("systemctl restart gossipd")
     assert serving.run("cat /etc/gossipd/gossipd.toml") == settings and state_of(serving) == "7"
     serving.run(f"rm /full; {upgrade}; gossipd install --name web-1")

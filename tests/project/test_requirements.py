@@ -1,13 +1,14 @@
 """The files of requirements agree, requirements.txt is complete, and no host gets a test package."""
 
 import re
+import shutil
 from importlib.metadata import requires
 
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from gossip.ops.deploy import DeployError, program_files
+from gossip.ops.deploy import program_files
 from tests.support.processes import ROOT
 
 EVERYTHING = ROOT / "requirements.txt"
@@ -56,8 +57,8 @@ def test_install_copies_no_test_package():
     )
 
 
-def test_install_names_the_file_of_pins_that_a_copy_of_the_source_lacks(monkeypatch, tmp_path):
+def test_a_copy_with_only_requirements_txt_installs_the_same_packages(monkeypatch, tmp_path):
+    in_a_clone = program_files._dependencies().keys()
+    shutil.copy(EVERYTHING, tmp_path)
     monkeypatch.setattr(program_files, "ROOT", tmp_path)
-    monkeypatch.setattr("sys.path", [])  # `make install` may have installed gossipd's own metadata
-    with pytest.raises(DeployError, match=r"requirements/node\.txt is missing"):
-        program_files._dependencies.__wrapped__()
+    assert program_files._dependencies.__wrapped__().keys() == in_a_clone

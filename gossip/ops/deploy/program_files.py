@@ -33,6 +33,7 @@ _EXTRAS: Final = ("dns", "templates")  # included if installed here
 _REQUIREMENT_NAME: Final = re.compile(r"[\w.-]+")
 # Matches a requirement that only an extra needs, or only a Python before 3.11.
 _UNNEEDED: Final = re.compile(r"""extra ==|python_(full_)?version *< *['"]3\.(\d|10|11)['"]$""")
+_TESTS_HEADING: Final = "# The tests."  # in requirements.txt
 _SKIPPED_DIRS: Final = {"__pycache__", "tests"}
 # These are specific to this host. RECORD stays, so that a copy can tell its own files from added ones.
 _SKIPPED_FILES: Final = {"INSTALLER", "REQUESTED", "direct_url.json"}
@@ -78,15 +79,7 @@ def _dependencies() -> dict[str, Distribution]:
     if (ROOT / VERSION_FILE).is_file():
         return {each.name: each for each in distributions(path=[str(ROOT)])}
     found: dict[str, Distribution] = {}
-    listed = ROOT / "requirements" / "node.txt"
-    if SHIPPED_DIR.parent != _SOURCE_DIR and listed.is_file():
-        needed = [line for line in listed.read_text("utf-8").splitlines() if _REQUIREMENT_NAME.match(line)]
-    else:
-        try:
-            needed = distribution("gossipd").requires or []
-        except PackageNotFoundError:
-            raise DeployError(f"{listed} is missing; copy it from gossipd's source") from None
-    waiting = [*_requirement_names(needed), *(EXTRAS[extra] for extra in _EXTRAS)]
+    waiting = [*_requirement_names(_read_node_requirements()), *(EXTRAS[extra] for extra in _EXTRAS)]
     while waiting:
         name = waiting.pop().lower().replace("_", "-")
         if name not in found:
@@ -96,6 +89,18 @@ def _dependencies() -> dict[str, Distribution]:
                 continue
             waiting += _requirement_names(found[name].requires or ())
     return found
+
+
+def _read_node_requirements() -> list[str]:
+    """Return the lines that name what a node needs, from the source or else from the installed package.
+
+    A copy that was made by hand may have only requirements.txt, whose tests' section no host must get.
+    """
+    if SHIPPED_DIR.parent != _SOURCE_DIR:
+        for listed in (ROOT / "requirements" / "node.txt", ROOT / "requirements.txt"):
+            if listed.is_file():
+                return listed.read_text("utf-8").partition(_TESTS_HEADING)[0].splitlines()
+    return distribution("gossipd").requires or []
 
 
 def _requirement_names(requirements: Iterable[str]) -> list[str]:

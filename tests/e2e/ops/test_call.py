@@ -287,7 +287,7 @@ def _progress_pattern(target: str) -> str:
 def test_a_failing_check_leaves_the_members_table_readable(spawn, terminal, tmp_path):
     reason = "DISK CRITICAL - free space: /var 412 MiB (3% inode=81%)"
     (tmp_path / "disk").write_text(f"echo '{reason}'; exit 2")
-    quick = settings(checks__disk="exec:sh disk", health__every_s=1, health__startup_s=1)
+    quick = settings(checks__disk="exec:sh disk", health__every_s=1, health__startup_s=1, tags__role="db")
     healthy = _ready(
         spawn(HeadlessNode, free_ports(1)[0], "--name", "lb-1", "--tag", "role=lb", *LONG_TIMEOUTS)
     )
