@@ -104,7 +104,8 @@ def _read_with_locust(address: str, for_s: int) -> _Reading:
     times_s = Counter({float(ms) / 1000: count for ms, count in stats["response_times"].items()})
     percentiles = quantiles(times_s.elements(), n=100)
     elapsed_s = stats["last_request_timestamp"] - stats["start_time"]
-    return _Reading(percentiles[49], percentiles[98], stats["num_requests"] / elapsed_s)
+    pulls = stats["num_requests"] - _FEW_CLIENTS  # that time begins only when the first pulls end
+    return _Reading(percentiles[49], percentiles[98], pulls / elapsed_s)
 
 
 def _run_load(address: str, *options: str) -> Any:
