@@ -24,36 +24,50 @@ class OutageMeter:
     _past: Outages = field(default_factory=Outages)
     _failures: int = 0  # of the current run
     _first_at: float = 0.0
-    _last_at: float = 0.0
+    _last_began: float = 0.0  # the latest start of a failed pull
+    _last_failed: float = 0.0
     _ended_at: float = 0.0  # the last pull that was answered or timed out
 
     @property
     def total(self) -> Outages:
         """All outages so far, including one that has not ended."""
-        length_s = self._last_at - self._first_at
-        if self._failures < _FAILURES_MIN or length_s < _LENGTH_MIN_S:
-            return self._past
-        return Outages(self._past.length_s + length_s, self._past.failures + self._failures)
+        return self._total_until(self._last_began)
 
-    def count_failure(self, began: float) -> None:
+    def count_failure(self, began: float, now: float) -> None:
         """Start a run of failures, or extend it, with a pull that began at `began`.
 
-        A run spans the starts of its pulls. So it includes a hang that ends with a reset, as from a watchdog,
-        but not the wait for a few slow failures at the end of a test.
+        A run includes the wait for its first failure, as when a node hangs until a watchdog kills it.
         """
         if not self._failures:
             self._first_at = max(began, self._ended_at)
         self._failures += 1
-        self._last_at = max(self._last_at, began)
+        self._last_began = max(self._last_began, began)
+        self._last_failed = now
 
-    def end_run(self, at: float, now: float) -> None:
-        """End the current run, if any, no later than `at`.
+    def count_answer(self, began: float, now: float) -> None:
+        """End the current run, if any, no later than the start of the answered pull.
 
-        For an answered pull, pass the time of its start. A node that refuses half of the pulls at once, and
-        answers the others after a second, sends only failures during that second, but it was never down.
+        A node that refuses half of the pulls at once, and answers the others after a second, sends only
+        failures during that second, but it was never down.
         """
+        self._end_run(min(self._last_failed, began), now)
+
+    def count_timeout(self, now: float) -> None:
+        """End the current run, if any. The stall monitor accounts for the time of a timeout."""
+        self._end_run(self._last_began, now)
+
+    def _end_run(self, at: float, now: float) -> None:
+        self._past = self._total_until(at)
+        self._failures = 0
         self._ended_at = now
-        if self._failures:
-            self._last_at = min(self._last_at, at)
-            self._past = self.total
-            self._failures = 0
+
+    def _total_until(self, at: float) -> Outages:
+        """Return all outages, if the current run ends at `at`.
+
+        Without an answer, a run lasts only until its last pull began. Otherwise a few slow failures would be
+        an outage at the end of every test, when no other pull is left.
+        """
+        length_s = at - self._first_at
+        if self._failures < _FAILURES_MIN or length_s < _LENGTH_MIN_S:
+            return self._past
+        return Outages(self._past.length_s + length_s, self._past.failures + self._failures)

@@ -32,6 +32,7 @@ from gossip.lab.load.tally import ERROR_PAUSE_S, TIMEOUT_REASONS, UNANSWERED, Ba
 from gossip.lab.load.usage import read_run_queue_wait_s, read_usage
 
 _REPORT_EVERY_S = 0.1
+_RARE_SHARE = 0.1  # of the commonest kind of pull
 _LATE_S = 0.01
 _CATCH_UP_S = 0.25  # a pull that is less late than this still starts after the test's duration
 _HANGS_S = 1.0  # an abandoned pull that has waited less than this is never an error
@@ -202,11 +203,15 @@ class Worker:
     def _choose_canary(self) -> str:
         """Return the kind of pull that tells whether the node has stalled.
 
-        A node may hang for only one kind. That hides other pulls only if it has blocked every client.
+        A node may hang for only one kind. That hides other pulls only if it has blocked every client, and
+        stands for the whole node only if the kind is not rare.
         """
-        if len(self._pulling) >= self._pool.size:
-            return next(iter(self._pulling.values()), "honest")
-        return max(PULLING_CLIENTS, key=lambda kind: self._options.mix.get(kind, 0))
+        mix = Counter(self._options.mix)
+        commonest = max(PULLING_CLIENTS, key=lambda kind: mix[kind])
+        oldest = next(iter(self._pulling.values()), commonest)
+        is_blocking = len(self._pulling) >= self._pool.size
+        is_rare = mix[oldest] < _RARE_SHARE * mix[commonest]
+        return oldest if is_blocking and not is_rare else commonest
 
     def _misbehave(self, kind: str) -> None:
         """Run one misbehaving client for as long as the process lives."""
@@ -259,17 +264,17 @@ class Worker:
             load.tally.busy_s += ended - max(began, load.tally.began)
         load.tally.count_answer(kind, ended - due, ended)
         load.tally.active_at = ended
-        load.tally.outages.end_run(began, ended)
+        load.tally.outages.count_answer(began, ended)
         return True
 
     def _count_failure(self, kind: str, reason: str, began: float) -> None:
         tally = self.load.tally
         now = monotonic()
         tally.count_error(kind, reason, now)
-        if reason in TIMEOUT_REASONS:  # the stall monitor accounts for that time
-            tally.outages.end_run(now, now)
+        if reason in TIMEOUT_REASONS:
+            tally.outages.count_timeout(now)
         else:
-            tally.outages.count_failure(max(began, tally.began))
+            tally.outages.count_failure(max(began, tally.began), now)
 
     def _wait_until_due(self, due: float, *, is_first: bool) -> float:
         """Sleep until a pull is due, and return the time from which its latency counts.

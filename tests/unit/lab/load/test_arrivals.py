@@ -32,7 +32,7 @@ def gone(for_s, failures, pulls, **fields):
     outages = OutageMeter()
     for number in range(failures):
         at = for_s * number / (failures - 1)
-        outages.count_failure(at)
+        outages.count_failure(at, at)
     return failing("refused", failures, pulls=pulls, elapsed_s=9.0, outages=outages, **fields)
 
 

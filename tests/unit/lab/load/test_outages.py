@@ -8,14 +8,14 @@ from gossip.lab.load.outages import OutageMeter, Outages
 def fail(meter, began, ended, count):
     for number in range(count):
         at = began + (ended - began) * number / (count - 1)
-        meter.count_failure(at)
+        meter.count_failure(at, at)
 
 
 def test_outages_add_up_and_include_one_that_has_not_ended():
     meter = OutageMeter()
     fail(meter, 1.0, 3.0, 200)
-    meter.end_run(3.5, 3.5)
-    meter.end_run(4.0, 4.0)
+    meter.count_answer(3.5, 3.5)
+    meter.count_answer(4.0, 4.0)
     fail(meter, 5.0, 6.0, 100)
     assert meter.total == Outages(3.0, 300)
 
@@ -25,27 +25,33 @@ def test_a_run_that_chance_explains_is_no_outage(length_s, count):
     meter = OutageMeter()
     for began in (0.0, 10.0):
         fail(meter, began, began + length_s, count)
-        meter.end_run(began + 9, began + 9)
+        meter.count_answer(began + 9, began + 9)
     assert meter.total == Outages()
 
 
 def test_a_node_that_fails_faster_than_it_answers_is_not_down():
     meter = OutageMeter()
     fail(meter, 1.0, 2.0, 500)
-    meter.end_run(1.01, 2.01)
+    meter.count_answer(1.01, 2.01)
     assert meter.total == Outages()
 
 
 def test_an_outage_includes_the_hang_before_it_but_not_the_time_before_the_last_answer():
     meter = OutageMeter()
-    meter.end_run(1.5, 2.0)
-    meter.count_failure(1.0)
+    meter.count_answer(1.5, 2.0)
+    meter.count_failure(1.0, 6.0)
     fail(meter, 6.0, 7.0, 99)
     assert meter.total == Outages(5.0, 100)
 
 
-def test_slow_failures_after_the_last_answer_are_no_outage():
-    meter = OutageMeter()
-    meter.end_run(2.9, 3.0)
-    fail(meter, 1.0, 2.9, 100)
-    assert meter.total == Outages()
+def test_slow_failures_are_an_outage_only_if_the_next_answered_pull_began_after_them():
+    meters = [OutageMeter() for _ in range(3)]
+    for meter in meters:
+        meter.count_answer(2.9, 3.0)
+        for _ in range(100):
+            meter.count_failure(3.0, 5.0)
+    at_the_end, abandoned, recovered = meters
+    abandoned.count_timeout(5.1)
+    recovered.count_answer(5.0, 5.1)
+    assert at_the_end.total == abandoned.total == Outages()
+    assert recovered.total == Outages(2.0, 100)

@@ -204,14 +204,14 @@ def test_a_reply_that_arrived_in_the_warm_up_does_not_count(run_worker, monkeypa
     assert not any(counted_without_work)
 
 
-@pytest.mark.parametrize(("clients", "canary"), [(2, b"ask"), (3, b"pull")])
-def test_a_rare_kind_decides_on_a_stall_only_if_it_blocks_every_client(
-    clients, canary, run_worker, monkeypatch
+@pytest.mark.parametrize(("weight", "clients", "canary"), [(9, 2, b"ask"), (9, 3, b"pull"), (19, 2, b"pull")])
+def test_a_kind_decides_on_a_stall_only_if_it_blocks_every_client_and_is_not_rare(
+    weight, clients, canary, run_worker, monkeypatch
 ):
     sent = AsyncResult()
     monkeypatch.setattr(LoadContext, "request_of", lambda _, kind: kind.encode())
     monkeypatch.setattr(LoadContext, "exchange", lambda _, request: sent.ready() or sent.set(request))
     monkeypatch.setitem(PULLING_CLIENTS, "pull", lambda _: None)
     monkeypatch.setitem(PULLING_CLIENTS, "ask", lambda _: sent.wait())
-    run_worker("--mix", "pull=9,ask=1", "--clients", str(clients), "--pulls", "20")
+    run_worker("--mix", f"pull={weight},ask=1", "--clients", str(clients), "--pulls", str(2 * weight + 2))
     assert sent.get() == canary
