@@ -48,9 +48,12 @@ class OutageMeter:
         """End the current run, if any, no later than the start of the answered pull.
 
         A node that refuses half of the pulls at once, and answers the others after a second, sends only
-        failures during that second, but it was never down.
+        failures during that second, but it was never down. Nor was one that resets a few stuck pulls
+        together, so the wait for the last failure counts only if later pulls failed too.
         """
-        self._end_run(min(self._last_failed, began), now)
+        was_down = self._last_began - self._first_at >= _LENGTH_MIN_S
+        ended_at = self._last_failed if was_down else self._last_began
+        self._end_run(min(ended_at, began), now)
 
     def count_timeout(self, now: float) -> None:
         """End the current run, if any. The stall monitor accounts for the time of a timeout."""

@@ -203,15 +203,15 @@ class Worker:
     def _choose_canary(self) -> str:
         """Return the kind of pull that tells whether the node has stalled.
 
-        A node may hang for only one kind. That hides other pulls only if it has blocked every client, and
-        stands for the whole node only if the kind is not rare.
+        A node may hang for only one kind. That hides other pulls only if it has blocked every client. Without
+        a duration, the hidden pulls are sent later, so a rare kind can count with its own timeouts instead.
         """
         mix = Counter(self._options.mix)
         commonest = max(PULLING_CLIENTS, key=lambda kind: mix[kind])
         oldest = next(iter(self._pulling.values()), commonest)
         is_blocking = len(self._pulling) >= self._pool.size
-        is_rare = mix[oldest] < _RARE_SHARE * mix[commonest]
-        return oldest if is_blocking and not is_rare else commonest
+        is_exempt = self._options.duration_s is None and mix[oldest] < _RARE_SHARE * mix[commonest]
+        return oldest if is_blocking and not is_exempt else commonest
 
     def _misbehave(self, kind: str) -> None:
         """Run one misbehaving client for as long as the process lives."""

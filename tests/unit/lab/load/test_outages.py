@@ -44,14 +44,22 @@ def test_an_outage_includes_the_hang_before_it_but_not_the_time_before_the_last_
     assert meter.total == Outages(5.0, 100)
 
 
-def test_slow_failures_are_an_outage_only_if_the_next_answered_pull_began_after_them():
-    meters = [OutageMeter() for _ in range(3)]
-    for meter in meters:
-        meter.count_answer(2.9, 3.0)
-        for _ in range(100):
-            meter.count_failure(3.0, 5.0)
-    at_the_end, abandoned, recovered = meters
-    abandoned.count_timeout(5.1)
-    recovered.count_answer(5.0, 5.1)
-    assert at_the_end.total == abandoned.total == Outages()
-    assert recovered.total == Outages(2.0, 100)
+@pytest.mark.parametrize("ending", ["the test's end", "timeout", "answer"])
+def test_stuck_pulls_that_fail_together_are_no_outage(ending):
+    meter = OutageMeter()
+    meter.count_answer(2.9, 3.0)
+    for _ in range(100):
+        meter.count_failure(3.0, 5.0)
+    if ending == "timeout":
+        meter.count_timeout(5.1)
+    elif ending == "answer":
+        meter.count_answer(5.0, 5.1)
+    assert meter.total == Outages()
+
+
+def test_an_outage_of_slow_failures_lasts_until_the_last_one():
+    meter = OutageMeter()
+    for began in [3.0] * 50 + [4.0] * 50:
+        meter.count_failure(began, began + 1)
+    meter.count_answer(5.0, 5.1)
+    assert meter.total == Outages(2.0, 100)
