@@ -8,7 +8,6 @@ uncounted pull, the canary, because pending pulls may hang for reasons of their 
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from copy import copy
 from time import monotonic
 from typing import Final
@@ -29,11 +28,11 @@ _JITTER_S: Final = 0.03  # a tick may be this late on a healthy host
 class StallMonitor:
     """Records the stalls of one worker and of its target in `load.tally`.
 
-    `pid` is the target's, if known. `choose_canary` returns the kind of the next canary.
+    `pid` is the target's, if known. `kind` is the kind of pull that the canary makes.
     """
 
-    def __init__(self, load: LoadContext, pid: int | None, choose_canary: Callable[[], str]) -> None:
-        self._choose_canary = choose_canary
+    def __init__(self, load: LoadContext, pid: int | None, kind: str) -> None:
+        self._kind = kind
         self._load = load
         self._pid = pid
         self._ticked_at = monotonic()
@@ -109,7 +108,7 @@ class StallMonitor:
         uncounted = copy(self._load)
         uncounted.tally = Tally()
         try:
-            uncounted.exchange(uncounted.request_of(self._choose_canary()))
+            uncounted.exchange(uncounted.request_of(self._kind))
         except (OSError, BadReply) as error:
             return error_reason(error) not in TIMEOUT_REASONS
         return True

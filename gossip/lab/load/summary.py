@@ -189,6 +189,11 @@ class LoadOptions:
     tls: ClientTls | None = None
 
     @property
+    def commonest_pull(self) -> str:
+        """The kind of pull with the highest weight in the mix."""
+        return max(PULLING_CLIENTS, key=lambda kind: self.mix.get(kind, 0))
+
+    @property
     def total_clients(self) -> int:
         return sum(self.clients.values())
 
@@ -277,8 +282,16 @@ class LoadSummary:
 
     @property
     def is_cut_short(self) -> bool:
-        """Whether the test was interrupted, or lost a worker."""
-        return self.interrupted or bool(self.lost_workers)
+        """Whether the test was interrupted, lost a worker, or ended with no client left to send."""
+        return self.interrupted or bool(self.lost_workers) or self._is_blocked_unnoticed
+
+    @property
+    def _is_blocked_unnoticed(self) -> bool:
+        """Whether every client hung at the end, in kinds of pull that the stall monitor does not make."""
+        options = self.options
+        clients = sum(options.clients.get(kind, 0) for kind in PULLING_CLIENTS)
+        other_kinds = (kind for kind in PULLING_CLIENTS if kind != options.commonest_pull)
+        return 0 < clients <= sum(self.total.errors[kind, UNANSWERED] for kind in other_kinds)
 
     @property
     def is_complete(self) -> bool:

@@ -32,7 +32,6 @@ from gossip.lab.load.tally import ERROR_PAUSE_S, TIMEOUT_REASONS, UNANSWERED, Ba
 from gossip.lab.load.usage import read_run_queue_wait_s, read_usage
 
 _REPORT_EVERY_S = 0.1
-_RARE_SHARE = 0.1  # of the commonest kind of pull
 _LATE_S = 0.01
 _CATCH_UP_S = 0.25  # a pull that is less late than this still starts after the test's duration
 _HANGS_S = 1.0  # an abandoned pull that has waited less than this is never an error
@@ -140,7 +139,7 @@ class Worker:
         self._warming: set[Greenlet] = set()  # the clients whose pull the warm-up still waits for
         self._warmed = Event()
         self._may_pull = Event()  # cleared between the warm-up and the test
-        self._monitor = StallMonitor(self.load, self._pid, self._choose_canary)
+        self._monitor = StallMonitor(self.load, self._pid, self._options.commonest_pull)
         self._lag_when_on_time_s = 0.0  # the monitor's total when a pull last started on time
 
     def warm_up(self) -> None:
@@ -187,7 +186,7 @@ class Worker:
         After the duration, pending pulls get `_GRACE_S` to finish, and are then abandoned. Without pulling
         clients, only wait for the duration. Re-raise any unexpected exception of a client.
         """
-        self._monitor = StallMonitor(self.load, self._pid, self._choose_canary)
+        self._monitor = StallMonitor(self.load, self._pid, self._options.commonest_pull)
         monitoring = gevent.spawn(self._monitor.run)
         self._lag_when_on_time_s = 0.0
         self._start_clients(schedule)
@@ -199,19 +198,6 @@ class Worker:
         for error in (self._pool.error, *(each.exception for each in (monitoring, *self._misbehaving))):
             if error is not None:  # a bug in the load tester, which invalidates the results
                 raise error
-
-    def _choose_canary(self) -> str:
-        """Return the kind of pull that tells whether the node has stalled.
-
-        A node may hang for only one kind. That hides other pulls only if it has blocked every client. Without
-        a duration, the hidden pulls are sent later, so a rare kind can count with its own timeouts instead.
-        """
-        mix = Counter(self._options.mix)
-        commonest = max(PULLING_CLIENTS, key=lambda kind: mix[kind])
-        oldest = next(iter(self._pulling.values()), commonest)
-        is_blocking = len(self._pulling) >= self._pool.size
-        is_exempt = self._options.duration_s is None and mix[oldest] < _RARE_SHARE * mix[commonest]
-        return oldest if is_blocking and not is_exempt else commonest
 
     def _misbehave(self, kind: str) -> None:
         """Run one misbehaving client for as long as the process lives."""

@@ -162,3 +162,11 @@ def test_a_verdict_that_differs_from_the_printed_figure_says_why(limit, tally, e
 def test_a_verdict_that_agrees_with_the_printed_figure_has_no_reason():
     verdict = verdict_on("p50<1s", failing("timeout", 30))
     assert verdict.to_json() == {"limit": "p50<1s", "found": 0.001, "is_met": True, "reason": None}
+
+
+def test_a_rarer_kind_that_hangs_voids_the_test_only_if_it_blocks_every_client_at_the_end():
+    args = (*TIMED, "--mix", "honest=19,ask=1", "--clients", "4")
+    limits = "failed<1% p95<1s"
+    assert_verdicts(failing("unanswered", 4, "ask"), missed=limits, args=args)
+    assert_verdicts(failing("unanswered", 3, "ask"), met=limits, args=args)
+    assert_verdicts(failing("timeout", 8, "ask"), met=limits, args=args)

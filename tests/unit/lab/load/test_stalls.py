@@ -28,7 +28,7 @@ def monitor(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., LoadConte
         monkeypatch.setattr(stalls, "read_usage", lambda _: ProcessUsage(1.0, 1, 1.0))
         load = LoadContext(Address("127.0.0.1", 1), 60.0, Random())
         load.tally.count_start("honest")
-        running.append(gevent.spawn(StallMonitor(load, 1, lambda: "honest").run))
+        running.append(gevent.spawn(StallMonitor(load, 1, "honest").run))
         gevent.sleep(0)
         return load
 
@@ -54,11 +54,11 @@ def test_a_node_that_answers_a_new_connection_has_not_stalled(monitor):
 
 
 @pytest.mark.parametrize("kind", ["ask", "pull"])
-def test_a_node_that_hangs_only_for_the_pending_kind_has_stalled(kind, monkeypatch):
+def test_a_node_that_hangs_only_for_the_monitored_kind_has_stalled(kind, monkeypatch):
     monkeypatch.setattr(LoadContext, "exchange", lambda _, request: request and Event().wait())
     load = LoadContext(Address("127.0.0.1", 1), 60.0, Random())
     load.tally.count_start(kind)
-    running = gevent.spawn(StallMonitor(load, None, lambda: kind).run)
+    running = gevent.spawn(StallMonitor(load, None, kind).run)
     try:
         wait_until(lambda: load.tally.longest_stall_s, "the stall")
     finally:

@@ -98,7 +98,7 @@ def run_worker(monkeypatch):
         running = Worker(WorkerJob(options, options.target, shard, None))
         if options.warmup_s:
             running.warm_up()
-        running.run(PullSchedule(monotonic(), options.pulls or 100, None, options.rate))
+        running.run(PullSchedule(monotonic(), options.pulls, None, options.rate))
         return running.load.tally
 
     with open(reading) as stdin, open(writing, "w") as parent:
@@ -204,22 +204,11 @@ def test_a_reply_that_arrived_in_the_warm_up_does_not_count(run_worker, monkeypa
     assert not any(counted_without_work)
 
 
-@pytest.mark.parametrize(
-    ("args", "canary"),
-    [
-        ("--mix pull=9,ask=1 --clients 2 --pulls 20", b"ask"),
-        ("--mix pull=9,ask=1 --clients 3 --pulls 20", b"pull"),
-        ("--mix pull=19,ask=1 --clients 2 --pulls 40", b"pull"),
-        ("--mix pull=19,ask=1 --clients 2 --duration-s 600", b"ask"),
-    ],
-)
-def test_a_hanging_kind_decides_on_a_stall_only_if_it_hides_other_pulls(
-    args, canary, run_worker, monkeypatch
-):
+def test_the_canary_makes_the_commonest_pull_even_if_another_blocks_every_client(run_worker, monkeypatch):
     sent = AsyncResult()
     monkeypatch.setattr(LoadContext, "request_of", lambda _, kind: kind.encode())
     monkeypatch.setattr(LoadContext, "exchange", lambda _, request: sent.ready() or sent.set(request))
     monkeypatch.setitem(PULLING_CLIENTS, "pull", lambda _: None)
     monkeypatch.setitem(PULLING_CLIENTS, "ask", lambda _: sent.wait())
-    run_worker(*args.split())
-    assert sent.get() == canary
+    run_worker("--mix", "pull=9,ask=1", "--clients", "2", "--pulls", "20")
+    assert sent.get() == b"pull"
