@@ -287,11 +287,16 @@ class LoadSummary:
 
     @property
     def _is_blocked_unnoticed(self) -> bool:
-        """Whether every client hung at the end, in kinds of pull that the stall monitor does not make."""
+        """Whether every client may have hung at the end, in kinds of pull that the stall monitor omits.
+
+        Some of those pulls may have timed out in the final wait, so timeouts count too.
+        """
         options = self.options
         clients = sum(options.clients.get(kind, 0) for kind in PULLING_CLIENTS)
-        other_kinds = (kind for kind in PULLING_CLIENTS if kind != options.commonest_pull)
-        return 0 < clients <= sum(self.total.errors[kind, UNANSWERED] for kind in other_kinds)
+        other_kinds = [kind for kind in PULLING_CLIENTS if kind != options.commonest_pull]
+        errors = self.total.errors
+        hung = sum(errors[kind, reason] for kind in other_kinds for reason in TIMEOUT_REASONS)
+        return hung >= clients and any(errors[kind, UNANSWERED] for kind in other_kinds)
 
     @property
     def is_complete(self) -> bool:

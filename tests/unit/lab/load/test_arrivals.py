@@ -170,3 +170,6 @@ def test_a_rarer_kind_that_hangs_voids_the_test_only_if_it_blocks_every_client_a
     assert_verdicts(failing("unanswered", 4, "ask"), missed=limits, args=args)
     assert_verdicts(failing("unanswered", 3, "ask"), met=limits, args=args)
     assert_verdicts(failing("timeout", 8, "ask"), met=limits, args=args)
+    partly_timed_out = failing("unanswered", 1, "ask")
+    partly_timed_out.errors["ask", "timeout"] = 3
+    assert_verdicts(partly_timed_out, missed=limits, args=args)
