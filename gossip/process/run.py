@@ -169,7 +169,7 @@ def run_daemons(
             _warn(log, settings, {text: ConfigWarning(text) for text in warnings})
             daemons = build(log)
             first = daemons[0]
-            _start_daemons(opened, daemons, started)
+            _start_daemons(opened, daemons, started, until_eof=until_eof)
             router.may_rotate_shared = True
             first_log = log.bind(str(first.address))
             settings = _open_features(first, settings, first_log, router, open_site, until_eof=until_eof)
@@ -356,7 +356,9 @@ def _warn_about_security(first: Daemon, settings: Settings, log: EventLog, file:
     )
 
 
-def _start_daemons(opened: ExitStack, daemons: Sequence[Daemon], started: list[Daemon]) -> None:
+def _start_daemons(
+    opened: ExitStack, daemons: Sequence[Daemon], started: list[Daemon], *, until_eof: bool
+) -> None:
     """Start the nodes in order, and link them so that the first stops when any other does.
 
     Each started node is appended to `started`, and is shut down with `opened`, even after a StartError.
@@ -365,7 +367,7 @@ def _start_daemons(opened: ExitStack, daemons: Sequence[Daemon], started: list[D
     opened.callback(_shut_down, started)  # in case a later step fails
     for daemon in daemons:
         opened.callback(daemon.features.close)
-        wiring.open_checks(daemon, daemon.config.current)
+        wiring.open_checks(daemon, daemon.config.current, belongs_to_program=until_eof)
         wiring.open_problem_announcer(daemon, daemon.config.current)
     for daemon in daemons:
         try:

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from gossip import Cluster
 from tests.compat.released_version import Version0140, Version051
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, LONG_TIMEOUTS, HeadlessNode, Node, Spawn, free_ports, settings
@@ -148,3 +149,30 @@ def test_a_reload_of_tags_does_not_make_a_restart_a_reboot(spawn, tmp_path, star
     assert replica.stop() == 0
     replica = spawn(Node, port, *own, *settings(checks__typo="exec:false", health__startup_s=3600))
     assert row_of(replica, "db").get("restarted", False) == has_started
+
+
+@pytest.mark.parametrize("warming_up", ["exit 1", "sleep 600"], ids=["refuses", "hangs"])
+def test_a_restarted_program_with_its_own_node_is_not_listed_while_it_warms_up(spawn, tmp_path, warming_up):
+    first, http, port = free_ports(3)
+    watcher = spawn(Node, first, *settings(http__listen=f":{http}"), *LONG_TIMEOUTS)
+    watcher.wait_event("http_opened")
+    ready = tmp_path / "ready"
+    own = {
+        "node": {"data_dir": str(tmp_path / "data")},
+        "checks": {"ready": f"exec:sh -c 'test -e {ready} || {warming_up}'"},
+        "health": {"startup_s": 3600, "timeout_s": 600},
+    }
+
+    def start_program():
+        return Cluster(
+            watcher.address, listen=f"{HOST}:{port}", name="api", tags={"role": "api"}, settings=own
+        )
+
+    ready.touch()
+    with start_program():
+        wait_until(lambda: targets(http, "role=api") and row_of(watcher, "api")["usable"])
+    watcher.wait_event("member_blacklisted", reason="left")
+    ready.unlink()
+    with start_program():
+        wait_until(lambda: row_of(watcher, "api").get("starting"))
+        assert targets(http, "role=api") == []
