@@ -6,6 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from shlex import quote
 from typing import Final
 
 from gossip.common.control.client import LIVE_STATUSES
@@ -91,7 +92,8 @@ def describe_outage(member: TemplateMember) -> str:
     """Return why a member is down or broken, such as "dead" or "out of service: shop fails", or ""."""
     if member.health not in LIVE_STATUSES and member.fallback:
         state = "without a running gossipd" if member.health == "left" else member.health
-        return f"{state}, but still gets traffic by a fallback check"
+        services = join_with_and(sorted(member.fallback))
+        return f"{state}, but still gets traffic for {services} by a fallback check"
     if member.health not in LIVE_STATUSES:
         return "no longer a member" if member.health == "left" else member.health
     return f"out of service: {member.ill}" if is_broken(member) else ""
@@ -124,10 +126,17 @@ def find_blocker(group: Sequence[TemplateMember], batch: Sequence[TemplateMember
         return _find_lost_service(batch, [member for member in others if member.health in LIVE_STATUSES])
     for member in others:
         if outage := describe_outage(member):
-            return f"{member.name} is {outage}"
+            return f"{member.name} is {outage}{_advise_retiring(member)}"
     if len(group) > 1 and all(member.ill for member in others):
         return "no other host in the group would remain in service"
     return ""
+
+
+def _advise_retiring(member: TemplateMember) -> str:
+    """A host that was taken out for good may still pass the check of a minor service, such as an exporter."""
+    if member.health in LIVE_STATUSES or not member.fallback:
+        return ""
+    return f" (if it will not return, run `gossipd retire {quote(member.name)}`)"
 
 
 def _find_lost_service(batch: Sequence[TemplateMember], others: Sequence[TemplateMember]) -> str:

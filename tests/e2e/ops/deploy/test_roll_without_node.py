@@ -36,7 +36,8 @@ def test_no_command_overlooks_a_host_that_serves_without_its_node(spawn, tmp_pat
 
         for options in ([], ["--dry-run"]):
             status, _, errors = roll(lb, *options)
-            assert "web-3 is without a running gossipd, but still gets traffic" in errors
+            assert "web-3 is without a running gossipd, but still gets traffic for shop" in errors
+            assert " retire web-3`" in errors
             assert (status, (tmp_path / "done").exists()) == (1, False)
         status, output, errors = roll(lb, "--force")
         assert (status, errors.count("skipping web-3"), output.count("still gets traffic")) == (0, 1, 1)
@@ -47,6 +48,9 @@ def test_no_command_overlooks_a_host_that_serves_without_its_node(spawn, tmp_pat
 
         assert main(["inventory", "--socket", lb.address]) == 0
         assert "omitting web-3" in capfd.readouterr().err
+
+        main(["retire", "--socket", lb.address, "web-3"])  # without a secret, only this node forgets it
+        assert roll(lb, "--dry-run")[0] == 0
 
         assert lb.stop() == 0
         for node in webs[:2]:
