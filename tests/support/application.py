@@ -13,7 +13,8 @@ from tests.support.processes import HOST, free_ports
 class Application(StreamServer):
     """Answers with the statuses in `script`, and then with `status`. None hangs. Use it in a `with` block.
 
-    Answers wait while `may_answer` is clear. `paths` has the path of each request.
+    Answers wait while `may_answer` is clear. `paths` has the path of each request, and `connections` counts
+    the connections.
     """
 
     stop_timeout = 0
@@ -23,11 +24,13 @@ class Application(StreamServer):
         self.status = 200
         self.script = []
         self.paths = []
+        self.connections = 0
         self.may_answer = Flag()
         self.may_answer.set()
         self.start()
 
     def handle(self, sock, _):
+        self.connections += 1
         with suppress(ConnectionError):
             while request := sock.recv(65_536):
                 self.paths.append(request.split()[1].decode())

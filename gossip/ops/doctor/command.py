@@ -41,6 +41,7 @@ from gossip.common.util.text_file import awaiting_pipes
 from gossip.core.events import Event
 from gossip.core.settings import Settings, diff_settings
 from gossip.core.text import format_count, printable
+from gossip.core.views.fallback import FallbackFailure
 from gossip.core.views.inspection import LineSubject, inspect_table
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
@@ -54,8 +55,13 @@ from gossip.ops.doctor.checks_and_alerts import (
     check_receivers,
     check_redirects,
     confirm_checks_pass,
+    mention_problem_alerts,
 )
 from gossip.ops.doctor.collectors import check_collectors
+from gossip.ops.doctor.fallback_checks import (
+    report_fallback_failures,
+    request_fallback_failures,
+)
 from gossip.ops.doctor.findings import Finding, report_problem
 from gossip.ops.doctor.neighbour_table import check_neighbour_tables
 from gossip.ops.doctor.settings_files import (
@@ -143,6 +149,7 @@ class RunningNodeStatus(NamedTuple):
     refused_by: Mapping[str, str] = {}  # the reason of each peer that has refused its stream
     files: FilesVerdict = FilesVerdict()  # empty for older versions
     trial_save_error: str = ""  # why the save that the doctor asked for has not succeeded
+    fallback_failures: Mapping[str, Sequence[FallbackFailure]] = {}  # by service; empty for older versions
 
     @property
     def has_hung_disk(self) -> bool:
@@ -256,10 +263,11 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
     for key in _REDACTED_URL_SETTINGS & values.keys():  # redacted URLs would be invalid or duplicates
         values[key] = [url.replace("…", f"x{nth}") for nth, url in enumerate(values[key])]
     trial_save_error = ""
+    fallback_failures = {}
     with suppress(InvalidRequestError):  # an older version
         trial_save_error = "".join(node.request(do="check_disk")["lines"])
         if any(row["setting"].startswith("services.") for row in changed):
-            node.request(do="check_fallbacks")
+            fallback_failures = request_fallback_failures(node)
     status = run_json_command(node, "status --json")
     rows = msgspec.convert(run_json_command(node, "members --json"), list[MemberView])
     strategy = status["strategy"]  # the shell switches lies on and off without a setting
@@ -289,6 +297,7 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         problems=msgspec.convert(status.get("problems"), list[Problem] | None),
         refused_by=status.get("refused_by", {}),
         trial_save_error=trial_save_error,
+        fallback_failures=fallback_failures,
     )
     if not running.has_hung_disk:
         running = running._replace(files=request_files_verdict(node))
@@ -401,6 +410,7 @@ def _run_tests(
     if running is not None:
         yield from confirm_checks_pass(running.checks, running.check_results, problems)
         yield from check_redirects(running.redirected_checks)
+        yield from report_fallback_failures(running.fallback_failures, problems)
         yield from check_alerts(
             settings,
             running.failing_receivers,
@@ -414,6 +424,7 @@ def _run_tests(
     else:
         yield from check_receivers(settings.notify.urls, {})
         yield from check_collectors(settings.log)
+    yield from mention_problem_alerts(settings)
     yield from _check_disk(settings, is_service=layout.SETTINGS_FILE in sources.files)
     yield from _check_descriptor_limit(settings, running)
 

@@ -61,7 +61,10 @@ class CheckDiskRequest(_Request, frozen=True, tag="check_disk"):
 
 
 class CheckFallbacksRequest(_Request, frozen=True, tag="check_fallbacks"):
-    """Ask the node to try its fallback checks on healthy instances. The results are among its problems."""
+    """Ask the node to try its fallback checks on healthy instances. A broken check is then a problem.
+
+    If any instance fails, the response has one line of JSON, with the `FallbackFailure`s of each service.
+    """
 
 
 class FollowReport(_Request, frozen=True, tag="report"):

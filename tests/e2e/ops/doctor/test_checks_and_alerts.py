@@ -10,7 +10,8 @@ import pytest
 from gossip.cli.main import main
 from gossip.common.config.loader import load_settings
 from gossip.ops.doctor.checks_and_alerts import check_alerts
-from tests.support.processes import HOST, Node, Spawn, free_ports, settings
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, LONG_TIMEOUTS, HeadlessNode, Node, Spawn, free_ports, settings
 
 
 @pytest.fixture(autouse=True)
@@ -62,3 +63,47 @@ def test_passing_checks_without_any_sender_of_alerts_get_a_note(
     report = capsys.readouterr().out
     assert "1 check passes" in report and "no member has notify.urls" in report
     assert "checks.web: && is passed to the program as text" in report
+
+
+@pytest.mark.parametrize(
+    ("options", "lines"),
+    [
+        ({}, []),
+        ({"notify__urls": "exec:true"}, ["notify.problems is off"]),
+        ({"notify__urls": "exec:true", "notify__problems": "true"}, ["notify.problems is on"]),
+    ],
+)
+def test_a_node_with_receivers_learns_of_notify_problems_without_a_warning(spawn, capsys, options, lines):
+    node = spawn(Node, *free_ports(1), *settings(**options))
+    node.wait_event("control_opened")
+    assert main(["doctor", node.address, "--json"]) == 0
+    findings = [each for each in json.loads(capsys.readouterr().out)["findings"] if each["about"] == "notify"]
+    for finding, line in zip(findings, lines, strict=True):
+        assert finding["verdict"] == "ok" and finding["found"].startswith(line)
+
+
+def test_doctor_names_the_servers_that_the_balancer_cannot_reach(spawn, capsys):
+    first, open_port, closed, *ports = free_ports(6)
+    shop = settings(services__shop="{port_tag='http', fallback_check='tcp://{address}'}")
+    lb = spawn(Node, first, *shop, *LONG_TIMEOUTS)
+
+    def add_server(name, port, http):
+        spawn(HeadlessNode, port, f"--name={name}", *settings(node__join=lb.address, tags__http=http))
+        wait_until(lambda: name in "".join(lb.ask("services")))
+
+    def run_doctor():
+        assert main(["doctor", lb.address, "--json"]) == 0
+        findings = json.loads(capsys.readouterr().out)["findings"]
+        return [(each["verdict"], each["found"]) for each in findings if each["about"] == "fallback"]
+
+    ports.sort()
+    with socket.create_server((HOST, open_port)):
+        add_server("web-1", ports[0], open_port)
+        assert run_doctor() == []
+        add_server("web-2", ports[1], closed)
+        add_server("web-3", ports[2], closed)
+        servers = f"web-2 ({HOST}:{closed}), web-3 ({HOST}:{closed})"
+        found = f"the fallback check of service shop fails on {servers}: refuses connections"
+        assert run_doctor() == [("note", found)]
+        with socket.create_server((HOST, closed)):
+            assert run_doctor() == []

@@ -1,0 +1,37 @@
+"""The part of `doctor` that lets a running node try its fallback checks on healthy instances."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+
+import msgspec
+
+from gossip.common.control.client import ControlClient
+from gossip.common.presentation.outage_text import list_names
+from gossip.common.presentation.phrases import escape_cause, escape_text
+from gossip.core.views.fallback import FallbackFailure
+from gossip.ops.doctor.findings import Finding
+from gossip.server.api import Problem
+
+_REMEDY = "let the application listen on that address and answer this host, and check the firewall"
+
+
+def request_fallback_failures(node: ControlClient) -> dict[str, list[FallbackFailure]]:
+    """Return the instances that fail now, by service. Raises InvalidRequestError for a node up to 0.14.0."""
+    lines = node.request(do="check_fallbacks")["lines"]
+    return msgspec.json.decode(lines[0], type=dict[str, list[FallbackFailure]]) if lines else {}
+
+
+def report_fallback_failures(
+    failures: Mapping[str, Sequence[FallbackFailure]], problems: Sequence[Problem]
+) -> Iterator[Finding]:
+    """Name the instances that fail for the same reason in one note. A broken check has its own problem."""
+    broken = {each.subject for each in problems if each.kind == "fallback_broken"}
+    for service in sorted(failures.keys() - broken):
+        instances_by_reason = defaultdict(list)
+        for each in failures[service]:
+            instances_by_reason[each.reason].append(f"{escape_text(each.name)} ({each.address})")
+        for reason, instances in instances_by_reason.items():
+            found = f"the fallback check of service {service} fails on {list_names(instances)}"
+            yield Finding("note", "fallback", f"{found}: {escape_cause(reason)}", _REMEDY)
