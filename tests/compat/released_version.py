@@ -4,6 +4,9 @@
 omit the simulator and the web UI. To add a release:
 
     git archive COMMIT gossipd.py gossip config | xz -9 > tests/compat/released/gossipd-COMMIT.tar.xz
+
+Then add its class to `ALL_RELEASED`, record its contract as `promises.py` explains, and empty `ADDITIONS` in
+`test_additions.py`, because the new baseline has those names.
 """
 
 from __future__ import annotations
