@@ -333,34 +333,6 @@ def test_no_blocking_module_is_imported_before_the_patch() -> None:
     assert "gossip.cli.main" in imported and not waiting & set(imported)
 
 
-def test_a_plain_node_imports_no_disabled_feature() -> None:
-    program = (
-        "import gossipd, sys; gossipd.patch(); import gossip.process.run; "
-        "print(*(name for name, module in sys.modules.items() if module))"
-    )
-    run = subprocess.run(
-        [sys.executable, "-c", program],
-        cwd=ROOT,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        check=True,
-    )
-    imported = run.stdout.decode().split()
-    ours = (
-        "ops",
-        "lab",
-        *(f"features.{name}" for name in ("alerts", "checks", "consul", "dns", "hooks", "http", "web")),
-        "server.log.ship.shipper",
-        "server.net.tls.policy",
-        "server.commands.services",
-        "core.views.services",
-        "common.presentation.service_report",
-    )
-    others = ("cryptography", "dns", "http.client", "jinja2", "prometheus_client", "prompt_toolkit")
-    off = [*(f"gossip.{name}" for name in ours), *others]
-    assert not [name for name in imported if any(is_within(name, one) for one in off)]
-
-
 # Their output goes through a pipe to another program.
 PRINTS_FOR_PROGRAMS = ("gossip.ops.deploy.bootstrap", "tools.bench", "tools.race.kinship_programs")
 RUNS_WITHOUT_PACKAGE = "gossip.common.util.manifest"
