@@ -1,6 +1,8 @@
 """Real nodes announce a problem, and a sender on another node reports it."""
 
 import json
+import socket
+import sys
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -8,7 +10,7 @@ import pytest
 from tests.compat.released_version import Version0140
 from tests.support.application import Application
 from tests.support.polling import wait_until
-from tests.support.processes import LONG_TIMEOUTS, Node, Process, free_ports, settings
+from tests.support.processes import HOST, LONG_TIMEOUTS, ROOT, Node, Process, free_ports, settings
 from tests.support.tls import write_tls_files
 
 
@@ -44,6 +46,40 @@ def test_an_expiring_certificate_causes_an_alert_and_nothing_else(spawn, tmp_pat
     web.wait_event("problem_withdrawn", problem="gossipd:certificate_expiring")
     assert not sender.events("hook_finished", on="member-update")
     assert not sender.events("hook_finished", on="member-unhealthy")
+
+
+class PromptlyAnnouncingNode(Node):
+    """Announces a failing sink or a refused reload at once, instead of after ten minutes."""
+
+    program = (
+        sys.executable,
+        "-c",
+        f"import sys; sys.path.insert(0, {str(ROOT)!r}); import gossipd; gossipd.patch(); "
+        "from gossip.features.alerts import announcer, own_troubles; "
+        "own_troubles._AFTER_S.update(log_sink=0, reload_refused=0); "
+        "announcer._REDISCOVERY_S = 600; "  # however slowly the test runs
+        "sys.exit(gossipd.run())",
+    )
+
+
+def test_a_reload_that_replaces_a_failing_sink_is_no_recovery(spawn, tmp_path):
+    port, collector_port = free_ports(2)
+    url = f"http://{HOST}:{collector_port}/"
+    file = tmp_path / "my.toml"
+    file.write_text(f'log.sinks = ["stderr", "{url}"]')
+    own = settings(notify__problems="true", log__spool_dir="spool", log__ship_timeout_s=600)
+    node = spawn(PromptlyAnnouncingNode, port, "--config", str(file), *own)
+    node.wait_event("problem_announced")
+
+    with socket.create_server((HOST, collector_port)):  # never answers, so the new sink has no result
+        file.write_text(f'log.sinks = ["stderr", "{url}#level=info"]')
+        node.ask("reload")
+        assert json.loads(node.ask("status --json")[0])["failing_sinks"] == {}
+        # A second announcement shows that the node has judged its problems since the reload.
+        file.write_text("no TOML")
+        node.ask("reload")
+        node.wait_event("problem_announced", problem="gossipd:reload_refused")
+        assert not node.events("problem_withdrawn")
 
 
 def test_doctor_tries_the_fallback_check(spawn):
