@@ -5,13 +5,14 @@ from __future__ import annotations
 import json
 import signal
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
 from gossip.common.config.sinks import parse_sink
 from gossip.core.settings import LogSettings
 from gossip.ops.doctor.collectors import check_collectors
-from gossip.server.log.ship import relp_transport
+from gossip.server.log.ship import relp_transport, tcp
 from gossip.server.log.ship.delivery import explain_failure
 from gossip.server.log.ship.transports import create_transport
 from tests.support.log.collectors import Rsyslogd, event_numbers, sample_events, send_all, shipping_logs
@@ -108,6 +109,8 @@ def test_sessions_are_renewed_without_a_warning_on_either_side(
     scheme, rsyslogd, urls, ship, tmp_path, monkeypatch
 ):
     monkeypatch.setattr(relp_transport, "_SESSION_AGE_MAX_S", 0.0)
+    connect = Mock(wraps=tcp.connect)
+    monkeypatch.setattr(tcp, "connect", connect)
     log = ship(tmp_path / "spool", urls[scheme], batch_max_events=1)
     log.emit_numbered(1)
     wait_until(lambda: view(log).sent, "the first event")
@@ -115,6 +118,7 @@ def test_sessions_are_renewed_without_a_warning_on_either_side(
     log.emit_numbered(19)
     wait_until(lambda: view(log).sent == 20, "all events")
     assert event_numbers(rsyslogd.lines()) == [*range(20)]
+    assert connect.call_count == 20  # a session for each batch
     assert log.reports == []
     assert rsyslogd.errors.read_text() == earlier
 
