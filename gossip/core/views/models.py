@@ -168,6 +168,10 @@ class NodeStatus(Struct, frozen=True):
         """The number of tombstones, including those of nodes that were never members."""
         return sum(self.tombstones.values()) + self.failed_candidates - self.displaced
 
+    def compute_drained_s(self, wall: float) -> float:
+        """Return the age of this node's drain at the Unix time `wall`, or 0 if it is not drained."""
+        return wall - self.drained_since if self.drained_since else 0.0
+
 
 class ConvergenceView(Struct, frozen=True):
     """How many members are known to have the latest state change, made by the node at `address`."""

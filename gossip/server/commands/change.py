@@ -197,7 +197,7 @@ def _drain(node: NodeApi, args: list[str]) -> CommandResult:
         raise CommandError("the tags leave no room to announce the drain; remove one with `tags KEY=`")
     text = f"{local_display_name(node)} is drained; undrain returns it to service"
     result = _change_result(False, text, {}, unsaved=node.save())
-    drained_s = time() - (node.status().drained_since or time())
+    drained_s = node.status().compute_drained_s(time())
     warnings = (
         f"warning: {each}" for each in list_drain_warnings(node.members(), node.blacklist(), drained_s)
     )

@@ -32,7 +32,7 @@ class ClusterState(NamedTuple):
     wall: float
     services: Sequence[ServiceReport] = ()
     own_checks: Sequence[FailingCheck] = ()  # this host's that do not pass, with their latest, whole reasons
-    drained_since: int | None = None  # as in `NodeStatus`
+    drained_s: float = 0.0  # the age of this host's drain
 
 
 def read_cluster_state(node: NodeApi, wall: float) -> ClusterState:
@@ -68,9 +68,8 @@ def _derive_state(node: NodeApi, hosts: Sequence[MemberView], wall: float) -> Cl
     )
     health = node.health_failure
     own_checks = () if health is None else (*health.failing, *health.excused)
-    return ClusterState(
-        members, tombstones, outages, wall, own_checks=own_checks, drained_since=status.drained_since
-    )
+    drained_s = status.compute_drained_s(wall)
+    return ClusterState(members, tombstones, outages, wall, own_checks=own_checks, drained_s=drained_s)
 
 
 def _find_overdue(node: NodeApi) -> list[MemberView]:

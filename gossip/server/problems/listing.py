@@ -281,8 +281,7 @@ def list_drain_warnings(
 
 def _describe_own_drain(own: MemberView, state: ClusterState) -> Problem:
     """Describe the drain of this host, and whether the host still gets traffic."""
-    drained_s = state.wall - (state.drained_since or state.wall)
-    traffic = "; ".join(list_drain_warnings(state.members, state.tombstones, drained_s))
+    traffic = "; ".join(list_drain_warnings(state.members, state.tombstones, state.drained_s))
     effect = f"it causes no alerts, but {traffic}" if traffic else "it gets no traffic and causes no alerts"
     summary = f"This host is drained ({escape_text(own.drained)})" if own.drained else "This host is drained"
     remedy = f"when the work is done, run {quote_command('undrain')}"
