@@ -97,15 +97,13 @@ def _compare_backlogs(rsyslog: _Rsyslog, directory: Path, rounds: int, count: in
             _DRAIN_RATIO_MIN,
             ">=",
         ),
-        # rsyslog is the limit here: it needs two to three times as much CPU time for a RELP message.
+        # No target, because rsyslog is the limit: a RELP message costs it two to three times the CPU.
         row_with_baseline(
             f"{label}, until rsyslog has written it",
             [each.until_written for each in relp],
             [each.until_written for each in tcp],
             format_rate,
             "over syslog+tcp",
-            _DRAIN_RATIO_MIN,
-            ">=",
         ),
     ]
 
