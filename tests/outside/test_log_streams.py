@@ -208,7 +208,7 @@ def test_ten_nodes_fit_into_the_ten_connections_of_syslog_ng(
     assert emitted <= len(numbers_in(collector.out)) < 1.2 * emitted
 
 
-@pytest.mark.parametrize("option", ["confirm=sent", "confirm_s=0", "confirm_s=0.2"])
+@pytest.mark.parametrize("option", ["confirm=sent", "confirm_s=0", "confirm_s=0.2", "confirm_s=0.2&app=prod"])
 def test_the_tls_input_of_the_rsyslog_sample_takes_events_only_with_a_trusted_certificate(
     option: str, ship: ShippingLogFactory, cleanup: ExitStack, tmp_path: Path
 ) -> None:
